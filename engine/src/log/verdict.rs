@@ -28,9 +28,13 @@
 //! |14 | damaged or unreadable  |                              | any                | corrupt: damaged |
 //! |15 | no such file           |                              | any                | corrupt: missing segment |
 //! |16 | next batch's header    | as in row 6, and written by a later start than what lies before it | any | the batch *before* is corrupt: lost write |
+//! |17 | as in rows 8 and 10    |                              | one whose header is damaged | corrupt: lost write |
 //!
 //! Row 16: a device that loses a write may show what an earlier start had written there, and that
 //! start's batch may be whole and have the right number. What follows knows better.
+//!
+//! Row 17: the header that cannot be read may be the one that named it durable. An older sector beside it
+//! shows that its own write was torn, and then it counts for as little as one that was never written.
 
 use std::fmt;
 
@@ -82,6 +86,8 @@ pub(super) enum Later {
     Nothing,
     /// Newer sectors, but no batch header that names the batch in question durable.
     Unnamed,
+    /// Sectors of a later batch whose header is damaged, and no other that names it.
+    MayName,
     /// A batch header that names it durable.
     Names,
 }
@@ -138,6 +144,9 @@ pub(super) fn judge(head: Head, later: Later) -> Verdict {
         (Head::Older, Later::Names) => Verdict::Corrupt(Cause::LostWrite),
         (Head::Older, Later::Unnamed) => Verdict::Torn,
         (Head::Older, Later::Nothing) => Verdict::End,
+        (Head::Next(Body::Unfinished) | Head::Older, Later::MayName) => {
+            Verdict::Corrupt(Cause::LostWrite)
+        }
         (Head::OutOfPlace, _) => Verdict::Corrupt(Cause::OutOfPlace),
         (Head::Misdirected, _) => Verdict::Corrupt(Cause::Misdirected),
         (Head::Damaged, _) => Verdict::Corrupt(Cause::Damaged),

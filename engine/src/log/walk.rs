@@ -55,6 +55,12 @@ pub(super) struct Lost {
 #[derive(Debug, Default)]
 struct Ahead {
     newer: bool,
+    /// The batch that the last newer sector was of.
+    within: Option<Stamp>,
+    /// Since the last whole sector a block began, where a header may have been.
+    hidden: bool,
+    /// A later batch begins with damage, and nothing shows that it was torn.
+    headless: bool,
     resume: Option<BatchHeader>,
 }
 
@@ -126,7 +132,11 @@ impl<'a> Walk<'a> {
                 // It is what lies before it that is lost.
                 place = self.current.map_or(place, |(before, _)| before);
                 let (newer, resume) = (true, header.take());
-                Ahead { newer, resume }
+                Ahead {
+                    newer,
+                    resume,
+                    ..Ahead::default()
+                }
             }
             _ => self.look_ahead(header.as_ref())?,
         };
@@ -134,6 +144,7 @@ impl<'a> Walk<'a> {
             (Some(_), _) => Later::Names,
             // Only segment 1 may be empty: a higher number says that there were lower ones.
             _ if self.expect.is_none() && place.segment > SegmentNo(1) => Later::Names,
+            _ if ahead.headless => Later::MayName,
             (None, true) => Later::Unnamed,
             (None, false) => Later::Nothing,
         };
@@ -363,17 +374,26 @@ impl<'a> Walk<'a> {
         own: Option<Stamp>,
         ahead: &mut Ahead,
     ) -> Result<bool, LogError> {
-        let mut heads = false;
+        let (mut heads, mut headless, mut torn) = (false, false, false);
         for no in 0..SECTORS_PER_BLOCK {
             let sector = self.scan.sector(place, no)?;
+            if sector.is_none() {
+                ahead.hidden |= no == 0;
+                continue;
+            }
+            let hidden = std::mem::take(&mut ahead.hidden);
             if !is_newer(sector, self.last) {
+                torn = true;
                 continue;
             }
             let sector = sector.expect("a newer sector is whole");
             ahead.newer |= Some(sector.stamp) != own;
+            let is_another = ahead.within.replace(sector.stamp) != Some(sector.stamp);
+            headless |= hidden && !sector.head && is_another && sector.stamp.lsn > self.next_lsn();
             heads |= no == 0 && sector.head;
             self.note(sector.stamp, place.segment);
         }
+        ahead.headless |= headless && !torn;
         Ok(heads)
     }
 }

@@ -366,6 +366,41 @@ fn row_9_a_whole_batch_lost() {
     corrupt_in_the_middle(&rig.disk, Cause::LostWrite);
 }
 
+/// Found by the simulator, once sectors rotted under running servers. A device lost the write of a vote, and a bit
+/// fell over in the header of the only batch that named it durable. Both were dropped as torn, and the server
+/// started without a doubt, ready to vote again.
+#[test]
+fn row_17_a_lost_write_whose_witness_is_damaged() {
+    for lost in [0..8, 1..2] {
+        let rig = batches(4);
+        let at = 2 * BLOCK + (lost.start * SECTOR_BYTES) as u64;
+        put_sectors(&rig.disk, at, &blank(at, lost.len()));
+        rig.disk.flip(&first(), (3 * BLOCK + 100) * 8);
+        corrupt_at_the_tail(&rig.disk, Cause::LostWrite);
+    }
+}
+
+/// A device gives up whole blocks.
+#[test]
+fn row_17_also_where_the_first_block_of_the_witness_cannot_be_read() {
+    let mut rig = batches(3);
+    rig.append(S0, 4, 1, &data(4, 1, 5000));
+    rig.run();
+    put_sectors(&rig.disk, 2 * BLOCK, &blank(2 * BLOCK, 8));
+    rig.disk.make_unreadable(&first(), 3 * BLOCK..3 * BLOCK + 1);
+    refused_alone(&rig.disk, 2 * BLOCK, Cause::LostWrite);
+}
+
+#[test]
+fn row_17_is_not_for_a_torn_write_that_garbled_its_header() {
+    let rig = batches(4);
+    put_sectors(&rig.disk, 2 * BLOCK, &blank(2 * BLOCK, 8));
+    put_sectors(&rig.disk, 3 * BLOCK + 2048, &blank(3 * BLOCK + 2048, 4));
+    rig.disk.flip(&first(), (3 * BLOCK + 100) * 8);
+    let (_, recovered) = Rig::reopen(rig.disk, small(), true).unwrap();
+    assert_eq!(recovered.report.end.unwrap().verdict, Verdict::Torn);
+}
+
 #[test]
 fn row_10_followers_in_flight_are_dropped_with_a_torn_batch() {
     let config = LogConfig {
