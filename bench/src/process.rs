@@ -54,7 +54,11 @@ pub fn resident_bytes(pid: i32) -> Result<u64> {
         })
 }
 
-fn cpu_ns(pid: i32) -> Result<u64> {
+/// Processor time that a process has had, ns.
+///
+/// # Errors
+/// When it has ended.
+pub fn cpu_ns(pid: i32) -> Result<u64> {
     let mut clock: libc::clockid_t = 0;
     let mut time = libc::timespec {
         tv_sec: 0,

@@ -56,6 +56,9 @@ pub struct EntriesFetch {
     /// An image that reaches `first` is wanted, whatever the peer's log holds. One that has none
     /// makes one.
     pub image: bool,
+    /// The asker's commit index: what its gap held up to here is what is committed anywhere. 0 from servers
+    /// that do not say.
+    pub commit: Index,
 }
 
 /// One entry as it travels.
@@ -188,6 +191,11 @@ impl ImageChunk {
 }
 
 impl EntriesFetch {
+    /// Whether the end of a log is wanted, which only a leader can give.
+    pub fn is_for_tail(&self) -> bool {
+        !self.image && self.next_index.0 == 0
+    }
+
     /// Verifies and reads one.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         const WHAT: &str = "entries fetch";
@@ -199,6 +207,7 @@ impl EntriesFetch {
             next_term: codec::term(WHAT, fetch.next_term())?,
             round: fetch.round(),
             image: fetch.image(),
+            commit: codec::index(WHAT, fetch.commit())?,
         };
         if read.first.0 == 0 || (read.last.0 != 0 && read.last < read.first) {
             let why = format_args!("entries {} to {} are no range", read.first, read.last);
@@ -217,6 +226,7 @@ impl EntriesFetch {
                 next_term: self.next_term.0,
                 round: self.round,
                 image: self.image,
+                commit: self.commit.0,
             };
             let fetch = fb::EntriesFetch::create(builder, &args);
             builder.finish_minimal(fetch);

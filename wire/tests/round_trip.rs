@@ -105,7 +105,7 @@ proptest! {
         prop_assert_eq!(ImageFetch::decode(&fetch.encode()), Ok(fetch));
         let chunk = ImageChunk { index, term, offset: a.min(b), total: a.max(b), crc, missing: a > b };
         prop_assert_eq!(ImageChunk::decode(&chunk.encode()), Ok(chunk));
-        let fetch = EntriesFetch { first: Index(index.0 / 2 + 1), last: Index(index.0 / 2 + 7), next_index: index, next_term: term, round: a, image: a > b };
+        let fetch = EntriesFetch { first: Index(index.0 / 2 + 1), last: Index(index.0 / 2 + 7), next_index: index, next_term: term, round: a, image: a > b, commit: Index(index.0 / 3) };
         prop_assert_eq!(EntriesFetch::decode(&fetch.encode()), Ok(fetch));
     }
 

@@ -43,6 +43,8 @@ pub enum Body {
     Operation(usize, usize, Wanted),
     /// A command of a locker: (locker, its operation, as it is encoded).
     Lock(usize, usize, Bytes),
+    /// A step of a restorer, as it is encoded.
+    Restore(usize, Bytes),
     /// A query of a reader.
     Read(usize, Query),
     /// A command of the simulator's own.
@@ -57,7 +59,7 @@ impl Body {
                 matches!(wanted.call, Call::Get { .. } | Call::GetStale { .. })
             }
             Self::Read(..) => true,
-            Self::Lock(..) | Self::Command(_) => false,
+            Self::Lock(..) | Self::Restore(..) | Self::Command(_) => false,
         }
     }
 }
@@ -151,6 +153,7 @@ impl Clients {
             .map(|asking| match &asking.body {
                 Body::Operation(_, no, wanted) => format!("operation {no} {:?}", wanted.call),
                 Body::Lock(_, no, _) => format!("operation {no} of the lockers"),
+                Body::Restore(at, _) => format!("a step of restorer {at}"),
                 Body::Read(at, query) => format!("reader {at} {query:?}"),
                 Body::Command(_) => "a command of the simulator's".to_owned(),
             })
@@ -247,6 +250,10 @@ impl World {
                 self.lockers.tickets.push((*operation, ticket));
                 Request::Write(command.clone())
             }
+            Body::Restore(at, command) => {
+                self.restorers.asks(*at, ticket);
+                Request::Write(command.clone())
+            }
             Body::Read(_, query) => Request::Read(query.clone()),
             Body::Command(command) => Request::Write(command.clone()),
         };
@@ -291,7 +298,7 @@ impl World {
                 check_decided(&reply, decided)?;
                 let answer = match (&asking.body, reply) {
                     (Body::Operation(_, _, wanted), reply) => Some(wanted.answer(reply)?),
-                    (Body::Lock(..), Reply::Written { ok, index }) => {
+                    (Body::Lock(..) | Body::Restore(..), Reply::Written { ok, index }) => {
                         let index = index.0;
                         Some(Answer::Done { ok, index })
                     }
@@ -306,7 +313,7 @@ impl World {
             }
             Err(failure) if failure.kind == FailureKind::OutcomeUnknown => self.end(no, None)?,
             Err(failure) => {
-                if let Body::Operation(..) | Body::Lock(..) = &asking.body
+                if let Body::Operation(..) | Body::Lock(..) | Body::Restore(..) = &asking.body
                     && let Some(answer) = Wanted::refusal(&failure)
                 {
                     self.end(no, Some(answer))?;
@@ -387,6 +394,10 @@ impl World {
             Body::Operation(at, op, wanted) => (at, op, wanted),
             Body::Lock(at, operation, _) => {
                 self.locked(at, operation, answer);
+                return Ok(());
+            }
+            Body::Restore(at, _) => {
+                self.restored(at, answer);
                 return Ok(());
             }
             Body::Read(at, query) => return self.was_read(at, query.mode, None),

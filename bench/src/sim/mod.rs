@@ -11,10 +11,13 @@
 //! | [`plan`] | what the seed's world is like |
 //! | [`world`] | servers, network, disks and clients go through time together |
 //! | [`server`], [`starts`], [`network`] | one server and its disks; its ends and beginnings; the links between them |
+//! | [`frames`] | whether what travels can be written and read |
 //! | [`clients`], [`workload`] | what is asked for, and what clients are told |
 //! | [`lockers`], [`tenure`] | sessions and locks against time: what is asked for, and what is held |
 //! | [`readers`] | listings and watches, and whether they are told the truth |
-//! | [`nemesis`], [`atlas`] | what goes wrong, and what may never be destroyed |
+//! | [`restorers`] | archives, and whether they are restored whole or not at all |
+//! | [`nemesis`], [`atlas`], [`rot`] | what goes wrong, and what may never be destroyed |
+//! | [`ward`] | servers under repair |
 //! | [`recorder`] | what is true of all servers together |
 //! | [`checks`], [`promises`], [`leases`] | what is true of each server by itself |
 //! | [`trial`], [`shrink`] | one seed from its beginning to its verdict; the least that still fails |
@@ -26,6 +29,7 @@ mod atlas;
 mod checks;
 mod clients;
 pub mod draw;
+mod frames;
 mod leases;
 mod lockers;
 mod nemesis;
@@ -35,6 +39,8 @@ mod promises;
 mod queue;
 mod readers;
 mod recorder;
+mod restorers;
+mod rot;
 mod server;
 pub mod shrink;
 mod starts;
@@ -42,6 +48,7 @@ mod tenure;
 #[cfg(test)]
 mod tests;
 pub mod trial;
+mod ward;
 mod workload;
 mod world;
 

@@ -38,6 +38,8 @@ pub struct Nemesis {
     next: u64,
     /// How often it struck.
     pub strikes: u64,
+    /// How often by [`Fault::Rot`].
+    pub(super) rots: u32,
 }
 
 impl Nemesis {
@@ -51,6 +53,7 @@ impl Nemesis {
             reliefs: BTreeMap::new(),
             next: 0,
             strikes: 0,
+            rots: 0,
         }
     }
 
@@ -118,6 +121,7 @@ impl World {
             Fault::FullDisk => self.fill(at, for_ns),
             Fault::FailedWrite | Fault::FailedImage => self.fail_disk(at, kind),
             Fault::Corrupt | Fault::LostWrite | Fault::Misdirected => self.damage(at, kind),
+            Fault::Rot => self.rot(for_ns),
             _ => self.cut_links(kind, at, for_ns),
         }
     }
@@ -183,9 +187,10 @@ impl World {
         self.relieve(for_ns, relief);
     }
 
-    fn black_out(&mut self, for_ns: u64) {
+    /// The power of all servers fails.
+    pub(super) fn black_out(&mut self, for_ns: u64) {
         for at in 0..self.servers.len() {
-            if self.servers[at].core.is_some() {
+            if self.servers[at].core.is_some() || self.servers[at].ward.is_some() {
                 let more_ns = self.nemesis.draw.below(100 * MS);
                 self.crash(at, for_ns + more_ns);
             }

@@ -5,6 +5,7 @@
 //! them shows.
 
 use engine::{buggify::Point, mutant::Mutant};
+use wire::ShardId;
 
 use super::draw::Draw;
 
@@ -74,11 +75,13 @@ pub enum Fault {
     Kill,
     /// No fault: the engine makes choices that are right, and rare otherwise (`engine::buggify`).
     RareChoices,
+    /// Sectors of all servers go bad while they run, as long as a good copy of each is left.
+    Rot,
 }
 
 impl Fault {
     /// Faults that come and go at some moments, which the nemesis chooses from.
-    pub const EVENTS: [Self; 19] = [
+    pub const EVENTS: [Self; 20] = [
         Self::Isolate,
         Self::Split,
         Self::OneWay,
@@ -98,6 +101,7 @@ impl Fault {
         Self::Corrupt,
         Self::LostWrite,
         Self::Misdirected,
+        Self::Rot,
     ];
 }
 
@@ -154,8 +158,10 @@ pub struct Plan {
     pub servers: usize,
     /// From 1 to 3, those of the clients.
     pub shards: u16,
-    /// The lockers' shard, behind all others, if there are any.
+    /// The lockers' shard, behind the clients', if there are any.
     pub lock_shard: Option<u16>,
+    /// The restorers' shard, behind all others, if there are any.
+    pub restore_shard: Option<ShardId>,
     /// Whether there are readers of listings and changes.
     pub reads: bool,
     /// From 1 to 96 for each shard.
@@ -239,7 +245,8 @@ impl Plan {
     pub fn draw(wish: &Wish) -> Self {
         let mut draw = Draw::new(wish.seed, 1);
         let servers = *draw.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 7]);
-        let servers = wish.servers.unwrap_or(servers);
+        let is_six = servers == 7 && Draw::new(wish.seed, 47).chance(400);
+        let servers = wish.servers.unwrap_or(servers - usize::from(is_six));
         let faults = draw_faults(&mut draw, wish.seed, &wish.without);
         let has = |fault| faults.contains(&fault);
         let limits = Limits::draw(&mut draw, has(Fault::SmallLimits));
@@ -272,12 +279,14 @@ impl Plan {
             true => (company.spread(12, 96), company.spread(MS / 16, 4 * MS)),
             false => (few, leisure),
         };
+        let behind_all = ShardId(shards + u16::from(lock_shard.is_some()));
         Self {
             seed: wish.seed,
             operations: wish.operations,
             servers,
             shards,
             lock_shard,
+            restore_shard: company.chance(100).then_some(behind_all),
             reads,
             clients: clients as u32,
             think_ns_max,
@@ -301,9 +310,9 @@ impl Plan {
         }
     }
 
-    /// All shards, the lockers' among them.
+    /// All shards, the lockers' and the restorers' among them.
     pub fn all_shards(&self) -> u16 {
-        self.shards + u16::from(self.lock_shard.is_some())
+        self.shards + u16::from(self.lock_shard.is_some()) + u16::from(self.restore_shard.is_some())
     }
 
     /// Whether the lease clock counts all the time that passes once faults have stopped: servers agree
@@ -312,6 +321,11 @@ impl Plan {
         let uneven = [Fault::Drift, Fault::WildDrift, Fault::ClockJump];
         let refuses = self.rare.contains(&Point::BacklogFull);
         !refuses && !uneven.into_iter().any(|fault| self.has(fault))
+    }
+
+    /// Whether some servers may lose anything that is on their disks.
+    pub fn forsakes(&self) -> bool {
+        self.has(Fault::Corrupt) || self.has(Fault::LostWrite) || self.has(Fault::Misdirected)
     }
 
     /// Whether a fault exists in this world.
@@ -331,7 +345,7 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for fault in Fault::value_variants() {
         // These are drawn apart, and go with any faults.
-        if matches!(fault, Fault::Kill | Fault::RareChoices) {
+        if matches!(fault, Fault::Kill | Fault::RareChoices | Fault::Rot) {
             continue;
         }
         // Every fault is drawn, so that leaving one out leaves the others as they are.
@@ -341,6 +355,9 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     }
     if Draw::new(seed, 31).chance(400) && !without.contains(&Fault::Kill) {
         faults.push(Fault::Kill);
+    }
+    if Draw::new(seed, 37).chance(300) && !without.contains(&Fault::Rot) {
+        faults.push(Fault::Rot);
     }
     if !without.contains(&Fault::RareChoices) {
         faults.push(Fault::RareChoices);
@@ -412,7 +429,7 @@ mod tests {
             let with = plans.iter().filter(|plan| plan.has(*fault)).count();
             assert!(with > 50, "{fault:?} exists in only {with} of 399 worlds");
         }
-        for servers in [1, 2, 3, 4, 5, 7] {
+        for servers in 1..=SERVERS_MAX {
             assert!(plans.iter().any(|plan| plan.servers == servers));
         }
     }

@@ -26,7 +26,7 @@ use super::{
     draw::Draw,
     plan::{Plan, SERVERS_MAX},
     recorder::{Broken, Recorder},
-    server::place_of,
+    server::{after_power_cut, place_of},
     world::World,
 };
 use crate::quorum::quorum;
@@ -233,7 +233,7 @@ impl World {
         if before == Some((term, commit))
             || !is_own
             || !self.promises.draw.chance(COMMITS_TRIED)
-            || self.servers[at].damaged
+            || self.servers[at].forsaken
         {
             return Ok(());
         }
@@ -242,7 +242,7 @@ impl World {
         if said.filter(|said| **said >= (term, commit)).count() >= quorum(self.servers.len()) {
             return Ok(());
         }
-        let found = self.servers[at].after_power_cut(at, &self.plan);
+        let found = after_power_cut(&self.servers[at].log_disk, at, &self.plan);
         let found = found.map_err(|why| format!("server {at} after a power cut: {why}"))?;
         let last = found.shards.get(&shard).map(|found| found.last_index);
         match last >= Some(commit) {
@@ -270,10 +270,10 @@ impl World {
             _ => return Ok(()),
         };
         // What damage has done to a log shows when it is read, and is no broken promise.
-        if !self.promises.draw.chance(tried) || self.servers[at].damaged {
+        if !self.promises.draw.chance(tried) || self.servers[at].forsaken {
             return Ok(());
         }
-        let found = self.servers[at].after_power_cut(at, &self.plan);
+        let found = after_power_cut(&self.servers[at].log_disk, at, &self.plan);
         let found = found.map_err(|why| format!("server {at} after a power cut: {why}"))?;
         let found = found.shards.get(&shard);
         let hard_state = found.map(|found| &found.checkpoint.hard_state);

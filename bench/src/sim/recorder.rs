@@ -191,6 +191,11 @@ impl Shard {
         Some(self.committed.get(at)?.0)
     }
 
+    /// Whether this command is what is committed at an index, from 2 on.
+    pub fn holds(&self, index: Index, command: &[u8]) -> bool {
+        self.committed[index.0 as usize - 2].1 == Digest::of(command)
+    }
+
     /// Where a request was decided, if it was.
     pub fn decided(&self, ticket: u64) -> Option<Index> {
         let (index, term) = self.proposed.get(&ticket)?;

@@ -20,8 +20,9 @@ use engine::{
 use wire::{ClusterId, Member, ServerId, ShardId, Uuid};
 
 use super::{
-    atlas::{Pasts, Ward},
+    atlas::Pasts,
     plan::{ELECTION_TICKS, MS, Plan, TICK_NS},
+    ward::Ward,
 };
 use crate::judge::Row;
 
@@ -65,8 +66,10 @@ pub struct Server {
     lacked_space: bool,
     /// Starts in a row that came to nothing.
     pub failed_starts: u32,
-    /// Whether a storage fault has struck here: what it left may be found much later.
-    pub damaged: bool,
+    /// Whether anything on its disks may be destroyed ([`atlas`](super::atlas)).
+    pub forsaken: bool,
+    /// Where sectors have rotted ([`rot`](super::rot)): in an image of that shard, or else in the log.
+    pub rotten: Vec<Option<ShardId>>,
     /// The repair under way.
     pub ward: Option<Box<Ward>>,
     /// The last writes to its log.
@@ -177,7 +180,8 @@ impl Server {
             struck: false,
             lacked_space: false,
             failed_starts: 0,
-            damaged: false,
+            forsaken: false,
+            rotten: Vec::new(),
             ward: None,
             pasts: Pasts::default(),
             opened_ns: 0,
@@ -202,14 +206,6 @@ impl Server {
     /// Reads the log back, as a start does first.
     pub fn recover(&self, at: usize, plan: &Plan) -> Result<(Log, Recovered), String> {
         recover(&self.log_disk, at, plan)
-    }
-
-    /// What a start would find if the power failed now, and took all that is not durable.
-    pub fn after_power_cut(&self, at: usize, plan: &Plan) -> Result<Recovered, String> {
-        let disk = self.log_disk.clone();
-        disk.set_capacity(None);
-        disk.crash_as(Survival::Nothing, &mut || 0);
-        recover(&disk, at, plan).map(|(_, recovered)| recovered)
     }
 
     /// Opens the shards of a log that is whole, and runs from now on. The error gives the log back.
@@ -358,6 +354,14 @@ impl Server {
         self.write_failed = false;
         self.boot += 1;
     }
+}
+
+/// What a start would find in a server's log if the power failed now, and took all that is not durable.
+pub fn after_power_cut(disk: &MemDisk, at: usize, plan: &Plan) -> Result<Recovered, String> {
+    let disk = disk.clone();
+    disk.set_capacity(None);
+    disk.crash_as(Survival::Nothing, &mut || 0);
+    recover(&disk, at, plan).map(|(_, recovered)| recovered)
 }
 
 fn recover(disk: &MemDisk, at: usize, plan: &Plan) -> Result<(Log, Recovered), String> {

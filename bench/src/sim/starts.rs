@@ -208,6 +208,9 @@ impl World {
             let digest = member.fsm().digest();
             self.recorder.state(*shard, at, index, digest)?;
             self.digest.mix(digest);
+            if self.plan.restore_shard == Some(*shard) {
+                self.restorers.look(index, self.servers[at].rows(*shard))?;
+            }
         }
         Ok(())
     }

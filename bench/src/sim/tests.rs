@@ -42,6 +42,7 @@ fn a_few_seeds_crash_lose_install_and_repair() {
     assert!(counts.faults > 1000, "{counts:?}");
     assert!(counts.repairs > 5, "{counts:?}");
     assert!(counts.installs > 0, "{counts:?}");
+    assert!(counts.rotted > 5 && counts.restores > 0, "{counts:?}");
     // Some need an image or old entries to be fetched, which is rare in runs as short as these.
     let struck: Vec<Point> = buggify::struck().collect();
     assert!(struck.len() > Point::ALL.len() / 2, "only {struck:?}");

@@ -272,6 +272,9 @@ impl World {
             self.judge(shard)?;
         }
         self.judge_locks()?;
+        if let Some(shard) = self.plan.restore_shard {
+            self.counts.restores = self.restorers.judge(self.recorder.shard(shard))?;
+        }
         self.counts.faults = self.nemesis.strikes + self.network.lost;
         self.counts.virtual_ns = self.now_ns;
         let operations = self.clients.histories.iter().flat_map(|h| &h.operations);
@@ -362,7 +365,7 @@ mod tests {
     fn seeds_that_failed_once_pass() {
         for seed in [80, 528, 594] {
             let wish = Wish {
-                without: vec![Fault::Kill, Fault::RareChoices],
+                without: vec![Fault::Kill, Fault::RareChoices, Fault::Rot],
                 ..Wish::of(seed, 1000)
             };
             if let Err(why) = run(&wish) {

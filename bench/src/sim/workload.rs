@@ -136,9 +136,7 @@ impl Mix {
 
     fn value(draw: &mut Draw, no: usize, step: usize, bytes_max: u64) -> String {
         let padding = draw.below(bytes_max) as usize;
-        let mut value = format!("v{no}-{step}:");
-        value.extend(std::iter::repeat_n('x', padding));
-        value
+        format!("v{no}-{step}:") + &"x".repeat(padding)
     }
 
     fn index(draw: &mut Draw, client: &Client, key: &str) -> u64 {

@@ -19,6 +19,7 @@ use super::{
     checks::Checks,
     clients::Clients,
     draw::{Digest, Draw},
+    frames::Frames,
     leases::Leases,
     lockers::Lockers,
     nemesis::Nemesis,
@@ -28,6 +29,7 @@ use super::{
     queue::Queue,
     readers::Readers,
     recorder::{Broken, Recorder},
+    restorers::{RESTORERS, Restorers},
     server::{Server, Writing, begin, perform_file, place_at, place_of, raft_id},
     tenure::Tenure,
 };
@@ -107,6 +109,8 @@ pub enum Happening {
     Lock(usize),
     /// A reader does.
     Read(usize),
+    /// A restorer does.
+    Restore(usize),
     /// A client asks again for what was refused.
     Again(u64),
     /// A request reaches a server.
@@ -141,7 +145,13 @@ pub struct Counts {
     pub repairs: u64,
     /// Those that began while another server repaired itself.
     pub repairs_at_once: u64,
-    /// Those for an image that was lost, where none lay beside it that would do.
+    /// Those with which a majority was under repair.
+    pub repairs_of_most: u64,
+    /// Sectors that rotted on servers that are not forsaken.
+    pub rotted: u64,
+    /// Archives that were restored.
+    pub restores: u64,
+    /// Repairs for an image that was lost, where none lay beside it that would do.
     pub images_lost: u64,
     /// Answers that were held against the model or against time.
     pub judged: u64,
@@ -167,6 +177,9 @@ impl Counts {
         self.installs += other.installs;
         self.repairs += other.repairs;
         self.repairs_at_once += other.repairs_at_once;
+        self.repairs_of_most += other.repairs_of_most;
+        self.rotted += other.rotted;
+        self.restores += other.restores;
         self.images_lost += other.images_lost;
         self.judged += other.judged;
         self.locks += other.locks;
@@ -202,12 +215,14 @@ pub struct World {
     pub(super) lockers: Lockers,
     pub(super) tenure: Tenure,
     pub(super) readers: Readers,
+    pub(super) restorers: Restorers,
     pub(super) disk_draw: Draw,
     pub(super) time_draw: Draw,
     pub(super) digest: Digest,
     pub(super) counts: Counts,
     /// Requests that wait for their answers.
     pub(super) waiting: AHashMap<Ticket, Unanswered>,
+    frames: Frames,
     /// When the last message of each link arrives.
     arrivals: Vec<u64>,
     /// What each server has answered each leader last: (from, to, shard). Only where there are ghosts.
@@ -247,10 +262,12 @@ impl World {
             lockers: Lockers::new(&plan),
             tenure: Tenure::default(),
             readers: Readers::new(&plan),
+            restorers: Restorers::new(&plan),
             disk_draw: Draw::new(plan.seed, 4),
             digest: Digest(plan.seed),
             counts: Counts::default(),
             waiting: AHashMap::new(),
+            frames: Frames::new(plan.seed),
             arrivals: vec![0; plan.servers * plan.servers],
             said: BTreeMap::new(),
             effects,
@@ -273,6 +290,12 @@ impl World {
         }
         for reader in 0..world.readers.len() {
             world.queue.at(200 * MS, Happening::Read(reader));
+        }
+        for restorer in 0..RESTORERS {
+            world.queue.at(
+                (100 + 150 * restorer as u64) * MS,
+                Happening::Restore(restorer),
+            );
         }
         world.queue.at(200 * MS, Happening::Strike);
         world
@@ -358,6 +381,7 @@ impl World {
             Happening::Call(client) => self.call(client),
             Happening::Lock(locker) => self.lock(locker),
             Happening::Read(reader) => self.read(reader),
+            Happening::Restore(restorer) => self.restore(restorer),
             Happening::Again(asking) => self.ask(asking),
             Happening::Asked(at, boot, ticket, shard, request) => {
                 if self.is_up(at, boot) {
@@ -444,6 +468,7 @@ impl World {
         shard: ShardId,
         parcel: Parcel,
     ) -> Result<(), Broken> {
+        self.frames.check(&parcel)?;
         let up = self.servers[to].core.is_some();
         // A message belongs to a connection, which ends with the process; a ghost does not.
         let meant = self.servers[to].boot == boot || self.plan.has(Fault::Ghosts);
@@ -731,9 +756,7 @@ impl World {
 
     /// Gives the disks their work.
     fn submit(&mut self, at: usize, effects: &mut Effects) {
-        let remembers = [Fault::Corrupt, Fault::LostWrite, Fault::Misdirected]
-            .iter()
-            .any(|fault| self.plan.has(*fault));
+        let remembers = self.plan.forsakes();
         for op in effects.log.drain(..) {
             let takes_ns = self.disk_time();
             let server = &mut self.servers[at];

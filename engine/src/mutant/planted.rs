@@ -71,6 +71,7 @@ mutants! {
     ConflictKeptBehindImage: "log matching", "An installed image leaves the entries of another history behind it.";
     DoubtForgotten: "a damaged server does not vote", "A server takes part although its hard state is in doubt.";
     RepairFromAnyLeader: "a repair restores what was acknowledged", "A deposed leader's log repairs a damaged tail.";
+    DamagedGiveNothing: "repaired where a good copy exists", "A server under repair gives no entries to another one.";
     // Consensus.
     VoteBeforeFlush: "one vote in a term", "A vote leaves before it is durable.";
     FollowerAcksBeforeFlush: "durable before acknowledged", "A follower acknowledges entries before they are durable.";
@@ -119,6 +120,7 @@ mutants! {
     SessionEndsEarly: "sessions live for their TTL", "A session ends after half its TTL.";
     LockDelayIgnored: "lock-delay", "A key can be locked again at once after its holder was lost.";
     TxnNotUndone: "linearizable", "A transaction that fails is not undone.";
+    RestoreKeepsKeys: "an archive is restored whole", "A restore leaves the keys behind the archive's last one.";
     TombstoneNotWritten: "indexes never fall", "A deletion leaves no tombstone.";
 }
 

@@ -108,6 +108,8 @@ struct Receiving {
 #[derive(Debug)]
 struct Serving {
     active_ns: u64,
+    /// The image of which it has asked for a piece.
+    pulled: Option<ImageName>,
 }
 
 /// A received image, whole and verified.
@@ -140,9 +142,9 @@ pub struct Images {
     /// How often a follower fell silent over which image. One that is damaged on this disk is given up by
     /// everybody who pulls it.
     silences: (Option<ImageName>, u32),
-    /// The newest image was written because the one before it was in doubt: who falls silent over this one
-    /// too has trouble of its own, such as a full disk.
-    rewritten: bool,
+    /// Images in a row that were begun because the one before was in doubt. Who falls silent over these too may
+    /// have trouble of its own, such as a full disk: each is doubted later than the last.
+    rewrites: u32,
     /// Images whose checkpoint is in the log with their sizes in bytes, oldest first.
     kept: Vec<(ImageName, u64)>,
     /// Images that go when the log is durable so far, oldest first.
@@ -183,7 +185,7 @@ impl Images {
             loaded: None,
             serving: BTreeMap::new(),
             silences: (None, 0),
-            rewritten: false,
+            rewrites: 0,
             kept,
             leaving: VecDeque::new(),
             applied_bytes: 0,
@@ -331,8 +333,8 @@ impl Images {
                 }
             }
             (Purpose::Slice(_) | Purpose::Publish(_), Err(error)) => {
-                // To write one anew is tried once: each try takes the last space from the log.
-                self.rewritten |= self.is_in_doubt();
+                // To write one anew is tried ever more seldom: each try takes the last space from the log.
+                self.rewrites += u32::from(self.is_in_doubt());
                 let name = self.writing.take().map(|writing| writing.name);
                 self.give_up(
                     now_ns,
@@ -400,7 +402,11 @@ impl Images {
     /// go once that is durable.
     pub fn keep(&mut self, name: ImageName, bytes: u64, checkpoint: Lsn) {
         self.image_bytes = bytes;
-        self.rewritten = self.is_in_doubt();
+        self.rewrites = if self.is_in_doubt() {
+            self.rewrites + 1
+        } else {
+            0
+        };
         self.silences = (None, 0);
         // One that was in doubt has been written anew under its name.
         self.kept.retain(|(kept, _)| *kept != name);

@@ -650,7 +650,9 @@ impl Member {
     /// A log read ended; true if it was this shard's.
     pub fn entries_read(&mut self, token: u64, log: &mut Log, effects: &mut Effects) -> bool {
         let Some(at) = self.fetching.iter().position(|(mine, _)| *mine == token) else {
-            return self.repairs.read(self.shard, token, log, effects);
+            return self
+                .repairs
+                .read(self.shard, token, &self.replica, log, effects);
         };
         let (_, wanted) = self.fetching.swap_remove(at);
         match log.finish_read(token) {

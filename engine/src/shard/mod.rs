@@ -40,3 +40,4 @@ pub use open::{
     FIRST_INDEX, FIRST_TERM, OpenError, OpenedShard, ShardSettings, bootstrap_log, open_shards,
 };
 pub use reads::status;
+pub use repair::{same_entries, travelling};

@@ -3,15 +3,16 @@
 //! It asks for the entries that a corrupt record held. They are given only where they are
 //! provably the same ones: the asker names the entry behind the gap, and a log that holds an
 //! entry with that index and term holds the asker's entries before it (log matching, Raft paper
-//! §5.3). For a damaged tail there is no such entry; then only the leader answers, and with all
+//! §5.3); so does one in which they are committed, as far as they are for the asker (§5.4.3).
+//! For a damaged tail there is no such entry; then only the leader answers, and with all
 //! it has: whatever the asker ever acknowledged to it is among that. What is no longer in this
 //! log is in its image, of which the name is given instead: all servers agree on what an image
 //! holds. Who lost an image asks for one that reaches as far; if there is none yet, it is made.
 
 use raft::{GetEntriesContext, Storage, eraftpb::Entry};
-use wire::{EntriesChunk, EntriesFetch, Index, ServerId, ShardId, WireEntry, limits};
+use wire::{EntriesChunk, EntriesFetch, Index, ServerId, ShardId, Term, WireEntry, limits};
 
-use super::event::{Effects, Transfer};
+use super::event::{Effects, Notice, Transfer};
 use crate::{consensus::Replica, log::Log, snapshot::names::ImageName};
 
 /// Answers to damaged peers that wait for the disk, of one shard.
@@ -101,6 +102,7 @@ impl Repairs {
         &mut self,
         shard: ShardId,
         token: u64,
+        replica: &Replica,
         log: &mut Log,
         effects: &mut Effects,
     ) -> bool {
@@ -110,17 +112,14 @@ impl Repairs {
         let (_, to, mut chunk) = self.reading.swap_remove(at);
         match log.finish_read(token) {
             Ok(entries) => {
-                chunk.entries = entries
-                    .into_iter()
-                    .map(|entry| WireEntry {
-                        index: entry.index,
-                        term: entry.term,
-                        kind: u32::from(entry.kind),
-                        data: entry.data,
-                    })
-                    .collect();
+                chunk.entries = entries.into_iter().map(travelling).collect();
             }
             Err(error) => {
+                // They are applied, or they would be in memory: an image will hold them.
+                replica.store().want_image();
+                effects.notices.push(Notice::Warn(format!(
+                    "shard {shard}: entries cannot be read for a damaged peer: {error}"
+                )));
                 chunk.refused = true;
                 chunk.reason = error.to_string();
             }
@@ -154,18 +153,36 @@ fn provable(fetch: &EntriesFetch, replica: &Replica) -> Result<Index, Refusal> {
     if fetch.first < store.first() {
         return Err(Refusal::Compacted(store.first()));
     }
-    if fetch.next_index.0 != 0 {
-        let term = store.term_of(fetch.next_index.0);
-        return if term == Some(fetch.next_term.0) {
-            Ok(fetch.last.min(Index(fetch.next_index.0 - 1)))
-        } else {
-            Err(Refusal::OtherHistory)
-        };
+    if !fetch.is_for_tail() {
+        let behind = store.term_of(fetch.next_index.0).map(Term);
+        // Raft's commit index may speak of entries of this turn, and those that they replace are still here.
+        return same_entries(fetch, behind, replica.applied_index()).ok_or(Refusal::OtherHistory);
     }
     if !replica.is_leader() {
         return Err(Refusal::NotLeader);
     }
     Ok(last_index(replica))
+}
+
+/// Up to which index a log provably holds what a peer's gap held, from its first entry on; `None` if not even
+/// that one, or if no gap is asked for. `behind`: the term that this log has where the entry behind the gap is.
+/// `committed`: up to where its entries are known to be.
+pub fn same_entries(fetch: &EntriesFetch, behind: Option<Term>, committed: Index) -> Option<Index> {
+    let mut last = fetch.last.min(Index(fetch.next_index.0.checked_sub(1)?));
+    if behind != Some(fetch.next_term) {
+        last = last.min(fetch.commit).min(committed);
+    }
+    (fetch.first <= last).then_some(last)
+}
+
+/// An entry of the log, as it goes to a peer.
+pub fn travelling(entry: crate::log::Entry) -> WireEntry {
+    WireEntry {
+        index: entry.index,
+        term: entry.term,
+        kind: u32::from(entry.kind),
+        data: entry.data,
+    }
 }
 
 /// The last entry that may be read. What this very turn has added is not below raft yet; no peer
@@ -177,7 +194,7 @@ fn last_index(replica: &Replica) -> Index {
 fn wire_entry(entry: &Entry) -> WireEntry {
     WireEntry {
         index: Index(entry.index),
-        term: wire::Term(entry.term),
+        term: Term(entry.term),
         kind: entry.get_entry_type() as u32,
         data: entry.data.clone(),
     }

@@ -23,7 +23,7 @@ use crate::{
     sim::{self, Outcome, Wish, shrink},
 };
 
-/// A seed that takes longer than this never ends.
+/// A seed that takes more of a processor than this never ends. By the clock it may take any time on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What a seed came to, or which promise was broken.
@@ -145,13 +145,22 @@ pub fn serve() -> Result<()> {
 /// Ends the process when a seed does not end.
 fn watch(seeds: &mpsc::Receiver<bool>) {
     while let Ok(begun) = seeds.recv() {
-        if begun && seeds.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
-            last_word(&format!(
-                "no end: it takes more than {} s",
-                PATIENCE.as_secs()
-            ));
+        let began = processor_time();
+        while begun && seeds.recv_timeout(PATIENCE / 10) == Err(RecvTimeoutError::Timeout) {
+            if processor_time() - began > PATIENCE {
+                last_word(&format!(
+                    "no end: it takes more than {} s",
+                    PATIENCE.as_secs()
+                ));
+            }
         }
     }
+}
+
+fn processor_time() -> Duration {
+    Duration::from_nanos(
+        crate::process::cpu_ns(std::process::id() as i32).expect("this process runs"),
+    )
 }
 
 fn spell<T: Serialize>(answer: &Answer<T>) -> String {

@@ -76,7 +76,7 @@ pub(super) fn replace(txn: &mut Txn<'_>, index: Index, staged: &mut Staged) -> R
         last = Some(row);
         staged.next()?;
     }
-    while let Some(gone) = held.take_if(|_| true) {
+    while let Some(gone) = held.take_if(|_| !mutant!(RestoreKeepsKeys)) {
         kv::delete(txn, index, gone.key());
     }
     txn.touch::<Kvs>(index);

@@ -9,7 +9,7 @@
 //! all servers agree on that. So one that lies beside the lost one is taken before any peer is asked.
 
 use bytes::Bytes;
-use wire::{ClusterId, ImageChunk, ImageFetch, ServerId, ShardId, limits};
+use wire::{ClusterId, ImageChunk, ImageFetch, Index, ServerId, ShardId, limits};
 
 use crate::{
     io::Disk,
@@ -174,7 +174,14 @@ pub(super) fn install(shard: ShardId, log: &mut Log, meta: ImageMeta) -> Result<
             snapshot_term: meta.term,
             configuration: meta.configuration,
         };
+        let behind = Index(meta.index.0 + 1);
+        let mut ends_of_gaps = log.gaps(shard).into_iter().filter_map(|gap| gap.next);
+        // Terms never fall in one history: this one was given up, which the gap hides from the log.
+        let given_up = ends_of_gaps.any(|(index, term)| index >= behind && term < meta.term);
         log.put_checkpoint(shard, checkpoint);
+        if given_up {
+            log.cut(shard, behind);
+        }
         log::info!(target: "agent.server.log", "the log begins behind another image now: shard={shard} index={}", meta.index);
     }
     Ok(())

@@ -4,8 +4,10 @@
 //! votes nor acknowledges. Until it is whole, the executor that it lives on asks the other servers,
 //! again and again ([`patient`] says for what, and why that is enough). Nothing else happens on that
 //! executor meanwhile: its clients are told why, raft messages for its shards are dropped. Only other
-//! servers under repair are answered, so that a minority may be damaged at once ([`votes`]).
+//! servers under repair are answered, so that all may have gaps at once ([`aid`]), and a minority may
+//! have lost its votes ([`votes`]).
 
+mod aid;
 mod image;
 pub mod patient;
 #[cfg(test)]
@@ -16,7 +18,7 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
-use wire::{ClusterId, EntriesChunk, EntriesFetch, Frame, FrameKind, RequestId, ServerId, ShardId};
+use wire::{ClusterId, EntriesFetch, Frame, FrameKind, ImageFetch, RequestId, ServerId, ShardId};
 
 use super::shell::{Shell, now_ns, transfer_frame};
 use crate::{
@@ -26,6 +28,7 @@ use crate::{
     log::{Log, Recovered},
     shard::{Event, Transfer},
 };
+pub use aid::{Aid, Verified};
 use patient::{Letter, Patient, Question};
 
 /// A question is asked again when no answer was of use for so long.
@@ -70,19 +73,6 @@ pub fn damaged(recovered: &Recovered, shards: &[ShardId]) -> Vec<ShardId> {
         None => true,
     };
     shards.iter().filter(is_damaged).copied().collect()
-}
-
-/// What a server under repair says to another one: its term, and whether it may have forgotten a
-/// later one. What is in the log must be durable.
-pub fn answer(log: &Log, shard: ShardId, fetch: &EntriesFetch) -> EntriesChunk {
-    EntriesChunk {
-        term: log.hard_state(shard).term,
-        refused: true,
-        reason: "this server is under repair itself".to_owned(),
-        round: fetch.round,
-        in_doubt: log.recovered(shard).is_none() || log.hard_state_in_doubt(shard),
-        ..EntriesChunk::default()
-    }
 }
 
 /// Lets a shard's log begin behind a newer whole image that lies beside the lost one. Returns whether
@@ -153,7 +143,7 @@ impl Ward<'_> {
             random_u64(),
             lacks_image,
         );
-        let mut silent_rounds = 0;
+        let (mut silent_rounds, mut verified) = (0, Verified::new());
         self.flush(log)?;
         while !patient.is_whole(log) {
             if self.reach.stopping.get() {
@@ -169,11 +159,13 @@ impl Ward<'_> {
                                 useful |= patient.take(log, self.image_disk, from, letter)?;
                                 self.flush(log)?;
                             }
-                            Post::Question(from, shard, fetch) => {
-                                let chunk = answer(log, shard, &fetch);
-                                let frame = transfer_frame(shard, Transfer::EntriesChunk(chunk));
-                                self.reach.shell.links.send(from, |out| frame.encode(out));
-                                self.reach.shell.links.flush();
+                            Post::Entries(from, shard, fetch) => {
+                                let answer = self.aid(log, &mut verified).entries(shard, &fetch);
+                                self.answer(from, shard, answer);
+                            }
+                            Post::Piece(from, shard, fetch) => {
+                                let answer = self.aid(log, &mut verified).piece(shard, &fetch);
+                                self.answer(from, shard, answer);
                             }
                         }
                     }
@@ -201,6 +193,21 @@ impl Ward<'_> {
     fn flush(&self, log: &mut Log) -> Result<(), String> {
         log.flush_blocking(self.log_disk, now_ns())
             .map_err(|error| error.to_string())
+    }
+
+    fn aid<'a>(&'a self, log: &'a Log, verified: &'a mut Verified) -> Aid<'a> {
+        Aid {
+            log,
+            log_disk: self.log_disk,
+            image_disk: self.image_disk,
+            verified,
+        }
+    }
+
+    fn answer(&self, to: ServerId, shard: ShardId, answer: Transfer) {
+        let frame = transfer_frame(shard, answer);
+        self.reach.shell.links.send(to, |out| frame.encode(out));
+        self.reach.shell.links.flush();
     }
 
     fn ask(&self, shard: ShardId, question: &Question) {
@@ -232,8 +239,10 @@ impl Ward<'_> {
 enum Post {
     /// An answer.
     Letter(ServerId, Letter),
-    /// A question of another server under repair.
-    Question(ServerId, ShardId, EntriesFetch),
+    /// Another server under repair asks for entries.
+    Entries(ServerId, ShardId, EntriesFetch),
+    /// Or for a piece of an image.
+    Piece(ServerId, ShardId, ImageFetch),
 }
 
 /// What arrives for the shards of an executor that does not serve yet.
@@ -271,7 +280,10 @@ impl<'a> Mailbox<'a> {
                     post.push(Post::Letter(from, Letter::Image(chunk, bytes)));
                 }
                 Event::EntriesFetch { from, shard, fetch } => {
-                    post.push(Post::Question(from, shard, fetch));
+                    post.push(Post::Entries(from, shard, fetch));
+                }
+                Event::ImageFetch { from, shard, fetch } => {
+                    post.push(Post::Piece(from, shard, fetch));
                 }
                 // Each request is answered exactly once; no more come while they are refused.
                 Event::Request { .. } | Event::Shutdown => self.kept.push(event),

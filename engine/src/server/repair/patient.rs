@@ -1,7 +1,7 @@
 //! What is asked for a damaged shard, and which answers make it whole?
 //!
 //! - *A gap with entries behind it* is filled by any server that holds the entry behind it (log
-//!   matching, Raft paper §5.3).
+//!   matching, Raft paper §5.3); as far as it is committed, by any that knows so too.
 //! - *What the peers' logs no longer hold* is in their images. Any server's will do: what an image
 //!   holds is committed, and all agree on that. Entries of this log up to there go with it.
 //! - *A damaged tail* is replaced by the leader's log from this server's commit index on (up to
@@ -178,6 +178,7 @@ impl Patient {
                 last: gap.last.unwrap_or(Index(next_index.0 - 1)),
                 next_index,
                 next_term,
+                commit: log.hard_state(self.shard).commit,
                 ..any
             },
             None => any,

@@ -3,6 +3,8 @@
 //! The peers here answer as `shard/repair.rs` does. The server under repair is killed after every
 //! single answer: what it has by then must still be known to be damaged, or be whole.
 
+mod aid;
+
 use bytes::Bytes;
 use wire::{
     ClusterId, Command, EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, Index, Member,

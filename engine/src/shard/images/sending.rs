@@ -16,12 +16,24 @@ impl Images {
     /// Whether the newest image may be damaged: it is written anew.
     pub(super) fn is_in_doubt(&self) -> bool {
         let (image, times) = self.silences;
-        !self.rewritten && image.is_some() && image == self.newest() && times >= SILENCES_MAX
+        let borne = SILENCES_MAX.saturating_pow(1 + self.rewrites);
+        image.is_some() && image == self.newest() && times >= borne
     }
 
     /// A follower was sent a snapshot message, or a damaged peer the name of an image.
     pub fn offered(&mut self, now_ns: u64, to: ServerId) {
-        self.serving.insert(to, Serving { active_ns: now_ns });
+        let serving = Serving {
+            active_ns: now_ns,
+            pulled: None,
+        };
+        let pulled = self
+            .serving
+            .insert(to, serving)
+            .and_then(|before| before.pulled);
+        // A damaged peer never falls silent: it asks again for what it could not use.
+        if pulled.is_some() && pulled == self.newest() {
+            self.gave_up();
+        }
     }
 
     /// A follower that still needs the newest image fell silent over it.
@@ -35,18 +47,20 @@ impl Images {
 
     /// A peer asks for a piece.
     pub fn serve(&mut self, now_ns: u64, to: ServerId, fetch: &ImageFetch, effects: &mut Effects) {
-        if let Some(serving) = self.serving.get_mut(&to) {
-            serving.active_ns = now_ns;
-        }
         let name = ImageName {
             shard: self.shard,
             index: fetch.index,
             term: fetch.term,
         };
+        if let Some(serving) = self.serving.get_mut(&to) {
+            (serving.active_ns, serving.pulled) = (now_ns, Some(name));
+        }
         let mut chunk = ImageChunk {
             index: fetch.index,
             term: fetch.term,
             offset: fetch.offset,
+            // Where its length is not known: no reader takes a piece behind the end.
+            total: fetch.offset,
             ..ImageChunk::default()
         };
         let Some((_, total)) = self.kept.iter().find(|(kept, _)| *kept == name) else {

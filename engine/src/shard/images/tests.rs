@@ -1,6 +1,6 @@
 //! When an image is due, kept and given up; each slip that was found here.
 
-use wire::{Index, Term};
+use wire::{ImageFetch, Index, Term};
 
 use super::*;
 
@@ -200,7 +200,53 @@ fn an_image_that_nobody_can_use_is_written_anew() {
         images.gave_up();
     }
     let due = images.is_due(now_ns, false, false);
-    assert!(!due, "the fault is the follower's");
+    assert!(!due, "the fault may be the follower's");
+    for _ in 0..SILENCES_MAX {
+        images.gave_up();
+    }
+    assert!(
+        images.is_due(now_ns, false, false),
+        "or this disk's once more"
+    );
+}
+
+/// Found by reading: only a follower's silence cast doubt on an image. A server under repair, which asks on and
+/// on, was offered the same damaged one for as long as nobody wrote.
+#[test]
+fn an_image_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
+    let mut images = images(u64::MAX, 100);
+    let fetch = ImageFetch {
+        index: Index(5),
+        term: Term(1),
+        ..ImageFetch::default()
+    };
+    for _ in 0..10 {
+        images.offered(0, ServerId(2));
+    }
+    for _ in 0..SILENCES_MAX {
+        assert!(!images.is_due(0, false, false));
+        images.serve(0, ServerId(2), &fetch, &mut Effects::default());
+        images.offered(0, ServerId(2));
+    }
+    assert!(images.is_due(0, false, false));
+}
+
+/// Found by reading. Of an image that went while a peer pulled it, that peer was told "byte 4096 of 0 bytes": it
+/// refused the frame and ended the connection, with all that raft had under way on it.
+#[test]
+fn the_word_that_an_image_is_gone_can_be_read() {
+    let fetch = ImageFetch {
+        index: Index(4),
+        term: Term(1),
+        offset: 4096,
+        length: 100,
+    };
+    let mut effects = Effects::default();
+    images(1, 0).serve(0, ServerId(2), &fetch, &mut effects);
+    let [(_, _, Transfer::ImageChunk(chunk, _))] = &effects.transfers[..] else {
+        panic!("one answer")
+    };
+    assert!(ImageChunk::decode(&chunk.encode()).unwrap().missing);
 }
 
 #[test]

@@ -1,0 +1,261 @@
+//! How does a server that lost something get it back?
+//!
+//! It asks its peers as in production: the questions are those of [`Patient`], the answers to others under
+//! repair those of [`Aid`]; only the mailbox is the simulator's.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use engine::{
+    log::{Log, Recovered},
+    server::repair::{
+        Aid, Verified, damaged,
+        patient::{Letter, Patient, Question},
+    },
+    shard::Transfer,
+};
+use wire::{ServerId, ShardId, Term};
+
+use super::{
+    atlas::Pasts,
+    plan::MS,
+    recorder::Broken,
+    server::{configuration, raft_id, shards},
+    world::{Happening, Parcel, World},
+};
+use crate::quorum::quorum;
+
+/// Between two rounds of questions of a damaged server, ns.
+const ROUND_NS: u64 = 20 * MS;
+
+/// A server that repairs its log, or fetches an image.
+pub struct Ward {
+    log: Log,
+    recovered: Recovered,
+    /// Shards that are still to be repaired, the present one first.
+    shards: VecDeque<ShardId>,
+    patient: Patient,
+    /// The last term in which somebody had been elected when it began to ask.
+    newest: Term,
+    /// Who has answered a question about the present shard.
+    heard: BTreeSet<ServerId>,
+    verified: Verified,
+}
+
+impl World {
+    /// A server whose log is damaged, or of which an image is lost, repairs that before it takes part.
+    pub(super) fn admit(
+        &mut self,
+        at: usize,
+        mut log: Log,
+        recovered: Recovered,
+        lost_image: Option<ShardId>,
+    ) -> Result<(), Broken> {
+        if !self.servers[at].forsaken && !self.servers[at].rotten.contains(&lost_image) {
+            return Err(format!(
+                "server {at} finds its log or the image of {lost_image:?} damaged, and nothing has damaged it: {:?}",
+                recovered.report.corrupt
+            ));
+        }
+        // What a repair writes is not among them, and would seem to have been there before.
+        self.servers[at].pasts = Pasts::default();
+        self.counts.repairs += 1;
+        self.counts.images_lost += u64::from(lost_image.is_some());
+        let others = self
+            .servers
+            .iter()
+            .filter(|server| server.ward.is_some())
+            .count();
+        self.counts.repairs_at_once += u64::from(others > 0);
+        self.counts.repairs_of_most += u64::from(others + 1 >= quorum(self.servers.len()));
+        self.tell(|| format!("server {at} repairs its log, or an image: {lost_image:?}"));
+        let shards: VecDeque<ShardId> = match lost_image {
+            Some(shard) => [shard].into(),
+            None => damaged(&recovered, &shards(&self.plan)).into(),
+        };
+        let patient = Patient::new(
+            shards[0],
+            raft_id(at),
+            &configuration(&self.plan),
+            &mut log,
+            self.nemesis.draw.next(),
+            lost_image.is_some(),
+        );
+        let newest = self.recorder.shard(shards[0]).newest_term();
+        self.servers[at].ward = Some(Box::new(Ward {
+            log,
+            recovered,
+            shards,
+            patient,
+            newest,
+            heard: BTreeSet::new(),
+            verified: Verified::new(),
+        }));
+        self.flush(at)?;
+        self.round(at)
+    }
+
+    /// Asks the peers, and again after a while.
+    pub(super) fn round(&mut self, at: usize) -> Result<(), Broken> {
+        let server = &mut self.servers[at];
+        let boot = server.boot;
+        let Some(ward) = &mut server.ward else {
+            return Ok(());
+        };
+        ward.patient.round_over(&server.image_disk)?;
+        let said = match self.plan.tell {
+            true => ward.patient.describe(&ward.log),
+            false => String::new(),
+        };
+        self.tell(|| format!("server {at} is under repair: {said}"));
+        self.queue
+            .at(self.now_ns + ROUND_NS, Happening::Round(at, boot));
+        self.inquire(at);
+        Ok(())
+    }
+
+    fn inquire(&mut self, at: usize) {
+        let Some(ward) = &self.servers[at].ward else {
+            return;
+        };
+        let shard = ward.shards[0];
+        match ward.patient.question(&ward.log) {
+            Question::Entries(fetch) => {
+                for to in (0..self.servers.len()).filter(|to| *to != at) {
+                    let parcel = Parcel::EntriesFetch(fetch.clone());
+                    self.send(at, raft_id(to), shard, parcel);
+                }
+            }
+            Question::Image(from, fetch) => {
+                let parcel = Parcel::Transfer(Transfer::ImageFetch(fetch));
+                self.send(at, from, shard, parcel);
+            }
+        }
+    }
+
+    fn flush(&mut self, at: usize) -> Result<(), Broken> {
+        let clock_ns = self.servers[at].clock_ns(self.now_ns);
+        let server = &mut self.servers[at];
+        let Some(ward) = &mut server.ward else {
+            return Ok(());
+        };
+        let flushed = ward.log.flush_blocking(&server.log_disk, clock_ns);
+        // To be asked each time: what strikes this flush may be missed by the next one.
+        let excused = server.is_excused();
+        let Err(failure) = flushed else {
+            return Ok(());
+        };
+        // As the process does, it stops and says why; somebody starts it again.
+        if !excused {
+            return Err(format!("server {at} cannot flush its repair: {failure}"));
+        }
+        self.tell(|| format!("server {at} stops its repair: {failure}"));
+        self.servers[at].kill();
+        self.start_again(at);
+        Ok(())
+    }
+
+    /// What a server under repair answers, if this is a question.
+    fn aid(&mut self, at: usize, shard: ShardId, parcel: &Parcel) -> Option<Transfer> {
+        let server = &mut self.servers[at];
+        let ward = server.ward.as_deref_mut()?;
+        let mut aid = Aid {
+            log: &ward.log,
+            verified: &mut ward.verified,
+            log_disk: &server.log_disk,
+            image_disk: &server.image_disk,
+        };
+        match parcel {
+            Parcel::EntriesFetch(fetch) => Some(aid.entries(shard, fetch)),
+            Parcel::Transfer(Transfer::ImageFetch(fetch)) => Some(aid.piece(shard, fetch)),
+            _ => None,
+        }
+    }
+
+    /// Something arrives at a server that does not serve.
+    pub(super) fn arrive_at_patient(
+        &mut self,
+        from: ServerId,
+        at: usize,
+        shard: ShardId,
+        parcel: Parcel,
+    ) -> Result<(), Broken> {
+        if let Some(answer) = self.aid(at, shard, &parcel) {
+            self.send(at, from, shard, Parcel::Transfer(answer));
+            return Ok(());
+        }
+        let server = &mut self.servers[at];
+        let Some(ward) = server.ward.as_mut().filter(|ward| ward.shards[0] == shard) else {
+            return Ok(());
+        };
+        let letter = match parcel {
+            Parcel::Transfer(Transfer::EntriesChunk(chunk)) => Letter::Entries(chunk),
+            Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => Letter::Image(chunk, bytes),
+            // As a network would, it drops the rest.
+            _ => return Ok(()),
+        };
+        let said = match self.plan.tell {
+            true => format!("{letter:?}"),
+            false => String::new(),
+        };
+        if matches!(letter, Letter::Entries(_)) {
+            ward.heard.insert(from);
+        }
+        let images = &server.image_disk;
+        let useful = ward.patient.take(&mut ward.log, images, from, letter)?;
+        let whole = ward.patient.is_whole(&ward.log);
+        self.tell(|| format!("server {at}, useful: {useful}, whole: {whole}: {said}"));
+        self.flush(at)?;
+        if self.servers[at].ward.is_none() {
+            return Ok(());
+        }
+        if whole {
+            return self.next_shard(at);
+        }
+        if useful {
+            self.inquire(at);
+        }
+        Ok(())
+    }
+
+    fn next_shard(&mut self, at: usize) -> Result<(), Broken> {
+        let Some(mut ward) = self.servers[at].ward.take() else {
+            return Ok(());
+        };
+        if let Some(shard) = ward.shards.pop_front()
+            && let Some(found) = ward.log.recovered(shard)
+        {
+            let state = found.checkpoint.hard_state;
+            let followed = ward.patient.leader().map(|(_, term)| term);
+            // The first rule of `engine::server::repair::votes`: one who is silent may know of a later leader.
+            if followed.is_some() && ward.heard.len() + 1 < self.servers.len() {
+                return Err(format!(
+                    "shard {shard}: server {at} takes the log of a leader before all voters have answered"
+                ));
+            }
+            self.promises
+                .repaired(at, shard, state, followed, ward.newest)?;
+            ward.recovered.shards.insert(shard, found);
+        }
+        let Some(next) = ward.shards.front() else {
+            let Ward { log, recovered, .. } = *ward;
+            return self.open(at, log, recovered);
+        };
+        ward.newest = self.recorder.shard(*next).newest_term();
+        ward.heard.clear();
+        ward.verified.clear();
+        let configuration = configuration(&self.plan);
+        let round = self.nemesis.draw.next();
+        ward.patient = Patient::new(
+            *next,
+            raft_id(at),
+            &configuration,
+            &mut ward.log,
+            round,
+            false,
+        );
+        self.servers[at].ward = Some(ward);
+        self.flush(at)?;
+        self.inquire(at);
+        Ok(())
+    }
+}
