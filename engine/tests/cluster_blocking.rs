@@ -13,7 +13,7 @@ use std::{
 use crate::cluster::{
     PATIENCE, check,
     frames::{Raw, frame},
-    group::Group,
+    group::{Group, STEADY},
     http::{Answer, Http},
     server::Server,
     wait_for,
@@ -184,6 +184,7 @@ fn deletes_wake_those_who_lose_something() {
     // It is there no longer: deleting it again changes nothing.
     let again = Waiter::start(server, "d/a");
     let above = Waiter::start(server, "d?recurse");
+    wait_for_waiters(server, 8);
     delete(server, "d/a");
     delete(server, "d/b?recurse");
     let [key, under, beside, missing, empty] = sleeping;
@@ -221,12 +222,13 @@ fn waits_end_with_what_there_is() {
         "they came early"
     );
     let begun = Instant::now();
-    let future = Waiter::with_index(server, "t?wait=1s", now + 1_000_000);
+    // Long enough for three writes on a busy machine.
+    let future = Waiter::with_index(server, "t?wait=3s", now + 1_000_000);
     for value in 2..5 {
         put(server, "t", &value.to_string());
     }
     let answer = future.answer();
-    assert!(begun.elapsed() >= Duration::from_secs(1), "it came early");
+    assert!(begun.elapsed() >= Duration::from_secs(3), "it came early");
     assert_eq!(
         (answer.status, index(&answer)),
         (200, index_of(server, "t"))
@@ -248,7 +250,7 @@ fn waits_end_with_what_there_is() {
 /// In the other modes the leader is asked, where the waiter then is; `stale` ones stay.
 #[test]
 fn through_a_follower_and_stale_at_one() {
-    let group = Group::formed(3, &[]);
+    let group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     let follower = &group[(leader + 1) % 3];
     put(follower, "f", "1");
@@ -348,7 +350,7 @@ fn read_status(stream: &mut TcpStream) -> String {
 #[test]
 fn all_of_many_are_answered() {
     const WAITERS: usize = 2_000;
-    let group = Group::formed(3, &["-executors=2"]);
+    let group = Group::formed(3, &[STEADY, "-executors=2"]);
     let leader = group.wait_for_leader();
     let follower = &group[(leader + 1) % 3];
     put(follower, "many", "1");
@@ -370,10 +372,11 @@ fn all_of_many_are_answered() {
 /// and at the leader that it asked for them.
 #[test]
 fn those_who_leave_give_up_their_places() {
-    let group = Group::formed(3, &["-executors=2"]);
+    let group = Group::formed(3, &[STEADY, "-executors=2"]);
     let leader = group.wait_for_leader();
     let follower = (leader + 1) % 3;
     put(&group[leader], "left", "1");
+    group.wait_for_equal_states();
     let path = format!("left?index={}", index_of(&group[leader], "left"));
     for how in [Shutdown::Both, Shutdown::Write] {
         let at_leader = http_waiters(group[leader].http_address(), &path, 20);
@@ -416,7 +419,7 @@ fn waiting_query(key: &'static str, index: u64, mode: ReadMode) -> bytes::Bytes 
 /// in use is refused, the end of the connection frees all.
 #[test]
 fn native_clients_wait_cancel_and_leave() {
-    let group = Group::formed(3, &[]);
+    let group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     put(&group[leader], "n", "1");
     let before = index_of(&group[leader], "n");

@@ -74,6 +74,16 @@ impl Waiter {
     }
 }
 
+/// Waits until the leader and the agent have both written what they know of a sole server's node.
+fn wait_for_own_node(server: &Server) {
+    wait_for("the server is in its catalog", || {
+        let found = get(server, "/v1/health/service/consul").json();
+        let alive = found[0]["Checks"][0]["Status"] == "passing";
+        let told = found[0]["Node"]["TaggedAddresses"]["lan_ipv4"].is_string();
+        check(alive && told, || found.to_string())
+    });
+}
+
 fn wait_for_waiters(server: &Server, count: usize) {
     wait_for(&format!("{count} waiters"), || {
         let found = server.metric("curia.waiters");
@@ -279,6 +289,7 @@ fn refusals_have_consuls_statuses_and_texts() {
 fn a_change_wakes_those_whose_result_it_changes() {
     let group = Group::formed(1, &[]);
     let server = &group[0];
+    wait_for_own_node(server);
     register(server, instance("web", "passing"));
     register(server, instance("db", "passing"));
     let woken = || server.metric("curia.waiters_woken");
@@ -378,6 +389,7 @@ fn a_critical_check_ends_the_sessions_that_are_bound_to_it() {
 #[test]
 fn the_catalog_outlives_its_servers() {
     let mut group = Group::formed(1, &[]);
+    wait_for_own_node(&group[0]);
     register(&group[0], instance("web", "passing"));
     register(&group[0], instance("gone", "passing"));
     let gone = json!({"Node": "gone-node"});

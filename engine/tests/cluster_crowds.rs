@@ -8,7 +8,7 @@ use std::{
 use crate::cluster::{
     PATIENCE, check,
     frames::{Raw, frame},
-    group::Group,
+    group::{Group, STEADY},
     server::Server,
     wait_for,
 };
@@ -41,7 +41,7 @@ fn lines_with(server: &Server, text: &str) -> usize {
 #[test]
 fn a_server_that_is_started_again_gets_in_through_idle_connections() {
     raise_descriptor_limit();
-    let mut group = Group::formed(3, &[]);
+    let mut group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     let follower = group.followers()[0];
     let address = group[leader].server_address();

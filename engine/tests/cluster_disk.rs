@@ -7,7 +7,13 @@ use std::{
 };
 
 use crate::cluster::{
-    check, group::Group, http::Row, load::Load, mounts::SmallDisk, server::Server, wait_for,
+    check,
+    group::{Group, STEADY},
+    http::Row,
+    load::Load,
+    mounts::SmallDisk,
+    server::Server,
+    wait_for,
 };
 
 // ---------------------------------------------------------------- full
@@ -161,7 +167,7 @@ fn full_and_back_on(mut group: Group, disk: Option<SmallDisk>, flags: &[&str]) {
 
 #[test]
 fn a_follower_with_a_full_disk_holds_up_nobody_and_catches_up() {
-    let mut group = Group::new(3, &[]);
+    let mut group = Group::new(3, &[STEADY]);
     let Some(disk) = half_full(&group) else {
         return;
     };
@@ -315,11 +321,7 @@ fn flip(file: &Path, offset: u64) {
 /// Writes enough for a few segments.
 fn fill(server: &Server, keys: usize, bytes: usize) {
     for key in 0..keys {
-        let answer = server
-            .http()
-            .put(&format!("/v1/kv/fill/{key:04}"), &vec![b'f'; bytes])
-            .unwrap();
-        assert!(answer.is_true(), "{} {}", answer.status, answer.text());
+        server.put_through_elections(&format!("/v1/kv/fill/{key:04}"), &vec![b'f'; bytes]);
     }
 }
 
@@ -446,6 +448,40 @@ fn two_of_five_with_damaged_tails_come_back_together() {
         group[*at].wait_for_log("repaired: ");
     }
     assert_eq!(group.wait_for_equal_states().len(), 40);
+}
+
+/// Servers under repair gave each other nothing. With one bad sector each, unseen until all were started again,
+/// none came back, though two good copies of every entry were left.
+#[test]
+fn servers_that_are_all_damaged_make_each_other_whole() {
+    let mut group = Group::formed(3, &[]);
+    let value = |key: usize| format!("<value {key}>").repeat(100);
+    for key in 0..30 {
+        wait_for("a key is written", || {
+            let answer = group[0]
+                .http()
+                .put(&format!("/v1/kv/{key}"), value(key).as_bytes());
+            let answer = answer.map_err(|why| format!("{why:?}"))?;
+            check(answer.is_true(), || answer.text())
+        });
+        // No two of them in one batch, on any server.
+        group.wait_for_equal_states();
+    }
+    for at in 0..3 {
+        group[at].kill();
+        let segment = group[at].segments()[0].clone();
+        let (bytes, value) = (fs::read(&segment).unwrap(), value(5 + 8 * at));
+        let place = bytes
+            .windows(20)
+            .position(|found| value.as_bytes().starts_with(found));
+        flip(&segment, place.expect("it is in the log") as u64);
+    }
+    group.start_all();
+    for at in 0..3 {
+        group[at].wait_for_log("repaired: ");
+    }
+    put(&group, 0, "after");
+    assert_eq!(group.wait_for_equal_states().len(), 31);
 }
 
 /// A server refused to start for a bit of its image, though its peers had others.

@@ -113,11 +113,7 @@ fn images_under_load_and_kills_lose_nothing() {
 /// Values that make an image of many pieces.
 fn fill(group: &Group, at: usize, round: u8) {
     for key in 0..120 {
-        let answer = group[at]
-            .http()
-            .put(&format!("/v1/kv/fill/{key}"), &vec![round; 200_000])
-            .unwrap();
-        assert!(answer.is_true(), "{} {}", answer.status, answer.text());
+        group[at].put_through_elections(&format!("/v1/kv/fill/{key}"), &vec![round; 200_000]);
     }
 }
 

@@ -375,6 +375,13 @@ fn a_wiped_server_stays_outside_until_it_is_added() {
     for server in &mut group.servers {
         server.kill();
     }
+    let times_said = |server: &Server| {
+        server
+            .log_text()
+            .matches("is not in the peer set of cluster")
+            .count()
+    };
+    let before = times_said(&group[wiped]);
     group[wiped].start();
     group[wiped].wait_for_log("found 1 of 3 servers expected");
     for at in (0..3).filter(|at| *at != wiped) {
@@ -382,6 +389,9 @@ fn a_wiped_server_stays_outside_until_it_is_added() {
     }
     let others = [(wiped + 1) % 3, (wiped + 2) % 3];
     first_write(&group[others[0]]);
+    wait_for("it finds the cluster in this start too", || {
+        check(times_said(&group[wiped]) > before, || "not yet".to_owned())
+    });
     stays_outside(&group[wiped]);
 }
 

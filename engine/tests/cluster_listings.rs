@@ -11,7 +11,7 @@ use std::{
 use crate::cluster::{
     check,
     frames::{Raw, frame},
-    group::Group,
+    group::{Group, STEADY},
     server::Server,
     wait_for,
 };
@@ -85,7 +85,7 @@ fn settled(server: &Server) -> usize {
 #[test]
 fn clients_that_do_not_read_cost_no_server_more_than_their_windows() {
     const CLIENTS: usize = 24;
-    let group = Group::formed(3, &["-executors=2"]);
+    let group = Group::formed(3, &[STEADY, "-executors=2"]);
     let leader = group.wait_for_leader();
     let follower = group.followers()[0];
     fill(&group[leader]);
@@ -220,7 +220,7 @@ fn reply(raw: &mut Raw) -> (u64, bool, usize) {
 /// when its asker says that it is gone: nothing waits for ever then.
 #[test]
 fn a_forwarded_listing_waits_for_credit_and_ends_with_its_asker() {
-    let group = Group::formed(3, &[]);
+    let group = Group::formed(3, &[STEADY]);
     let leader = &group[group.wait_for_leader()];
     fill(leader);
     let mut raw = peer(leader);

@@ -11,7 +11,7 @@ use std::{
 
 use crate::cluster::{
     check,
-    group::Group,
+    group::{Group, STEADY},
     http::{Answer, Http},
     wait_for,
 };
@@ -446,7 +446,7 @@ fn files_of(archive: &[u8]) -> Vec<(String, u64)> {
 /// and whoever waits for anything looks again.
 #[test]
 fn gotchas_20_and_21_an_archive_has_three_files_and_restores_all_but_the_servers() {
-    let group = Group::formed(3, &[]);
+    let group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     let http = group[leader].http();
     let put = |path: &str, body: &str| http.put(path, body.as_bytes()).expect("an answer");
@@ -595,11 +595,11 @@ fn gotcha_19_autopilots_health_is_429_while_somebody_is_not_well() {
         http.get("/v1/operator/autopilot/health")
             .expect("an answer")
     };
-    wait_for("all are well", || {
+    let all = wait_for("all are well", || {
         let all = health();
-        check(all.status == 200, || all.text().to_owned())
+        check(all.status == 200, || all.text().to_owned())?;
+        Ok(all.json())
     });
-    let all = health().json();
     assert_eq!(
         (&all["Healthy"], &all["FailureTolerance"]),
         (&json!(true), &json!(1))
@@ -612,11 +612,11 @@ fn gotcha_19_autopilots_health_is_429_while_somebody_is_not_well() {
         http.get("/v1/operator/autopilot/health")
             .expect("an answer")
     };
-    wait_for("the silence is noticed", || {
+    let rest = wait_for("the silence is noticed", || {
         let rest = health();
-        check(rest.status == 429, || rest.text().to_owned())
+        check(rest.status == 429, || rest.text().to_owned())?;
+        Ok(rest.json())
     });
-    let rest = health().json();
     assert_eq!(
         (&rest["Healthy"], &rest["FailureTolerance"]),
         (&json!(false), &json!(0))

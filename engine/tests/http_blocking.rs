@@ -118,8 +118,10 @@ fn a_change_and_a_timeout_are_answered_as_any_read() {
     let server = Server::start();
     server.put("/v1/kv/k", "1");
     let mut changed = asking(&server, "/v1/kv/k?index=11&raw");
-    let mut missing = asking(&server, "/v1/kv/gone?index=11&wait=50ms");
-    let answer = missing.read();
+    // Too short a wait to be sure of seeing it under way.
+    let begun = std::time::Instant::now();
+    let answer = server.get("/v1/kv/gone?index=11&wait=50ms");
+    assert!(begun.elapsed().as_millis() >= 50, "it came early");
     assert_eq!(answer.outcome(), (404, ""));
     assert_eq!(answer.header("X-Consul-Index"), Some("11"));
     server.put("/v1/kv/k", "2");

@@ -388,9 +388,9 @@ fn a_slow_header_is_408() {
 fn a_trickling_header_is_408_although_bytes_keep_coming() {
     let server = Server::with(hurried(), |_| {});
     let mut client = server.client();
+    client.send(b"GET /v1/kv/a HTTP/1.1\r\n");
     let mut trickle = client.stream.try_clone().unwrap();
     let trickling = std::thread::spawn(move || {
-        let _ = trickle.write_all(b"GET /v1/kv/a HTTP/1.1\r\n");
         while trickle.write_all(b"X: y\r\n").is_ok() {
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -417,7 +417,13 @@ fn a_slow_body_is_408_and_gives_its_bytes_back() {
 
 #[test]
 fn a_client_that_does_not_take_its_answer_is_cut_off() {
-    let server = Server::with(hurried(), |state| state.batch_rows = 1);
+    // Only the answer is hurried: not the 20 MB that are written first.
+    let limits = HttpLimits {
+        write_timeout: hurried().write_timeout,
+        linger_timeout: hurried().linger_timeout,
+        ..HttpLimits::default()
+    };
+    let server = Server::with(limits, |state| state.batch_rows = 1);
     for at in 0..40 {
         server.put(&format!("/v1/kv/big{at:02}"), vec![b'x'; 500_000]);
     }

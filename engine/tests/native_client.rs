@@ -13,6 +13,7 @@ use std::{
 };
 
 use crate::fake_server::{Conversation, FakeServer};
+use crate::http_support::eventually;
 use bytes::Bytes;
 use engine::client::{Client, ClientError, ClientOptions, PutOptions, blocking};
 use futures_lite::{StreamExt, stream::iter};
@@ -609,7 +610,8 @@ fn a_write_that_timed_out_before_it_left_never_arrives() {
     let log = Arc::clone(&seen);
     on_executor(async move || {
         let options = ClientOptions {
-            request_timeout: Duration::from_millis(300),
+            // The first and the last write must be answered within it.
+            request_timeout: Duration::from_secs(2),
             ..options(&[address])
         };
         let client = Client::connect(options).await.unwrap();
@@ -741,6 +743,7 @@ fn waiting_for_a_place_ends_with_the_timeout() {
         );
         assert!(second.is_err());
     });
+    eventually("the server reads", || !seen.lock().unwrap().is_empty());
     assert_eq!(seen.lock().unwrap()[0], "got first");
 }
 

@@ -16,6 +16,10 @@ const ADDRESSES_PER_TEST: u8 = 8;
 /// Tests whose addresses differ in the last octet only.
 const BLOCKS: u32 = 255 / ADDRESSES_PER_TEST as u32;
 
+/// For tests that need one leader throughout: it may stand still for more than a second. The first
+/// election takes that much longer.
+pub const STEADY: &str = "-set=performance.raft_multiplier=3";
+
 /// Servers of one test, on addresses that no other test uses.
 pub struct Group {
     pub servers: Vec<Server>,

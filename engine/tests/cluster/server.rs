@@ -64,6 +64,17 @@ impl Server {
         Http::new(self.http_address(), PATIENCE)
     }
 
+    /// Writes what may be written twice: again if a busy host cost the leader its place meanwhile.
+    pub fn put_through_elections(&self, path: &str, value: &[u8]) {
+        wait_for(path, || {
+            let answer = self.http().put(path, value).expect("an answer");
+            let text = answer.text();
+            super::check(!text.contains("leadership lost"), || text.clone())?;
+            assert!(answer.is_true(), "{path}: {} {text}", answer.status);
+            Ok(())
+        });
+    }
+
     /// Where the server's temporary files go (`-dev`).
     pub fn temporary(&self) -> &Path {
         &self.temporary

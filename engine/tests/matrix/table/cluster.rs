@@ -206,7 +206,8 @@ fn itself() -> Vec<Row> {
             "/v1/operator/autopilot/configuration",
             "/v1/operator/autopilot/configuration",
         )
-        .json("{\"MinQuorum\": 3}")
+        // For the next row: a server that stands still on a busy machine is not ill.
+        .json("{\"MinQuorum\": 3, \"LastContactThreshold\": \"1h\"}")
         .gives(200, "true")
         .writes("operator = \"$A\"", "'operator:write'")
         .refuses_body(
