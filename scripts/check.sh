@@ -1,8 +1,6 @@
 #!/usr/bin/env bash
-# Format, lints, builds, benchmark smoke, simulator, tests, clients of others: what has to pass before a commit
-# lands. Stages that only want processors run beside those that mostly wait; their output is shown at their end.
-# The tests replay the fuzzers' corpora. `scripts/fuzz smoke` looks for more: its build alone, of all that is
-# instrumented, would take a fifth of the check's 40 minutes.
+# Format, lints, builds, benchmark smoke, simulator, fuzzers, tests, clients of others: what has to pass before a
+# commit lands. Stages that only want processors run beside those that mostly wait; their output is shown at their end.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -47,6 +45,8 @@ command -v cc >/dev/null || { echo "a C compiler (cc) is needed: apt-get install
 export CARGO_INCREMENTAL=0
 # A panic names its line without them.
 export CARGO_PROFILE_DEV_DEBUG=false
+# What is inlined is compiled once more for each unit, and two cores have no use for sixteen.
+export CARGO_PROFILE_DEV_CODEGEN_UNITS=4
 
 stage format cargo fmt --all -- --check
 # What the README builds. The workspace as a whole has the simulator's planted faults compiled in.
@@ -58,16 +58,19 @@ stage lints cargo test --workspace --all-targets --no-run
 # The programs that the tests use serve for the rest, too: they are optimised, have every assertion on, and
 # simulate a fifth slower than a release, whose build would take longer than that.
 curia_bench=target/debug/curia-bench
-aside simulator nice $curia_bench simulate --seeds 5000 --operations 1000
+aside simulator nice -n 15 $curia_bench simulate --seeds 5000 --operations 1000
+# Ahead of the simulator: the tests wait for their build, which holds cargo's lock.
+aside fuzzers nice -n 8 scripts/fuzz smoke
 stage smoke $curia_bench smoke
 # A harness that finds nothing may be blind: these are planted for it, some for each part of it.
 stage mutants $curia_bench mutants --seeds 300 --operations 400 --control 0 --no-report --only \
-  AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd,VoteNotWritten,VoteFreedWithSegment,VoteBeforeFlush,FollowerAcksBeforeFlush,LeaderCountsUnflushed,TermForgottenAtStart,AllCommittedAtStart,CommitOfOlderTerm,VoteInSilence,NoCheckQuorum,LeaseFromReceipt,ReadWithoutRound,FollowerAnswersDefault,ImageNamedEarly,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,WokenForNothing,ApplyOutOfOrder,DigestBeforeSettled,CasIgnoresIndex,LockTakenTwice,SessionKeepsLocks,SessionEndsEarly,TxnNotUndone,TombstoneNotWritten
+  AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd,VoteNotWritten,VoteFreedWithSegment,VoteBeforeFlush,FollowerAcksBeforeFlush,LeaderCountsUnflushed,TermForgottenAtStart,AllCommittedAtStart,CommitOfOlderTerm,VoteInSilence,NoCheckQuorum,LeaseFromReceipt,ReadWithoutRound,FollowerAnswersDefault,ImageNamedEarly,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,WokenForNothing,ApplyOutOfOrder,DigestBeforeSettled,CasIgnoresIndex,LockTakenTwice,SessionKeepsLocks,SessionEndsEarly,TxnNotUndone,TombstoneNotWritten,DamagedGiveNothing,RestoreKeepsKeys
 # Without the faults that damage or unplug disks: those are for the long runs.
 stage nemesis $curia_bench nemesis --kills 50 --no-report \
   --faults kill,pause,cut,one-way,loss,delay,throttle,full,clock,wipe
 stage tests scripts/tests
 stage clients scripts/clients
+finish fuzzers
 finish simulator
 echo
 echo "all stages passed in $((SECONDS / 60)) min $((SECONDS % 60)) s"
