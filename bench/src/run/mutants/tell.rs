@@ -57,6 +57,8 @@ const CHECKERS: &[(&str, &str)] = &[
     ("no liveness", "liveness"),
     ("is acknowledged at index", "acknowledged is decided"),
     ("was refused as if", "refused is not done"),
+    ("restores:", "restores"),
+    ("on the wire", "frames"),
     ("carried out twice", "carried out once"),
     ("answered twice", "answered once"),
     ("slept through", "watches"),
