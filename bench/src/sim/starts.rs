@@ -171,8 +171,10 @@ impl World {
                 return Err(format!("server {at} does not open: {why}"));
             };
             let images = &server.image_disk;
-            if !repair::adopt_image(shard, CLUSTER, &mut log, &mut recovered, images)? {
-                return self.admit(at, log, recovered, Some(shard));
+            match repair::adopt_image(shard, CLUSTER, &mut log, &mut recovered, images) {
+                Ok(true) => {}
+                Ok(false) => return self.admit(at, log, recovered, Some(shard)),
+                Err(why) => return self.repair_failed(at, &why),
             }
             self.tell(|| format!("server {at} takes a newer image: {why}"));
             let clock_ns = self.servers[at].clock_ns(self.now_ns);

@@ -360,6 +360,15 @@ mod tests {
         assert_eq!(verdict(done, Place::At(2)).violations.len(), 1);
     }
 
+    /// A failure that was planted in the disk of images struck during a repair. The server stopped, as it should,
+    /// and that was taken for a broken promise.
+    #[test]
+    fn a_repair_may_stop_for_a_planted_failure() {
+        for seed in [13_275, 15_332] {
+            run(&Wish::of(seed, 1000)).expect("it is started again");
+        }
+    }
+
     /// Seeds that found something once; `perf-reports/reliability/TRACK.md` tells their stories.
     #[test]
     fn seeds_that_failed_once_pass() {

@@ -101,7 +101,9 @@ impl World {
         let Some(ward) = &mut server.ward else {
             return Ok(());
         };
-        ward.patient.round_over(&server.image_disk)?;
+        if let Err(why) = ward.patient.round_over(&server.image_disk) {
+            return self.repair_failed(at, &why);
+        }
         let said = match self.plan.tell {
             true => ward.patient.describe(&ward.log),
             false => String::new(),
@@ -140,13 +142,16 @@ impl World {
         };
         let flushed = ward.log.flush_blocking(&server.log_disk, clock_ns);
         // To be asked each time: what strikes this flush may be missed by the next one.
-        let excused = server.is_excused();
-        let Err(failure) = flushed else {
-            return Ok(());
-        };
-        // As the process does, it stops and says why; somebody starts it again.
-        if !excused {
-            return Err(format!("server {at} cannot flush its repair: {failure}"));
+        server.is_excused();
+        flushed.or_else(|failure| self.repair_failed(at, &failure.to_string()))
+    }
+
+    /// A disk has failed a repair. As the process does, the server stops and says why; somebody starts it again.
+    pub(super) fn repair_failed(&mut self, at: usize, failure: &str) -> Result<(), Broken> {
+        if !self.servers[at].is_excused() {
+            return Err(format!(
+                "server {at} cannot go on with its repair: {failure}"
+            ));
         }
         self.tell(|| format!("server {at} stops its repair: {failure}"));
         self.servers[at].kill();
