@@ -1,13 +1,14 @@
 //! A stand-in for `curia agent` that keeps its promises unless told otherwise.
 //!
 //! All servers of a cluster share one directory of values, so replication is no question. Alive
-//! is who accepts connections on the server port; the leader is the first of those; a write is
+//! is who listens on the server port; the leader is the first of those; a write is
 //! acknowledged if a quorum is alive. The server port speaks frames to whoever says Hello.
 
 use std::collections::HashMap;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -87,17 +88,33 @@ fn scripted(name: &str) -> u64 {
     std::env::var(name).map_or(0, |n| n.parse().unwrap())
 }
 
+/// Only a refusal says that nobody does: a listener whose queue is full says nothing.
+fn listens(address: SocketAddr) -> bool {
+    match TcpStream::connect_timeout(&address, Duration::from_millis(200)) {
+        Ok(_) => true,
+        Err(error) => error.kind() == ErrorKind::TimedOut,
+    }
+}
+
+/// On a busy machine a lone stand-in fell behind with accepting, took itself for dead, and refused a write.
+#[test]
+fn one_that_is_slow_to_accept_is_alive() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    // SAFETY: a plain system call on a socket that is open.
+    assert_eq!(unsafe { libc::listen(listener.as_raw_fd(), 0) }, 0);
+    assert!((0..3).all(|_| listens(listener.local_addr().unwrap())));
+}
+
 impl Fake {
     fn peers(&self) -> Vec<&str> {
         self.flags["retry-join"].split(',').collect()
     }
 
     fn alive(&self) -> Vec<&str> {
-        let accepts = |peer: &&str| {
-            let address: SocketAddr = peer.parse().unwrap();
-            TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok()
-        };
-        self.peers().into_iter().filter(accepts).collect()
+        let peers = self.peers().into_iter();
+        peers
+            .filter(|peer| listens(peer.parse().unwrap()))
+            .collect()
     }
 
     fn connection(&self, stream: TcpStream) {
