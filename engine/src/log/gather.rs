@@ -57,6 +57,11 @@ impl Log {
             batch.next_record(entry.data.len()),
         );
         batch.push(record, entry.data, &mut self.buffers);
+        if index.doubt_bits() != 0 {
+            // To recovery an entry says where the log ended. This one does not, and its own batch has to
+            // say so: any other may be lost without it.
+            self.note_dirty(shard, false);
+        }
     }
 
     /// New hard state of a shard. A term or vote goes before the entries that it belongs to, a commit

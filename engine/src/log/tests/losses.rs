@@ -117,6 +117,38 @@ fn of_a_shard_that_only_a_restored_entry_tells_of_nothing_is_believed() {
     assert!(shard.hard_state_in_doubt, "{shard:?}");
 }
 
+/// Found by the simulator (seed 42203). A server that had lost its last entries was given the first of them, and
+/// then lost the head of a segment, where alone its doubt was written down. The entry was taken for the end of the
+/// log: the server voted without a committed entry that it had acknowledged.
+#[test]
+fn an_entry_of_a_repair_that_is_not_over_ends_no_doubt() {
+    let mut rig = Rig::new(small());
+    let mut long = checkpoint(hard_state(1, 7, 0), 0, 0);
+    long.configuration = vec![1; 600].into();
+    rig.log.put_checkpoint(S0, long);
+    rig.run();
+    let lost = rig.log.tail.offset / BLOCK;
+    for index in 1..=2 {
+        rig.append(S0, index, 1, &data(index, 1, 900));
+    }
+    rig.run();
+    damage_records(&rig, lost);
+    let (mut rig, _) = with_peers(&rig);
+    rig.append(S1, 1, 1, b"x");
+    rig.run();
+    rig.append(S0, 1, 1, &data(1, 1, 900));
+    rig.run();
+    let head = rig.log.tail.segment.file_name();
+    rig.disk.flip(&head, (512 + 9) * 8);
+    let (_, recovered) = with_peers(&rig);
+    let missing = Gap {
+        first: Index(2),
+        last: None,
+        next: None,
+    };
+    assert_eq!(recovered.shards[&S0].gaps, [missing]);
+}
+
 /// Found by reading. The first batch of the last segment, which lists every shard, was damaged; the segment
 /// before still had all of it, so that a lone server opened. Then an image freed that one, and the only
 /// record of an idle shard's vote went with it before the next list was written.
