@@ -6,8 +6,8 @@
 //! it. Which they are is settled for a whole run: a misdirected write may be found long after. All others
 //! [`rot`](super::rot) sector by sector. A lone server is never damaged: nobody could help it.
 //!
-//! One more thing is spared, because the log's README names it as a limit: the write at the very
-//! tail, which nothing yet names durable, is not lost behind the server's back.
+//! One more thing is spared, because the log's README names it as a limit: the writes at the very
+//! tail, which nothing yet names durable, are not lost behind the server's back.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -30,17 +30,27 @@ pub struct Past {
     /// Place of its issue and of its completion in the order of both.
     issued: u64,
     completed: u64,
+    /// It names durable what was issued up to this place.
+    names: u64,
 }
 
 /// The last writes to a log.
 #[derive(Debug, Default)]
 pub struct Pasts {
     order: u64,
+    /// The server knows that all which was issued up to this place has ended.
+    heard: u64,
     issued: VecDeque<(u64, Past)>,
     done: VecDeque<Past>,
 }
 
 impl Pasts {
+    /// The server takes a turn, and hears of the writes that have ended.
+    pub fn turn(&mut self) {
+        let under_way = self.issued.front();
+        self.heard = under_way.map_or(self.order, |(_, past)| past.issued - 1);
+    }
+
     /// A write with this token is issued over `before`.
     pub fn issue(&mut self, token: u64, segment: SegmentNo, before: Piece) {
         self.order += 1;
@@ -49,6 +59,7 @@ impl Pasts {
             before,
             issued: self.order,
             completed: 0,
+            names: self.heard,
         };
         self.issued.push_back((token, past));
     }
@@ -73,8 +84,14 @@ impl Pasts {
         self.issued.clear();
     }
 
-    /// How many of the acknowledged writes a later one names durable.
-    fn named(&self) -> usize {
+    /// Whether a later write names it durable. One that was issued after its end need not: an earlier one may
+    /// still have been under way, or the server stood still with what it had decided before.
+    fn is_named(&self, past: &Past) -> bool {
+        self.done.iter().any(|later| later.names >= past.issued)
+    }
+
+    /// How many of the acknowledged writes had ended when the last of them was issued.
+    fn followed(&self) -> usize {
         let newest = self.done.iter().map(|past| past.issued).max().unwrap_or(0);
         self.done
             .iter()
@@ -161,13 +178,13 @@ impl World {
     fn lose_write(&mut self, at: usize, misdirected: bool) {
         let draw = &mut self.nemesis.draw;
         let server = &self.servers[at];
-        let named = server.pasts.named();
-        if named == 0 {
+        let followed = server.pasts.followed();
+        if followed == 0 {
             return;
         }
-        let past = &server.pasts.done[draw.below(named as u64) as usize];
+        let past = &server.pasts.done[draw.below(followed as u64) as usize];
         let name = past.segment.file_name();
-        if !matches!(server.log_disk.length(&name), Ok(Some(_))) {
+        if !matches!(server.log_disk.length(&name), Ok(Some(_))) || !server.pasts.is_named(past) {
             return;
         }
         let (range, before) = (past.before.range(), past.before.to_vec());

@@ -32,21 +32,19 @@ pub struct Shard {
     digests: AHashMap<u64, u64>,
     /// The place in the log that each request was given.
     proposed: AHashMap<u64, (Index, Term)>,
-    /// The last request that was given a place at a term.
+    /// The request that was given a place at a term.
     places: AHashMap<(Index, Term), u64>,
 }
 
 /// All shards.
 pub struct Recorder {
     shards: Vec<Shard>,
-    lone: bool,
 }
 
 impl Recorder {
     /// Of a cluster in which nothing has happened.
-    pub fn new(shards: u16, servers: usize) -> Self {
+    pub fn new(shards: u16) -> Self {
         Self {
-            lone: servers == 1,
             shards: (0..shards).map(|_| Shard::default()).collect(),
         }
     }
@@ -102,20 +100,12 @@ impl Recorder {
     /// What a turn of a server decided.
     pub fn turned(&mut self, server: usize, trace: &mut Trace) -> Result<(), Broken> {
         for (shard, ticket, index, term) in trace.proposed.drain(..) {
-            let lone = self.lone;
             let recorded = &mut self.shards[usize::from(shard.0)];
             recorded.proposed.insert(ticket.0, (index, term));
-            let earlier = recorded.places.insert((index, term), ticket.0);
-            match earlier {
-                // A lone server needs nobody's vote, and may lose a term with all that it wrote in
-                // it: what it begins anew then has the same name.
-                Some(earlier) if lone => drop(recorded.proposed.remove(&earlier)),
-                Some(_) => {
-                    return Err(format!(
-                        "shard {shard}: server {server} gives entry {index} of term {term} to a second request"
-                    ));
-                }
-                None => {}
+            if recorded.places.insert((index, term), ticket.0).is_some() {
+                return Err(format!(
+                    "shard {shard}: server {server} gives entry {index} of term {term} to a second request"
+                ));
             }
         }
         for (shard, index, term, data) in trace.applied.drain(..) {
@@ -123,6 +113,14 @@ impl Recorder {
         }
         trace.installed.clear();
         Ok(())
+    }
+
+    /// The only server starts with a log that ends at `last`: requests that had places behind it never happened.
+    /// It needs nobody's vote, so it may have lost a term too, and give the same places in the same term anew.
+    pub fn starts_alone(&mut self, shard: ShardId, last: Index) {
+        let recorded = &mut self.shards[usize::from(shard.0)];
+        recorded.proposed.retain(|_, (index, _)| *index <= last);
+        recorded.places.retain(|(index, _), _| *index <= last);
     }
 
     /// A server applied an entry.
@@ -228,7 +226,7 @@ mod tests {
     /// both were applied.
     #[test]
     fn an_entry_stands_behind_the_same_one_everywhere() {
-        let mut recorder = Recorder::new(1, 3);
+        let mut recorder = Recorder::new(1);
         let mut sent = |server, term| recorder.sent(ShardId(0), server, &behind(term));
         sent(0, 2).expect("the first");
         sent(1, 2).expect("the same");

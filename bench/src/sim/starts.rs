@@ -132,8 +132,12 @@ impl World {
         self.tell(|| format!("server {at} starts: {recovered:?}"));
         let to_repair = repair::damaged(&recovered, &super::server::shards(&self.plan));
         self.promises.started(at, &recovered, &to_repair)?;
-        // Alone it would have refused.
-        if self.servers.len() > 1 && !to_repair.is_empty() {
+        if self.servers.len() == 1 {
+            // With anything to repair it would have refused.
+            for (shard, found) in &recovered.shards {
+                self.recorder.starts_alone(*shard, found.last_index);
+            }
+        } else if !to_repair.is_empty() {
             return self.admit(at, log, recovered, None);
         }
         self.open(at, log, recovered)

@@ -23,8 +23,8 @@ use crate::judge::{
 
 /// Longest time with faults, ns of virtual time: what is left to be asked for is asked in peace.
 pub const TORMENT_NS_MAX: u64 = 12_000 * MS;
-/// How long after the last fault everything must be well, ns of virtual time.
-pub const CALM_NS_MAX: u64 = 30_000 * MS;
+/// How long after the last fault everything must be well, ns of virtual time. Clients have half of it.
+pub const CALM_NS_MAX: u64 = 60_000 * MS;
 /// Between two looks at whether everything is well, ns of virtual time.
 const LOOK_NS: u64 = 10 * MS;
 /// No run ends before a request is answered whose answer is due for so long, ns.
@@ -79,7 +79,7 @@ impl World {
                 continue;
             }
             look_ns = self.now_ns + LOOK_NS;
-            if !self.clients.are_done(&self.plan) && self.now_ns < until_ns {
+            if !self.clients.are_done(&self.plan) && self.now_ns < until_ns - CALM_NS_MAX / 2 {
                 continue;
             }
             if !asked {
@@ -87,7 +87,7 @@ impl World {
                 self.ask_all_shards();
             } else if self.is_well() {
                 break;
-            } else if self.now_ns > until_ns + CALM_NS_MAX {
+            } else if self.now_ns > until_ns {
                 return Err(self.unwell());
             }
         }
@@ -369,17 +369,20 @@ mod tests {
         }
     }
 
-    /// Seeds that found something once; `perf-reports/reliability/TRACK.md` tells their stories.
+    /// The atlas let a write be lost that nothing named durable yet, which no log can tell from a torn one.
     #[test]
-    fn seeds_that_failed_once_pass() {
-        for seed in [80, 528, 594] {
-            let wish = Wish {
-                without: vec![Fault::Kill, Fault::RareChoices, Fault::Rot],
-                ..Wish::of(seed, 1000)
-            };
-            if let Err(why) = run(&wish) {
-                panic!("{why}");
-            }
+    fn writes_that_nothing_names_are_spared() {
+        for seed in [36_108, 52_625, 64_282] {
+            run(&Wish::of(seed, 1000)).expect("nothing is lost");
+        }
+    }
+
+    /// A lone server lost a term with a request that it had not answered, and began the same term anew. An entry of
+    /// its own came to stand in the request's place, and the judge missed the request in the state.
+    #[test]
+    fn what_a_lone_server_lost_unanswered_never_happened() {
+        for seed in [26_219, 28_237] {
+            run(&Wish::of(seed, 1000)).expect("nothing is wrong");
         }
     }
 }

@@ -255,7 +255,7 @@ impl World {
             network: Network::new(&plan),
             clients: Clients::new(&plan),
             nemesis: Nemesis::new(&plan),
-            recorder: Recorder::new(plan.all_shards(), plan.servers),
+            recorder: Recorder::new(plan.all_shards()),
             checks: Checks::new(&plan),
             promises: Promises::new(&plan),
             leases: Leases::new(&plan),
@@ -515,6 +515,7 @@ impl World {
             return Ok(());
         }
         server.turn_is_due = false;
+        server.pasts.turn();
         let clock_ns = server.clock_ns(self.now_ns);
         let mut effects = mem::take(&mut self.effects);
         let core = server.core.as_mut().expect("it is up");
