@@ -55,13 +55,14 @@ stage release cargo check --release --package engine
 # its own at all that they depend on would take five minutes. (Clippy parts its arguments by that odd word.)
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
 stage lints cargo test --workspace --all-targets --no-run
-# The programs that the tests use serve for the rest, too: they are optimised, have every assertion on, and
-# simulate a fifth slower than a release, whose build would take longer than that.
+# The programs that the tests use serve for the rest, too: they are optimised and have every assertion on. A
+# release simulates faster, but by less than its build takes.
 curia_bench=target/debug/curia-bench
+# Before the machine is busy: a single election fails it.
+stage smoke $curia_bench smoke
 aside simulator nice -n 15 $curia_bench simulate --seeds 5000 --operations 1000
 # Ahead of the simulator: the tests wait for their build, which holds cargo's lock.
 aside fuzzers nice -n 8 scripts/fuzz smoke
-stage smoke $curia_bench smoke
 # A harness that finds nothing may be blind: these are planted for it, some for each part of it.
 stage mutants $curia_bench mutants --seeds 300 --operations 400 --control 0 --no-report --only \
   AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd,VoteNotWritten,VoteFreedWithSegment,VoteBeforeFlush,FollowerAcksBeforeFlush,LeaderCountsUnflushed,TermForgottenAtStart,AllCommittedAtStart,CommitOfOlderTerm,VoteInSilence,NoCheckQuorum,LeaseFromReceipt,ReadWithoutRound,FollowerAnswersDefault,ImageNamedEarly,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,WokenForNothing,ApplyOutOfOrder,DigestBeforeSettled,CasIgnoresIndex,LockTakenTwice,SessionKeepsLocks,SessionEndsEarly,TxnNotUndone,TombstoneNotWritten,DamagedGiveNothing,RestoreKeepsKeys

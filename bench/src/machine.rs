@@ -63,7 +63,7 @@ fn meminfo_kib(meminfo: &str, name: &str) -> Option<u64> {
 }
 
 /// Short commit of the working tree we run in, or `unknown` outside of one.
-fn commit() -> String {
+pub fn commit() -> String {
     let git = |args: &[&str]| {
         let out = Command::new("git").args(args).output().ok()?;
         out.status

@@ -33,7 +33,7 @@ pub struct Findings {
     pub undecided: Vec<String>,
 }
 
-/// Lets every judge there is read a history. This is the one place that calls them.
+/// Lets both judges of keys read a history, without a look at any log.
 pub fn all(history: &History) -> Findings {
     let verdict = wgl::judge(history, &wgl::Rules::default());
     let by = |what: Vec<String>| what.into_iter().map(|text| format!("wgl: {text}"));

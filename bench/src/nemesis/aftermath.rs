@@ -81,7 +81,7 @@ pub fn read_all(servers: &Servers, stage: &Stage, history: &mut History) -> Resu
         calls.extend((0..links.len()).map(|at| (at, Call::GetStale { key: key.clone() })));
         for (at, call) in calls {
             let called_ns = stage.now_ns();
-            match links[at].call(&call, Mode::Consistent) {
+            match insist(&mut links[at], &call) {
                 Heard::Answer(answer) => history.operations.push(Operation {
                     client: READER + at as u32,
                     call,
@@ -96,6 +96,17 @@ pub fn read_all(servers: &Servers, stage: &Stage, history: &mut History) -> Resu
         }
     }
     Ok(())
+}
+
+/// Reads until there is an answer: on a busy machine a healed cluster may hold an election, too.
+fn insist(link: &mut Http, read: &Call) -> Heard {
+    let deadline = Instant::now() + EQUAL_MAX;
+    loop {
+        match link.call(read, Mode::Consistent) {
+            Heard::Refused | Heard::Unknown if Instant::now() < deadline => sleep(ASK_EVERY),
+            heard => return heard,
+        }
+    }
 }
 
 fn keys(history: &History) -> Vec<String> {

@@ -65,6 +65,14 @@ impl Fault {
             .map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
+    /// Whether servers are killed for it.
+    pub fn kills(self) -> bool {
+        matches!(
+            self,
+            Self::Kill | Self::Clock | Self::Wipe | Self::Rot | Self::Power
+        )
+    }
+
     /// What it needs.
     pub fn need(self) -> Need {
         match self {

@@ -35,7 +35,10 @@ pub struct Place {
 impl Place {
     /// Moves this thread, and what it starts, into namespaces of its own.
     pub fn enter() -> Self {
-        let network = unshare(libc::CLONE_NEWNET).and_then(|()| prepare_network());
+        // Without `ip` the loopback of a new namespace would stay down.
+        let network = tool("ip", &["-V"])
+            .and_then(|_| unshare(libc::CLONE_NEWNET))
+            .and_then(|()| prepare_network());
         let mounts = unshare(libc::CLONE_NEWNS)
             .and_then(|()| tool("mount", &["--make-rprivate", "/"]).map(drop));
         let mut place = Self {

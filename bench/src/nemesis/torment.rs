@@ -268,7 +268,10 @@ impl Torment {
         for one in std::mem::take(&mut self.aside) {
             self.kill_these(servers, &[one])?;
             let data = servers.at(one).node.data_dir.clone();
-            fs::remove_dir_all(&data).context(|| format!("remove {}", data.display()))?;
+            // It may not have come to make one.
+            if data.exists() {
+                fs::remove_dir_all(&data).context(|| format!("remove {}", data.display()))?;
+            }
             rename(&kept(&data), &data)?;
         }
         Ok(())

@@ -62,7 +62,7 @@ pub fn run(options: &Options) -> Result<()> {
     })?;
     let parts = crowd.finish();
     let notes = [format!(
-        "{} of {total} bits flipped, each on its own: each was noticed, none was taken for the end of the log; {} logs were mended from a peer and compared.",
+        "{} of {total} bits flipped, each on its own: each in space that is used was noticed, none was taken for the end of the log; {} logs were mended from a peer and compared.",
         sum(&parts, "flips"),
         sum(&parts, "mended"),
     )];

@@ -19,7 +19,7 @@ pub struct Options {
     #[command(flatten)]
     common: Common,
     /// Crash images to recover and compare, at least; a seed that was begun is finished.
-    #[arg(long, default_value_t = 100_000)]
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     images: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]

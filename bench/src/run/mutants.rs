@@ -22,7 +22,7 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', value_parser = Mutant::named)]
     only: Vec<Mutant>,
     /// Only so many of them, drawn by `--seed`.
-    #[arg(long)]
+    #[arg(long, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     sample: Option<usize>,
     /// What `--sample` draws by.
     #[arg(long, default_value_t = 1)]

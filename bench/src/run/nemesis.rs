@@ -114,6 +114,11 @@ pub fn run(options: &Options) -> Result<()> {
                 report.note(note);
             }
         }
+        if options.kills > 0 && !faults.iter().any(|fault| fault.kills()) {
+            return Err(Error::Usage(
+                "none of these --faults kills a server: add `kill`, or say --kills 0 and for how many --seconds".into(),
+            ));
+        }
         let share = |total: u64| {
             total * (nth as u64 + 1) / sizes.len() as u64 - total * nth as u64 / sizes.len() as u64
         };

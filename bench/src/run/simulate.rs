@@ -20,17 +20,18 @@ use clap::Args;
 use engine::mutant::Mutant;
 
 use crate::{
-    Error, Result,
+    Error, Result, machine,
     sim::{self, Fault, Outcome, Wish, shrink},
 };
 use record::Recorder;
+use worker::Answer;
 pub use worker::Worker;
 
 /// Options of the sub-command.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// How many seeds, from `--first` on.
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// The first seed.
     #[arg(long, default_value_t = 1)]
@@ -59,7 +60,8 @@ pub struct Options {
     /// File that what the run comes to is appended to, each minute.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Runs nothing, and says what the runs in these records came to together.
+    /// Runs nothing, and says what the runs in these records came to together; a seed that was run twice
+    /// counts twice.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     sum: Vec<PathBuf>,
     /// Writes a report of what the run came to, or the records that are summed.
@@ -115,7 +117,7 @@ pub fn run(options: &Options) -> Result<()> {
 }
 
 /// What a job says of a seed.
-type Word = (u64, Result<std::result::Result<Outcome, String>>);
+type Word = (u64, Result<Answer<Outcome>>);
 
 fn run_all(options: &Options) -> Result<()> {
     let next = AtomicU64::new(options.first);
@@ -164,18 +166,22 @@ fn run_all(options: &Options) -> Result<()> {
 const TWICE_EACH: u64 = 100;
 
 /// Runs a seed, some twice.
-fn attempt(worker: &mut Worker, wish: &Wish) -> Result<std::result::Result<Outcome, String>> {
+fn attempt(worker: &mut Worker, wish: &Wish) -> Result<Answer<Outcome>> {
     let first = worker.attempt(wish)?;
-    if wish.seed.is_multiple_of(TWICE_EACH)
-        && let Ok(first) = &first
-        && let Ok(second) = worker.attempt(wish)?
-        && first.digest != second.digest
-    {
-        return Ok(Err(
-            "two runs of this seed differ: the simulator is not deterministic".to_owned(),
-        ));
+    Ok(match first {
+        Ok(first) if wish.seed.is_multiple_of(TWICE_EACH) => same(first, worker.attempt(wish)?),
+        first => first,
+    })
+}
+
+/// Holds the second run of a seed against its first.
+fn same(first: Outcome, second: Answer<Outcome>) -> Answer<Outcome> {
+    const DIFFER: &str = "two runs of this seed differ: the simulator is not deterministic";
+    match second {
+        Ok(second) if second.digest == first.digest => Ok(first),
+        Ok(_) => Err(DIFFER.to_owned()),
+        Err(why) => Err(format!("{DIFFER}; only the second fails: {why}")),
     }
-    Ok(first)
 }
 
 fn make_smaller(wish: &Wish) -> Result<()> {
@@ -190,7 +196,7 @@ fn make_smaller(wish: &Wish) -> Result<()> {
     Err(Error::Violation(format!(
         "SEED={} COMMIT={}: {why}\nreplay: {}\nin full: {}",
         wish.seed,
-        record::commit(),
+        machine::commit(),
         shrink::command(&least),
         shrink::command(wish),
     )))
@@ -199,14 +205,23 @@ fn make_smaller(wish: &Wish) -> Result<()> {
 /// In this process, so that a debugger or a panic's backtrace sees it.
 fn replay(wish: &Wish) -> Result<()> {
     let first = sim::run(wish).map_err(Error::Violation)?;
-    let second = sim::run(wish).map_err(Error::Violation)?;
-    if first.digest != second.digest {
-        return Err(Error::Violation(format!(
-            "SEED={}: two runs of this seed differ: the simulator is not deterministic",
-            wish.seed
-        )));
-    }
+    same(first, sim::run(wish)).map_err(Error::Violation)?;
     println!("SEED={}: {first:?}", wish.seed);
     println!("{:#?}", sim::Plan::draw(wish));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Found by reading: a seed that passed, and broke a promise when it was run again, counted as passed.
+    #[test]
+    fn a_second_run_that_fails_is_a_failure() {
+        let run = |seed| sim::run(&Wish::of(seed, 10));
+        let first = run(1).expect("nothing is wrong");
+        assert!(same(first, run(1)).is_ok());
+        assert!(same(first, run(2)).is_err());
+        assert!(same(first, Err("lost".to_owned())).is_err_and(|why| why.ends_with("lost")));
+    }
 }

@@ -347,3 +347,11 @@ fn wrong_arguments_name_the_flag() {
         assert!(text(&output).contains(named), "{}", text(&output));
     }
 }
+
+/// Found by reading: a torment without deaths waited for its fiftieth for ever.
+#[test]
+fn kills_are_not_waited_for_where_no_fault_kills() {
+    let output = Bench::new().run("nemesis", &["--faults", "pause"], &[]);
+    assert_eq!(output.status.code(), Some(2), "{}", text(&output));
+    assert!(text(&output).contains("--kills 0"), "{}", text(&output));
+}

@@ -15,10 +15,10 @@ use std::{
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Deserialize, Serialize};
 
-use super::Options;
+use super::{Answer, Options};
 use crate::{
     Context, Error, Result,
-    machine::Machine,
+    machine::{Machine, commit},
     report::{Report, table::Table},
     sim::{Counts, Outcome, shrink},
     volume::Volume,
@@ -184,7 +184,7 @@ impl<'a> Recorder<'a> {
     }
 
     /// A seed is done.
-    pub fn add(&mut self, seed: u64, answer: std::result::Result<Outcome, String>) -> Result<()> {
+    pub fn add(&mut self, seed: u64, answer: Answer<Outcome>) -> Result<()> {
         self.ahead.insert(seed);
         while self.ahead.remove(&self.line.next) {
             self.line.next += 1;
@@ -273,17 +273,6 @@ fn read(path: &Path) -> Result<Vec<Totals>> {
             .map_err(|error| Error::Usage(format!("{}:{no}: {error}", path.display())))
     });
     lines.collect()
-}
-
-/// The commit that this was built from or runs in, if git knows.
-pub fn commit() -> String {
-    let output = std::process::Command::new("git")
-        .args(["rev-parse", "--short", "HEAD"])
-        .output();
-    let text = output.ok().filter(|output| output.status.success());
-    text.map_or("unknown".to_owned(), |output| {
-        String::from_utf8_lossy(&output.stdout).trim().to_owned()
-    })
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What a seed came to, or which promise was broken.
-type Answer<T> = std::result::Result<T, String>;
+pub type Answer<T> = std::result::Result<T, String>;
 
 /// A process that runs seeds.
 #[derive(Default)]
