@@ -261,7 +261,7 @@ impl Replica {
                 let term = self.node.raft.term;
                 self.node.raft.become_follower(term, raft::INVALID_ID);
             }
-        } else if self.installed.is_none() || mutant!(CampaignDuringInstall) {
+        } else if self.installed.is_none() {
             // Until the checkpoint of an image is durable raft-rs does not know that it was applied,
             // and would stop the server if it campaigned: entries before the image are not there.
             let elapsed = self.node.raft.election_elapsed;
@@ -330,9 +330,6 @@ impl Replica {
             // are no longer here. raft-rs would abort; unanswered, the leader would never send them
             // again.
             message.commit = 0;
-            if mutant!(HeartbeatBeyondLogDropped) {
-                return;
-            }
         }
         let term = message.term;
         // A heartbeat names no more than what the leader knows to be here.

@@ -398,3 +398,36 @@ fn nobody_is_silent_for_want_of_heartbeats() {
         assert_eq!(silent_ms(2 * tick_ns + 1_000_000_000), Some(1100));
     }
 }
+
+/// Found by the simulator. A follower whose disk had lost its last writes threw away each heartbeat that named
+/// them, so that its leader never sent it anything again.
+#[test]
+fn a_heartbeat_beyond_the_log_is_answered() {
+    let mut heartbeat = of_kind(MessageType::MsgHeartbeat, 1, 0, 0);
+    heartbeat.commit = 99;
+    let answers = Rig::new(3).told_by(2, heartbeat);
+    assert_eq!(answers, [MessageType::MsgHeartbeatResponse]);
+}
+
+/// Found by the simulator. The election timer of a follower ran out while the checkpoint of its new image waited
+/// for the disk: raft-rs looked for entries that the image had replaced, and stopped the server.
+#[test]
+fn nobody_stands_for_election_before_an_image_is_durable() {
+    let mut rig = Rig::new(3);
+    let mut offer = of_kind(MessageType::MsgSnapshot, 2, 0, 0);
+    let image = offer.mut_snapshot().mut_metadata();
+    (image.index, image.term) = (9, 2);
+    image.mut_conf_state().voters = vec![1, 2, 3];
+    rig.take(2, offer);
+    let mut out = Output::default();
+    rig.replica.drain(rig.now, &mut rig.log, &mut out);
+    assert!(out.install.is_some());
+    rig.replica.applied(Index(9));
+    let mut stands = || {
+        (0..30).for_each(|_| rig.replica.tick(false));
+        let mut sent = rig.drain().send.into_iter();
+        sent.any(|out| out.envelope.message.get_msg_type() == MessageType::MsgRequestPreVote)
+    };
+    assert!(!stands());
+    assert!(stands(), "it is durable now");
+}

@@ -86,7 +86,6 @@ mutants! {
     PromiseForgotten: "no stale read", "A follower forgets its promise not to vote when it hears of a later term.";
     NoCheckQuorum: "who leads has a quorum", "A leader that no quorum answers leads on.";
     NoPreVote: "who returns disturbs nobody", "A server stands for election without asking who would vote for it.";
-    HeartbeatBeyondLogDropped: "who is behind catches up", "A follower that has lost entries does not answer a heartbeat that names them.";
     LeaseTooLong: "no stale read", "The lease lasts for two election timeouts.";
     LeaseFromReceipt: "no stale read", "The lease counts from when the answer came, not from when the heartbeat went.";
     LeaseKeptAcrossTerms: "no stale read", "What was echoed in one term counts in the next.";
@@ -103,7 +102,6 @@ mutants! {
     AppliedIndexBehindState: "nothing is applied twice", "An image claims to hold one entry less than it does.";
     ImageMissesRow: "an image holds what it claims", "A table of one row is left out of images.";
     InstallAckedEarly: "an image is whole before it counts", "An image is acknowledged before its checkpoint is durable.";
-    CampaignDuringInstall: "an image is whole before it counts", "A server stands for election before the checkpoint of its image is durable.";
     // What clients are told.
     TicketTermIgnored: "acknowledged is decided", "A write is acknowledged when any entry is applied at its index.";
     UnknownSaidRefused: "refused is not done", "A deposed leader says of what it has proposed that nothing happened.";
