@@ -49,20 +49,18 @@ impl QuorumClock {
         is_quorum: impl Fn(&[u64]) -> bool,
     ) -> Option<u64> {
         // Asked for by every `default` read, so without an allocation.
-        let mut stamps: ArrayVec<(u64, u64), MEMBERS_MAX> = voters
-            .iter()
-            .filter_map(|voter| {
-                let stamp = if *voter == own {
-                    Some(now_ns)
-                } else {
-                    self.echoed.get(voter).copied()
-                };
-                stamp.map(|stamp| (stamp, *voter))
-            })
-            .collect();
+        // Filled and read in place: a leader comes here in most turns.
+        let mut stamps = ArrayVec::<(u64, u64), MEMBERS_MAX>::new();
+        for &voter in voters {
+            let stamp = match voter == own {
+                true => Some(now_ns),
+                false => self.echoed_ns(voter),
+            };
+            stamps.extend(stamp.map(|stamp| (stamp, voter)));
+        }
         stamps.sort_unstable_by(|a, b| b.cmp(a));
         let mut set = ArrayVec::<u64, MEMBERS_MAX>::new();
-        for (stamp, voter) in stamps {
+        for &(stamp, voter) in &stamps {
             set.push(voter);
             if is_quorum(&set) {
                 return Some(stamp);

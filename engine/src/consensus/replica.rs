@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use raft::{
     Config, RawNode, StateRole,
-    eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, MessageType, Snapshot},
+    eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, MessageType},
 };
 use wire::{Index, Lsn, RaftEnvelope, ServerId, ShardId, Term, limits};
 
@@ -72,7 +72,7 @@ pub struct Output {
     /// Committed entries, in order, to be applied now.
     pub committed: Vec<Entry>,
     /// An image was accepted by raft: replace the state and say so with [`Replica::installed`].
-    pub install: Option<Snapshot>,
+    pub install: bool,
     /// Role changes in order.
     pub roles: Vec<RoleChange>,
 }
@@ -106,7 +106,7 @@ pub struct Replica {
     echoes: Vec<u64>,
     unpersisted: VecDeque<Unpersisted>,
     /// Messages that wait for the disk.
-    held: VecDeque<Outgoing>,
+    held: Vec<Outgoing>,
     /// An image that the state machine holds and whose checkpoint is not durable yet.
     installed: Option<Index>,
     /// Newest (term, vote) that was put into a batch.
@@ -194,7 +194,7 @@ impl Replica {
             timer,
             echoes: Vec::new(),
             unpersisted: VecDeque::new(),
-            held: VecDeque::new(),
+            held: Vec::new(),
             installed: None,
             promised: (0, 0),
             hard_state_lsn: Lsn(0),

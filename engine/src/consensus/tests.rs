@@ -366,7 +366,7 @@ fn an_append_in_the_turn_of_an_image_waits() {
     rig.take(3, next);
     let mut out = Output::default();
     rig.replica.drain(rig.now, &mut rig.log, &mut out);
-    assert!(out.install.is_some());
+    assert!(out.install);
     assert_eq!(rig.replica.last_index(), Index(5));
 }
 
@@ -421,7 +421,7 @@ fn nobody_stands_for_election_before_an_image_is_durable() {
     rig.take(2, offer);
     let mut out = Output::default();
     rig.replica.drain(rig.now, &mut rig.log, &mut out);
-    assert!(out.install.is_some());
+    assert!(out.install);
     rig.replica.applied(Index(9));
     let mut stands = || {
         (0..30).for_each(|_| rig.replica.tick(false));

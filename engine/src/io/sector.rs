@@ -80,6 +80,45 @@ pub struct Verified {
 /// Highest incarnation: the top bit of its word marks heads.
 pub const INCARNATION_MAX: u32 = u32::MAX >> 1;
 
+/// The check of a sector.
+///
+/// Most sectors have a payload of zeros: the padding of a short batch, and all of a blank segment. A CRC is
+/// linear, so what those make of the seed is looked up, and only the stamp is read.
+#[inline]
+fn check_of(sector: &[u8; SECTOR_BYTES], seed: u32) -> u32 {
+    let (payload, stamp) = sector[..CHECK_AT].split_at(SECTOR_PAYLOAD_BYTES);
+    if payload != [0; SECTOR_PAYLOAD_BYTES] {
+        return crc32c::crc32c_append(seed, &sector[..CHECK_AT]);
+    }
+    // The register of CRC32C holds the complement of what goes in and comes out.
+    let bytes = (!seed).to_le_bytes().into_iter().zip(&AFTER_ZEROS);
+    let register = bytes.fold(0, |sum, (byte, table)| sum ^ table[usize::from(byte)]);
+    crc32c::crc32c_append(!register, stamp)
+}
+
+/// What a payload of zeros leaves of each value of each byte of the CRC's register.
+static AFTER_ZEROS: [[u32; 256]; 4] = {
+    /// Castagnoli's, reflected (RFC 3720 §12.1).
+    const POLYNOMIAL: u32 = 0x82F6_3B78;
+    let mut tables = [[0; 256]; 4];
+    let mut bit = 0;
+    while bit < 32 {
+        let (mut register, mut shifts) = (1u32 << bit, 0);
+        while shifts < 8 * SECTOR_PAYLOAD_BYTES {
+            register = (register >> 1) ^ (POLYNOMIAL * (register & 1));
+            shifts += 1;
+        }
+        // The values whose highest bit this is: those below it are there already.
+        let (table, highest, mut lower) = (&mut tables[bit / 8], 1 << (bit % 8), 0);
+        while lower < highest {
+            table[highest + lower] = register ^ table[lower];
+            lower += 1;
+        }
+        bit += 1;
+    }
+    tables
+};
+
 /// Stamps the sector and computes its check, which is returned. `sector_no` counts from the
 /// segment's start.
 #[inline]
@@ -89,7 +128,7 @@ pub fn seal(sector: &mut [u8], key: SectorKey, sector_no: u64, stamp: Stamp, hea
     let sector: &mut [u8; SECTOR_BYTES] = sector.try_into().expect("one whole sector");
     sector[LSN_AT..INCARNATION_AT].copy_from_slice(&stamp.lsn.to_le_bytes());
     sector[INCARNATION_AT..CHECK_AT].copy_from_slice(&word.to_le_bytes());
-    let check = crc32c::crc32c_append(key.seed(sector_no), &sector[..CHECK_AT]);
+    let check = check_of(sector, key.seed(sector_no));
     sector[CHECK_AT..].copy_from_slice(&check.to_le_bytes());
     check
 }
@@ -100,8 +139,7 @@ pub fn seal(sector: &mut [u8], key: SectorKey, sector_no: u64, stamp: Stamp, hea
 pub fn verify(sector: &[u8], key: SectorKey, sector_no: u64) -> Option<Verified> {
     let sector: &[u8; SECTOR_BYTES] = sector.try_into().expect("one whole sector");
     let check = u32::from_le_bytes(sector[CHECK_AT..].try_into().expect("4 bytes"));
-    let right = crc32c::crc32c_append(key.seed(sector_no), &sector[..CHECK_AT]) == check;
-    if !right && !mutant!(CheckIgnored) {
+    if check_of(sector, key.seed(sector_no)) != check && !mutant!(CheckIgnored) {
         return None;
     }
     let lsn = u64::from_le_bytes(sector[LSN_AT..INCARNATION_AT].try_into().expect("8 bytes"));
@@ -155,6 +193,22 @@ mod tests {
         for bit in 0..SECTOR_BYTES * 8 {
             sector[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(verify(&sector, KEY, 9), None, "bit {bit}");
+            sector[bit / 8] ^= 1 << (bit % 8);
+        }
+    }
+
+    #[test]
+    fn a_payload_of_zeros_has_the_check_that_reading_it_gives() {
+        let plain = |sector: &[u8], seed| crc32c::crc32c_append(seed, &sector[..CHECK_AT]);
+        let (mut sector, _) = sealed();
+        sector[..SECTOR_PAYLOAD_BYTES].fill(0);
+        let each_entry = (0..4).flat_map(|byte| (0..256).map(move |value| !(value << (8 * byte))));
+        for seed in each_entry.chain((0..10_000).map(|no| KEY.seed(no))) {
+            assert_eq!(check_of(&sector, seed), plain(&sector, seed), "{seed}");
+        }
+        for bit in 0..CHECK_AT * 8 {
+            sector[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(check_of(&sector, 7), plain(&sector, 7), "bit {bit}");
             sector[bit / 8] ^= 1 << (bit % 8);
         }
     }

@@ -404,21 +404,21 @@ fn decode(
     identity: &LogIdentity,
     place: Place,
 ) -> Result<BatchHeader, LogError> {
-    let file = place.segment.file_name();
+    let file = || place.segment.file_name();
     match BatchHeader::decode(&scan.read(place, BLOCK_BYTES)?[..SECTOR_BYTES]) {
         Ok(header) if header.log_id == identity.log_id => Ok(header),
         Ok(header) => Err(LogError::Foreign {
-            file,
+            file: file(),
             found: header.log_id,
             expected: identity.log_id,
         }),
         Err(NotAHeader::Version(found)) => Err(LogError::Version {
-            file,
+            file: file(),
             found,
             supported: FORMAT_VERSION,
         }),
         Err(NotAHeader::Magic) => Err(LogError::Corrupt(CorruptAt {
-            file,
+            file: file(),
             offset: place.offset,
             verdict: Verdict::Corrupt(Cause::Malformed),
         })),

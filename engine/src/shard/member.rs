@@ -403,12 +403,12 @@ impl Member {
             }
             effects.send(self.shard, outgoing, log.durable_lsn());
         }
-        if output.install.take().is_some() {
+        if std::mem::take(&mut output.install) {
             self.install(log, effects);
         }
         if !output.committed.is_empty() {
-            let committed = std::mem::take(&mut output.committed);
-            self.apply(now_ns, &committed, effects);
+            self.apply(now_ns, &output.committed, effects);
+            output.committed.clear();
         }
     }
 

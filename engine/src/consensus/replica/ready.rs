@@ -35,12 +35,11 @@ impl Replica {
                 log.put_hard_state(shard, HardState { commit, ..state }, ready.must_sync());
             }
             if !ready.snapshot().is_empty() {
-                let snapshot = ready.snapshot().clone();
-                let meta = snapshot.get_metadata();
+                let meta = ready.snapshot().get_metadata();
                 let (index, term) = (Index(meta.index), Term(meta.term));
                 let conf_state = meta.get_conf_state().clone();
                 self.node.mut_store().install(index, term, conf_state);
-                out.install = Some(snapshot);
+                out.install = true;
             }
             let entries = ready.take_entries();
             for entry in &entries {
@@ -56,7 +55,7 @@ impl Replica {
             self.route(now_ns, &mut ready, !entries.is_empty(), log, out);
             out.committed.extend(ready.take_committed_entries());
             self.node.advance_append_async(ready);
-            if out.install.is_some() || !out.committed.is_empty() {
+            if out.install || !out.committed.is_empty() {
                 // What follows an image is taken once the state is replaced; what follows a
                 // committed run once that is applied, so that runs keep to their bound.
                 break;
@@ -99,7 +98,8 @@ impl Replica {
             number: ready.number(),
         });
         let at_once = ready.take_messages();
-        let mut echoes = std::mem::take(&mut self.echoes).into_iter();
+        let mut kept = std::mem::take(&mut self.echoes);
+        let mut echoes = kept.drain(..);
         for mut message in at_once {
             let echo = echoes.next().unwrap_or_default();
             if !self.set_append_right(&mut message) {
@@ -121,8 +121,10 @@ impl Replica {
                 _ => self.hard_state_lsn,
             };
             let outgoing = self.outgoing(now_ns, message, echo, requires);
-            self.held.push_back(outgoing);
+            self.held.push(outgoing);
         }
+        drop(echoes);
+        self.echoes = kept;
     }
 
     /// raft-rs's `batch_append` adds entries to an empty append that is already queued for the same
@@ -211,15 +213,8 @@ impl Replica {
     }
 
     fn release(&mut self, durable: Lsn, out: &mut Output) {
-        // In place, since a follower comes here in every turn.
-        for _ in 0..self.held.len() {
-            let outgoing = self.held.pop_front().expect("it was counted");
-            if outgoing.requires <= durable {
-                out.send.push(outgoing);
-            } else {
-                self.held.push_back(outgoing);
-            }
-        }
+        let may_leave = |outgoing: &mut Outgoing| outgoing.requires <= durable;
+        out.send.extend(self.held.extract_if(.., may_leave));
     }
 
     /// What the last ready promises is durable only with this batch (a checkpoint that goes with

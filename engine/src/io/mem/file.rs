@@ -234,6 +234,8 @@ impl File {
             self.now.read(range.start, &mut bytes);
             self.durable.write(range.start, &bytes);
         }
+        self.pending
+            .retain(|write| write.range.start < range.start || range.end < write.range.end);
         for write in &mut self.pending {
             let inside = |sector: &usize| range.contains(&(sector * SECTOR_BYTES));
             write.replaced.extend(write.sectors().filter(inside));

@@ -105,6 +105,8 @@ pub struct RecordRow<T>(Rc<Parts<T>>);
 struct Parts<T> {
     key: Key,
     bytes: Vec<u8>,
+    /// Of `bytes`, taken once: a leaf of the tree sums those of all its rows at each change.
+    digest: u64,
     record: T,
 }
 
@@ -139,7 +141,13 @@ impl<T: Record> RecordRow<T> {
         if bytes.len() > RECORD_BYTES_MAX {
             return Err(RecordError::Size { bytes: bytes.len() });
         }
-        Ok(Self(Rc::new(Parts { key, bytes, record })))
+        let digest = xxh3_64(&bytes);
+        Ok(Self(Rc::new(Parts {
+            key,
+            bytes,
+            digest,
+            record,
+        })))
     }
 
     /// The canonical bytes.
@@ -156,7 +164,7 @@ impl<T: Record> Keyed for RecordRow<T> {
         self.modify_index().0
     }
     fn digest(&self) -> u64 {
-        xxh3_64(&self.0.bytes)
+        self.0.digest
     }
 }
 
