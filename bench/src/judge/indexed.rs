@@ -22,8 +22,9 @@ mod model;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
+use ahash::AHashMap;
 pub use model::Model;
 use model::Stepped;
 
@@ -82,7 +83,7 @@ struct Judge<'h> {
     /// Sessions of which it is not certain when they lived.
     unsure_sessions: BTreeSet<&'h str>,
     model: Model,
-    versions: HashMap<&'h str, Vec<Version>>,
+    versions: AHashMap<&'h str, Vec<Version>>,
     /// Indexes at which any key changed.
     changes: Vec<u64>,
     /// Whether every change has its place.
@@ -103,7 +104,7 @@ pub fn judge(history: &History, places: &[Place]) -> Result<Judged, Impossible> 
         clouded: BTreeSet::new(),
         unsure_sessions: BTreeSet::new(),
         model: Model::default(),
-        versions: HashMap::new(),
+        versions: AHashMap::new(),
         changes: Vec::new(),
         complete: true,
         judged: 0,
@@ -173,7 +174,7 @@ fn shown(operation: &Operation) -> Vec<(&str, &Row)> {
 impl<'h> Judge<'h> {
     /// Finds out where each change was decided.
     fn place(&mut self, places: &[Place]) -> Result<(), Impossible> {
-        let mut writers: HashMap<(&str, &str), usize> = HashMap::new();
+        let mut writers: AHashMap<(&str, &str), usize> = AHashMap::new();
         for (no, operation) in self.operations.iter().enumerate() {
             for (key, value) in steps(&operation.call).iter().filter_map(written) {
                 writers.insert((key, value), no);
@@ -220,7 +221,7 @@ impl<'h> Judge<'h> {
         no: usize,
         key: &'h str,
         row: &Row,
-        writers: &HashMap<(&str, &str), usize>,
+        writers: &AHashMap<(&str, &str), usize>,
     ) -> Result<(), Impossible> {
         let Some(&writer) = writers.get(&(key, row.value.as_str())) else {
             return cannot(
@@ -259,7 +260,7 @@ impl<'h> Judge<'h> {
     }
 
     fn no_two_at_one_place(&self) -> Result<(), Impossible> {
-        let mut taken: HashMap<u64, usize> = HashMap::new();
+        let mut taken: AHashMap<u64, usize> = AHashMap::new();
         for (no, at) in self.at.iter().enumerate().filter(|(_, at)| **at != 0) {
             if let Some(other) = taken.insert(*at, no) {
                 return cannot(no, format!("decided at {at}, as operation {other} was"));

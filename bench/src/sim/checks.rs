@@ -17,6 +17,7 @@ use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 use super::{
     plan::{Fault, MS, Plan},
     recorder::Broken,
+    seats::Seats,
     world::World,
 };
 
@@ -31,7 +32,7 @@ pub struct Checks {
     /// Blocking queries: who was asked, when, and to wait for what.
     asked: AHashMap<Ticket, (u64, Wait)>,
     /// The indexes of the prefixes, by server, start and shard.
-    indexes: AHashMap<(usize, ShardId), (u32, [u64; PREFIXES.len()])>,
+    indexes: Seats<Option<(u32, [u64; PREFIXES.len()])>>,
     /// When the state of a server was last replaced by an image, which wakes everybody there.
     replaced: AHashMap<usize, u64>,
     /// Whether time goes on evenly enough for deadlines to mean something.
@@ -234,7 +235,7 @@ impl World {
             let store = core.member(*shard).expect("it has changed").fsm().store();
             let now = PREFIXES.map(|prefix| store.kv_prefix_index(prefix).0);
             let seen = (server.boot, now);
-            let before = self.checks.indexes.insert((at, *shard), seen);
+            let before = self.checks.indexes[(at, *shard)].replace(seen);
             let Some((boot, before)) = before else {
                 continue;
             };

@@ -4,6 +4,8 @@
 //! that a run in which one fault is left out stays close to the run with it. SplitMix64 (Steele,
 //! Lea, Flood 2014) is enough to draw faults from, and is the same everywhere.
 
+use std::hash::Hasher;
+
 use serde::{Deserialize, Serialize};
 
 /// A source of draws.
@@ -88,5 +90,16 @@ impl Digest {
         let mut digest = Self::default();
         digest.bytes(bytes);
         digest.0
+    }
+}
+
+/// For what has no number of its own. Unlike a hash map's hasher it is the same in every build.
+impl Hasher for Digest {
+    fn write(&mut self, bytes: &[u8]) {
+        self.bytes(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
     }
 }

@@ -21,6 +21,7 @@ use wire::{RaftEnvelope, ServerId, ShardId, Term};
 use super::{
     plan::{ELECTION_TICKS, Plan, SERVERS_MAX, TICK_NS},
     recorder::Broken,
+    seats::Seats,
     server::{Server, place_of, raft_id},
 };
 use crate::quorum::quorum;
@@ -37,11 +38,11 @@ pub struct Leases {
     answers: AHashMap<(usize, ShardId, u64), Answers>,
     /// When a follower last heard its leader, on its clock, in which term and since which start; by server
     /// and shard.
-    heard: AHashMap<(usize, ShardId), (u32, Term, u64)>,
+    heard: Seats<Option<(u32, Term, u64)>>,
     /// How often each server has ticked without standing still.
     ticks: [u64; SERVERS_MAX],
     /// By leader and shard: its term, and at which of its ticks it heard each server last.
-    words: AHashMap<(usize, ShardId), (Term, [u64; SERVERS_MAX])>,
+    words: Seats<Option<(Term, [u64; SERVERS_MAX])>>,
 }
 
 /// What a follower promises its leader with each answer, ns: its last tick may have come at once.
@@ -57,9 +58,9 @@ impl Leases {
             servers: plan.servers,
             hold: plan.lease_holds,
             answers: AHashMap::default(),
-            heard: AHashMap::default(),
+            heard: Seats::default(),
             ticks: [0; SERVERS_MAX],
-            words: AHashMap::default(),
+            words: Seats::default(),
         }
     }
 
@@ -90,7 +91,7 @@ impl Leases {
                         up_ns / 1000
                     ));
                 }
-                match self.heard.get(&(at, shard)) {
+                match &self.heard[(at, shard)] {
                     Some((boot, term, heard_ns))
                         if *boot == server.boot
                             && term.0 < message.term
@@ -113,13 +114,13 @@ impl Leases {
     pub fn follows(&mut self, shard: ShardId, at: usize, boot: u32, replica: &Replica) {
         if replica.leader().is_some() {
             let heard = (boot, replica.term(), replica.last_contact_ns());
-            self.heard.insert((at, shard), heard);
+            self.heard[(at, shard)] = Some(heard);
         }
     }
 
     /// Messages reach a server.
     pub fn arrived(&mut self, shard: ShardId, from: usize, to: usize, messages: &[RaftEnvelope]) {
-        let Some((term, heard)) = self.words.get_mut(&(to, shard)) else {
+        let Some((term, heard)) = &mut self.words[(to, shard)] else {
             return;
         };
         let answers = messages.iter().filter(|envelope| {
@@ -144,8 +145,8 @@ impl Leases {
             if others == 0 || !replica.is_leader() {
                 continue;
             }
-            let words = self.words.entry((at, *shard));
-            let (term, heard) = words.or_insert((replica.term(), [now; SERVERS_MAX]));
+            let words = &mut self.words[(at, *shard)];
+            let (term, heard) = words.get_or_insert((replica.term(), [now; SERVERS_MAX]));
             if *term != replica.term() {
                 (*term, *heard) = (replica.term(), [now; SERVERS_MAX]);
             }

@@ -20,6 +20,7 @@
 //! | [`ward`] | servers under repair |
 //! | [`recorder`] | what is true of all servers together |
 //! | [`checks`], [`promises`], [`leases`] | what is true of each server by itself |
+//! | [`seats`] | where those keep what they know of a server in a shard |
 //! | [`trial`], [`shrink`] | one seed from its beginning to its verdict; the least that still fails |
 //!
 //! Invariants: nothing here reads a clock, a random source or a hash map in its own order; the code
@@ -41,6 +42,7 @@ mod readers;
 mod recorder;
 mod restorers;
 mod rot;
+mod seats;
 mod server;
 pub mod shrink;
 mod starts;

@@ -233,6 +233,8 @@ pub struct Limits {
 
 /// Most servers of a world.
 pub const SERVERS_MAX: usize = 7;
+/// Most shards of a world: three of the clients, the lockers' and the restorers'.
+pub const SHARDS_MAX: usize = 5;
 /// Length of a raft tick, ns.
 pub const TICK_NS: u64 = 10 * MS;
 /// Least ticks before an election.

@@ -12,8 +12,6 @@
 //! | to hold entries that are committed since | they are in its log whenever it takes part again, whatever was damaged and repaired |
 //! | that an entry is committed | it is of its own term (§5.4.2), and on its disk unless a quorum has it without: tried on a copy |
 
-use std::collections::BTreeMap;
-
 use ahash::AHashMap;
 use engine::{
     consensus::Replica,
@@ -24,8 +22,9 @@ use wire::{Index, RaftEnvelope, ServerId, ShardId, Term};
 
 use super::{
     draw::Draw,
-    plan::{Plan, SERVERS_MAX},
+    plan::{Plan, SERVERS_MAX, SHARDS_MAX},
     recorder::{Broken, Recorder},
+    seats::Seats,
     server::{after_power_cut, place_of},
     world::World,
 };
@@ -50,11 +49,11 @@ pub struct Promises {
     /// The last vote of a server, by server and shard.
     last_votes: AHashMap<(usize, ShardId), (Term, u64)>,
     /// The last entry that a server said to hold, by server and shard, with the term it said so in.
-    held: AHashMap<(usize, ShardId), (Term, Index)>,
+    held: Seats<Option<(Term, Index)>>,
     /// The last committed entry among those.
-    bound: BTreeMap<(usize, ShardId), Index>,
+    bound: Seats<Option<Index>>,
     /// The last entry that a leader took for committed, and the term it led in.
-    commits: AHashMap<(usize, ShardId), (Term, Index)>,
+    commits: Seats<Option<(Term, Index)>>,
 }
 
 impl Promises {
@@ -66,9 +65,9 @@ impl Promises {
             willing: AHashMap::default(),
             votes: AHashMap::default(),
             last_votes: AHashMap::default(),
-            held: AHashMap::default(),
-            bound: BTreeMap::new(),
-            commits: AHashMap::default(),
+            held: Seats::default(),
+            bound: Seats::default(),
+            commits: Seats::default(),
         }
     }
 
@@ -102,8 +101,8 @@ impl Promises {
             MessageType::MsgRequestVoteResponse if !message.reject => message.to,
             MessageType::MsgAppendResponse if !message.reject => {
                 let said = (Term(message.term), Index(message.index));
-                let held = self.held.entry((server, shard)).or_insert(said);
-                *held = said.max(*held);
+                let held = &mut self.held[(server, shard)];
+                *held = Some(said).max(*held);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -141,8 +140,8 @@ impl Promises {
         let last = committed.last().min(Index(message.index));
         let own = replica.store().term_of(last.0).map(Term);
         if own.is_some() && own == committed.term_of(last) {
-            let bound = self.bound.entry((server, shard)).or_default();
-            *bound = last.max(*bound);
+            let bound = &mut self.bound[(server, shard)];
+            *bound = Some(last).max(*bound);
         }
     }
 
@@ -164,7 +163,7 @@ impl Promises {
                     state.term, state.vote
                 ));
             }
-            let Some((term, index)) = self.held.get(&(server, *shard)) else {
+            let Some((term, index)) = &self.held[(server, *shard)] else {
                 continue;
             };
             // A server is at least at the term of its last entry, also before it has written that down.
@@ -181,9 +180,12 @@ impl Promises {
 
     /// A server is about to take part with this log.
     pub fn opened(&self, server: usize, log: &Log, recorder: &Recorder) -> Result<(), Broken> {
-        for ((_, shard), bound) in self.bound.iter().filter(|((of, _), _)| *of == server) {
-            let committed = recorder.shard(*shard).term_of(*bound);
-            if log.first_index(*shard) <= *bound && log.term(*shard, *bound) != committed {
+        for shard in (0..SHARDS_MAX as u16).map(ShardId) {
+            let Some(bound) = self.bound[(server, shard)] else {
+                continue;
+            };
+            let committed = recorder.shard(shard).term_of(bound);
+            if log.first_index(shard) <= bound && log.term(shard, bound) != committed {
                 return Err(format!(
                     "shard {shard}: server {server} takes part without entry {bound}, which it has acknowledged and which is committed"
                 ));
@@ -222,7 +224,7 @@ impl World {
         let core = self.servers[at].core.as_ref().expect("it leads");
         let replica = core.member(shard).expect("of this shard").replica();
         let (term, commit) = (replica.term(), replica.commit());
-        let before = self.promises.commits.insert((at, shard), (term, commit));
+        let before = self.promises.commits[(at, shard)].replace((term, commit));
         // What it knew to be committed before it led is not what it has counted.
         let is_own = replica.store().term_of(commit.0) == Some(term.0);
         if !is_own && before.is_some_and(|before| before.0 == term && before.1 < commit) {
@@ -238,8 +240,8 @@ impl World {
             return Ok(());
         }
         let others = (0..self.servers.len()).filter(|other| *other != at);
-        let said = others.filter_map(|other| self.promises.held.get(&(other, shard)));
-        if said.filter(|said| **said >= (term, commit)).count() >= quorum(self.servers.len()) {
+        let said = others.filter_map(|other| self.promises.held[(other, shard)]);
+        if said.filter(|said| *said >= (term, commit)).count() >= quorum(self.servers.len()) {
             return Ok(());
         }
         let found = after_power_cut(&self.servers[at].log_disk, at, &self.plan);

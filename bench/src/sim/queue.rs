@@ -5,10 +5,13 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
+/// Bits of a key that say where in `whats` a happening lies: 16 million at a time.
+const PLACE_BITS: u32 = 24;
+
 /// Happenings to come.
 pub struct Queue<T> {
-    /// Time, order and place in `whats`: a heap moves what it holds about, so that is little.
-    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    /// Time, order and place in `whats` as one number: a heap moves and compares what it holds all the time.
+    heap: BinaryHeap<Reverse<u128>>,
     whats: Vec<Option<T>>,
     free: Vec<usize>,
     order: u64,
@@ -39,12 +42,16 @@ impl<T> Queue<T> {
                 self.whats.len() - 1
             }
         };
-        self.heap.push(Reverse((at_ns, self.order, place)));
+        assert!(place < 1 << PLACE_BITS, "happenings breed without end");
+        let low = self.order << PLACE_BITS | place as u64;
+        self.heap
+            .push(Reverse(u128::from(at_ns) << 64 | u128::from(low)));
     }
 
     /// The next happening and its time.
     pub fn next(&mut self) -> Option<(u64, T)> {
-        let Reverse((at_ns, _, place)) = self.heap.pop()?;
+        let Reverse(key) = self.heap.pop()?;
+        let (at_ns, place) = ((key >> 64) as u64, key as usize % (1 << PLACE_BITS));
         self.free.push(place);
         self.whats[place].take().map(|what| (at_ns, what))
     }

@@ -89,8 +89,9 @@ struct Clock {
 
 impl Clock {
     fn read(&self, now_ns: u64) -> u64 {
-        let passed = i128::from(now_ns - self.since_ns);
-        let drifted = passed + passed * i128::from(self.ppm) / 1_000_000;
+        // Room for two hours at twice the true rate; no run lasts two minutes.
+        let passed = (now_ns - self.since_ns) as i64;
+        let drifted = passed + passed * self.ppm / 1_000_000;
         self.zero_ns + drifted as u64
     }
 }

@@ -4,9 +4,9 @@
 //! the production executor does, and its effects become happenings again: a message arrives, a disk
 //! answers, a client hears. Nothing but the queue and the draws decides what comes next.
 
-use std::{collections::BTreeMap, mem};
+use std::{collections::BTreeMap, hash::Hash, mem};
 
-use ahash::{AHashMap, RandomState};
+use ahash::AHashMap;
 use engine::{
     io::{FileOp, LogOp},
     shard::{Answered, Core, Effects, Event, Request, Ticket, Trace, Transfer},
@@ -24,7 +24,7 @@ use super::{
     lockers::Lockers,
     nemesis::Nemesis,
     network::Network,
-    plan::{Fault, MS, Plan, TICK_NS},
+    plan::{Fault, MS, Plan, SHARDS_MAX, TICK_NS},
     promises::Promises,
     queue::Queue,
     readers::Readers,
@@ -47,9 +47,8 @@ pub enum Parcel {
 
 /// What happens, as the digest of a run knows it: which kind, and of messages what they say.
 fn kind(what: &Happening) -> u64 {
-    // With keys that are the same in every process.
-    let kinds = RandomState::with_seeds(1, 2, 3, 4);
-    let mut digest = Digest(kinds.hash_one(mem::discriminant(what)));
+    let mut digest = Digest::default();
+    mem::discriminant(what).hash(&mut digest);
     if let Happening::Arrive {
         from,
         to,
@@ -227,8 +226,8 @@ pub struct World {
     arrivals: Vec<u64>,
     /// What each server has answered each leader last: (from, to, shard). Only where there are ghosts.
     said: BTreeMap<(usize, usize, ShardId), RaftEnvelope>,
-    /// Effects of the turn under way, kept from turn to turn.
-    effects: Effects,
+    /// Empty effects for the next turn, with the room that earlier ones have taken.
+    spare: Option<Box<Effects>>,
     /// Faults have stopped.
     pub(super) calm: bool,
     /// When they did.
@@ -245,10 +244,6 @@ impl World {
                 Server::new(at, &plan, clock_ns)
             })
             .collect();
-        let effects = Effects {
-            trace: Some(Box::new(Trace::default())),
-            ..Effects::default()
-        };
         let mut world = Self {
             now_ns: 0,
             queue: Queue::default(),
@@ -270,7 +265,7 @@ impl World {
             frames: Frames::new(plan.seed),
             arrivals: vec![0; plan.servers * plan.servers],
             said: BTreeMap::new(),
-            effects,
+            spare: None,
             calm: false,
             calm_ns: None,
             servers,
@@ -357,8 +352,7 @@ impl World {
                 self.post(at, Event::Wake);
             }
             Happening::Turn(at, boot) if self.is_up(at, boot) => self.turn(at)?,
-            Happening::Perform(at, boot, effects) if self.is_up(at, boot) => {
-                let mut effects = *effects;
+            Happening::Perform(at, boot, mut effects) if self.is_up(at, boot) => {
                 self.perform(at, &mut effects)?;
             }
             Happening::Rest(at, boot)
@@ -517,30 +511,32 @@ impl World {
         server.turn_is_due = false;
         server.pasts.turn();
         let clock_ns = server.clock_ns(self.now_ns);
-        let mut effects = mem::take(&mut self.effects);
+        let mut effects = self.spare.take().unwrap_or_else(|| {
+            Box::new(Effects {
+                trace: Some(Box::new(Trace::default())),
+                ..Effects::default()
+            })
+        });
         let core = server.core.as_mut().expect("it is up");
         core.turn(clock_ns, &mut server.inbox, &mut effects);
         self.counts.turns += 1;
-        let result = self.look_on(at, &mut effects);
+        self.look_on(at, &mut effects)?;
         let pause = match self.calm {
             false => self.nemesis.pause_within_turn(&self.plan),
             true => None,
         };
-        if let (Some(pause_ns), Ok(())) = (pause, &result) {
+        if let Some(pause_ns) = pause {
             // The process stands still between what it decided and what it does.
             let until = self.now_ns + pause_ns;
             self.servers[at].paused_until_ns = until;
             self.servers[at].holds_until_ns = until;
-            let held = mem::take(&mut effects);
             let boot = self.servers[at].boot;
-            self.queue
-                .at(until, Happening::Perform(at, boot, Box::new(held)));
-            effects.trace = Some(Box::default());
-        } else if result.is_ok() {
+            self.queue.at(until, Happening::Perform(at, boot, effects));
+        } else {
             self.perform(at, &mut effects)?;
+            self.spare = Some(effects);
         }
-        self.effects = effects;
-        result
+        Ok(())
     }
 
     /// Lets the recorder see what a turn did.
@@ -559,12 +555,12 @@ impl World {
         self.check(at, effects, &changed, installed)?;
         let clock_ns = self.servers[at].clock_ns(self.now_ns);
         let core = self.servers[at].core.as_ref().expect("it is up");
-        let (mut led, mut elected) = (Vec::new(), Vec::new());
+        let (mut led, mut elected) = ([None; SHARDS_MAX], Vec::new());
         for (shard, member) in core.members() {
             let replica = member.replica();
             let applied = replica.applied_index();
             if replica.is_leader() {
-                led.push(*shard);
+                led[usize::from(shard.0)] = Some(*shard);
                 if replica.term() > self.recorder.shard(*shard).newest_term() {
                     elected.push((*shard, replica.term()));
                 }
@@ -586,7 +582,7 @@ impl World {
         if !changed.is_empty() {
             self.look_at_states(at, &changed)?;
         }
-        for shard in led {
+        for shard in led.into_iter().flatten() {
             self.try_commit(shard, at)?;
         }
         if self.plan.has(Fault::Ghosts) && !self.calm {

@@ -46,6 +46,8 @@ impl Process {
         let program = std::env::current_exe().context(|| "find this program".to_owned())?;
         let mut command = Command::new(&program);
         command.args(["simulate", "--worker"]);
+        // What a seed has freed the next one needs: giving it back to the kernel in between costs a tenth of the time.
+        command.env("MIMALLOC_PURGE_DELAY", "-1");
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let started = ChildGuard::spawn(&mut command);
         let mut guard = started.context(|| format!("start {}", program.display()))?;
