@@ -15,7 +15,9 @@ pub enum Fault {
     Cut,
     /// One server does not hear another, which hears it; deaf and mute servers.
     OneWay,
-    /// Packets between two servers are lost in bursts of some tens of milliseconds.
+    /// The way between two servers comes and goes, every some tens of milliseconds.
+    Flapping,
+    /// Single packets between servers are lost, from a few in a hundred to half of them.
     Loss,
     /// Packets from one server to another wait in a narrow queue.
     Delay,
@@ -41,6 +43,8 @@ pub enum Need {
     Nothing,
     /// A network namespace, and `ip`.
     Network,
+    /// That, and `nft`.
+    Filter,
     /// `tc` with htb in it.
     Queues,
     /// A mount namespace, loop devices and ext4.
@@ -77,7 +81,8 @@ impl Fault {
     pub fn need(self) -> Need {
         match self {
             Self::Kill | Self::Pause | Self::Wipe | Self::Rot => Need::Nothing,
-            Self::Cut | Self::OneWay | Self::Loss => Need::Network,
+            Self::Cut | Self::OneWay | Self::Flapping => Need::Network,
+            Self::Loss => Need::Filter,
             Self::Delay => Need::Queues,
             Self::Full => Need::Disk,
             Self::Throttle => Need::Throttle,
@@ -96,7 +101,7 @@ mod tests {
         let names: Vec<String> = Fault::all().iter().map(|fault| fault.name()).collect();
         assert_eq!(
             names.join(","),
-            "kill,pause,cut,one-way,loss,delay,throttle,full,clock,wipe,rot,power"
+            "kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,rot,power"
         );
     }
 }

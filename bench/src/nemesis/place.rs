@@ -3,12 +3,12 @@
 //! This process moves into a network and a mount namespace of its own, and with it every process
 //! and thread that it starts from then on. Loopback of the machine is not touched, and whatever is
 //! mounted goes when the last process goes, however it ends. Within, routing rules drop what goes
-//! from one address to another, and an htb queue makes some of it wait. Loss is made of cuts that
-//! come and go within some tens of milliseconds, since neither netem nor packet actions can be
-//! had everywhere.
+//! from one address to another, a packet filter drops a share of it, and an htb queue makes some of
+//! it wait: netem, which could do all that, cannot be had everywhere.
 //!
 //! Invariant: what is not possible on a host is found out here, once, by trying it.
 
+use std::fmt::Display;
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
@@ -22,14 +22,20 @@ use crate::{Context, Result};
 /// long enough to matter.
 const NARROW_RATE: &str = "192kbit";
 
+/// The packet filter. It drops what arrives: of what is dropped as it leaves, the sender is told.
+const FILTER: &str = "add table ip nemesis; add counter ip nemesis lost; \
+    add chain ip nemesis loss { type filter hook input priority 0; }";
+
 /// The namespaces, and what can be done in them.
 #[derive(Debug)]
 pub struct Place {
     network: bool,
     mounts: bool,
     queues: bool,
+    filter: bool,
     cuts: Vec<(Ipv4Addr, Ipv4Addr)>,
     narrow: bool,
+    lossy: bool,
 }
 
 impl Place {
@@ -44,17 +50,14 @@ impl Place {
         let mut place = Self {
             network: said("network namespace", network),
             mounts: said("mount namespace", mounts),
-            queues: false,
-            cuts: Vec::new(),
-            narrow: false,
+            ..Self::bare()
         };
         if place.network {
             let probe = Ipv4Addr::new(127, 255, 255, 1);
             let tried = place.narrow(probe, probe).and_then(|()| place.heal());
-            place.queues = said(
-                "queues (tc htb)",
-                tried.map_err(|e| io::Error::other(e.to_string())),
-            );
+            place.queues = said("queues (tc htb)", tried);
+            let tried = place.lose(probe, probe, 1).and_then(|()| place.heal());
+            place.filter = said("loss of packets (nft, of the package nftables)", tried);
         }
         place
     }
@@ -64,6 +67,7 @@ impl Place {
         Self {
             cuts: Vec::new(),
             narrow: false,
+            lossy: false,
             ..*self
         }
     }
@@ -74,8 +78,10 @@ impl Place {
             network: false,
             mounts: false,
             queues: false,
+            filter: false,
             cuts: Vec::new(),
             narrow: false,
+            lossy: false,
         }
     }
 
@@ -84,6 +90,7 @@ impl Place {
         match need {
             Need::Nothing => true,
             Need::Network => self.network,
+            Need::Filter => self.filter,
             Need::Queues => self.queues,
             Need::Disk => self.mounts && Path::new("/dev/loop-control").exists(),
             Need::Throttle => {
@@ -120,6 +127,32 @@ impl Place {
             rule("del", from, to).context(|| format!("connect {from} with {to} again"))?;
         }
         Ok(())
+    }
+
+    /// Drops so many of a hundred packets that go from one to the other, each by chance.
+    pub fn lose(&mut self, from: Ipv4Addr, to: Ipv4Addr, percent: usize) -> Result<()> {
+        let rule = format!(
+            "{FILTER}; add rule ip nemesis loss ip saddr {from} ip daddr {to} \
+             numgen random mod 100 < {percent} counter name lost drop"
+        );
+        tool("nft", &[&rule]).context(|| format!("lose packets from {from} to {to}"))?;
+        self.lossy = true;
+        Ok(())
+    }
+
+    /// How many packets the kernel has dropped for [`lose`](Self::lose) since all was last healed.
+    pub fn lost(&self) -> Result<u64> {
+        if !self.lossy {
+            return Ok(0);
+        }
+        let counted = tool("nft", &["list counter ip nemesis lost"]).and_then(|text| {
+            let mut words = text
+                .split_whitespace()
+                .skip_while(|word| *word != "packets");
+            let packets = words.nth(1).and_then(|word| word.parse().ok());
+            packets.ok_or_else(|| io::Error::other(format!("nft said: {text}")))
+        });
+        counted.context(|| "count the lost packets".into())
     }
 
     /// Makes what goes from one to the other wait in a narrow queue.
@@ -160,6 +193,9 @@ impl Place {
         for (from, to) in std::mem::take(&mut self.cuts) {
             rule("del", from, to).context(|| format!("connect {from} with {to} again"))?;
         }
+        if std::mem::take(&mut self.lossy) {
+            tool("nft", &["delete table ip nemesis"]).context(|| "stop losing packets".into())?;
+        }
         if std::mem::take(&mut self.narrow) {
             tool("tc", &["qdisc", "del", "dev", "lo", "root"])
                 .map(drop)
@@ -174,7 +210,7 @@ impl Place {
     }
 }
 
-fn said(what: &str, tried: io::Result<()>) -> bool {
+fn said(what: &str, tried: std::result::Result<(), impl Display>) -> bool {
     tried
         .inspect_err(|error| eprintln!("not possible here: {what}: {error}"))
         .is_ok()

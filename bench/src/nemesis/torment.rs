@@ -32,6 +32,8 @@ pub struct Done {
     pub kills: u64,
     /// Leaders among them.
     pub leaders_killed: u64,
+    /// Single packets that the kernel dropped.
+    pub packets_lost: u64,
     /// Bits flipped.
     pub bits: u64,
     /// Of these, in images.
@@ -154,7 +156,8 @@ impl Torment {
             }
             Fault::Cut => self.cut(servers, one, other)?,
             Fault::OneWay => self.cut_one_way(servers, one, other)?,
-            Fault::Loss => self.lose_packets(servers, one, other)?,
+            Fault::Flapping => self.flap(servers, one, other)?,
+            Fault::Loss => self.lose_packets(servers, one)?,
             Fault::Delay => {
                 self.place.narrow(servers.ip(one), servers.ip(other))?;
                 self.rest(100, 800);
@@ -233,8 +236,22 @@ impl Torment {
         Ok(())
     }
 
-    /// Bursts of loss in one direction or both, for about a second.
-    fn lose_packets(&mut self, servers: &Servers, one: usize, other: usize) -> Result<()> {
+    /// On all ways to and from one server, or on all that there are.
+    fn lose_packets(&mut self, servers: &Servers, one: usize) -> Result<()> {
+        let (count, everywhere) = (servers.count(), self.dice.once_in(3));
+        let percent = *self.dice.one_of(&[3, 10, 25, 50]);
+        let ways = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+        for (from, to) in ways.filter(|(from, to)| from != to) {
+            if everywhere || from == one || to == one {
+                self.place.lose(servers.ip(from), servers.ip(to), percent)?;
+            }
+        }
+        self.rest(200, 1800);
+        Ok(())
+    }
+
+    /// Short cuts in one direction or both, for about a second.
+    fn flap(&mut self, servers: &Servers, one: usize, other: usize) -> Result<()> {
         let both = self.dice.once_in(2);
         let (a, b) = (servers.ip(one), servers.ip(other));
         for _ in 0..8 {
@@ -347,6 +364,7 @@ impl Torment {
     }
 
     fn end(&mut self, servers: &mut Servers) -> Result<()> {
+        self.done.packets_lost += self.place.lost()?;
         self.place.heal()?;
         servers.resume();
         for at in 0..servers.count() {
