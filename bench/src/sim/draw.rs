@@ -7,6 +7,7 @@
 use std::hash::Hasher;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A source of draws.
 #[derive(Clone, Debug)]
@@ -75,21 +76,12 @@ impl Digest {
 
     /// Takes in bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
-        self.mix(bytes.len() as u64);
-        let (words, rest) = bytes.as_chunks::<8>();
-        for word in words {
-            self.mix(u64::from_le_bytes(*word));
-        }
-        for byte in rest {
-            self.mix(u64::from(*byte));
-        }
+        self.mix(Self::of(bytes));
     }
 
     /// Of bytes alone.
     pub fn of(bytes: &[u8]) -> u64 {
-        let mut digest = Self::default();
-        digest.bytes(bytes);
-        digest.0
+        xxh3_64(bytes)
     }
 }
 

@@ -7,11 +7,18 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 
 /// Bits of a key that say where in `whats` a happening lies: 16 million at a time.
 const PLACE_BITS: u32 = 24;
+/// What is due within so long is due soon, ns.
+const SOON_NS: u64 = 4_000_000;
+
+/// Time, order and place in `whats` as one number: a heap moves and compares what it holds all the time.
+type Key = Reverse<u128>;
 
 /// Happenings to come.
 pub struct Queue<T> {
-    /// Time, order and place in `whats` as one number: a heap moves and compares what it holds all the time.
-    heap: BinaryHeap<Reverse<u128>>,
+    /// Nearly everything passes through here, and so not by the many time limits that lie in `later`.
+    soon: BinaryHeap<Key>,
+    later: BinaryHeap<Key>,
+    now_ns: u64,
     whats: Vec<Option<T>>,
     free: Vec<usize>,
     order: u64,
@@ -20,7 +27,9 @@ pub struct Queue<T> {
 impl<T> Default for Queue<T> {
     fn default() -> Self {
         Self {
-            heap: BinaryHeap::new(),
+            soon: BinaryHeap::new(),
+            later: BinaryHeap::new(),
+            now_ns: 0,
             whats: Vec::new(),
             free: Vec::new(),
             order: 0,
@@ -44,14 +53,21 @@ impl<T> Queue<T> {
         };
         assert!(place < 1 << PLACE_BITS, "happenings breed without end");
         let low = self.order << PLACE_BITS | place as u64;
-        self.heap
-            .push(Reverse(u128::from(at_ns) << 64 | u128::from(low)));
+        let heap = match at_ns < self.now_ns + SOON_NS {
+            true => &mut self.soon,
+            false => &mut self.later,
+        };
+        heap.push(Reverse(u128::from(at_ns) << 64 | u128::from(low)));
     }
 
     /// The next happening and its time.
     pub fn next(&mut self) -> Option<(u64, T)> {
-        let Reverse(key) = self.heap.pop()?;
+        let Reverse(key) = match self.soon.peek() > self.later.peek() {
+            true => self.soon.pop(),
+            false => self.later.pop(),
+        }?;
         let (at_ns, place) = ((key >> 64) as u64, key as usize % (1 << PLACE_BITS));
+        self.now_ns = at_ns;
         self.free.push(place);
         self.whats[place].take().map(|what| (at_ns, what))
     }
@@ -72,5 +88,17 @@ mod tests {
         queue.at(9, 'e');
         assert_eq!((queue.next(), queue.next()), (Some((9, 'e')), None));
         assert_eq!(queue.whats.len(), 4, "places are used again");
+    }
+
+    #[test]
+    fn what_was_far_off_is_not_overtaken_by_what_is_asked_for_later() {
+        let mut queue = Queue::default();
+        queue.at(SOON_NS + 1, 'b');
+        queue.at(SOON_NS - 1, 'a');
+        assert_eq!(queue.next(), Some((SOON_NS - 1, 'a')));
+        queue.at(SOON_NS + 2, 'd');
+        queue.at(SOON_NS + 1, 'c');
+        let order: String = std::iter::from_fn(|| queue.next()).map(|it| it.1).collect();
+        assert_eq!(order, "bcd");
     }
 }

@@ -13,6 +13,7 @@
 //! [`record`](MemDisk::record) itself at every write, flush, rename and removal: each such
 //! *moment* is a disk of its own, to crash in every way.
 
+mod block;
 mod file;
 mod names;
 

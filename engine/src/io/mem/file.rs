@@ -12,9 +12,7 @@ use std::{ops::Range, sync::Arc};
 
 use crate::io::{BLOCK_BYTES, sector::SECTOR_BYTES};
 
-use super::Survival;
-
-type Block = Arc<[u8; BLOCK_BYTES]>;
+use super::{Survival, block::Block};
 
 /// Bytes in shared blocks; what lies beyond the length is zero.
 #[derive(Clone, Debug, Default)]
@@ -32,13 +30,9 @@ impl Bytes {
     pub fn resize(&mut self, length: usize) {
         let blocks = Arc::make_mut(&mut self.blocks);
         if length < self.length && !length.is_multiple_of(BLOCK_BYTES) {
-            Arc::make_mut(&mut blocks[length / BLOCK_BYTES])[length % BLOCK_BYTES..].fill(0);
+            blocks[length / BLOCK_BYTES].change(|bytes| bytes[length % BLOCK_BYTES..].fill(0));
         }
-        let count = length.div_ceil(BLOCK_BYTES);
-        if count > blocks.len() {
-            blocks.resize(count, Arc::new([0; BLOCK_BYTES]));
-        }
-        blocks.truncate(count);
+        blocks.resize_with(length.div_ceil(BLOCK_BYTES), Block::default);
         self.length = length;
     }
 
@@ -51,11 +45,9 @@ impl Bytes {
             let within = at % BLOCK_BYTES;
             let (now, rest) = bytes.split_at(bytes.len().min(BLOCK_BYTES - within));
             let block = &mut blocks[at / BLOCK_BYTES];
-            if now.len() == BLOCK_BYTES && Arc::get_mut(block).is_none() {
-                // Nothing of the shared block is left, so it need not be copied first.
-                *block = Arc::new(now.try_into().expect("a whole block"));
-            } else {
-                Arc::make_mut(block)[within..within + now.len()].copy_from_slice(now);
+            match now.try_into() {
+                Ok(whole) => *block = Block::of(whole),
+                Err(_) => block.change(|bytes| bytes[within..][..now.len()].copy_from_slice(now)),
             }
             (at, bytes) = (at + now.len(), rest);
         }
@@ -81,7 +73,11 @@ impl Bytes {
                 let length = out.len().min(BLOCK_BYTES - within);
                 out.split_at_mut(length)
             };
-            now.copy_from_slice(&self.blocks[at / BLOCK_BYTES][within..within + now.len()]);
+            let block = &self.blocks[at / BLOCK_BYTES];
+            match (&mut *now).try_into() {
+                Ok(whole) => block.read(whole),
+                Err(_) => now.copy_from_slice(&block.bytes()[within..][..now.len()]),
+            }
             (at, out) = (at + now.len(), rest);
         }
         true
@@ -106,7 +102,7 @@ impl Bytes {
         let at = (bit / 8) as usize;
         assert!(at < self.length, "bit {bit} is behind the end");
         let blocks = Arc::make_mut(&mut self.blocks);
-        Arc::make_mut(&mut blocks[at / BLOCK_BYTES])[at % BLOCK_BYTES] ^= 1 << (bit % 8);
+        blocks[at / BLOCK_BYTES].change(|bytes| bytes[at % BLOCK_BYTES] ^= 1 << (bit % 8));
     }
 }
 
@@ -126,7 +122,7 @@ impl Piece {
     /// Its bytes.
     pub fn to_vec(&self) -> Vec<u8> {
         let within = self.range.start % BLOCK_BYTES;
-        let blocks = self.blocks.iter().flat_map(|block| block.iter().copied());
+        let blocks = self.blocks.iter().flat_map(Block::bytes);
         blocks.skip(within).take(self.range.len()).collect()
     }
 }
@@ -147,11 +143,28 @@ impl Pending {
         self.range.start / SECTOR_BYTES..self.range.end.div_ceil(SECTOR_BYTES)
     }
 
-    fn sector(&self, sector: usize) -> &[u8] {
-        let at = sector * SECTOR_BYTES;
-        let block = &self.blocks[at / BLOCK_BYTES - self.range.start / BLOCK_BYTES];
-        let length = SECTOR_BYTES.min(self.range.end - at);
-        &block[at % BLOCK_BYTES..][..length]
+    /// Writes those of its sectors that were not replaced and that `keeps` keeps, which is asked for each
+    /// in order, counted from the write's first.
+    fn write_to(&self, bytes: &mut Bytes, mut keeps: impl FnMut(usize) -> bool) {
+        let start = self.range.start / BLOCK_BYTES * BLOCK_BYTES;
+        let written = self.blocks.iter().map(Block::bytes).collect::<Vec<_>>();
+        let mut kept: Vec<Range<usize>> = Vec::new();
+        for (nth, sector) in self.sectors().enumerate() {
+            if keeps(nth) && !self.replaced.contains(&sector) {
+                let at = sector * SECTOR_BYTES;
+                let end = self.range.end.min(at + SECTOR_BYTES);
+                match kept.last_mut() {
+                    Some(run) if run.end == at => run.end = end,
+                    _ => kept.push(at..end),
+                }
+            }
+        }
+        for run in kept {
+            bytes.write(
+                run.start,
+                &written.as_flattened()[run.start - start..][..run.len()],
+            );
+        }
     }
 }
 
@@ -213,11 +226,7 @@ impl File {
     fn flushed(&self) -> Bytes {
         let mut flushed = self.durable.clone();
         for write in &self.pending {
-            for sector in write.sectors() {
-                if !write.replaced.contains(&sector) {
-                    flushed.write(sector * SECTOR_BYTES, write.sector(sector));
-                }
-            }
+            write.write_to(&mut flushed, |_| true);
         }
         flushed
     }
@@ -272,11 +281,7 @@ impl File {
                 Survival::TornOne if no > torn => Tear::None,
                 Survival::TornOne | Survival::Torn => Tear::draw(write.sectors().len(), draw),
             };
-            for (from_start, sector) in write.sectors().enumerate() {
-                if tear.keeps(from_start, draw) && !write.replaced.contains(&sector) {
-                    left.write(sector * SECTOR_BYTES, write.sector(sector));
-                }
-            }
+            write.write_to(&mut left, |nth| tear.keeps(nth, draw));
         }
         self.now = left.clone();
         self.durable = left;
