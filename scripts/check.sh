@@ -41,6 +41,12 @@ finish() {
 command -v clippy-driver >/dev/null || { echo "clippy is needed: rustup component add clippy" >&2; exit 1; }
 command -v cc >/dev/null || { echo "a C compiler (cc) is needed: apt-get install build-essential" >&2; exit 1; }
 
+# Only root can make the faults of a network; to others nemesis says what it leaves out.
+if [ "$(id -u)" = 0 ]; then
+  scripts/need iproute2 ip -V
+  scripts/need nftables nft --version
+fi
+
 # Nothing is built twice here: keeping track of what changed would cost time and disk.
 export CARGO_INCREMENTAL=0
 # A panic names its line without them.
@@ -68,7 +74,7 @@ stage mutants $curia_bench mutants --seeds 300 --operations 400 --control 0 --no
   AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd,VoteNotWritten,VoteFreedWithSegment,VoteBeforeFlush,FollowerAcksBeforeFlush,LeaderCountsUnflushed,TermForgottenAtStart,AllCommittedAtStart,CommitOfOlderTerm,VoteInSilence,NoCheckQuorum,LeaseFromReceipt,ReadWithoutRound,FollowerAnswersDefault,ImageNamedEarly,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,WokenForNothing,ApplyOutOfOrder,DigestBeforeSettled,CasIgnoresIndex,LockTakenTwice,SessionKeepsLocks,SessionEndsEarly,TxnNotUndone,TombstoneNotWritten,DamagedGiveNothing,RestoreKeepsKeys
 # Without the faults that damage or unplug disks: those are for the long runs.
 stage nemesis $curia_bench nemesis --kills 50 --no-report \
-  --faults kill,pause,cut,one-way,loss,delay,throttle,full,clock,wipe
+  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe
 stage tests scripts/tests
 stage clients scripts/clients
 finish fuzzers
