@@ -46,7 +46,21 @@ pub struct Done {
     pub unflushed_torn: u64,
 }
 
+/// From so many times of [`Fault::Loss`] on, some packet has been lost.
+const LOSSES_THAT_SHOW: u64 = 3;
+
 impl Done {
+    /// `Err` if a fault was made again and again and did nothing: such a run proves less than it says.
+    pub fn check_effects(&self) -> Result<()> {
+        let losses = self.faults.get(&Fault::Loss.name()).copied().unwrap_or(0);
+        match losses >= LOSSES_THAT_SHOW && self.packets_lost == 0 {
+            true => Err(Error::Environment(format!(
+                "packets were to be lost {losses} times, and the kernel dropped none"
+            ))),
+            false => Ok(()),
+        }
+    }
+
     fn count(&mut self, fault: Fault) {
         *self.faults.entry(fault.name()).or_default() += 1;
     }

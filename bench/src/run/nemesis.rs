@@ -70,6 +70,8 @@ struct Row {
     seed: u64,
     rounds: u64,
     seconds: f64,
+    /// How often servers said that a disk had no space.
+    out_of_space: usize,
     #[serde(flatten)]
     done: Done,
     #[serde(flatten)]
@@ -179,6 +181,7 @@ fn conclude(
         return Err(broken);
     }
     written?;
+    rows.iter().try_for_each(|row| row.done.check_effects())?;
     let undecided: u64 = rows.iter().map(|row| row.counts.undecided).sum();
     match undecided {
         0 => Ok(()),
@@ -263,6 +266,9 @@ impl Run {
             seed: self.seed,
             rounds,
             seconds: began.elapsed().as_secs_f64(),
+            out_of_space: (0..self.size)
+                .map(|at| servers.said(at, "No space left"))
+                .sum(),
             done: torment.done.clone(),
             counts,
         };
@@ -363,6 +369,7 @@ fn table(rows: &[Row]) -> Table {
             "leaders",
             "faults",
             "packets lost",
+            "out of space",
             "operations",
             "acknowledged",
             "refused",
@@ -389,6 +396,7 @@ fn table(rows: &[Row]) -> Table {
             row.done.leaders_killed.to_string(),
             faults.join(", "),
             row.done.packets_lost.to_string(),
+            row.out_of_space.to_string(),
             row.counts.operations.to_string(),
             row.counts.acknowledged.to_string(),
             row.counts.refused.to_string(),
@@ -414,6 +422,15 @@ mod tests {
         assert_eq!(faults.len() + missing.len(), Fault::all().len());
     }
 
+    #[test]
+    fn loss_that_loses_nothing_fails_the_run() {
+        let mut done = Done::default();
+        done.faults.insert(Fault::Loss.name(), 10);
+        assert!(done.check_effects().is_err());
+        done.packets_lost = 1;
+        assert!(done.check_effects().is_ok());
+    }
+
     /// Found by reading: a run that found something left no report, and those that did had "0" for a
     /// constant in the column of violations.
     #[test]
@@ -434,6 +451,7 @@ mod tests {
             seed: 7,
             rounds: 1,
             seconds: 1.0,
+            out_of_space: 0,
             done: Done::default(),
             counts: Counts {
                 violations: 41,
