@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use engine::{
     consensus::Configuration,
     io::{
-        Disk, FileDone, FileOp, LogDone, LogOp,
+        LogDone, LogOp,
         mem::{Begun, MemDisk, Survival},
     },
     log::{Log, LogConfig, LogIdentity, Recovered},
@@ -368,54 +368,6 @@ pub fn after_power_cut(disk: &MemDisk, at: usize, plan: &Plan) -> Result<Recover
 fn recover(disk: &MemDisk, at: usize, plan: &Plan) -> Result<(Log, Recovered), String> {
     let lone = plan.servers == 1;
     Log::recover(disk, log_config(plan), identity(at), lone).map_err(|error| error.to_string())
-}
-
-/// Carries out a background operation on images, as the lane does.
-pub fn perform_file(disk: &MemDisk, op: FileOp) -> FileDone {
-    let none = |result: std::io::Result<()>| result.map(|()| bytes::Bytes::new());
-    match op {
-        FileOp::Write {
-            name,
-            offset,
-            bytes,
-            token,
-        } => {
-            // As the background lane does: the first piece begins the file anew.
-            let begun = match offset {
-                0 => disk.remove(&name),
-                _ => Ok(()),
-            };
-            FileDone {
-                token,
-                result: none(begun.and_then(|()| disk.write_at(&name, offset, &bytes))),
-            }
-        }
-        FileOp::Publish { from, to, token } => FileDone {
-            token,
-            result: none(disk.sync(&from).and_then(|()| disk.rename(&from, &to))),
-        },
-        FileOp::Read {
-            name,
-            offset,
-            length,
-            token,
-        } => {
-            let read = || {
-                let total = disk.length(&name)?.unwrap_or(0);
-                let mut bytes = vec![0; length.min(total.saturating_sub(offset) as usize)];
-                disk.read_at(&name, offset, &mut bytes)?;
-                Ok(bytes.into())
-            };
-            FileDone {
-                token,
-                result: read(),
-            }
-        }
-        FileOp::Remove { name, token } => FileDone {
-            token,
-            result: none(disk.remove(&name)),
-        },
-    }
 }
 
 /// Begins a write, or carries out any other operation on the log.

@@ -30,7 +30,7 @@ use super::{
     readers::Readers,
     recorder::{Broken, Recorder},
     restorers::{RESTORERS, Restorers},
-    server::{Server, Writing, begin, perform_file, place_at, place_of, raft_id},
+    server::{Server, Writing, begin, place_at, place_of, raft_id},
     tenure::Tenure,
 };
 
@@ -334,7 +334,7 @@ impl World {
                 self.post(at, Event::Log(done));
             }
             Happening::Filed(at, boot, op) if self.is_up(at, boot) => {
-                let done = perform_file(&self.servers[at].image_disk, op);
+                let done = self.servers[at].image_disk.execute_file(op);
                 self.post(at, Event::File(done));
             }
             Happening::Tick(at, boot) if self.is_up(at, boot) => {

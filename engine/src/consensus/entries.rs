@@ -151,6 +151,7 @@ impl EntryStore {
     pub fn shrink_cache(&mut self, applied: u64) {
         let bytes_max = buggify!(CacheForgets, 0, self.cache_bytes_max);
         while self.cache_bytes > bytes_max
+            && !mutant!(CacheUnbounded)
             && (self.cache_first <= applied || mutant!(UnappliedForgotten))
         {
             self.forget_oldest();

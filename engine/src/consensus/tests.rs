@@ -4,7 +4,9 @@ use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState as RaftHardState, Message, MessageType};
 use wire::{Index, Member, RaftEnvelope, ServerId, ShardId, Term, Uuid, limits};
 
-use super::{Configuration, EntryStore, LEASE_TICK_NS_MAX, Output, Replica, ReplicaConfig};
+use super::{
+    Configuration, EntryStore, LEASE_TICK_NS_MAX, Output, ProposeError, Replica, ReplicaConfig,
+};
 use crate::{
     io::mem::MemDisk,
     log::{Checkpoint, HardState, Log, LogConfig, LogIdentity},
@@ -13,6 +15,7 @@ use crate::{
 const SHARD: ShardId = ShardId(0);
 /// What this start of the server is known by.
 const SEED: u64 = 7;
+const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 struct Rig {
     replica: Replica,
@@ -63,7 +66,7 @@ impl Rig {
             heartbeat_ticks: 2,
             election_ticks: 10,
             seed: SEED,
-            uncommitted_bytes_max: 64 << 20,
+            uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX as u64,
             restarted: false,
         };
         let replica = Replica::new(config, configuration, store, Index(1), 0);
@@ -163,6 +166,28 @@ fn a_leader_has_at_most_appends_in_flight_max_under_way() {
             .count();
     }
     assert_eq!(appends, limits::APPENDS_IN_FLIGHT_MAX);
+}
+
+#[test]
+fn proposals_beyond_uncommitted_bytes_max_are_refused_until_some_are_committed() {
+    let mut rig = Rig::new(2);
+    rig.lead();
+    let command = Bytes::from(vec![0; 256 << 10]);
+    let mut all = vec![command.clone(); UNCOMMITTED_BYTES_MAX / command.len()];
+    let proposed = rig.replica.propose(&mut all).unwrap();
+    let mut one = vec![command];
+    assert_eq!(rig.replica.propose(&mut one), Err(ProposeError::Backlog));
+    assert_eq!(
+        (one.len(), rig.replica.last_index().0),
+        (1, proposed.end - 1)
+    );
+    rig.drain();
+    rig.hear(MessageType::MsgAppendResponse, 2, proposed.start);
+    rig.drain();
+    assert_eq!(
+        rig.replica.propose(&mut one),
+        Ok(proposed.end..proposed.end + 1)
+    );
 }
 
 #[test]

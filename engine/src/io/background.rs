@@ -8,7 +8,7 @@
 //! asked just before the lane is dropped.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{File, OpenOptions},
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Dir, FileDone, FileOp, LogDone, LogOp, event::Event, perform};
+use super::{Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, perform, publish};
 
 /// Requests of each kind that wait at most. The log has one under way and each shard's image work a few;
 /// one who asks for more waits for the lane.
@@ -157,7 +157,7 @@ impl Images {
             },
             FileOp::Publish { from, to, token } => FileDone {
                 token,
-                result: none(self.publish(&from, &to)),
+                result: none(self.dir().and_then(|dir| publish(&dir, &from, &to))),
             },
             FileOp::Read {
                 name,
@@ -170,7 +170,7 @@ impl Images {
             },
             FileOp::Remove { name, token } => FileDone {
                 token,
-                result: none(remove(&self.0, &name)),
+                result: none(self.dir().and_then(|dir| dir.remove(&name))),
             },
         }
     }
@@ -187,11 +187,8 @@ impl Images {
         }
     }
 
-    fn publish(&self, from: &str, to: &str) -> io::Result<()> {
-        let from = self.0.join(from);
-        OpenOptions::new().write(true).open(&from)?.sync_all()?;
-        fs::rename(&from, self.0.join(to))?;
-        File::open(&self.0)?.sync_all()
+    fn dir(&self) -> io::Result<Dir> {
+        Dir::open(&self.0)
     }
 
     fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
@@ -209,15 +206,10 @@ impl Images {
     }
 }
 
-fn remove(dir: &Path, name: &str) -> io::Result<()> {
-    match fs::remove_file(dir.join(name)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => File::open(dir)?.sync_all(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::io::{SectorKey, SegmentNo};
 

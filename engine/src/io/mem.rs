@@ -6,7 +6,7 @@
 //! point, and all of them once the directory was made durable. Any operation can be made to fail,
 //! space can run out, places can become unreadable and bits can flip.
 //!
-//! It answers log ops too: an op that was [`executed`](MemDisk::execute) is durable, one that was
+//! It answers log ops and file ops too: an op that was [`executed`](MemDisk::execute) is durable, one that was
 //! only [begun](MemDisk::begin) is torn by a crash.
 //!
 //! A copy shares its bytes with the original and costs about a microsecond, so a disk can
@@ -24,7 +24,7 @@ use std::{
     ops::Range,
 };
 
-use super::{AlignedBuf, Disk, LogDone, LogOp, SegmentNo, perform};
+use super::{AlignedBuf, Disk, FileDone, FileOp, LogDone, LogOp, SegmentNo, perform, publish};
 use file::File;
 pub use file::Piece;
 use names::{NameChange, Names};
@@ -359,6 +359,50 @@ impl MemDisk {
             LogOp::Write { .. } => self.finish(self.begin(op)),
             op => perform(self, op),
         }
+    }
+
+    /// Does a file op, as the background lane does.
+    pub fn execute_file(&self, op: FileOp) -> FileDone {
+        let token = match op {
+            FileOp::Write { token, .. }
+            | FileOp::Publish { token, .. }
+            | FileOp::Read { token, .. }
+            | FileOp::Remove { token, .. } => token,
+        };
+        let result = self.file_op(op).map(Into::into);
+        FileDone { token, result }
+    }
+
+    /// What was read, if anything.
+    fn file_op(&self, op: FileOp) -> io::Result<Vec<u8>> {
+        let mut read = Vec::new();
+        match op {
+            FileOp::Write {
+                name,
+                offset,
+                bytes,
+                ..
+            } => {
+                // The first piece begins the file anew.
+                if offset == 0 {
+                    self.remove(&name)?;
+                }
+                self.write_at(&name, offset, &bytes)?;
+            }
+            FileOp::Publish { from, to, .. } => publish(self, &from, &to)?,
+            FileOp::Read {
+                name,
+                offset,
+                length,
+                ..
+            } => {
+                let total = self.length(&name)?.unwrap_or(0);
+                read.resize(length.min(total.saturating_sub(offset) as usize), 0);
+                self.read_at(&name, offset, &mut read)?;
+            }
+            FileOp::Remove { name, .. } => self.remove(&name)?,
+        }
+        Ok(read)
     }
 
     /// Issues a write: from now on a crash leaves any part of it.

@@ -23,7 +23,7 @@ pub use aligned::AlignedBuf;
 pub use background::{BackgroundDone, BackgroundLane, LANE_OPS_MAX};
 pub use dir::Dir;
 pub use log_ring::{Fallbacks, LogRing, RingError, RingOptions};
-pub use perform::perform;
+pub use perform::{perform, publish};
 pub use replace::replace_file;
 pub use ring::Ring;
 pub use sector::SectorKey;

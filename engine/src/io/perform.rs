@@ -1,8 +1,22 @@
-//! How is a log op carried out by a plain thread?
+//! How is an op carried out by a plain thread?
 //!
 //! The blocking counterpart of the ring: for start-up, tools, the background lane and tests.
 
+use std::io;
+
 use super::{Disk, LogDone, LogOp, prepare_segment};
+
+/// Gives an image its final name ([`FileOp::Publish`](super::FileOp::Publish)): whatever a power cut leaves
+/// under that name is whole. The background lane, the simulator and the proofs all do it here.
+///
+/// # Errors
+/// What the disk reports.
+pub fn publish(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
+    if !mutant!(ImageNotFlushed) {
+        disk.sync(from)?;
+    }
+    disk.rename(from, to)
+}
 
 /// Carries out one op on a blocking disk.
 pub fn perform(disk: &dyn Disk, op: LogOp) -> LogDone {

@@ -82,6 +82,7 @@ mutants! {
     CommitOfOlderTerm: "state machine safety", "Entries of an earlier term are committed by counting replicas (Raft paper \u{a7}5.4.2).";
     AppendToWrongPlace: "log matching", "An append whose entries do not follow its predecessor is sent as raft-rs made it.";
     UnappliedForgotten: "what is needed is kept", "The entry cache forgets entries that are not applied yet.";
+    CacheUnbounded: "bounds are kept", "The entry cache keeps entries that are applied, beyond its bound.";
     VoteInSilence: "no stale read", "A server votes right after its start, although it may have promised a lease.";
     PromiseForgotten: "no stale read", "A follower forgets its promise not to vote when it hears of a later term.";
     NoCheckQuorum: "who leads has a quorum", "A leader that no quorum answers leads on.";
@@ -98,6 +99,7 @@ mutants! {
     FollowerAnswersDefault: "no stale read", "A follower answers reads of mode default.";
     // Images.
     ImageNamedEarly: "an image is whole before it counts", "The checkpoint is written before the image has its name.";
+    ImageNotFlushed: "an image is whole before it counts", "An image gets its name without a flush.";
     ImageAheadOfItself: "an image holds what it claims", "An image claims to hold the last entry of the log.";
     AppliedIndexBehindState: "nothing is applied twice", "An image claims to hold one entry less than it does.";
     ImageMissesRow: "an image holds what it claims", "A table of one row is left out of images.";
@@ -109,6 +111,7 @@ mutants! {
     ComingWakesNobody: "no lost wake-up", "A key that comes to be wakes nobody who waits for it.";
     PrefixWakesNobody: "no lost wake-up", "A change of a key wakes nobody who waits for its prefix.";
     WokenForNothing: "no lost wake-up", "A blocking query returns although nothing has changed.";
+    HistoryUnbounded: "bounds are kept", "The history that watches read forgets nothing.";
     // The state machine.
     ApplyOutOfOrder: "replicas are identical", "The last two commands of a run are applied in each other's place.";
     DigestBeforeSettled: "replicas are identical", "A digest is taken before the tables' indexes are written.";

@@ -210,7 +210,7 @@ impl History {
                 self.changes.push_back(kept);
             }
         }
-        while self.bytes > self.bytes_max {
+        while self.bytes > self.bytes_max && !mutant!(HistoryUnbounded) {
             let oldest = self.changes.pop_front().expect("bytes are of changes");
             self.bytes -= oldest.bytes();
             self.begin = oldest.at;

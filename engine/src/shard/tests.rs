@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     consensus::Configuration,
-    io::{Disk, FileDone, FileOp, LogDone, LogOp, mem::MemDisk},
+    io::{Disk, LogDone, LogOp, mem::MemDisk},
     log::{Log, LogConfig, LogIdentity},
 };
 
@@ -338,7 +338,7 @@ impl World {
         }
         for op in effects.files {
             let delay = self.draw.below(4) * MS;
-            let done = perform_file(&self.nodes[at].image_disk, op);
+            let done = self.nodes[at].image_disk.execute_file(op);
             // Background work is in order: later answers do not overtake earlier ones.
             let after = self.nodes[at]
                 .later
@@ -515,48 +515,6 @@ impl World {
             );
         }
         assert_eq!(digests.len(), 1, "SEED={}: states differ", self.seed);
-    }
-}
-
-fn perform_file(disk: &MemDisk, op: FileOp) -> FileDone {
-    let none = |result: std::io::Result<()>| result.map(|()| Bytes::new());
-    match op {
-        FileOp::Write {
-            name,
-            offset,
-            bytes,
-            token,
-        } => {
-            if offset == 0 {
-                // As the background lane does: the first piece begins the file anew.
-                disk.remove(&name).unwrap();
-            }
-            FileDone {
-                token,
-                result: none(disk.write_at(&name, offset, &bytes)),
-            }
-        }
-        FileOp::Publish { from, to, token } => FileDone {
-            token,
-            result: none(disk.sync(&from).and_then(|()| disk.rename(&from, &to))),
-        },
-        FileOp::Read {
-            name,
-            offset,
-            length,
-            token,
-        } => {
-            let total = disk.length(&name).unwrap().unwrap_or(0);
-            let mut bytes = vec![0; length.min(total.saturating_sub(offset) as usize)];
-            let result = disk
-                .read_at(&name, offset, &mut bytes)
-                .map(|()| bytes.into());
-            FileDone { token, result }
-        }
-        FileOp::Remove { name, token } => FileDone {
-            token,
-            result: none(disk.remove(&name)),
-        },
     }
 }
 

@@ -23,6 +23,7 @@ use crate::{
     io::{
         Disk,
         mem::{Fault, MemDisk, Survival},
+        publish,
     },
     log::proof::{
         Rig, Rng, Tally, Violation, checkpoint, ensure, hard_state, life::Fact, nth::FAULTS, small,
@@ -266,11 +267,8 @@ impl Server {
     /// The image gets its name, then the log begins behind it, then the one before it goes.
     fn publish(&mut self, meta: &ImageMeta) {
         let name = name_of(meta);
-        let disk = &self.rig.disk;
-        let published = disk
-            .sync(&name.temporary_name())
-            .and_then(|()| disk.rename(&name.temporary_name(), &name.file_name()));
-        published.expect("no fault is set");
+        publish(&self.rig.disk, &name.temporary_name(), &name.file_name())
+            .expect("no fault is set");
         let state = hard_state(TERM, 1, meta.index.0);
         self.rig
             .log
@@ -470,8 +468,7 @@ fn store(disk: &MemDisk, fsm: &Fsm) -> std::io::Result<ImageName> {
         disk.write_at(&temporary, at, &piece)?;
         at += piece.len() as u64;
     }
-    disk.sync(&temporary)?;
-    disk.rename(&temporary, &name.file_name())?;
+    publish(disk, &temporary, &name.file_name())?;
     Ok(name)
 }
 

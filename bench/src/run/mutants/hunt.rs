@@ -176,7 +176,7 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
             plan.servers > 2 && any(&[Fault::Corrupt, Fault::LostWrite, Fault::Misdirected])
         }
         // Otherwise the cache holds more than a seed writes.
-        Mutant::UnappliedForgotten => any(&[Fault::SmallLimits]),
+        Mutant::UnappliedForgotten | Mutant::CacheUnbounded => any(&[Fault::SmallLimits]),
         // Old answers come late nowhere else.
         Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
         Mutant::PrefixWakesNobody => plan.reads,
