@@ -20,8 +20,8 @@ use crate::{Context, Error, Result};
 
 /// Size of a disk: a server's log, two images and what it wants to keep free.
 pub const DISK_BYTES: usize = 80 << 20;
-/// Left free by [`Disk::fill`], bytes.
-const LEFT_FREE_BYTES: u64 = 64 << 10;
+/// Least that a file system gives away, bytes.
+const BLOCK_BYTES_MIN: usize = 1024;
 /// Bytes a second of a throttled disk.
 const THROTTLE_BPS: u32 = 300_000;
 /// Where groups for slow disks are made.
@@ -158,17 +158,24 @@ impl Disk {
         self.mount.join("ballast")
     }
 
-    /// Takes nearly all the space that is left.
+    /// Takes all the space that is left: the images of a tormented server fit into a few blocks.
     pub fn fill(&self) -> Result<()> {
-        let path = self.ballast();
         let what = || format!("fill {}", self.mount.display());
-        let file = File::create(&path).context(what)?;
-        let free = free_bytes(&file).context(what)?;
-        let bytes = free.saturating_sub(LEFT_FREE_BYTES) as i64;
-        if bytes > 0 {
-            // SAFETY: the descriptor is open; the call takes no pointers. If it fails because
-            // somebody took the space meanwhile, the disk is as full as it was to be.
-            unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, bytes) };
+        let file = File::options()
+            .create(true)
+            .append(true)
+            .open(self.ballast());
+        let file = file.context(what)?;
+        let mut bytes = DISK_BYTES;
+        while bytes >= BLOCK_BYTES_MIN {
+            let end = file.metadata().context(what)?.len();
+            // SAFETY: the descriptor is open; the call takes no pointers.
+            if unsafe { libc::fallocate(file.as_raw_fd(), 0, end as i64, bytes as i64) } != 0 {
+                match std::io::Error::last_os_error() {
+                    error if error.kind() == std::io::ErrorKind::StorageFull => bytes /= 2,
+                    error => return Err(error).context(what),
+                }
+            }
         }
         Ok(())
     }
@@ -224,16 +231,6 @@ impl Drop for Disk {
         if let Err(error) = self.detach() {
             eprintln!("not cleaned up: {error}");
         }
-    }
-}
-
-fn free_bytes(file: &File) -> std::io::Result<u64> {
-    // SAFETY: all zeros is a valid statvfs.
-    let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the descriptor is open and the pointer is to a live local of the right type.
-    match unsafe { libc::fstatvfs(file.as_raw_fd(), &mut found) } {
-        0 => Ok(found.f_bavail * found.f_bsize),
-        _ => Err(std::io::Error::last_os_error()),
     }
 }
 

@@ -34,6 +34,8 @@ pub struct Done {
     pub leaders_killed: u64,
     /// Single packets that the kernel dropped.
     pub packets_lost: u64,
+    /// Full disks whose server said that it had no space.
+    pub out_of_space: u64,
     /// Bits flipped.
     pub bits: u64,
     /// Of these, in images.
@@ -46,19 +48,26 @@ pub struct Done {
     pub unflushed_torn: u64,
 }
 
-/// From so many times of [`Fault::Loss`] on, some packet has been lost.
-const LOSSES_THAT_SHOW: u64 = 3;
+/// A fault that was made so often has had some effect.
+const TIMES_THAT_SHOW: u64 = 3;
 
 impl Done {
     /// `Err` if a fault was made again and again and did nothing: such a run proves less than it says.
     pub fn check_effects(&self) -> Result<()> {
-        let losses = self.faults.get(&Fault::Loss.name()).copied().unwrap_or(0);
-        match losses >= LOSSES_THAT_SHOW && self.packets_lost == 0 {
-            true => Err(Error::Environment(format!(
-                "packets were to be lost {losses} times, and the kernel dropped none"
-            ))),
-            false => Ok(()),
+        let effects = [
+            (Fault::Loss, self.packets_lost),
+            (Fault::Full, self.out_of_space),
+        ];
+        for (fault, effects) in effects {
+            let name = fault.name();
+            let times = self.faults.get(&name).copied().unwrap_or(0);
+            if times >= TIMES_THAT_SHOW && effects == 0 {
+                return Err(Error::Environment(format!(
+                    "the fault `{name}` was made {times} times, and had no effect"
+                )));
+            }
         }
+        Ok(())
     }
 
     fn count(&mut self, fault: Fault) {
@@ -182,10 +191,7 @@ impl Torment {
                     self.rest(100, 1200);
                 }
             }
-            Fault::Full => {
-                needed(&mut servers.at(one).disk)?.fill()?;
-                self.rest(300, 1500);
-            }
+            Fault::Full => self.fill_disk(servers, one)?,
             Fault::Clock => {
                 self.kill_these(servers, &[one])?;
                 servers.at(one).ahead_s = self.dice.below(400 * 86_400) as u64;
@@ -278,6 +284,23 @@ impl Torment {
             self.place.mend(b, a)?;
             self.rest(10, 120);
         }
+        Ok(())
+    }
+
+    /// Of this server or the leader, until it has said so and a while longer.
+    fn fill_disk(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
+        const NOTICED_MAX: Duration = Duration::from_secs(5);
+        let leader = servers.leader().filter(|_| self.dice.once_in(2));
+        let one = leader.unwrap_or(one);
+        let said = |servers: &Servers| servers.said(one, "No space left on device");
+        let (before, deadline) = (said(servers), Instant::now() + NOTICED_MAX);
+        // Again and again, since what the server removes makes room.
+        while said(servers) == before && Instant::now() < deadline {
+            needed(&mut servers.at(one).disk)?.fill()?;
+            self.rest(20, 50);
+        }
+        self.done.out_of_space += u64::from(said(servers) > before);
+        self.rest(300, 3000);
         Ok(())
     }
 

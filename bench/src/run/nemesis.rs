@@ -70,8 +70,6 @@ struct Row {
     seed: u64,
     rounds: u64,
     seconds: f64,
-    /// How often servers said that a disk had no space.
-    out_of_space: usize,
     #[serde(flatten)]
     done: Done,
     #[serde(flatten)]
@@ -266,9 +264,6 @@ impl Run {
             seed: self.seed,
             rounds,
             seconds: began.elapsed().as_secs_f64(),
-            out_of_space: (0..self.size)
-                .map(|at| servers.said(at, "No space left"))
-                .sum(),
             done: torment.done.clone(),
             counts,
         };
@@ -396,7 +391,7 @@ fn table(rows: &[Row]) -> Table {
             row.done.leaders_killed.to_string(),
             faults.join(", "),
             row.done.packets_lost.to_string(),
-            row.out_of_space.to_string(),
+            row.done.out_of_space.to_string(),
             row.counts.operations.to_string(),
             row.counts.acknowledged.to_string(),
             row.counts.refused.to_string(),
@@ -422,9 +417,15 @@ mod tests {
         assert_eq!(faults.len() + missing.len(), Fault::all().len());
     }
 
+    /// A full disk had 64 KiB left, in which a server's images fitted, and its log recycled its segments: no
+    /// server ever noticed, and every report counted the fault as made.
     #[test]
-    fn loss_that_loses_nothing_fails_the_run() {
+    fn a_fault_without_effect_fails_the_run() {
         let mut done = Done::default();
+        done.faults.insert(Fault::Full.name(), 10);
+        assert!(done.check_effects().is_err());
+        done.out_of_space = 1;
+        assert!(done.check_effects().is_ok());
         done.faults.insert(Fault::Loss.name(), 10);
         assert!(done.check_effects().is_err());
         done.packets_lost = 1;
@@ -451,7 +452,6 @@ mod tests {
             seed: 7,
             rounds: 1,
             seconds: 1.0,
-            out_of_space: 0,
             done: Done::default(),
             counts: Counts {
                 violations: 41,
