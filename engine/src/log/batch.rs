@@ -75,6 +75,11 @@ impl Batch {
         self.records == 0
     }
 
+    /// Whether it has an entry, a vote or a checkpoint; a segment's head and a mark only repeat.
+    pub fn has_news(&self) -> bool {
+        self.entry_shards | self.state_shards != 0
+    }
+
     /// What it will take on disk, bytes.
     pub fn disk_bytes(&self) -> u64 {
         blocks_for(self.payload_bytes) * BLOCK_BYTES as u64

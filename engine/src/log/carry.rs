@@ -52,10 +52,11 @@ impl Carry {
         }
     }
 
-    /// A batch is complete. What carries something, or nothing at all, adds nothing to the allowance.
+    /// A batch is complete. What carries something adds nothing to the allowance, nor do the heads of segments
+    /// and the marks that carrying brings about.
     pub fn batch_closed(&mut self, config: &LogConfig, batch: &Batch) {
         let newest = self.written.back().map(|written| written.at.stamp);
-        if !batch.is_empty() && newest != Some(batch.stamp) {
+        if batch.has_news() && newest != Some(batch.stamp) {
             let more = batch.disk_bytes() * (config.log_bytes_max / config.segment_bytes);
             self.allowance = (self.allowance + more).min(config.log_bytes_max);
         }

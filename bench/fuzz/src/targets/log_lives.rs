@@ -24,6 +24,8 @@ pub(super) const IDENTITY: LogIdentity = LogIdentity {
     salt: 0x99AA_BBCC_DDEE_FF00,
 };
 const STEPS_MAX: usize = 60;
+/// Times that a log which is given nothing new may have work for its device: many times its length in blocks.
+const ROUNDS_MAX: usize = 5_000;
 
 pub(super) fn config() -> LogConfig {
     LogConfig {
@@ -216,9 +218,10 @@ impl Life {
         }
     }
 
-    /// The device does everything.
+    /// The device does everything, and that comes to an end. Once it did not (`bug-round-and-round`): long entries
+    /// wasted two segments however they were carried, and the heads that carrying wrote allowed more of it.
     fn rest(&mut self) {
-        loop {
+        for _ in 0..ROUNDS_MAX {
             for begun in std::mem::take(&mut self.begun) {
                 let done = self.disk.finish(begun);
                 self.log.done(self.now_ns, done).expect("no fault was set");
@@ -232,6 +235,7 @@ impl Life {
                 self.log.done(self.now_ns, done).expect("no fault was set");
             }
         }
+        panic!("a log that is given nothing new writes without end");
     }
 
     fn end_by_power_cut(mut self, feed: &mut Feed<'_>) {
