@@ -1,7 +1,7 @@
 //! How is a block of a disk in memory kept?
 //!
 //! Without its zeros. Most of a log is padding or blank, and a simulated cluster writes and reads more of it
-//! than a processor's cache holds: kept whole, waiting for memory was a sixth of the simulator's time.
+//! than a processor's cache holds: kept whole, allocating and copying blocks was a seventh of the simulator's time.
 //!
 //! Invariant: `kept` has a line for each bit of `present`, in order; all other lines are zeros.
 
