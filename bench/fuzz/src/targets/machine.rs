@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use engine::{
-    documents::Question,
+    documents::{AclQuestion, Question},
     fsm::{Fsm, Outcome},
     snapshot::image::{ImageLoader, ImageWriter},
 };
@@ -96,9 +96,15 @@ pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, question
     }
 }
 
-/// Whether somebody may wait for another answer.
+/// Whether somebody may wait for another answer. What the judge of a command looks up it asks once, and its
+/// index is not that of the rows it reads: taking that for a lost wake-up was a mistake here (`bug-looked-up`).
 fn waits(question: &Question) -> bool {
-    !matches!(question, Question::Archive | Question::Txn(_))
+    use AclQuestion::{QueryName, ServiceOf, SessionNode};
+    let looked_up = matches!(
+        question,
+        Question::Acl(ServiceOf { .. } | SessionNode { .. } | QueryName { .. })
+    );
+    !looked_up && !matches!(question, Question::Archive | Question::Txn(_))
 }
 
 fn apply(fsm: &mut Fsm, entries: &[Entry], outcomes: &mut Vec<Outcome>) {
