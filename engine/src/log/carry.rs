@@ -7,8 +7,8 @@
 //! of the oldest segment are *carried*: read, and written again at the end, as records that fill a
 //! gap. That is what they do for a recovery that does not find the segment any more.
 //!
-//! For each segment of other records at most one log's length is carried, so that a log which is full
-//! of what it needs does not turn round and round.
+//! For each segment of other records at most one log's length is carried, and a segment's worth for
+//! each image, so that a log which is full of what it needs does not turn round and round.
 //!
 //! Invariant: an entry is looked for in its old place until the new one is durable, and the old one
 //! is not given up before.
@@ -68,6 +68,12 @@ impl Carry {
 }
 
 impl Log {
+    /// An image has made entries needless, perhaps most of a log that is full: and there no segment ends.
+    pub(super) fn carry_after_image(&mut self) {
+        self.carry.allowance = self.carry.allowance.max(self.config.segment_bytes);
+        self.carry_if_short();
+    }
+
     /// A new segment is the active one, or the log was just opened.
     pub(super) fn carry_if_short(&mut self) {
         let two_segments = 2 * self.config.segment_bytes;

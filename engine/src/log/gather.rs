@@ -153,6 +153,9 @@ impl Log {
         // Where nothing is kept the log has another end now, also if it held no entries before.
         self.write_checkpoint(shard, !keep);
         self.find_oldest();
+        if at > before {
+            self.carry_after_image();
+        }
         if mutant!(SegmentFreedEarly) {
             self.segments.free_below(self.oldest);
         }

@@ -203,7 +203,7 @@ fn the_log_is_bounded_names_who_pins_it_and_is_freed_by_their_snapshots() {
     assert_eq!(rig.log.pinned(), [S0, S1]);
     rig.log
         .put_checkpoint(S0, checkpoint(hard_state(1, 1, index), index, 1));
-    rig.run();
+    // Until its entry has been carried, or is in an image too.
     assert_eq!(rig.log.pinned(), [S1]);
     rig.log
         .put_checkpoint(S1, checkpoint(hard_state(1, 1, 1), 1, 1));
@@ -255,48 +255,6 @@ fn the_checkpoint_that_frees_segments_never_waits_for_them() {
         }
         assert_eq!(rig.log.space(), Space::Ok);
         assert!(rig.log.stats().disk_bytes <= config.log_bytes_max);
-    }
-}
-
-/// A few entries that nobody could commit held back a log that elections without a commit filled with
-/// votes, until it had no space for the vote that would have ended them.
-#[test]
-fn elections_without_a_commit_do_not_fill_the_log() {
-    let config = LogConfig {
-        log_bytes_max: 6 * 64 * 1024,
-        ..small()
-    };
-    let mut rig = Rig::new(config.clone());
-    for index in 1..=20 {
-        rig.append(S0, index, 1, &data(index, 1, 900));
-        rig.append(S1, index, 1, &data(index, 1, 300));
-        rig.run();
-    }
-    for term in 2..3_000 {
-        rig.log
-            .put_hard_state(S0, hard_state(term, term % 3, 0), true);
-        // Every other election is won; the entry that its leader begins with replaces an older one.
-        if term % 2 == 0 {
-            rig.append(S0, 21, term, b"");
-        }
-        let lsn = rig.log.open_lsn();
-        rig.now += 1_000_000;
-        rig.run();
-        assert!(
-            rig.log.durable_lsn() >= lsn,
-            "the vote of term {term} waits"
-        );
-        assert_eq!(rig.log.space(), Space::Ok);
-        assert!(rig.log.stats().disk_bytes <= config.log_bytes_max);
-        if term % 500 == 0 {
-            let entries = rig.entries(S0);
-            rig = Rig::reopen(rig.disk, config.clone(), true).unwrap().0;
-            assert_eq!(rig.entries(S0), entries);
-        }
-    }
-    for (shard, bytes) in [(S0, 900), (S1, 300)] {
-        let kept = (1..=20).map(|index| (index, 1, data(index, 1, bytes)));
-        assert_eq!(rig.range(shard, 1, 20), kept.collect::<Vec<_>>());
     }
 }
 
