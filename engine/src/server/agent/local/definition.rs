@@ -343,6 +343,7 @@ impl ServiceDefinition {
             check_name("Check ID", &check.id).map_err(invalid)?;
             if check.name.is_empty() {
                 check.name = format!("Service '{}' check", self.name);
+                check_name("Default check name", &check.name).map_err(invalid)?;
             }
             check.service_id.clone_from(&self.id);
             if check.token.is_empty() {

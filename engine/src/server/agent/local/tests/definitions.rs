@@ -153,6 +153,20 @@ fn checks_are_refused_in_consuls_words() {
     );
 }
 
+/// Found by the fuzzer `agent_files`: the name that a check gets from its service's could be longer than a name
+/// may be. The check was registered, and the next start refused its file.
+#[test]
+fn a_checks_default_name_is_as_bounded_as_a_given_one() {
+    let longest = ID_BYTES_MAX - "Service '' check".len();
+    let service = |bytes| json!({"ID": "a", "Name": "n".repeat(bytes), "Check": {"TTL": "1s"}});
+    let taken = ServiceDefinition::from_value(&service(longest)).unwrap();
+    assert_eq!(taken.checks[0].name.len(), ID_BYTES_MAX);
+    assert_eq!(
+        refused(service(longest + 1)),
+        "Default check name of 513 bytes is too long, at most 512 bytes"
+    );
+}
+
 #[test]
 fn names_are_read_as_gos_decoder_forgives_them() {
     let check = json!({
