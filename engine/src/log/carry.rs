@@ -74,7 +74,8 @@ impl Log {
         self.carry_if_short();
     }
 
-    /// A new segment is the active one, or the log was just opened.
+    /// Begins with the oldest segment, if the log is nearly full and carrying would free it. This walks all
+    /// extents then, so it is for when a segment ends or is emptied, an image is made, or the log is opened.
     pub(super) fn carry_if_short(&mut self) {
         let two_segments = 2 * self.config.segment_bytes;
         let live = self.segments.live_bytes_from(self.oldest);

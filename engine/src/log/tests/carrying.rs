@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// Times that a log which is given nothing new may have work for its device: many times its length in blocks.
+const ROUNDS_MAX: usize = 5_000;
+
 fn of_segments(segments: u64) -> LogConfig {
     LogConfig {
         log_bytes_max: segments * small().segment_bytes,
@@ -11,7 +14,7 @@ fn of_segments(segments: u64) -> LogConfig {
 
 /// As [`Rig::run`], with time passing; fails where that would never return.
 fn come_to_rest(rig: &mut Rig) {
-    for _ in 0..5_000 {
+    for _ in 0..ROUNDS_MAX {
         rig.now += 1_000_000_000;
         let ops = rig.ops();
         if ops.is_empty() {
@@ -25,11 +28,11 @@ fn come_to_rest(rig: &mut Rig) {
     panic!("a log that is given nothing new writes without end");
 }
 
-/// Appends entries of so many bytes to [`S0`], `in_a_turn` at a time, until it may not; returns the last.
-fn fill(rig: &mut Rig, bytes: usize, in_a_turn: usize) -> u64 {
+/// Appends entries of so many bytes to [`S0`], four in a turn, until it may not; returns the last.
+fn fill(rig: &mut Rig, bytes: usize) -> u64 {
     let mut index = 0;
     while rig.log.space() == Space::Ok {
-        for _ in 0..in_a_turn {
+        for _ in 0..4 {
             index += 1;
             rig.append(S0, index, 1, &data(index, 1, bytes));
         }
@@ -94,7 +97,7 @@ fn elect_in_vain(restarts: bool) {
 fn a_log_that_carrying_makes_no_shorter_comes_to_rest() {
     for bytes in [4_000, 9_000, 13_000] {
         let mut rig = Rig::new(of_segments(16));
-        let last = fill(&mut rig, bytes, 4);
+        let last = fill(&mut rig, bytes);
         let all = (1..=last).map(|index| (index, 1, data(index, 1, bytes)));
         assert_eq!(rig.entries(S0), all.collect::<Vec<_>>());
     }
@@ -109,7 +112,7 @@ fn an_image_frees_a_full_log_that_an_entry_of_another_shard_holds_back() {
     for (segments, bytes) in [(6, 3_000), (16, 9_000)] {
         let mut rig = Rig::new(of_segments(segments));
         rig.append(S1, 1, 1, b"never committed");
-        let last = fill(&mut rig, bytes, 4);
+        let last = fill(&mut rig, bytes);
         rig.log
             .put_checkpoint(S0, checkpoint(hard_state(1, 1, last), last, 1));
         come_to_rest(&mut rig);
