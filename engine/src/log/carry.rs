@@ -10,16 +10,28 @@
 //! For each segment of other records at most one log's length is carried, and a segment's worth for
 //! each image, so that a log which is full of what it needs does not turn round and round.
 //!
-//! Invariant: an entry is looked for in its old place until the new one is durable, and the old one
-//! is not given up before.
+//! Half a segment carried frees nothing. So carrying takes of the reserve only if all the rest fits into it;
+//! otherwise it waits for the next segment, and leaves a full disk's reserve to the votes and checkpoints.
+//!
+//! Invariants: an entry is looked for in its old place until the new one is durable, and the old one
+//! is not given up before. What is written never waits for a segment: all that came after it would wait too.
 
 use std::collections::VecDeque;
 
 use wire::{Index, ShardId};
 
-use crate::io::{LogOp, SegmentNo};
+use crate::io::{BLOCK_BYTES, LogOp, SegmentNo};
 
-use super::{Log, LogConfig, batch::Batch, index::RecordAt};
+use super::{
+    Log, LogConfig,
+    batch::Batch,
+    format::{HEADER_BYTES, blocks_for},
+    index::{Extent, RecordAt},
+};
+
+/// What carrying leaves of a reserve, blocks: for the hard states that ride along, the batch that says that a
+/// segment is free, and a vote or two meanwhile.
+const SPARE_BLOCKS: u64 = 4;
 
 /// Entries under way to the end of the log.
 #[derive(Debug, Default)]
@@ -30,6 +42,9 @@ pub(super) struct Carry {
     next: (ShardId, u64),
     /// The read under way.
     pub reading: Option<u64>,
+    /// It has no room, and wants the next segment however long the log is. It looks again when the background
+    /// lane has answered.
+    pub waiting: bool,
     /// Written again, and not durable yet.
     written: VecDeque<Written>,
     /// What may still be carried, bytes; other records add to it.
@@ -96,11 +111,19 @@ impl Log {
         let (Some(from), None) = (self.carry.from, self.carry.reading) else {
             return;
         };
-        let Some((shard, first)) = self.next_to_carry(from) else {
+        if self.carry.waiting {
+            return;
+        }
+        let next = self.left_to_carry(from).next();
+        let Some((shard, first, _)) = next else {
             self.carry.from = None;
             return self.segment_carried();
         };
         self.carry.next = (shard, first);
+        if !self.has_room_to_carry(from) {
+            self.carry.waiting = true;
+            return;
+        }
         let (last, bytes_max) = (self.last_index(shard), self.config.batch_bytes_max);
         match self.start_read(shard, Index(first), last, bytes_max, ops) {
             Ok(token) => self.carry.reading = Some(token),
@@ -109,13 +132,26 @@ impl Log {
         }
     }
 
-    fn next_to_carry(&self, from: SegmentNo) -> Option<(ShardId, u64)> {
+    /// The extents that are not done, each with its shard and its first entry that is not.
+    fn left_to_carry(&self, from: SegmentNo) -> impl Iterator<Item = (ShardId, u64, &Extent)> {
         let (shard, next) = self.carry.next;
-        let mut shards = self.shards.iter().filter(|(no, _)| *no >= shard);
-        shards.find_map(|(no, index)| {
-            let next = if no == shard { next } else { 0 };
-            Some((no, index.first_in(from, next)?))
+        let shards = self.shards.iter().filter(move |(no, _)| *no >= shard);
+        shards.flat_map(move |(no, index)| {
+            let extents = index.extents_in(from, if no == shard { next } else { 0 });
+            extents.map(move |(first, extent)| (no, first, extent))
         })
+    }
+
+    /// Whether one more read fits in front of the reserve, or all that is left into it: at worst each extent
+    /// makes a batch of its own.
+    fn has_room_to_carry(&self, from: SegmentNo) -> bool {
+        let has_room = |bytes| self.segments.has_room(self.used_bytes(), bytes);
+        if has_room(self.config.batch_bytes_max as u64 + self.config.reserve_bytes()) {
+            return true;
+        }
+        let batch = |extent: &Extent| blocks_for(HEADER_BYTES + (extent.end - extent.at) as usize);
+        let blocks: u64 = self.left_to_carry(from).map(|left| batch(left.2)).sum();
+        has_room((blocks + SPARE_BLOCKS) * BLOCK_BYTES as u64 + self.config.close_below_bytes())
     }
 
     /// Writes again what was read.
@@ -125,13 +161,18 @@ impl Log {
             self.carry.from = None;
             return;
         };
+        let from = self.carry.from.unwrap_or_default();
+        // Other records may have taken the room meanwhile.
+        if !self.has_room_to_carry(from) {
+            return;
+        }
         let (shard, _) = self.carry.next;
         for entry in entries {
             self.carry.next.1 = entry.index.0 + 1;
             // It may have been replaced or compacted meanwhile.
             let index = self.shards.entry(shard);
-            if index.first_in(self.carry.from.unwrap_or_default(), entry.index.0)
-                != Some(entry.index.0)
+            let first = index.extents_in(from, entry.index.0).next();
+            if first.is_none_or(|(first, _)| first != entry.index.0)
                 || index.term(entry.index.0) != entry.term.0
             {
                 continue;

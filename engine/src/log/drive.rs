@@ -48,10 +48,8 @@ impl Log {
         while let Some(batch) = self.next_to_issue() {
             self.issue(batch, now_ns, ops);
         }
-        let urgent = self
-            .closed
-            .front()
-            .is_some_and(|batch| !self.may_issue(batch));
+        let held = |batch| !self.may_issue(batch);
+        let urgent = self.closed.front().is_some_and(held) || self.carry.waiting;
         let token = &mut self.next_token;
         self.segments
             .take_ops(&self.config, now_ns, urgent, token, ops);
@@ -143,6 +141,7 @@ impl Log {
             .segments
             .done(&self.config, now_ns, token, &result, formatted)
         {
+            self.carry.waiting = false;
             return self.failure.clone().map_or(Ok(Progress::Nothing), Err);
         }
         if let Some(read) = self.reads.iter_mut().find(|read| read.token == token) {
@@ -209,9 +208,12 @@ impl Log {
 
     /// Whether entries may be appended.
     pub fn space(&self) -> Space {
-        let gathered = self.open.as_ref().map_or(0, Batch::disk_bytes);
-        self.segments
-            .space(&self.config, self.tail.offset + gathered)
+        self.segments.space(&self.config, self.used_bytes())
+    }
+
+    /// What is taken of the active segment, with the batch that gathers.
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.tail.offset + self.open.as_ref().map_or(0, Batch::disk_bytes)
     }
 
     /// When the oldest unanswered write was issued. Older than an election timeout: the disk

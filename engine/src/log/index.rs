@@ -352,13 +352,18 @@ impl ShardIndex {
         extents.map(|extent| extent.end - extent.at).sum()
     }
 
-    /// The first entry from `index` on that lies in a segment.
-    pub fn first_in(&self, segment: SegmentNo, index: u64) -> Option<u64> {
+    /// The extents in a segment that hold entries from `index` on, each with the first of those.
+    pub fn extents_in(
+        &self,
+        segment: SegmentNo,
+        index: u64,
+    ) -> impl Iterator<Item = (u64, &Extent)> {
         let index = index.max(self.first_index());
         let no = self.extents.partition_point(|extent| extent.last() < index);
-        let mut extents = self.extents.range(no..);
-        let extent = extents.find(|extent| extent.segment == segment)?;
-        Some(extent.first.max(index))
+        let extents = self.extents.range(no..);
+        extents
+            .filter(move |extent| extent.segment == segment)
+            .map(move |extent| (extent.first.max(index), extent))
     }
 
     /// Extents from the one that holds `index` on; empty when none does.

@@ -153,7 +153,7 @@ impl Segments {
     }
 
     /// Adds what the background lane should do now, at most one op at a time. `urgent`: a batch
-    /// waits for the next segment.
+    /// waits for the next segment, or entries that are to be carried.
     pub fn take_ops(
         &mut self,
         config: &LogConfig,
@@ -193,8 +193,8 @@ impl Segments {
         token: &mut u64,
         ops: &mut Vec<LogOp>,
     ) {
-        // What waits for a segment was taken while there was space, or is a vote or the checkpoint that
-        // frees the others: it gets one, however long the log is. `space` sees to it that little comes so far.
+        // What waits for a segment was taken while there was space, or is a vote, or what frees the others:
+        // it gets one, however long the log is. `space` sees to it that little comes so far.
         let waits = |blocked: &Blocked| now_ns < blocked.retry_ns && !(blocked.at_bound && urgent);
         if self.blocked.as_ref().is_some_and(waits) {
             return;
@@ -293,6 +293,12 @@ impl Segments {
         retry.filter(|_| self.background.is_none() && self.wanted().is_some())
     }
 
+    /// Whether `wanted` bytes are left after the `used` ones of the active segment, or the next one is there.
+    pub fn has_room(&self, used: u64, wanted: u64) -> bool {
+        let active = self.active();
+        !self.prepared.is_empty() || (active.exists && used + wanted <= active.bytes)
+    }
+
     /// Whether entries may be appended, with `used` bytes of the active segment taken.
     pub fn space(&self, config: &LogConfig, used: u64) -> Space {
         let needed: u64 = self
@@ -305,10 +311,7 @@ impl Segments {
             let why = at_bound(config);
             return Space::Full { why };
         }
-        let active = self.active();
-        let left = active.bytes.saturating_sub(used);
-        let short = !active.exists || left < config.reserve_bytes();
-        if !short || !self.prepared.is_empty() {
+        if self.has_room(used, config.reserve_bytes()) {
             return Space::Ok;
         }
         // Also before the preparation has failed: what is accepted now might wait for it for ever.
