@@ -223,6 +223,7 @@ fn carrying_stops_when_other_records_take_its_room() {
     let blocks = (end - rig.log.used_bytes()) / BLOCK_BYTES as u64;
     (2..=blocks).for_each(|term| vote(&mut rig, term));
     execute(&mut rig, reads);
+    come_to_rest(&mut rig);
     vote(&mut rig, blocks + 1);
 }
 
