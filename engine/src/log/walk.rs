@@ -198,7 +198,11 @@ impl<'a> Walk<'a> {
             (None, _) => false,
             // The first head is all that is known of what came before it.
             _ if self.expect.is_none() => false,
-            (Some(header), Some(resume)) => header.stamp.lsn + 1 == resume.stamp.lsn,
+            // A header of an earlier start may be that of a torn batch, over which the lost one was written.
+            (Some(header), Some(resume)) => {
+                header.stamp.incarnation == resume.stamp.incarnation
+                    && header.stamp.lsn + 1 == resume.stamp.lsn
+            }
             (Some(header), None) => !ahead.newer && self.has_older_sector(header.next_place())?,
         };
         self.digest = None;

@@ -581,6 +581,30 @@ fn row_16_a_lost_write_that_shows_a_whole_batch_of_an_earlier_start() {
     }
 }
 
+/// Found by the simulator (seed 579190). The first write of a start, a vote, went over a torn batch, and the device
+/// lost it. The torn batch's header showed again, with the right number, and was believed: it knew of no vote. The
+/// server started in an older term without a doubt, and could have voted twice.
+#[test]
+fn a_lost_write_is_not_bounded_by_the_header_of_a_torn_batch_under_it() {
+    let rig = batches(3);
+    put_sectors(&rig.disk, 2 * BLOCK + 512, &blank(2 * BLOCK + 512, 7));
+    let torn = sectors(&rig.disk, 2 * BLOCK, 8);
+    let mut rig = rig.restart().0;
+    rig.log.put_hard_state(S0, hard_state(2, 9, 0), true);
+    rig.run();
+    rig.append(S0, 3, 2, &data(3, 2, 900));
+    rig.run();
+    // All of it is lost, or only its first sector.
+    for lost in [&torn[..], &torn[..SECTOR_BYTES]] {
+        let disk = rig.disk.clone();
+        put_sectors(&disk, 2 * BLOCK, lost);
+        let (_, recovered) = with_peers(&disk);
+        let shard = &recovered.shards[&S0];
+        assert!(shard.hard_state_in_doubt, "its vote is forgotten");
+        refused_alone(&disk, 2 * BLOCK, Cause::LostWrite);
+    }
+}
+
 #[test]
 fn a_lost_batch_that_may_have_replaced_entries_puts_them_in_doubt() {
     // Entries 3 and 4 of term 1 are replaced by a batch that is then lost, but for its
