@@ -29,12 +29,15 @@
 //! |15 | no such file           |                              | any                | corrupt: missing segment |
 //! |16 | next batch's header    | as in row 6, and written by a later start than what lies before it | any | the batch *before* is corrupt: lost write |
 //! |17 | as in rows 8 and 10    |                              | one whose header is damaged | corrupt: lost write |
+//! |18 | as in rows 8 and 10    |                              | one of a later start has this place's number, or a lower one | corrupt: lost write |
 //!
 //! Row 16: a device that loses a write may show what an earlier start had written there, and that
 //! start's batch may be whole and have the right number. What follows knows better.
 //!
 //! Row 17: the header that cannot be read may be the one that named it durable. An older sector beside it
 //! shows that its own write was torn, and then it counts for as little as one that was never written.
+//!
+//! Row 18: as row 16, but the earlier start's batch is shorter than the lost one, and leads to a wrong place.
 
 use std::fmt;
 
@@ -86,7 +89,8 @@ pub(super) enum Later {
     Nothing,
     /// Newer sectors, but no batch header that names the batch in question durable.
     Unnamed,
-    /// Sectors of a later batch whose header is damaged, and no other that names it.
+    /// No header that names it; but sectors of a later batch whose header is damaged, or batches of a later start
+    /// whose numbers do not follow from here.
     MayName,
     /// A batch header that names it durable.
     Names,

@@ -61,6 +61,8 @@ struct Ahead {
     hidden: bool,
     /// A later batch begins with damage, and nothing shows that it was torn.
     headless: bool,
+    /// A later start has numbered its batches as if the last accepted one were not there.
+    renumbered: bool,
     resume: Option<BatchHeader>,
 }
 
@@ -144,7 +146,7 @@ impl<'a> Walk<'a> {
             (Some(_), _) => Later::Names,
             // Only segment 1 may be empty: a higher number says that there were lower ones.
             _ if self.expect.is_none() && place.segment > SegmentNo(1) => Later::Names,
-            _ if ahead.headless => Later::MayName,
+            _ if ahead.headless || ahead.renumbered => Later::MayName,
             (None, true) => Later::Unnamed,
             (None, false) => Later::Nothing,
         };
@@ -348,6 +350,9 @@ impl<'a> Walk<'a> {
                 if header.place != place {
                     continue;
                 }
+                ahead.renumbered |= self.digest.is_some()
+                    && header.stamp.incarnation > self.last.incarnation
+                    && header.stamp.lsn <= self.next_lsn();
                 let continues = run.as_ref().is_some_and(|(_, before)| {
                     before.next_place() == place
                         && before.stamp.incarnation == header.stamp.incarnation

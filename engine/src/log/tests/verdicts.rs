@@ -581,6 +581,24 @@ fn row_16_a_lost_write_that_shows_a_whole_batch_of_an_earlier_start() {
     }
 }
 
+/// Found by reading: the place behind the shorter batch was blank, and all that followed was dropped as torn.
+#[test]
+fn row_18_a_lost_write_that_shows_a_shorter_batch_of_an_earlier_start() {
+    let rig = batches(3);
+    let earlier = sectors(&rig.disk, 2 * BLOCK, 16);
+    put_sectors(&rig.disk, 2 * BLOCK, &blank(2 * BLOCK, 8));
+    let mut rig = rig.restart().0;
+    for (index, bytes) in [(3, 5_000), (4, 900), (5, 900)] {
+        rig.append(S0, index, 2, &data(index, 2, bytes));
+        rig.run();
+    }
+    put_sectors(&rig.disk, 2 * BLOCK, &earlier);
+    refused_alone(&rig.disk, 3 * BLOCK, Cause::LostWrite);
+    let (rig, recovered) = with_peers(&rig.disk);
+    assert!(recovered.shards[&S0].hard_state_in_doubt);
+    assert_eq!(rig.log.gaps(S0).last().map(|gap| gap.last), Some(None));
+}
+
 /// Found by the simulator (seed 579190). The first write of a start, a vote, went over a torn batch, and the device
 /// lost it. The torn batch's header showed again, with the right number, and was believed: it knew of no vote. The
 /// server started in an older term without a doubt, and could have voted twice.
