@@ -17,6 +17,7 @@ use super::{
     CorruptAt, LogConfig, LogError, LogIdentity,
     format::Place,
     recovery::{Found, find, walk_until},
+    scan::read_insisting,
 };
 
 /// How much is copied at a time, bytes.
@@ -157,10 +158,7 @@ fn read_what_can_be_read(disk: &dyn Disk, name: &str, offset: u64, piece: &mut [
         return;
     }
     for (no, sector) in piece.chunks_mut(SECTOR_BYTES).enumerate() {
-        if disk
-            .read_at(name, offset + (no * SECTOR_BYTES) as u64, sector)
-            .is_err()
-        {
+        if read_insisting(disk, name, offset + (no * SECTOR_BYTES) as u64, sector).is_err() {
             sector.fill(0);
         }
     }

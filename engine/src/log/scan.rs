@@ -2,8 +2,8 @@
 //!
 //! Through one window that slides forward. What cannot be read (a read error, a file that is too
 //! short) is filled with a pattern that fails every check: to the log, a sector that the device
-//! will not give back is a damaged sector, no more and no less. Other failures (no permission, no
-//! file descriptor) say nothing about the bytes and are errors.
+//! will not give back, asked again, is a damaged sector, no more and no less. Other failures (no
+//! permission, no file descriptor) say nothing about the bytes and are errors.
 
 use std::{collections::BTreeMap, io};
 
@@ -147,16 +147,27 @@ impl<'a> Scan<'a> {
     /// Block by block, so that one bad block does not hide its neighbours.
     fn load_blocks(&mut self, name: &str, offset: u64, there: usize) -> Result<(), LogError> {
         for (no, block) in self.window[..there].chunks_mut(BLOCK_BYTES).enumerate() {
-            match self
-                .disk
-                .read_at(name, offset + (no * BLOCK_BYTES) as u64, block)
-            {
+            match read_insisting(self.disk, name, offset + (no * BLOCK_BYTES) as u64, block) {
                 Ok(()) => {}
                 Err(error) if is_unreadable(&error) => block.fill(UNREADABLE),
                 Err(error) => return Err(LogError::io("read", name)(error)),
             }
         }
         Ok(())
+    }
+}
+
+/// Reads bytes that are given up if it fails, so it asks twice: a link that is reset fails a good block with the
+/// same `EIO` as the medium a bad one. Not more often, since a device may take seconds over each attempt at a bad one.
+pub(super) fn read_insisting(
+    disk: &dyn Disk,
+    name: &str,
+    offset: u64,
+    buf: &mut [u8],
+) -> io::Result<()> {
+    match disk.read_at(name, offset, buf) {
+        Err(error) if is_unreadable(&error) => disk.read_at(name, offset, buf),
+        read => read,
     }
 }
 

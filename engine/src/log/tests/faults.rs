@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    io::{Disk, LogDone, SegmentNo},
+    io::{BLOCK_BYTES, Disk, LogDone, SegmentNo},
     log::proof::{
         Tally, Violation,
         nth::{FAULTS, Script},
@@ -83,6 +83,37 @@ fn recovery_without_descriptors_or_permission_says_so() {
             );
         }
     }
+}
+
+/// Found by the simulator (seed 597803). Beside a sector that was unreadable for good, recovery read block by block, and
+/// one of those reads failed once. Its block counted as damaged, which put the votes of a second server of three in
+/// doubt: the cluster did not come back.
+#[test]
+fn a_read_that_fails_once_beside_a_bad_sector_is_no_damage() {
+    let mut rig = Rig::new(small());
+    for index in 1..=10 {
+        rig.append(S0, index, 1, &data(index, 1, 1000));
+        rig.run();
+    }
+    let bad = 3 * BLOCK_BYTES as u64;
+    rig.disk
+        .make_unreadable(&SegmentNo(1).file_name(), bad..bad + 1);
+    let calm = rig.disk.clone();
+    let (_, expected) = Log::recover(&calm, small(), IDENTITY, false).unwrap();
+    assert_eq!(expected.report.corrupt.len(), 1);
+    let mut opened = 0;
+    for nth in 1..=calm.operations() - rig.disk.operations() {
+        let disk = rig.disk.clone();
+        disk.fail_at(nth, crate::io::mem::Fault::Errno(libc::EIO));
+        match Log::recover(&disk, small(), IDENTITY, false) {
+            Ok((_, found)) => {
+                assert_eq!(found.report, expected.report, "operation {nth}");
+                opened += 1;
+            }
+            Err(error) => assert!(matches!(error, LogError::Io { .. }), "{nth}: {error}"),
+        }
+    }
+    assert!(opened > 10, "{opened}");
 }
 
 #[test]
