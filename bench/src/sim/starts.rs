@@ -167,11 +167,12 @@ impl World {
         };
         if let Err(failed) = opened {
             let (mut log, why) = *failed;
-            if server.was_struck() {
-                self.start_again(at);
-                return Ok(());
-            }
+            // As in production, what calls an image lost is believed, whatever was planted.
             let Some(shard) = why.lost_image() else {
+                if server.was_struck() {
+                    self.start_again(at);
+                    return Ok(());
+                }
                 return Err(format!("server {at} does not open: {why}"));
             };
             let images = &server.image_disk;

@@ -17,6 +17,7 @@ mod probe;
 mod replace;
 mod ring;
 pub mod sector;
+mod unreadable;
 mod watch;
 
 pub use aligned::AlignedBuf;
@@ -27,6 +28,7 @@ pub use perform::{perform, publish};
 pub use replace::replace_file;
 pub use ring::Ring;
 pub use sector::SectorKey;
+pub use unreadable::{insist, is_unreadable};
 pub use watch::{Interest, Readiness};
 
 /// Direct I/O unit in bytes: offsets, lengths and addresses of log writes are multiples of it.

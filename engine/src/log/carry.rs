@@ -42,6 +42,8 @@ pub(super) struct Carry {
     next: (ShardId, u64),
     /// The read under way.
     pub reading: Option<u64>,
+    /// The last read failed. It is tried once more: in a full log nothing else may begin the carrying again.
+    read_failed: bool,
     /// It has no room, and wants the next segment however long the log is. It looks again when the background
     /// lane has answered.
     pub waiting: bool,
@@ -103,6 +105,7 @@ impl Log {
         if needed + two_segments <= live {
             self.carry.from = Some(self.oldest);
             self.carry.next = (ShardId(0), 0);
+            self.carry.read_failed = false;
         }
     }
 
@@ -158,9 +161,12 @@ impl Log {
     pub(super) fn write_carried(&mut self, token: u64) {
         self.carry.reading = None;
         let Ok(entries) = self.finish_read(token) else {
-            self.carry.from = None;
+            if std::mem::replace(&mut self.carry.read_failed, true) {
+                self.carry.from = None;
+            }
             return;
         };
+        self.carry.read_failed = false;
         let from = self.carry.from.unwrap_or_default();
         // Other records may have taken the room meanwhile.
         if !self.has_room_to_carry(from) {

@@ -9,7 +9,7 @@
 //! overwritten, and segments are set aside by renaming, the last first.
 
 use crate::io::{
-    BLOCK_BYTES, Disk, SegmentNo, prepare_segment,
+    BLOCK_BYTES, Disk, SegmentNo, insist, is_unreadable, prepare_segment,
     sector::{self, SECTOR_BYTES},
 };
 
@@ -17,7 +17,6 @@ use super::{
     CorruptAt, LogConfig, LogError, LogIdentity,
     format::Place,
     recovery::{Found, find, walk_until},
-    scan::read_insisting,
 };
 
 /// How much is copied at a time, bytes.
@@ -139,7 +138,7 @@ fn copy_aside(
     let mut piece = vec![0; PIECE_BYTES];
     for offset in range.clone().step_by(PIECE_BYTES) {
         let length = (range.end - offset).min(PIECE_BYTES as u64) as usize;
-        read_what_can_be_read(disk, name, offset, &mut piece[..length]);
+        read_what_can_be_read(disk, name, offset, &mut piece[..length])?;
         disk.write_at(aside, offset - range.start, &piece[..length])
             .map_err(LogError::io("write", aside))?;
     }
@@ -153,15 +152,23 @@ fn copy_aside(
 }
 
 /// Sector by sector where it must be; what the device does not give back is kept as zeros.
-fn read_what_can_be_read(disk: &dyn Disk, name: &str, offset: u64, piece: &mut [u8]) {
+fn read_what_can_be_read(
+    disk: &dyn Disk,
+    name: &str,
+    offset: u64,
+    piece: &mut [u8],
+) -> Result<(), LogError> {
     if disk.read_at(name, offset, piece).is_ok() {
-        return;
+        return Ok(());
     }
     for (no, sector) in piece.chunks_mut(SECTOR_BYTES).enumerate() {
-        if read_insisting(disk, name, offset + (no * SECTOR_BYTES) as u64, sector).is_err() {
-            sector.fill(0);
+        let offset = offset + (no * SECTOR_BYTES) as u64;
+        match insist(|| disk.read_at(name, offset, sector)) {
+            Err(error) if is_unreadable(&error) => sector.fill(0),
+            read => read.map_err(LogError::io("read", name))?,
         }
     }
+    Ok(())
 }
 
 /// From the end towards the place: until the last piece is written, the damage is still found.

@@ -5,10 +5,10 @@
 //! will not give back, asked again, is a damaged sector, no more and no less. Other failures (no
 //! permission, no file descriptor) say nothing about the bytes and are errors.
 
-use std::{collections::BTreeMap, io};
+use std::collections::BTreeMap;
 
 use crate::io::{
-    AlignedBuf, BLOCK_BYTES, Disk, SectorKey, SegmentNo,
+    AlignedBuf, BLOCK_BYTES, Disk, SectorKey, SegmentNo, insist, is_unreadable,
     sector::{self, SECTOR_BYTES, Stamp, Verified},
 };
 
@@ -147,7 +147,8 @@ impl<'a> Scan<'a> {
     /// Block by block, so that one bad block does not hide its neighbours.
     fn load_blocks(&mut self, name: &str, offset: u64, there: usize) -> Result<(), LogError> {
         for (no, block) in self.window[..there].chunks_mut(BLOCK_BYTES).enumerate() {
-            match read_insisting(self.disk, name, offset + (no * BLOCK_BYTES) as u64, block) {
+            let offset = offset + (no * BLOCK_BYTES) as u64;
+            match insist(|| self.disk.read_at(name, offset, block)) {
                 Ok(()) => {}
                 Err(error) if is_unreadable(&error) => block.fill(UNREADABLE),
                 Err(error) => return Err(LogError::io("read", name)(error)),
@@ -155,36 +156,6 @@ impl<'a> Scan<'a> {
         }
         Ok(())
     }
-}
-
-/// Reads bytes that are given up if it fails, so it asks twice: a link that is reset fails a good block with the
-/// same `EIO` as the medium a bad one. Not more often, since a device may take seconds over each attempt at a bad one.
-pub(super) fn read_insisting(
-    disk: &dyn Disk,
-    name: &str,
-    offset: u64,
-    buf: &mut [u8],
-) -> io::Result<()> {
-    match disk.read_at(name, offset, buf) {
-        Err(error) if is_unreadable(&error) => disk.read_at(name, offset, buf),
-        read => read,
-    }
-}
-
-/// Whether the error says that these bytes cannot be had, rather than that we may not ask.
-fn is_unreadable(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::UnexpectedEof
-        || matches!(
-            error.raw_os_error(),
-            Some(
-                libc::EIO
-                    | libc::EREMOTEIO
-                    | libc::EILSEQ
-                    | libc::ENODATA
-                    | libc::EUCLEAN
-                    | libc::EBADMSG
-            )
-        )
 }
 
 /// Whether a sector was written after the last accepted batch.

@@ -242,6 +242,10 @@ fn load_image(shard: ShardId, found: &RecoveredShard, disk: &dyn Disk) -> Result
     };
     match stored::load(disk, name) {
         Ok((fsm, _)) => Ok(fsm),
+        Err(StoredError::Refused(error)) => Err(OpenError::Io {
+            name: name.file_name(),
+            error,
+        }),
         Err(error) => Err(OpenError::Image { name, error }),
     }
 }

@@ -437,7 +437,7 @@ fn fail_one(nth: u64, fault: Fault, tally: &mut Tally) -> Result<bool, String> {
     let _gone = disk.remove(&old.file_name());
     look(&disk, new, fsm.digest(), &mut rng, tally)?;
     let loaded = match stored::load(&disk, new) {
-        Err(StoredError::Io(_)) if disk.struck() => {
+        Err(StoredError::Refused(_)) if disk.struck() => {
             tally.add("loaded again", 1);
             stored::load(&disk, new)
         }
@@ -529,6 +529,28 @@ mod tests {
         assert!(tally.get("installed") > 20, "{tally:?}");
     }
 
+    /// Found by reading, after seed 597803. Any failed read of its image at a start, once or for want of a descriptor,
+    /// sent a server to its peers for another. If none of them could make one, it waited beside a whole image for ever.
+    #[test]
+    fn a_read_that_fails_once_does_not_lose_an_image() {
+        let (disk, mut fsm) = (MemDisk::new(), Fsm::new());
+        write_keys(&mut fsm).unwrap();
+        let name = store(&disk, &fsm).unwrap();
+        let load = |nth, errno| {
+            disk.fail_at(nth, Fault::Errno(errno));
+            let loaded = stored::load(&disk, name).map(drop);
+            assert!(disk.struck(), "operation {nth}");
+            loaded.map_err(|error| error.is_damage())
+        };
+        // Its length, and its bytes.
+        for nth in [1, 2] {
+            assert_eq!(load(nth, libc::EIO), Ok(()));
+            assert_eq!(load(nth, libc::EMFILE), Err(false));
+        }
+        disk.make_unreadable(&name.file_name(), 0..1);
+        assert_eq!(load(1, libc::EIO), Err(true));
+    }
+
     /// Found by reading: only operations of the log were made to fail, each on its own.
     #[test]
     fn the_nth_operation_of_an_image_fails_for_every_n_and_one_image_is_always_there() {
@@ -544,7 +566,7 @@ mod tests {
         }
         assert!(nth > 10, "an image has only {nth} operations");
         assert!(tally.get("written again") > 20, "{tally:?}");
-        assert!(tally.get("loaded again") > 5, "{tally:?}");
+        assert_eq!(tally.get("loaded again"), 2, "after ENOSPC: {tally:?}");
     }
 
     #[test]

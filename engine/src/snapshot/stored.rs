@@ -10,7 +10,10 @@ use super::{
     image::{ImageError, ImageLoader, ImageMeta},
     names::ImageName,
 };
-use crate::{fsm::Fsm, io::Disk};
+use crate::{
+    fsm::Fsm,
+    io::{Disk, insist, is_unreadable},
+};
 
 /// Bytes of an image read at a time.
 const PIECE_BYTES: usize = 1 << 20;
@@ -18,9 +21,12 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Why an image that lies in a folder cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StoredError {
-    /// It is not there, or cannot be read.
+    /// It is not there, or the device does not give it back.
     #[error("{0}")]
-    Io(#[from] io::Error),
+    Lost(io::Error),
+    /// The system did not try: no permission, no memory, no file descriptor. It may be whole.
+    #[error("{0}")]
+    Refused(io::Error),
     /// What was read is not a whole image.
     #[error("{0}")]
     Image(#[from] ImageError),
@@ -29,11 +35,23 @@ pub enum StoredError {
     Misnamed(ShardId, Index, Term),
 }
 
+impl From<io::Error> for StoredError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) {
+            true => Self::Lost(error),
+            false => Self::Refused(error),
+        }
+    }
+}
+
 impl StoredError {
     /// Whether a copy of the same image would do. One that only a later build can read is no worse
     /// elsewhere.
     pub fn is_damage(&self) -> bool {
-        !matches!(self, Self::Image(ImageError::FeatureLevel { .. }))
+        match self {
+            Self::Refused(_) | Self::Image(ImageError::FeatureLevel { .. }) => false,
+            Self::Lost(_) | Self::Image(_) | Self::Misnamed(..) => true,
+        }
     }
 }
 
@@ -55,12 +73,12 @@ pub fn list(disk: &dyn Disk, shard: ShardId) -> io::Result<Vec<(ImageName, u64)>
 pub fn load(disk: &dyn Disk, name: ImageName) -> Result<(Fsm, ImageMeta), StoredError> {
     let file = name.file_name();
     let missing = || io::Error::from(io::ErrorKind::NotFound);
-    let length = disk.length(&file)?.ok_or_else(missing)?;
+    let length = insist(|| disk.length(&file))?.ok_or_else(missing)?;
     let mut loader = ImageLoader::new();
     let mut offset = 0;
     while offset < length {
         let mut piece = vec![0; PIECE_BYTES.min((length - offset) as usize)];
-        disk.read_at(&file, offset, &mut piece)?;
+        insist(|| disk.read_at(&file, offset, &mut piece))?;
         loader.push(&piece)?;
         offset += piece.len() as u64;
     }

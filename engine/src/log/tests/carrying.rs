@@ -1,7 +1,7 @@
 //! Old entries are carried when that frees the log, and carrying comes to an end.
 
 use super::*;
-use crate::io::BLOCK_BYTES;
+use crate::io::{BLOCK_BYTES, mem::Fault};
 
 /// Times that a log which is given nothing new may have work for its device: many times its length in blocks.
 const ROUNDS_MAX: usize = 5_000;
@@ -244,4 +244,27 @@ fn carrying_goes_on_when_a_full_disk_has_room_again() {
     come_to_rest(&mut rig);
     assert!(rig.log.stats().segments_live <= 2, "the others are freed");
     assert_eq!(rig.restart().0.entries(S1), held_back(MANY));
+}
+
+/// Found by reading, after seed 597803: carrying gave up at the first read that failed, and in a full log nothing
+/// began it again. An entry that cannot be read at all still holds the log back, and is not read without end.
+#[test]
+fn a_read_that_fails_once_does_not_end_the_carrying() {
+    for (failures, frees) in [(1, true), (u32::MAX, false)] {
+        let mut rig = full(None, 1);
+        let mut reads = 0;
+        for _ in 0..20 {
+            for op in rig.ops() {
+                if matches!(op, LogOp::Read { .. }) {
+                    reads += 1;
+                    if reads <= failures {
+                        rig.disk.fail_at(1, Fault::Errno(libc::EIO));
+                    }
+                }
+                let done = rig.disk.execute(op);
+                rig.log.done(rig.now, done).unwrap();
+            }
+        }
+        assert_eq!((reads, rig.log.space() == Space::Ok), (2, frees));
+    }
 }

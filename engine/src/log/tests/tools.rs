@@ -190,3 +190,27 @@ fn an_interrupted_repair_is_run_again() {
         );
     }
 }
+
+/// Found by reading, after seed 597803. Beside a bad sector what is cut off is copied sector by sector, and one whose
+/// read failed once was kept as zeros before its original was overwritten.
+#[test]
+fn what_is_kept_aside_survives_a_read_that_fails_once() {
+    let rig = filled(20);
+    rig.disk
+        .make_unreadable(&SegmentNo(2).file_name(), 2 * 4096..2 * 4096 + 1);
+    let calm = rig.disk.clone();
+    let cut = repair_cut_tail(&calm, &small(), IDENTITY).unwrap().unwrap();
+    let aside = cut.kept.last().unwrap();
+    let mut repaired = 0;
+    let all = 1..=calm.operations() - rig.disk.operations();
+    for (nth, errno) in all.flat_map(|nth| [(nth, libc::EIO), (nth, libc::ENOMEM)]) {
+        let disk = rig.disk.clone();
+        disk.fail_at(nth, Fault::Errno(errno));
+        if let Ok(done) = repair_cut_tail(&disk, &small(), IDENTITY) {
+            assert_eq!(done.as_ref(), Some(&cut), "operation {nth}");
+            assert!(disk.contents(aside) == calm.contents(aside), "{nth}");
+            repaired += 1;
+        }
+    }
+    assert!(repaired > 100, "{repaired}");
+}

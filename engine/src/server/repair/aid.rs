@@ -80,7 +80,7 @@ impl Aid<'_> {
         }
         match stored::load(self.image_disk, name) {
             // The device may do better next time.
-            Err(StoredError::Io(_)) => false,
+            Err(StoredError::Lost(_) | StoredError::Refused(_)) => false,
             loaded => *self.verified.entry(name).or_insert(loaded.is_ok()),
         }
     }

@@ -17,7 +17,7 @@ use crate::{
     snapshot::{
         image::{ImageLoader, ImageMeta},
         names::ImageName,
-        stored,
+        stored::{self, StoredError},
     },
 };
 
@@ -141,6 +141,9 @@ pub(super) fn adopt(
                 return Ok(true);
             }
             Ok(_) => {}
+            Err(StoredError::Refused(error)) => {
+                return Err(format!("image {}: {error}", name.file_name()));
+            }
             Err(error) => {
                 log::warn!(target: "agent.server.log", "image {}: {error}", name.file_name());
             }

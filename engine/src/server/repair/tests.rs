@@ -707,6 +707,10 @@ fn a_newer_whole_image_beside_the_lost_one_is_taken() {
     assert!(!adopted(&mut log), "older, damaged, foreign, misnamed");
     assert_eq!(held(&log), (4, vec![2, 2, 2]));
     place(6, 2, &image(6, 2, CLUSTER));
+    // One that cannot be asked for is not passed over: it may be the only one.
+    let images = server.image_disk.clone();
+    images.fail_at(2, crate::io::mem::Fault::Errno(libc::EMFILE));
+    adopt_image(SHARD, CLUSTER, &mut log, &mut Recovered::default(), &images).unwrap_err();
     assert!(adopted(&mut log));
     assert_eq!(held(&log), (6, vec![2]));
 }

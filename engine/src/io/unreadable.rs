@@ -1,0 +1,34 @@
+//! When are bytes lost, that a read did not give?
+//!
+//! Invariant: nothing counts as damaged over one failed read, nor over a failure that says nothing
+//! about the bytes (no permission, no memory, no file descriptor).
+
+use std::io;
+
+/// Whether the error says that these bytes cannot be had, rather than that we may not ask.
+pub fn is_unreadable(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::UnexpectedEof
+        || matches!(
+            error.raw_os_error(),
+            Some(
+                libc::EIO
+                    | libc::EREMOTEIO
+                    | libc::EILSEQ
+                    | libc::ENODATA
+                    | libc::EUCLEAN
+                    | libc::EBADMSG
+            )
+        )
+}
+
+/// For a read whose bytes are given up if it fails: asks twice, since a link that is reset fails a good block with the
+/// same `EIO` as the medium a bad one. Not more often: a device may take seconds over each attempt at a bad one.
+///
+/// # Errors
+/// That of the last attempt.
+pub fn insist<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    match read() {
+        Err(error) if is_unreadable(&error) => read(),
+        first => first,
+    }
+}
