@@ -204,8 +204,14 @@ fn make_smaller(wish: &Wish) -> Result<()> {
 
 /// In this process, so that a debugger or a panic's backtrace sees it.
 fn replay(wish: &Wish) -> Result<()> {
-    let first = sim::run(wish).map_err(Error::Violation)?;
-    same(first, sim::run(wish)).map_err(Error::Violation)?;
+    let failed = |why| {
+        let (seed, commit, command) = (wish.seed, machine::commit(), shrink::command(wish));
+        Error::Violation(format!(
+            "SEED={seed} COMMIT={commit}: {why}\nreplay: {command}"
+        ))
+    };
+    let first = sim::run(wish).map_err(failed)?;
+    same(first, sim::run(wish)).map_err(failed)?;
     println!("SEED={}: {first:?}", wish.seed);
     println!("{:#?}", sim::Plan::draw(wish));
     Ok(())

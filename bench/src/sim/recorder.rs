@@ -222,6 +222,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_term_of_a_shard_has_one_leader() {
+        let mut recorder = Recorder::new(2);
+        let mut leads = |shard, term, server| recorder.leads(ShardId(shard), Term(term), server);
+        for (shard, term, server) in [(0, 2, 0), (0, 2, 0), (0, 3, 1), (1, 2, 1)] {
+            leads(shard, term, server).expect("nobody else leads there");
+        }
+        let broken = leads(0, 2, 1).expect_err("also after a later term has begun");
+        assert!(broken.contains("0 and 1 both lead in term 2"), "{broken}");
+    }
+
     /// Found by reading: two logs with the same entry and different ones before it went unseen until
     /// both were applied.
     #[test]

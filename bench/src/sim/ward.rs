@@ -26,6 +26,9 @@ use crate::quorum::quorum;
 
 /// Between two rounds of questions of a damaged server, ns.
 const ROUND_NS: u64 = 20 * MS;
+/// Of a thousand answers that leave a shard whole, those after which it is given what else comes in that round: a real
+/// server takes all that one wake-up brings before it looks.
+const TAKES_ON: u32 = 750;
 
 /// A server that repairs its log, or fetches an image.
 pub struct Ward {
@@ -101,6 +104,11 @@ impl World {
         let Some(ward) = &mut server.ward else {
             return Ok(());
         };
+        self.queue
+            .at(self.now_ns + ROUND_NS, Happening::Round(at, boot));
+        if ward.patient.is_whole(&ward.log) {
+            return self.next_shard(at);
+        }
         if let Err(why) = ward.patient.round_over(&server.image_disk) {
             return self.repair_failed(at, &why);
         }
@@ -109,8 +117,6 @@ impl World {
             false => String::new(),
         };
         self.tell(|| format!("server {at} is under repair: {said}"));
-        self.queue
-            .at(self.now_ns + ROUND_NS, Happening::Round(at, boot));
         self.inquire(at);
         Ok(())
     }
@@ -214,12 +220,32 @@ impl World {
             return Ok(());
         }
         if whole {
-            return self.next_shard(at);
-        }
-        if useful {
+            self.judge_repair(at)?;
+            if !self.nemesis.draw.chance(TAKES_ON) {
+                return self.next_shard(at);
+            }
+        } else if useful {
             self.inquire(at);
         }
         Ok(())
+    }
+
+    /// The present shard is whole, durably: from now on the server is held to what it has settled for.
+    fn judge_repair(&mut self, at: usize) -> Result<(), Broken> {
+        let voters = self.servers.len();
+        let Some(ward) = &self.servers[at].ward else {
+            return Ok(());
+        };
+        let (shard, followed) = (ward.shards[0], ward.patient.leader().map(|(_, term)| term));
+        // The first rule of `engine::server::repair::votes`: one who is silent may know of a later leader.
+        if followed.is_some() && ward.heard.len() + 1 < voters {
+            return Err(format!(
+                "shard {shard}: server {at} takes the log of a leader before all voters have answered"
+            ));
+        }
+        let state = ward.log.hard_state(shard);
+        self.promises
+            .repaired(at, shard, state, followed, ward.newest)
     }
 
     fn next_shard(&mut self, at: usize) -> Result<(), Broken> {
@@ -229,16 +255,6 @@ impl World {
         if let Some(shard) = ward.shards.pop_front()
             && let Some(found) = ward.log.recovered(shard)
         {
-            let state = found.checkpoint.hard_state;
-            let followed = ward.patient.leader().map(|(_, term)| term);
-            // The first rule of `engine::server::repair::votes`: one who is silent may know of a later leader.
-            if followed.is_some() && ward.heard.len() + 1 < self.servers.len() {
-                return Err(format!(
-                    "shard {shard}: server {at} takes the log of a leader before all voters have answered"
-                ));
-            }
-            self.promises
-                .repaired(at, shard, state, followed, ward.newest)?;
             ward.recovered.shards.insert(shard, found);
         }
         let Some(next) = ward.shards.front() else {

@@ -60,7 +60,11 @@ impl Disk for Dir {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            let meta = entry.metadata()?;
+            let meta = match entry.metadata() {
+                // Another executor has just removed or renamed it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                meta => meta?,
+            };
             if meta.is_file()
                 && let Ok(name) = entry.file_name().into_string()
             {
@@ -133,6 +137,23 @@ mod tests {
     use std::io::ErrorKind;
 
     use super::*;
+
+    /// Found by reading: executors share the folder of images, and one that listed it while another removed a
+    /// leftover ended the start.
+    #[test]
+    fn files_may_go_while_they_are_listed() {
+        let place = tempfile::tempdir().unwrap();
+        let dir = Dir::open(place.path()).unwrap();
+        let paths = || (0..2_000).map(|no| place.path().join(no.to_string()));
+        paths().for_each(|path| fs::write(path, "").unwrap());
+        std::thread::scope(|scope| {
+            let other = scope.spawn(|| paths().for_each(|path| fs::remove_file(path).unwrap()));
+            while !other.is_finished() {
+                dir.list().unwrap();
+            }
+        });
+        assert_eq!(dir.list().unwrap(), []);
+    }
 
     #[test]
     fn a_directory_keeps_the_promises_of_a_disk() {

@@ -21,8 +21,8 @@ pub fn is_unreadable(error: &io::Error) -> bool {
         )
 }
 
-/// For a read whose bytes are given up if it fails: asks twice, since a link that is reset fails a good block with the
-/// same `EIO` as the medium a bad one. Not more often: a device may take seconds over each attempt at a bad one.
+/// For a read whose bytes are given up if it fails: asks twice, since a command that is lost on its way fails a good
+/// block with the same `EIO` as the medium a bad one. Not more often: a device may take seconds over each attempt.
 ///
 /// # Errors
 /// That of the last attempt.

@@ -71,6 +71,7 @@ mutants! {
     ConflictKeptBehindImage: "log matching", "An installed image leaves the entries of another history behind it.";
     DoubtForgotten: "a damaged server does not vote", "A server takes part although its hard state is in doubt.";
     RepairFromAnyLeader: "a repair restores what was acknowledged", "A deposed leader's log repairs a damaged tail.";
+    LateAnswerTaken: "a repair restores what was acknowledged", "A shard that is whole again takes a leader's late answer for its tail.";
     DamagedGiveNothing: "repaired where a good copy exists", "A server under repair gives no entries to another one.";
     // Consensus.
     VoteBeforeFlush: "one vote in a term", "A vote leaves before it is durable.";

@@ -370,3 +370,21 @@ fn an_unknown_delete_clouds_its_key_and_no_other() {
     let judged = judge(&history, &[]).unwrap();
     assert_eq!(judged.clouded, 1);
 }
+
+#[test]
+fn a_store_that_lacks_changes_or_adds_a_row_differs_from_the_model() {
+    let holds = |key: &str, row| BTreeMap::from([(key.to_owned(), row)]);
+    let mut model = Model::default();
+    model.rows.insert(KEY.to_owned(), row("a", 2, 3));
+    assert_eq!(difference(&model, &holds(KEY, row("a", 2, 3))), None);
+    let mut more = holds(KEY, row("a", 2, 3));
+    more.extend(holds("l", row("b", 4, 4)));
+    for (rows, key) in [
+        (BTreeMap::new(), KEY),
+        (holds(KEY, row("a", 2, 2)), KEY),
+        (more, "l"),
+    ] {
+        let found = difference(&model, &rows).expect("they differ");
+        assert!(found.starts_with(&format!("{key}: should be")), "{found}");
+    }
+}

@@ -33,12 +33,17 @@ const CHECKERS: &[(&str, &str)] = &[
     ("votes twice", "promises"),
     ("counts entry", "promises"),
     ("takes the log of", "promises"),
+    ("stands for election", "promises"),
+    ("has not heard a quorum", "leases"),
     ("has a lease of term", "leases"),
     ("under a lease that ended", "leases"),
     ("believes that", "leases"),
     ("after its start", "leases"),
     ("after it answered", "leases"),
     ("before it came", "leases"),
+    ("answers request", "age of reads"),
+    ("has a TTL of", "tenure"),
+    ("with a lock-delay of", "tenure"),
     ("in the place of", "log matching"),
     ("no longer in its log", "log matching"),
     ("both lead in term", "election safety"),
@@ -51,7 +56,7 @@ const CHECKERS: &[(&str, &str)] = &[
         "digest checks in the log",
     ),
     ("stopped:", "a server stops"),
-    ("finds its log damaged", "recovery"),
+    ("nothing has damaged it", "recovery"),
     ("does not start", "recovery"),
     ("does not open", "recovery"),
     ("no liveness", "liveness"),
@@ -66,7 +71,7 @@ const CHECKERS: &[(&str, &str)] = &[
     ("index of", "indexes never fall"),
     ("and may take", "bounds"),
     ("operation", "linear-time judge"),
-    ("server", "final states"),
+    (": should be ", "final states"),
 ];
 
 fn checker(why: &str) -> &'static str {
@@ -205,7 +210,14 @@ mod tests {
             "digest checks in the log"
         );
         assert_eq!(checker("shard 0: operation 7: no"), "linear-time judge");
-        assert_eq!(checker("shard 0: server 1: k differs"), "final states");
-        assert_eq!(checker("?"), "other");
+    }
+
+    /// Found by reading: whatever spoke of a server and was not in the table counted for the final states, which had
+    /// found none of the eight mutants that were put down to them.
+    #[test]
+    fn what_is_not_known_is_put_down_to_no_checker() {
+        let differs = "shard 0: server 1: k: should be None, is Some(..)";
+        assert_eq!(checker(differs), "final states");
+        assert_eq!(checker("shard 0: server 1 does something new"), "other");
     }
 }

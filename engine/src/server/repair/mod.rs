@@ -286,7 +286,9 @@ impl<'a> Mailbox<'a> {
                     post.push(Post::Piece(from, shard, fetch));
                 }
                 // Each request is answered exactly once; no more come while they are refused.
-                Event::Request { .. } | Event::Shutdown => self.kept.push(event),
+                Event::Request { .. } | Event::Cancel { .. } => self.kept.push(event),
+                // The operator says these once.
+                Event::Compaction(_) | Event::Shutdown => self.kept.push(event),
                 _ => {}
             }
         }

@@ -186,7 +186,7 @@ impl Patient {
     }
 
     /// Takes an answer; what was put into the log is to be flushed. Whether it was of use: then
-    /// something else is wanted now.
+    /// something else is wanted now. Once the shard is whole none is.
     pub fn take(
         &mut self,
         log: &mut Log,
@@ -194,6 +194,10 @@ impl Patient {
         from: ServerId,
         letter: Letter,
     ) -> Result<bool, String> {
+        // Several peers were asked. A leader's late answer for a gap would pass for a piece of its tail.
+        if self.is_whole(log) && !mutant!(LateAnswerTaken) {
+            return Ok(false);
+        }
         let useful = match letter {
             Letter::Entries(chunk) => self.take_entries(log, from, &chunk),
             Letter::Image(chunk, bytes) => self.take_piece(log, images, from, &chunk, &bytes)?,

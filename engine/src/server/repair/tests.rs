@@ -462,6 +462,25 @@ fn a_lost_tail_of_known_length_is_taken_to_its_end() {
 
 // ---------------------------------------------------------------- gaps
 
+/// Found by reading. Both peers answered for a gap, and a server takes all that one wake-up brings. The follower's
+/// answer filled the gap; the leader's was then taken for the beginning of its tail, and cut off the acknowledged
+/// entries behind it, with no doubt written down.
+#[test]
+fn a_second_answer_for_a_gap_cuts_nothing_off() {
+    let terms = [1, 1, 2, 2, 2];
+    let (server, mut log) = Server::damaged(&terms, 3, 4);
+    let mut patient = Patient::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let Question::Entries(fetch) = patient.question(&log) else {
+        panic!("no image is on offer");
+    };
+    for (from, peer) in [(B, Peer::follower(3, &terms)), (A, Peer::leader(3, &terms))] {
+        let answer = Letter::Entries(peer.entries(&fetch));
+        server.take(&mut patient, &mut log, from, answer);
+        assert!(patient.is_whole(&log));
+        assert_eq!(held(&log), (1, terms.to_vec()));
+    }
+}
+
 #[test]
 fn a_gap_is_filled_by_any_server_that_holds_the_entry_behind_it() {
     let peers = [
