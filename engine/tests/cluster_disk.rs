@@ -427,6 +427,34 @@ fn a_damaged_log_that_the_peers_have_compacted_is_replaced_by_an_image() {
     assert_eq!(group.wait_for_equal_states().len(), 200);
 }
 
+/// Found by reading: a reload during a repair said that it had changed the bounds for compaction, and the shards were
+/// opened with the old ones.
+#[test]
+fn a_reload_during_a_repair_counts() {
+    let mut group = Group::formed(3, &[]);
+    fill(&group[0], 30, 20_000);
+    group.wait_for_equal_states();
+    (0..3).for_each(|at| group[at].kill());
+    let segment = group[0].segments()[0].clone();
+    let bytes = fs::read(&segment).unwrap();
+    let value = bytes.windows(64).position(|found| found == [b'f'; 64]);
+    flip(&segment, value.expect("it is in the log") as u64);
+    let file = group.home().join("reloaded.json");
+    fs::write(&file, "{}").unwrap();
+    let flag = format!("-config-file={}", file.display());
+    group[0].flags.push(flag);
+    group[0].start();
+    group[0].wait_for_log("will be repaired from the peers");
+    let bounds = r#"{"raft_snapshot_threshold": 5, "raft_snapshot_interval": "10ms"}"#;
+    fs::write(&file, bounds).unwrap();
+    group[0].signal(libc::SIGHUP);
+    group[0].wait_for_log("changed=raft_snapshot_threshold");
+    (1..3).for_each(|at| group[at].start());
+    wait_for("an image", || {
+        check(!group[0].images().is_empty(), || "none".into())
+    });
+}
+
 /// Each waited until the other had said its term, for as long as both were damaged.
 #[test]
 fn two_of_five_with_damaged_tails_come_back_together() {

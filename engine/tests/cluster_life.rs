@@ -555,3 +555,18 @@ fn a_hang_up_does_not_end_a_server() {
     assert!(http.put("/v1/kv/first", b"2").unwrap().is_true());
     assert!(server.ended().is_none());
 }
+
+/// Found by reading: the lock went with the first executor, while the others still wrote and acknowledged. A successor,
+/// or `curia log repair`, could take a log that was alive.
+#[test]
+fn the_data_directory_is_locked_until_the_process_is_gone() {
+    let mut group = Group::formed(1, &["-executors=2", "-shards=2"]);
+    first_write(&group[0]);
+    let lock = fs::File::open(group[0].data.join("lock")).unwrap();
+    let command_line = format!("/proc/{}/cmdline", group[0].pid());
+    group[0].signal(libc::SIGTERM);
+    lock.lock().unwrap();
+    // The kernel takes a process's memory before its files.
+    assert_eq!(fs::read_to_string(command_line).unwrap(), "");
+    assert!(group[0].wait_for_exit().success());
+}

@@ -120,7 +120,7 @@ pub struct Identity {
 pub struct DataDir {
     path: PathBuf,
     identity: Identity,
-    _lock: File,
+    lock: File,
 }
 
 impl DataDir {
@@ -169,8 +169,16 @@ impl DataDir {
         Ok(Self {
             path: path.to_owned(),
             identity,
-            _lock: lock,
+            lock,
         })
+    }
+
+    /// Keeps the lock until the process has ended, however long `self` lives: its other threads write here too.
+    ///
+    /// # Errors
+    /// There is no descriptor left.
+    pub fn hold_until_exit(&self) -> io::Result<()> {
+        self.lock.try_clone().map(std::mem::forget)
     }
 
     /// Takes the lock of an existing directory and reads its identity: for offline tools. The

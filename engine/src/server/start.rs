@@ -93,6 +93,8 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let wanted_logs = config.shards.unwrap_or(1).min(config.executors);
     let data = DataDir::open(&path, config.node_id, &config.datacenter, wanted_logs)
         .map_err(|error| format!("-data-dir: {error}"))?;
+    data.hold_until_exit()
+        .map_err(|error| format!("-data-dir: {}: {error}", path.display()))?;
     refuse_data_of_another(data.identity(), &config)
         .map_err(|why| format!("-data-dir: {}: {why}", path.display()))?;
     let logs = data.identity().logs.len();
