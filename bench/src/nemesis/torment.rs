@@ -40,6 +40,8 @@ pub struct Done {
     pub bits: u64,
     /// Of these, in images.
     pub image_bits: u64,
+    /// Starts after flipped bits that found the damage, and had it repaired by the peers.
+    pub repairs: u64,
     /// Writes that waited for a flush when power was cut.
     pub unflushed: u64,
     /// Of these, lost.
@@ -57,6 +59,7 @@ impl Done {
         let effects = [
             (Fault::Loss, self.packets_lost),
             (Fault::Full, self.out_of_space),
+            (Fault::Rot, self.repairs),
         ];
         for (fault, effects) in effects {
             let name = fault.name();
@@ -331,8 +334,25 @@ impl Torment {
         Ok(())
     }
 
-    /// Flips bits of the chosen server's files, if it is whole and all others are up.
+    /// Again and again until the server has to repair something: most bits lie where nothing is needed.
     fn rot(&mut self, servers: &mut Servers) -> Result<()> {
+        const TRIES_MAX: usize = 6;
+        let rotten = self.rotten;
+        let said = |servers: &Servers| servers.said(rotten, "repaired: shard=");
+        for _ in 0..TRIES_MAX {
+            let before = said(servers);
+            self.flip_bits(servers)?;
+            if said(servers) > before {
+                self.done.repairs += 1;
+                break;
+            }
+        }
+        self.rest(100, 800);
+        Ok(())
+    }
+
+    /// Flips bits of the chosen server's files, if it is whole and all others are up, and starts it again.
+    fn flip_bits(&mut self, servers: &mut Servers) -> Result<()> {
         const WHOLE_MAX: Duration = Duration::from_secs(60);
         // The others' copies must be whole: they are never damaged, but they must know what is
         // committed before one more copy goes.
@@ -365,7 +385,6 @@ impl Torment {
                 servers.last_words(self.rotten)
             )));
         }
-        self.rest(100, 800);
         Ok(())
     }
 

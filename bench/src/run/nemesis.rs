@@ -365,6 +365,7 @@ fn table(rows: &[Row]) -> Table {
             "faults",
             "packets lost",
             "out of space",
+            "repairs",
             "operations",
             "acknowledged",
             "refused",
@@ -392,6 +393,7 @@ fn table(rows: &[Row]) -> Table {
             faults.join(", "),
             row.done.packets_lost.to_string(),
             row.done.out_of_space.to_string(),
+            row.done.repairs.to_string(),
             row.counts.operations.to_string(),
             row.counts.acknowledged.to_string(),
             row.counts.refused.to_string(),
@@ -429,6 +431,10 @@ mod tests {
         done.faults.insert(Fault::Loss.name(), 10);
         assert!(done.check_effects().is_err());
         done.packets_lost = 1;
+        assert!(done.check_effects().is_ok());
+        done.faults.insert(Fault::Rot.name(), 10);
+        assert!(done.check_effects().is_err());
+        done.repairs = 1;
         assert!(done.check_effects().is_ok());
     }
 
