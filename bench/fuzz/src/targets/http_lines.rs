@@ -42,8 +42,13 @@ pub fn run(data: &[u8]) {
             assert!(!doors::need(&METHODS[method], text).is_empty());
         }
         1 => {
-            let first = doors::query(text, b"a/");
-            assert_eq!(first, doors::query(text, b"a/"));
+            let meaning = |query: &str| doors::query(query, b"a/").ok();
+            // As in Go: a name that nobody asks for changes nothing, and of repeated ones the first counts.
+            let first = meaning(text);
+            assert_eq!(meaning(&format!("unheard-of=1&{text}")), first, "{text:?}");
+            let names = text.split('&').filter_map(|pair| pair.split_once('='));
+            let again: String = names.map(|(name, _)| format!("&{name}=default")).collect();
+            assert_eq!(meaning(&format!("{text}{again}")), first, "{text:?}");
         }
         2 => {
             if let Some(id) = doors::event_id(text) {

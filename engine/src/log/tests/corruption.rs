@@ -18,7 +18,7 @@ use crate::{
 };
 
 #[test]
-fn every_flipped_bit_of_a_log_is_detected_located_and_mended() {
+fn every_flipped_bit_of_a_log_is_detected_and_located_and_a_sample_mended() {
     let target = Target::new(64 * 1024);
     let (bits, parts) = (target.bits(), 4);
     assert_eq!(bits, 64 * 1024 * 8);

@@ -206,6 +206,12 @@ async fn set_token<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> 
         let text = format!("Token {} is unknown", quote(name));
         return Err(Refusal::new(StatusCode::NOT_FOUND, text));
     };
+    let secret = secret_in(&update)?;
+    ask(call, AgentRequest::SetToken { kind, secret }).await
+}
+
+/// Reads the body that sets a token.
+pub(super) fn secret_in(update: &Value) -> Result<Secret, Refusal> {
     let fields = update
         .as_object()
         .ok_or_else(|| Refusal::bad("Request decode failed: it is not an object"))?;
@@ -223,8 +229,7 @@ async fn set_token<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> 
         }
         Some(_) => return Err(Refusal::bad("Request decode failed: Token is not a string")),
     };
-    let secret = Secret::new(secret.to_owned());
-    ask(call, AgentRequest::SetToken { kind, secret }).await
+    Ok(Secret::new(secret.to_owned()))
 }
 
 async fn update_check<G: Gateway>(mut call: Call<'_, G>, verb: &str, id: String) -> Outcome<G> {
@@ -233,21 +238,23 @@ async fn update_check<G: Gateway>(mut call: Call<'_, G>, verb: &str, id: String)
         "pass" => (Status::Passing, note(&call)),
         "warn" => (Status::Warning, note(&call)),
         "fail" => (Status::Critical, note(&call)),
-        _ => {
-            let update: Value = call.json().await?;
-            let text = |name: &str| {
-                let found = update.as_object().into_iter().flatten();
-                let mut found = found.filter(|(known, _)| known.eq_ignore_ascii_case(name));
-                let value = found.next().map(|(_, value)| value);
-                value.and_then(Value::as_str).unwrap_or_default().to_owned()
-            };
-            let status = text("Status");
-            let status = Status::parse(&status)
-                .ok_or_else(|| Refusal::bad(format!("Invalid check status: '{status}'")))?;
-            (status, text("Output"))
-        }
+        _ => status_in(&call.json().await?)?,
     };
     ask(call, AgentRequest::UpdateCheck { id, status, output }).await
+}
+
+/// Reads the body that updates a check: its status and output.
+pub(super) fn status_in(update: &Value) -> Result<(Status, String), Refusal> {
+    let text = |name: &str| {
+        let found = update.as_object().into_iter().flatten();
+        let mut found = found.filter(|(known, _)| known.eq_ignore_ascii_case(name));
+        let value = found.next().map(|(_, value)| value);
+        value.and_then(Value::as_str).unwrap_or_default().to_owned()
+    };
+    let status = text("Status");
+    let status = Status::parse(&status)
+        .ok_or_else(|| Refusal::bad(format!("Invalid check status: '{status}'")))?;
+    Ok((status, text("Output")))
 }
 
 fn note<G: Gateway>(call: &Call<'_, G>) -> String {

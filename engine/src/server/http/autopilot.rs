@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use wire::{ClusterStatus, Member};
 
 use super::{
-    call::{Call, Outcome},
+    call::{Call, Outcome, decode},
     failure::Refusal,
     go_text::{duration_error, parse_duration, parse_uint, print_duration},
     loose::Loose,
@@ -123,6 +123,11 @@ impl Wanted {
     }
 }
 
+/// Reads the body of a new configuration.
+pub(super) fn wanted(body: &[u8]) -> Result<AutopilotConfig, Refusal> {
+    decode::<Loose<Wanted>>(body)?.0.config()
+}
+
 /// A duration as text, or as nanoseconds.
 fn duration_ns(given: &Value) -> Result<u64, String> {
     let ns = match given {
@@ -137,10 +142,9 @@ fn duration_ns(given: &Value) -> Result<u64, String> {
 async fn configure<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let cas = call.params.cas.as_deref().map(parse_uint).transpose();
     let cas = cas.map_err(|error| Refusal::bad(format!("Error parsing cas value: {error}")))?;
-    let Loose(wanted) = call.json::<Loose<Wanted>>().await?;
     let config = AutopilotConfig {
         modify_index: cas.unwrap_or(0),
-        ..wanted.config()?
+        ..wanted(&call.body().await?)?
     };
     let request = AutopilotRequest {
         cas: cas.is_some(),
@@ -286,10 +290,8 @@ mod tests {
 
     #[test]
     fn what_is_left_out_is_consuls_default() {
-        let read = |text: &str| {
-            let Loose(wanted) = serde_json::from_str::<Loose<Wanted>>(text).expect("an object");
-            wanted.config().map_err(|refusal| refusal.text.into_owned())
-        };
+        let read =
+            |text: &str| wanted(text.as_bytes()).map_err(|refusal| refusal.text.into_owned());
         let config = read(r#"{"lastContactThreshold": "1s", "MinQuorum": 3}"#).expect("fits");
         let expected = AutopilotConfig {
             last_contact_threshold: 1_000_000_000,

@@ -370,11 +370,9 @@ impl<G: Gateway> Call<'_, G> {
         Ok(text)
     }
 
-    /// Takes in the request's body as JSON of this form. Consul's words for what is not.
+    /// Takes in the request's body as JSON of this form.
     pub(super) async fn json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Refusal> {
-        let body = self.body().await?;
-        serde_json::from_slice(&body)
-            .map_err(|error| Refusal::bad(format!("Request decode failed: {error}")))
+        decode(&self.body().await?)
     }
 
     /// Asks a question in the mode and with the wait that the request wants.
@@ -527,4 +525,10 @@ fn refused(failure: Failure, said: &'static str) -> Refusal {
         FailureKind::Refused => Refusal::internal(format!("{said}{}", failure.message)),
         _ => failure.into(),
     }
+}
+
+/// A body as JSON of this form. Consul's words for what is not.
+pub(super) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body)
+        .map_err(|error| Refusal::bad(format!("Request decode failed: {error}")))
 }

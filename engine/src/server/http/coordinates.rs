@@ -4,7 +4,7 @@ use http::{Method, StatusCode};
 use serde::Deserialize;
 
 use super::{
-    call::{Call, Outcome},
+    call::{Call, Outcome, decode},
     failure::Refusal,
     loose::Loose,
     reads::Asked,
@@ -78,7 +78,14 @@ struct CoordBody {
 }
 
 async fn update<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let Loose(given): Loose<UpdateBody> = call.json().await?;
+    let request = wanted(&call.body().await?)?;
+    call.write(&RecordOp::Coordinates(request), "").await?;
+    Ok(Reply::new(StatusCode::OK, Content::Empty))
+}
+
+/// Reads the body of an update.
+pub(super) fn wanted(body: &[u8]) -> Result<CoordinatesRequest, Refusal> {
+    let Loose(given): Loose<UpdateBody> = decode(body)?;
     if given.node.is_empty() {
         return Err(Refusal::bad("Must provide node"));
     }
@@ -93,9 +100,6 @@ async fn update<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             height: coord.height,
         },
     };
-    let request = CoordinatesRequest {
-        updates: vec![update],
-    };
-    call.write(&RecordOp::Coordinates(request), "").await?;
-    Ok(Reply::new(StatusCode::OK, Content::Empty))
+    let updates = vec![update];
+    Ok(CoordinatesRequest { updates })
 }

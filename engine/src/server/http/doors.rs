@@ -8,8 +8,10 @@ use http::{HeaderMap, HeaderValue, Method};
 
 use super::{
     acl::{self, wanted},
+    agent_calls, autopilot,
+    call::decode,
     catalog::{DeregisterBody, RegisterBody},
-    config,
+    config, coordinates,
     events::Place,
     failure::Refusal,
     json::{self, Style},
@@ -17,22 +19,27 @@ use super::{
     pages::Page,
     params::Params,
     path::{self, Route},
+    queries,
     reads::Asked,
-    sessions, txn,
+    sessions, tenant, txn,
     watch::Begin,
 };
 use crate::{
     documents::CatalogQuestion,
     fsm::{
         acl::{PolicySet, RoleSet, TokenSet},
-        catalog::{self, CoordinatesRequest, DeregisterRequest},
+        autopilot::AutopilotRequest,
+        catalog::{self, DeregisterRequest},
         config::{ConfigRequest, ConfigVerb},
+        queries::{QueryRequest, QueryVerb},
         records::RecordOp,
         sessions::{SessionRequest, SessionVerb},
     },
     server::agent::local::{CheckDefinition, ServiceDefinition},
-    state::records::Coordinate,
 };
+
+/// In the place of an id that a handler draws.
+const DRAWN_ID: &str = "11111111-2222-3333-4444-555555555555";
 
 /// What was wrong with a request.
 pub type Refused = String;
@@ -59,17 +66,18 @@ pub fn need(method: &Method, path: &str) -> String {
     }
 }
 
-/// Reads a query string in every way in which an endpoint does.
+/// Reads a query string in every way in which an endpoint does; what it means, in words.
 ///
 /// # Errors
 /// The first refusal.
-pub fn query(query: &str, prefix: &[u8]) -> Result<(), Refused> {
+pub fn query(query: &str, prefix: &[u8]) -> Result<String, Refused> {
     let params = Params::parse(Some(query)).map_err(told)?;
     let given = [params.recurse, params.keys, params.raw];
     params.exclusive(&given).map_err(told)?;
-    Asked::parse(&params).map_err(told)?;
-    Page::parse(&params, prefix).map_err(told)?;
-    Ok(())
+    let asked = Asked::parse(&params).map_err(told)?;
+    let page = Page::parse(&params, prefix).map_err(told)?;
+    let writes = [&params.cas, &params.flags, &params.acquire, &params.release];
+    Ok(format!("{given:?} {asked:?} {page:?} {writes:?}"))
 }
 
 /// Where a watch begins that is asked for so, in words.
@@ -103,7 +111,7 @@ pub fn json_text(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A body that names things.
+/// Whose body it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named after their endpoints")]
 pub enum Endpoint {
@@ -118,11 +126,17 @@ pub enum Endpoint {
     AclToken,
     AclPolicy,
     AclRole,
+    AclBootstrap,
+    AclClone,
+    PreparedQuery,
+    Autopilot,
+    AgentToken,
+    CheckUpdate,
 }
 
 impl Endpoint {
     /// All of them.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 17] = [
         Self::CatalogRegister,
         Self::CatalogDeregister,
         Self::AgentService,
@@ -134,26 +148,31 @@ impl Endpoint {
         Self::AclToken,
         Self::AclPolicy,
         Self::AclRole,
+        Self::AclBootstrap,
+        Self::AclClone,
+        Self::PreparedQuery,
+        Self::Autopilot,
+        Self::AgentToken,
+        Self::CheckUpdate,
     ];
 }
 
-/// The command that a body becomes, read as its endpoint's handler does; none for what the agent keeps.
+/// The command that a body becomes, read as its endpoint's handler does; none for what the agent keeps, or
+/// where the state has a part in it.
 ///
 /// # Errors
 /// A refusal.
 pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
-    let decode = |error: serde_json::Error| error.to_string();
+    tenant::only_in(body).map_err(told)?;
     let op = match endpoint {
         Endpoint::CatalogRegister => {
-            let Loose(body) =
-                serde_json::from_slice::<Loose<RegisterBody>>(body).map_err(decode)?;
+            let Loose(body) = decode::<Loose<RegisterBody>>(body).map_err(told)?;
             let request = body.request();
             catalog::check(&request)?;
             RecordOp::Register(request)
         }
         Endpoint::CatalogDeregister => {
-            let Loose(body) =
-                serde_json::from_slice::<Loose<DeregisterBody>>(body).map_err(decode)?;
+            let Loose(body) = decode::<Loose<DeregisterBody>>(body).map_err(told)?;
             RecordOp::Deregister(DeregisterRequest {
                 node: body.node,
                 service_id: body.serviceid,
@@ -172,7 +191,7 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
             let mut session = sessions::parse(body).map_err(told)?;
             let ttl_min = std::time::Duration::from_secs(10);
             sessions::validate(&mut session, ttl_min).map_err(told)?;
-            session.id = "11111111-2222-3333-4444-555555555555".into();
+            session.id = DRAWN_ID.into();
             let op = SessionVerb::Create;
             RecordOp::Session(SessionRequest { op, session })
         }
@@ -181,15 +200,12 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
             let op = ConfigVerb::Upsert;
             RecordOp::ConfigEntry(ConfigRequest { op, entry })
         }
-        Endpoint::Coordinate => {
-            let updates = vec![serde_json::from_slice::<Coordinate>(body).map_err(decode)?];
-            RecordOp::Coordinates(CoordinatesRequest { updates })
-        }
+        Endpoint::Coordinate => RecordOp::Coordinates(coordinates::wanted(body).map_err(told)?),
         Endpoint::Txn => return txn::command(body).map(Some),
         Endpoint::AclToken => {
             let mut token = wanted::token(body, true, 1 << 60).map_err(told)?;
             if token.accessor_id.is_empty() {
-                token.accessor_id = "11111111-2222-3333-4444-555555555555".into();
+                token.accessor_id = DRAWN_ID.into();
             }
             RecordOp::AclTokenSet(TokenSet {
                 tokens: vec![token],
@@ -207,8 +223,31 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
             let create = true;
             RecordOp::AclRoleSet(RoleSet { roles, create })
         }
+        Endpoint::AclBootstrap => return no_command(wanted::bootstrap_secret(body)),
+        Endpoint::AclClone => return no_command(wanted::description(body)),
+        Endpoint::PreparedQuery => {
+            let mut query = queries::wanted_query(body).map_err(told)?;
+            query.id = DRAWN_ID.into();
+            queries::check(&query).map_err(told)?;
+            let (op, query) = (QueryVerb::Create, query.record());
+            RecordOp::PreparedQuery(QueryRequest { op, query })
+        }
+        Endpoint::Autopilot => {
+            let config = autopilot::wanted(body).map_err(told)?;
+            RecordOp::Autopilot(AutopilotRequest { cas: false, config })
+        }
+        Endpoint::AgentToken => {
+            return no_command(agent_calls::secret_in(&decode(body).map_err(told)?));
+        }
+        Endpoint::CheckUpdate => {
+            return no_command(agent_calls::status_in(&decode(body).map_err(told)?));
+        }
     };
     Ok(Some(op.encode()))
+}
+
+fn no_command<T>(read: Result<T, Refusal>) -> Result<Option<Bytes>, Refused> {
+    read.map(|_| None).map_err(told)
 }
 
 /// Whether a question that was asked over HTTP may be put to a shard.

@@ -9,7 +9,7 @@
 
 mod wanted;
 
-pub(super) use wanted::check;
+pub(super) use wanted::{check, query as wanted_query};
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -73,7 +73,7 @@ fn not_found() -> Refusal {
 
 async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let body = call.body().await?;
-    let mut query = wanted::query(&body)?;
+    let mut query = wanted_query(&body)?;
     if !query.id.is_empty() {
         return Err(Refusal::internal(
             "ID must be empty when creating a new prepared query",
@@ -91,7 +91,7 @@ async fn update<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
     let body = call.body().await?;
     let mut query = match body.is_empty() {
         true => Definition::default(),
-        false => wanted::query(&body)?,
+        false => wanted_query(&body)?,
     };
     // The one of the path counts, as in Consul.
     id.clone_into(&mut query.id);

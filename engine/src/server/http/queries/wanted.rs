@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::super::{
+    call::decode,
     failure::Refusal,
     go_text::{duration_error, parse_duration},
     loose::Loose,
@@ -80,7 +81,7 @@ struct DnsBody {
 }
 
 /// Reads a body.
-pub(super) fn query(body: &[u8]) -> Result<Definition, Refusal> {
+pub(in super::super) fn query(body: &[u8]) -> Result<Definition, Refusal> {
     let Loose(QueryBody {
         id,
         name,
@@ -89,8 +90,7 @@ pub(super) fn query(body: &[u8]) -> Result<Definition, Refusal> {
         template: Loose(template),
         service: Loose(service),
         dns: Loose(DnsBody { ttl }),
-    }) = serde_json::from_slice(body)
-        .map_err(|error| Refusal::bad(format!("Request decode failed: {error}")))?;
+    }) = decode(body)?;
     Ok(Definition {
         id,
         name,
