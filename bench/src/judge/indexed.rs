@@ -141,6 +141,14 @@ fn steps(call: &Call) -> &[Step] {
     }
 }
 
+/// Whether it was answered that a condition was not met.
+fn has_failed(answer: Option<&Answer>) -> bool {
+    matches!(
+        answer,
+        Some(Answer::Done { ok: false, .. } | Answer::RolledBack { .. })
+    )
+}
+
 /// Key and value that a step writes.
 fn written(step: &Step) -> Option<(&str, &str)> {
     match step {
@@ -273,10 +281,7 @@ impl<'h> Judge<'h> {
     fn is_lost(&self, no: usize) -> bool {
         let operation = &self.operations[no];
         let answer = operation.answer.as_ref().map(|answer| &answer.1);
-        let failed = matches!(
-            answer,
-            Some(Answer::Done { ok: false, .. } | Answer::RolledBack { .. })
-        );
+        let failed = has_failed(answer);
         changes_something(&operation.call) && self.at[no] == 0 && !self.never[no] && !failed
     }
 
@@ -352,6 +357,11 @@ impl<'h> Judge<'h> {
             let operation = &self.operations[no];
             let answer = operation.answer.as_ref().map(|answer| &answer.1);
             let index = self.at[no];
+            // In doubt, what was answered is what happened: the model may lack what made it fail.
+            let mut all = steps(&operation.call).iter();
+            if has_failed(answer) && !all.all(|step| self.is_certain(step)) {
+                continue;
+            }
             match &operation.call {
                 Call::Step(step) => {
                     let done = self.model.step(index, step);

@@ -371,6 +371,26 @@ fn an_unknown_delete_clouds_its_key_and_no_other() {
     assert_eq!(judged.clouded, 1);
 }
 
+/// A false alarm of nemesis (seed 500025621). A delete that was never answered made a cas fail. The model knew of no
+/// delete, carried out the cas, and accused the next read of having missed it.
+#[test]
+fn what_failed_on_a_clouded_key_has_changed_nothing() {
+    let delete = Call::Step(Step::Delete {
+        key: KEY.to_owned(),
+    });
+    let history = |answer| {
+        vec![
+            (set("a"), Some(done(5))),
+            (delete.clone(), None),
+            (cas("b", 0), None),
+            (cas("c", 5), Some(answer)),
+            (get(), Some(read(row("b", 7, 7)))),
+        ]
+    };
+    assert_eq!(accused(history(failed(8))), None);
+    assert_eq!(accused(history(done(8))), Some(4));
+}
+
 #[test]
 fn a_store_that_lacks_changes_or_adds_a_row_differs_from_the_model() {
     let holds = |key: &str, row| BTreeMap::from([(key.to_owned(), row)]);
