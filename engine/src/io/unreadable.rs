@@ -1,7 +1,7 @@
 //! When are bytes lost, that a read did not give?
 //!
-//! Invariant: nothing counts as damaged over one failed read, nor over a failure that says nothing
-//! about the bytes (no permission, no memory, no file descriptor).
+//! Invariant: whoever asks through here gives nothing up over one failed read, nor over a failure that
+//! says nothing about the bytes (no permission, no memory, no file descriptor).
 
 use std::io;
 
