@@ -7,40 +7,27 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`quorum`] | the arithmetic of the deployment table |
-//! | [`volume`], [`process`], [`machine`] | what the kernel knows: disk, processes, host |
-//! | [`guard`] | no child process and no scratch directory outlives us |
-//! | [`http`] | a lean HTTP/1.1 client: one parser, one-shot requests |
-//! | [`cluster`] | server processes of one product, started, killed, restarted |
-//! | [`load`] | keys, values, the ledger of what was acknowledged, and the load generators |
-//! | [`floor`] | the physical limit, with no engine code |
-//! | [`counters`], [`subject`] | costs over one slice of load, and what is measured in turns |
-//! | [`judge`] | what clients saw, and whether it is possible |
-//! | [`storage`] | the engine's proofs of storage, on every core |
-//! | [`nemesis`] | real servers tormented, and their clients' records |
-//! | [`sim`] | whole clusters in one thread and virtual time, under faults of every kind |
-//! | [`report`] | tables, histograms and files under `perf-reports/` |
-//! | [`run`] | one file per sub-command |
+//! | [`harness::quorum`] | the arithmetic of the deployment table |
+//! | [`harness::volume`], [`harness::process`], [`harness::machine`] | what the kernel knows: disk, processes, host |
+//! | [`harness::guard`] | no child process and no scratch directory outlives us |
+//! | [`harness::http`] | a lean HTTP/1.1 client: one parser, one-shot requests |
+//! | [`harness::cluster`] | server processes of one product, started, killed, restarted |
+//! | [`measure::load`] | keys, values, the ledger of what was acknowledged, and the load generators |
+//! | [`measure::floor`] | the physical limit, with no engine code |
+//! | [`measure::counters`], [`measure::subject`] | costs over one slice of load, and what is measured in turns |
+//! | [`verify::checker`] | what clients saw, and whether it is possible |
+//! | [`verify::storage`] | the engine's proofs of storage, on every core |
+//! | [`verify::nemesis`] | real servers tormented, and their clients' records |
+//! | [`verify::sim`] | whole clusters in one thread and virtual time, under faults of every kind |
+//! | [`harness::report`] | tables, histograms and files under `perf-reports/` |
+//! | [`harness::command`] | one file per sub-command |
 //!
 //! Invariant: a figure is printed only if it was measured; what could not be is printed as `–`.
 
-pub mod cluster;
-pub mod counters;
+pub mod harness;
+pub mod measure;
+pub mod verify;
+
 pub mod error;
-pub mod floor;
-pub mod guard;
-pub mod http;
-pub mod judge;
-pub mod load;
-pub mod machine;
-pub mod nemesis;
-pub mod process;
-pub mod quorum;
-pub mod report;
-pub mod run;
-pub mod sim;
-pub mod storage;
-pub mod subject;
-pub mod volume;
 
 pub use error::{Context, Error, Result};

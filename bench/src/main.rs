@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use bench::{floor, guard, run};
+use bench::{harness::guard, measure::floor};
 use clap::{Parser, Subcommand};
 
 /// The simulator allocates some million times a second, and spends a tenth of its time on that with libc's.
@@ -20,37 +20,37 @@ struct Cli {
 #[derive(Subcommand)]
 enum Mode {
     /// The deployment table: latency, cost and proof for each cluster size.
-    CommitLatency(run::latency::Options),
+    CommitLatency(bench::measure::commands::latency::Options),
     /// The physical limit of this host, with no engine code.
-    Floor(run::floor::Options),
+    Floor(bench::measure::commands::floor::Options),
     /// curia and a peer in turns on the same ladder.
-    Compare(run::compare::Options),
+    Compare(bench::measure::commands::compare::Options),
     /// Memory of a million keys, and the time of a restart.
-    Memory(run::memory::Options),
+    Memory(bench::measure::commands::memory::Options),
     /// Time without writes after the leader is killed.
-    Failover(run::failover::Options),
+    Failover(bench::measure::commands::failover::Options),
     /// Two builds of curia in turns on the same load.
-    Pairs(run::pairs::Options),
+    Pairs(bench::measure::commands::pairs::Options),
     /// What blocking queries cost while they wait.
-    Waiters(run::waiters::Options),
+    Waiters(bench::measure::commands::waiters::Options),
     /// How long a start and a stop take.
-    Starts(run::starts::Options),
+    Starts(bench::measure::commands::starts::Options),
     /// Proof of storage: power cuts at every write boundary.
-    Images(run::images::Options),
+    Images(bench::verify::commands::images::Options),
     /// Proof of storage: every bit of a log and of an image flipped.
-    Flips(run::flips::Options),
+    Flips(bench::verify::commands::flips::Options),
     /// Proof of storage: the N-th operation fails, for every N.
-    NthFault(run::nth_fault::Options),
+    NthFault(bench::verify::commands::nth_fault::Options),
     /// Real servers killed, cut off, slowed and damaged; histories judged.
-    Nemesis(run::nemesis::Options),
+    Nemesis(bench::verify::commands::nemesis::Options),
     /// Judges a history that was kept.
-    Judge(run::judge::Options),
+    Judge(bench::verify::commands::check_history::Options),
     /// A short run that checks correctness, for CI.
-    Smoke(run::smoke::Options),
+    Smoke(bench::measure::commands::smoke::Options),
     /// Whole clusters in virtual time, under faults of every kind, by seed.
-    Simulate(run::simulate::Options),
+    Simulate(bench::verify::commands::simulate::Options),
     /// Whether the simulator finds the faults that are planted for it.
-    Mutants(run::mutants::Options),
+    Mutants(bench::verify::commands::mutants::Options),
     /// One server of the floor; started by `floor`.
     #[command(hide = true)]
     FloorServer(floor::ServerOptions),
@@ -60,22 +60,22 @@ fn main() -> ExitCode {
     let mode = Cli::parse().mode;
     guard::install();
     let result = match &mode {
-        Mode::CommitLatency(options) => run::latency::run(options),
-        Mode::Floor(options) => run::floor::run(options),
-        Mode::Compare(options) => run::compare::run(options),
-        Mode::Memory(options) => run::memory::run(options),
-        Mode::Failover(options) => run::failover::run(options),
-        Mode::Pairs(options) => run::pairs::run(options),
-        Mode::Waiters(options) => run::waiters::run(options),
-        Mode::Starts(options) => run::starts::run(options),
-        Mode::Images(options) => run::images::run(options),
-        Mode::Flips(options) => run::flips::run(options),
-        Mode::NthFault(options) => run::nth_fault::run(options),
-        Mode::Nemesis(options) => run::nemesis::run(options),
-        Mode::Judge(options) => run::judge::run(options),
-        Mode::Smoke(options) => run::smoke::run(options),
-        Mode::Simulate(options) => run::simulate::run(options),
-        Mode::Mutants(options) => run::mutants::run(options),
+        Mode::CommitLatency(options) => bench::measure::commands::latency::run(options),
+        Mode::Floor(options) => bench::measure::commands::floor::run(options),
+        Mode::Compare(options) => bench::measure::commands::compare::run(options),
+        Mode::Memory(options) => bench::measure::commands::memory::run(options),
+        Mode::Failover(options) => bench::measure::commands::failover::run(options),
+        Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
+        Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
+        Mode::Starts(options) => bench::measure::commands::starts::run(options),
+        Mode::Images(options) => bench::verify::commands::images::run(options),
+        Mode::Flips(options) => bench::verify::commands::flips::run(options),
+        Mode::NthFault(options) => bench::verify::commands::nth_fault::run(options),
+        Mode::Nemesis(options) => bench::verify::commands::nemesis::run(options),
+        Mode::Judge(options) => bench::verify::commands::check_history::run(options),
+        Mode::Smoke(options) => bench::measure::commands::smoke::run(options),
+        Mode::Simulate(options) => bench::verify::commands::simulate::run(options),
+        Mode::Mutants(options) => bench::verify::commands::mutants::run(options),
         Mode::FloorServer(options) => floor::serve(options),
     };
     match result {

@@ -9,16 +9,14 @@ use std::{hint::black_box, time::Duration};
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput};
-use engine::{
-    fsm::{Fsm, catalog::RegisterRequest, records::RecordOp},
-    shard::{
-        Ticket,
-        watch::{Waiter, Watches},
-    },
-    state::{
-        records::{Check, Service},
-        schema::Change,
-    },
+use curia_fsm::{Fsm, catalog::RegisterRequest, records::RecordOp};
+use curia_shard::{
+    Ticket,
+    blocking::{BlockingQueries, Waiter},
+};
+use curia_state::{
+    records::{Check, Service},
+    schema::Change,
 };
 use wire::{
     Command, Index, KvCommand, KvVerb, Query, QueryBody, ReadMode, Term, TxnOp, TxnOps, TxnVerb,
@@ -123,13 +121,13 @@ impl Filled {
         black_box(outcomes);
     }
 
-    fn apply_watched(&mut self, command: Bytes, watches: &mut Watches) {
+    fn apply_watched(&mut self, command: Bytes, watches: &mut BlockingQueries) {
         self.index += 1;
         let entry = [(Index(self.index), Term(1), command)];
         let mut outcomes = Vec::with_capacity(1);
         let nobody_waits = watches.is_empty();
         let mut changed = |_: Index, changes: &[Change]| watches.changed(changes);
-        let watch: Option<engine::fsm::Watch<'_>> = match nobody_waits {
+        let watch: Option<curia_fsm::Watch<'_>> = match nobody_waits {
             true => None,
             false => Some(&mut changed),
         };
@@ -140,8 +138,8 @@ impl Filled {
     }
 }
 
-fn waiting(count: u64, of: impl Fn(u64) -> Vec<u8>) -> Watches {
-    let mut watches = Watches::default();
+fn waiting(count: u64, of: impl Fn(u64) -> Vec<u8>) -> BlockingQueries {
+    let mut watches = BlockingQueries::default();
     for number in 0..count {
         let waiter = Waiter {
             ticket: Ticket(number),

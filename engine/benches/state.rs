@@ -12,12 +12,10 @@ use std::{collections::BTreeMap, hint::black_box, ops::Bound, rc::Rc, time::Dura
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput};
-use engine::{
-    fsm::{Fsm, Outcome},
-    shard::{HISTORY_BYTES_DEFAULT, History},
-    snapshot::image::{ImageLoader, ImageWriter},
-    state::{KvRow, schema::Change},
-};
+use curia_fsm::{Fsm, Outcome};
+use curia_shard::History;
+use curia_snapshot::format::{SnapshotLoader, SnapshotWriter};
+use curia_state::{HISTORY_BYTES_DEFAULT, KvRow, schema::Change};
 use wire::{ClusterId, Command, Index, KvCommand, KvVerb, ShardId, Term};
 
 const VALUE_BYTES: usize = 256;
@@ -304,7 +302,7 @@ fn images(c: &mut Criterion, filled: &mut Filled) {
         .throughput(Throughput::Elements(*count as u64));
     let write = || {
         let mut writer =
-            ImageWriter::new(fsm.view(), ClusterId::default(), ShardId(0), Bytes::new());
+            SnapshotWriter::new(fsm.view(), ClusterId::default(), ShardId(0), Bytes::new());
         std::iter::from_fn(move || writer.next_chunk(usize::MAX))
     };
     group.bench_function("write", |b| {
@@ -313,7 +311,7 @@ fn images(c: &mut Criterion, filled: &mut Filled) {
     let pieces: Vec<Bytes> = write().collect();
     group.bench_function("load", |b| {
         b.iter_with_large_drop(|| {
-            let mut loader = ImageLoader::new();
+            let mut loader = SnapshotLoader::new();
             pieces
                 .iter()
                 .for_each(|piece| loader.push(piece).expect("whole"));

@@ -2,19 +2,18 @@
 
 use std::process::ExitCode;
 
-use engine::{
-    cli::{self, AgentConfig, Source, signals::SignalFd},
-    server::{Signals, run_agent},
-};
+use curia_cli::process::signals::SignalFd;
+use curia_config::{AgentConfig, changes::Source};
+use curia_server::{Signals, run_agent};
 
 fn main() -> ExitCode {
-    cli::run(std::env::args_os(), start_agent)
+    curia_cli::run(std::env::args_os(), start_agent)
 }
 
 /// Starts a server and runs it until it is signalled.
 fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     // A disk may keep this waiting. Until signals are taken they end the process.
-    let log_file = cli::logger::open_file(&config)?;
+    let log_file = curia_cli::logging::logger::open_file(&config)?;
     // Before any thread is started: threads inherit what is blocked.
     let cannot = |error| format!("cannot take signals: {error}");
     let taken = SignalFd::new().map_err(cannot)?;
@@ -22,7 +21,7 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
         stop: taken.reader().map_err(cannot)?,
         reload: taken.hangups().map_err(cannot)?,
     };
-    cli::logger::start(&config, log_file)?;
+    curia_cli::logging::logger::start(&config, log_file)?;
     for warning in &config.warnings {
         log::warn!(target: "agent", "{warning}");
     }

@@ -1,8 +1,6 @@
 //! `curia acl` against a real server with ACLs on: texts, and what a token may do.
 
-use crate::cli_support;
-
-use crate::cli_support::Dev;
+use crate::{cli_support, cli_support::Dev};
 
 /// The value of a line `Name:   value`.
 fn field<'a>(text: &'a str, name: &str) -> &'a str {

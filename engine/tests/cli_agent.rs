@@ -3,15 +3,11 @@
 
 use std::{ffi::OsString, fs, path::PathBuf, time::Duration};
 
-use engine::{
-    cli::{AgentConfig, parse_agent},
-    server::{
-        config::{
-            BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion,
-            options::{LogFileOptions, OutputOptions},
-        },
-        http::{RateMode, RequestLimits},
-    },
+use curia_cli::parse_agent;
+use curia_config::{
+    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion,
+    http_limits::{RateMode, RequestLimits},
+    options::{LogFileOptions, OutputOptions},
 };
 use tempfile::TempDir;
 

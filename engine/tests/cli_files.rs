@@ -6,13 +6,9 @@
 
 use std::{collections::BTreeMap, ffi::OsString, fs, time::Duration};
 
-use engine::{
-    cli::{AgentConfig, parse_agent},
-    server::{
-        agent::configured::Configured,
-        config::{BootstrapMode, acl::DefaultPolicy, definitions::CheckKind},
-    },
-};
+use curia_cli::parse_agent;
+use curia_config::{AgentConfig, BootstrapMode, acl::DefaultPolicy, definitions::CheckKind};
+use curia_registry::configured::Configured;
 use serde_json::json;
 
 fn load(name: &str, text: &str, more: &[&str]) -> Result<AgentConfig, String> {

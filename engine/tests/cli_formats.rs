@@ -5,7 +5,8 @@
 
 use std::{ffi::OsString, fmt::Write, fs};
 
-use engine::cli::{AgentConfig, parse_agent};
+use curia_cli::parse_agent;
+use curia_config::AgentConfig;
 use proptest::{option::of as some, prelude::*, strategy::ValueTree};
 use serde_json::{Map, Value, json};
 

@@ -7,11 +7,11 @@ use std::{
     thread,
 };
 
+use curia_testing::Server;
 use tempfile::TempDir;
 
 use crate::{
     cli_kv::{Outcome, curia_with},
-    http_support::Server,
     tls_support::{certified, proxy},
 };
 

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::http_support::{Server, fake::failure};
+use curia_testing::{Server, fake::failure};
 use tempfile::TempDir;
 use wire::FailureKind;
 

@@ -2,9 +2,11 @@
 
 use std::os::unix::process::ExitStatusExt;
 
-use crate::cli_support::{Dev, Running, read};
-use crate::cluster::{check, wait_for};
-use crate::tls_support::{certified, proxy};
+use crate::{
+    cli_support::{Dev, Running, read},
+    cluster::{check, wait_for},
+    tls_support::{certified, proxy},
+};
 
 /// A holder that writes its name to a key and then runs until the key `stop/NAME` exists.
 fn holder(dev: &Dev, name: &str, flags: &[&str], prefix: &str) -> Running {

@@ -8,8 +8,10 @@ use std::{
     thread,
 };
 
-use crate::cli_support::{Dev, curia, finish, read};
-use crate::cluster::{check, wait_for};
+use crate::{
+    cli_support::{Dev, curia, finish, read},
+    cluster::{check, wait_for},
+};
 
 #[test]
 fn what_was_exported_is_imported() {

@@ -46,7 +46,10 @@ fn what_was_saved_is_inspected_and_restored() {
 
     // A Consul server has its own lying open, with what is said of them in the same folder.
     let state = path("state.bin");
-    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/archive/state.bin");
+    let golden = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/query/golden/archive/state.bin"
+    );
     fs::copy(golden, &state).unwrap();
     let alone = dev.run(&["snapshot", "inspect", &state]).err;
     let why = "Error reading meta.json from internal snapshot dir: ";

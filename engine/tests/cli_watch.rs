@@ -1,7 +1,9 @@
 //! `curia watch` against a real server: what handlers are given, and when.
 
-use crate::cli_support::{Dev, read};
-use crate::cluster::{check, wait_for};
+use crate::{
+    cli_support::{Dev, read},
+    cluster::{check, wait_for},
+};
 
 #[test]
 fn without_a_command_it_prints_and_ends() {

@@ -3,24 +3,24 @@
 //!
 //! Real servers over HTTP, configured by a file, as users do.
 
-use crate::cluster;
-
-use crate::cluster::{
-    acl::{
-        ROOT, accessor, anonymous_lacks, bearer, configured, delete, get, guarded, lacks, policy,
-        put, said, token, with,
-    },
-    check,
-    frames::{Raw, frame},
-    group::Group,
-    wait_for,
-};
-use engine::{
-    fsm::{acl::TokenSet, records::RecordOp},
-    state::records::AclToken,
-};
+use curia_fsm::{acl::TokenSet, records::RecordOp};
+use curia_state::records::AclToken;
 use serde_json::{Value, json};
 use wire::{FrameKind, Reply, ReplyBody, Role};
+
+use crate::{
+    cluster,
+    cluster::{
+        acl::{
+            ROOT, accessor, anonymous_lacks, bearer, configured, delete, get, guarded, lacks,
+            policy, put, said, token, with,
+        },
+        check,
+        frames::{Raw, frame},
+        group::Group,
+        wait_for,
+    },
+};
 
 #[test]
 fn acls_are_off_by_default() {

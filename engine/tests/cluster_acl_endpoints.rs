@@ -3,22 +3,24 @@
 //!
 //! Real servers over HTTP, configured by a file, as users do.
 
-use crate::cluster;
-
 use std::{
     io::{BufRead, BufReader, Write},
     net::TcpStream,
     time::Instant,
 };
 
-use crate::cluster::{
-    PATIENCE,
-    acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, said},
-    http::Answer,
-    server::Server,
-    wait_for,
-};
 use serde_json::{Value, json};
+
+use crate::{
+    cluster,
+    cluster::{
+        PATIENCE,
+        acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, said},
+        http::Answer,
+        server::Server,
+        wait_for,
+    },
+};
 
 #[test]
 fn keys_are_read_written_and_listed_as_the_rules_say() {

@@ -10,9 +10,12 @@ use std::{
     },
 };
 
-use crate::cluster::{check, group::Group, wait_for};
-use crate::tls_support::certified;
 use serde_json::{Value, json};
+
+use crate::{
+    cluster::{check, group::Group, wait_for},
+    tls_support::certified,
+};
 
 /// Short elections, so that a killed leader costs little of a test's time.
 const QUICK: [&str; 1] = ["-set=performance.raft_multiplier=1"];

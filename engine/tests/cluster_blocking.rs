@@ -6,8 +6,13 @@
 use std::{
     io::{Read, Write},
     net::{Shutdown, SocketAddr, TcpStream},
-    thread::{self, JoinHandle},
+    thread,
+    thread::JoinHandle,
     time::{Duration, Instant},
+};
+
+use wire::{
+    FailureKind, FrameKind, Index, Query, QueryBody, ReadMode, Reply, ReplyBody, Role, Wait,
 };
 
 use crate::cluster::{
@@ -17,9 +22,6 @@ use crate::cluster::{
     http::{Answer, Http},
     server::Server,
     wait_for,
-};
-use wire::{
-    FailureKind, FrameKind, Index, Query, QueryBody, ReadMode, Reply, ReplyBody, Role, Wait,
 };
 
 fn put(server: &Server, key: &str, value: &str) {

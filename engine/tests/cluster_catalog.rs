@@ -1,6 +1,8 @@
 //! The catalog over HTTP, on real servers: registering, asking, waiting, and being refused.
 
-use std::thread::{self, JoinHandle};
+use std::{thread, thread::JoinHandle};
+
+use serde_json::{Value, json};
 
 use crate::cluster::{
     PATIENCE, check,
@@ -9,7 +11,6 @@ use crate::cluster::{
     server::Server,
     wait_for,
 };
-use serde_json::{Value, json};
 
 fn put(server: &Server, path: &str, body: &Value) -> Answer {
     server

@@ -5,6 +5,9 @@ use std::{
     net::{Shutdown, TcpListener, TcpStream},
 };
 
+use curia_server::{CLIENTS_MAX, STRANGERS_MAX};
+use wire::{FailureKind, FrameKind, Index, Query, QueryBody, ReadMode, Reply, ReplyBody, Role};
+
 use crate::cluster::{
     PATIENCE, check,
     frames::{Raw, frame},
@@ -12,8 +15,6 @@ use crate::cluster::{
     server::Server,
     wait_for,
 };
-use engine::server::{CLIENTS_MAX, STRANGERS_MAX};
-use wire::{FailureKind, FrameKind, Index, Query, QueryBody, ReadMode, Reply, ReplyBody, Role};
 
 /// Enough descriptors for thousands of connections.
 fn raise_descriptor_limit() {

@@ -1,10 +1,11 @@
 //! Is the log kept short, and does whoever needs the image get it, whatever ends in between?
 
-use crate::cluster;
-
 use std::{net::SocketAddr, thread::sleep, time::Duration};
 
-use crate::cluster::{check, group::Group, load::Load, server::Server, wait_for};
+use crate::{
+    cluster,
+    cluster::{check, group::Group, load::Load, server::Server, wait_for},
+};
 
 /// Images after a few entries, and nothing kept behind them: who was away needs one.
 const SMALL: [&str; 3] = [

@@ -1,21 +1,23 @@
 //! Does bad input end only with whoever sent it?
 
-use crate::cluster;
-
 use std::{
     io::{Read, Write},
     net::{Shutdown, TcpStream},
     time::{Duration, Instant},
 };
 
-use crate::cluster::{
-    frames::{Raw, frame},
-    group::Group,
-    server::Server,
-    wait_for,
-};
 use bytes::BytesMut;
 use wire::{Command, FrameKind, Hello, KvCommand, KvVerb, Reply, ReplyBody, Role, limits};
+
+use crate::{
+    cluster,
+    cluster::{
+        frames::{Raw, frame},
+        group::Group,
+        server::Server,
+        wait_for,
+    },
+};
 
 /// Both doors of the server serve others as before.
 fn serves(server: &Server) {

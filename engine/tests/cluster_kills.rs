@@ -1,21 +1,22 @@
 //! Does every acknowledged write survive whoever is killed, and is nothing acknowledged without a
 //! quorum? (Reliability promises 1 and 2.)
 
-use crate::cluster;
-
 use std::{
     net::SocketAddr,
     thread,
     time::{Duration, Instant},
 };
 
-use crate::cluster::{
-    check,
-    group::Group,
-    http::Http,
-    load::{Clock, Load},
-    server::Server,
-    wait_for,
+use crate::{
+    cluster,
+    cluster::{
+        check,
+        group::Group,
+        http::Http,
+        load::{Clock, Load},
+        server::Server,
+        wait_for,
+    },
 };
 
 fn addresses(group: &Group) -> Vec<SocketAddr> {

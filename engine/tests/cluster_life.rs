@@ -1,10 +1,11 @@
 //! Do servers start, find each other, serve, stop and come back as issue and design promise?
 
-use crate::cluster;
-
 use std::{fs, net::SocketAddr, thread::sleep, time::Duration};
 
-use crate::cluster::{PATIENCE, check, group::Group, http::Http, server::Server, wait_for};
+use crate::{
+    cluster,
+    cluster::{PATIENCE, check, group::Group, http::Http, server::Server, wait_for},
+};
 
 /// Waits until the server answers a write, and says what it answered.
 fn first_write(server: &Server) {

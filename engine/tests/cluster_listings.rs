@@ -8,17 +8,18 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+use wire::{
+    Credit, FLAG_NO_FORWARD, Frame, FrameKind, Hello, Index, Query, QueryBody, ReadMode, Reply,
+    ReplyBody, Role, limits,
+};
+
 use crate::cluster::{
     check,
     frames::{Raw, frame},
     group::{Group, STEADY},
     server::Server,
     wait_for,
-};
-use bytes::Bytes;
-use wire::{
-    Credit, FLAG_NO_FORWARD, Frame, FrameKind, Hello, Index, Query, QueryBody, ReadMode, Reply,
-    ReplyBody, Role, limits,
 };
 
 const ROWS: usize = 200;

@@ -1,21 +1,23 @@
 //! What goes on until somebody leaves: the log and the metrics of a real server, read along.
 
-use crate::cluster;
-
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
 };
 
-use crate::cluster::{
-    PATIENCE,
-    acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, said},
-    check,
-    group::Group,
-    server::Server,
-    wait_for,
-};
 use serde_json::Value;
+
+use crate::{
+    cluster,
+    cluster::{
+        PATIENCE,
+        acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, said},
+        check,
+        group::Group,
+        server::Server,
+        wait_for,
+    },
+};
 
 /// An answer that goes on.
 struct Following {

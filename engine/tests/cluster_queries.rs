@@ -2,6 +2,8 @@
 
 use std::thread;
 
+use serde_json::{Value, json};
+
 use crate::cluster::{
     PATIENCE,
     acl::{ROOT, bearer, delete, get, guarded, lacks, post, put, said},
@@ -11,7 +13,6 @@ use crate::cluster::{
     server::Server,
     wait_for,
 };
-use serde_json::{Value, json};
 
 const NONE: &str = "";
 

@@ -1,12 +1,14 @@
 //! Does a server say what is true, and nothing alarming of what is normal?
 
-use crate::cluster;
-
-use crate::cluster::{
-    frames::{Raw, frame},
-    group::Group,
-};
 use wire::{FrameKind, Hello, Role, ServerId, Uuid, limits};
+
+use crate::{
+    cluster,
+    cluster::{
+        frames::{Raw, frame},
+        group::Group,
+    },
+};
 
 /// A server of two executors that was stopped before its cluster had formed said that it was done,
 /// waited a second for an executor that waited for a cluster, and warned of a log that was not there.

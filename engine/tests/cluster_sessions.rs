@@ -1,19 +1,21 @@
 //! Sessions and locks on real servers, while leaders are killed.
 
-use crate::cluster;
-
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
-use crate::cluster::{
-    check,
-    group::Group,
-    http::{Answer, Http},
-    wait_for,
-};
 use serde_json::json;
+
+use crate::{
+    cluster,
+    cluster::{
+        check,
+        group::Group,
+        http::{Answer, Http},
+        wait_for,
+    },
+};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

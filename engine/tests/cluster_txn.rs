@@ -1,7 +1,8 @@
 //! Transactions on real servers: through whichever of them, before and after a change of leader.
 
-use crate::cluster::{check, group::Group, wait_for};
 use serde_json::{Value, json};
+
+use crate::cluster::{check, group::Group, wait_for};
 
 fn txn(group: &Group, at: usize, ops: &Value) -> (u16, Value) {
     let body = ops.to_string();

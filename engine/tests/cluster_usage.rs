@@ -1,18 +1,20 @@
 //! `/v1/operator/usage` and the gauges beside it, on real servers.
 
-use crate::cluster;
-
 use std::thread;
 
-use crate::cluster::{
-    PATIENCE,
-    acl::{ROOT, anonymous_lacks, bearer, configured, delete, get, guarded, put, said},
-    check,
-    http::{Answer, Http},
-    server::Server,
-    wait_for,
-};
 use serde_json::{Value, json};
+
+use crate::{
+    cluster,
+    cluster::{
+        PATIENCE,
+        acl::{ROOT, anonymous_lacks, bearer, configured, delete, get, guarded, put, said},
+        check,
+        http::{Answer, Http},
+        server::Server,
+        wait_for,
+    },
+};
 
 fn register(server: &Server, service: Value) {
     let body = json!({"Node": "n1", "Address": "10.0.0.1", "Service": service});

@@ -10,14 +10,16 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    thread::{self, JoinHandle, sleep},
+    thread,
+    thread::{JoinHandle, sleep},
     time::Duration,
 };
+
+use serde_json::Value;
 
 use crate::cluster::{
     PATIENCE, check, group::Group, http::Row, load::Load, server::Server, wait_for,
 };
-use serde_json::Value;
 
 /// One server-sent event.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,14 +9,15 @@ use std::{
     time::Duration,
 };
 
+use serde_json::{Value, json};
+use wire::limits::APPENDS_IN_FLIGHT_MAX;
+
 use crate::cluster::{
     check,
     group::{Group, STEADY},
     http::{Answer, Http},
     wait_for,
 };
-use serde_json::{Value, json};
-use wire::limits::APPENDS_IN_FLIGHT_MAX;
 
 /// One server, and a client of it.
 struct One {

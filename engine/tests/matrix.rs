@@ -6,7 +6,7 @@
 //! row × no token, an unknown one, one for something else, one that may read, one that may write,
 //! one that may do everything; each row × every spelling of its path.
 //!
-//! The engine's own list of routes ([`engine::server::http::ROUTES`]) is what its gate lets in, so a
+//! The engine's own list of routes ([`curia_gateway::route_table::ROUTES`]) is what its gate lets in, so a
 //! route that is served and not in the table fails [`the_table_knows_every_route`].
 
 #[path = "matrix/parts.rs"]
@@ -14,10 +14,11 @@ mod parts;
 
 use std::collections::BTreeSet;
 
-use crate::cluster::acl::configured;
-use engine::server::http::ROUTES;
+use curia_gateway::route_table::ROUTES;
 use parts::{World, raw::ask, rows};
 use serde_json::json;
+
+use crate::cluster::acl::configured;
 
 /// A row's route must be one that is served, and each served one must have a row.
 #[test]

@@ -13,13 +13,6 @@ mod table;
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use crate::cluster::{
-    acl::{ROOT, accessor, bearer, delete, get, guarded, put, said, token},
-    check,
-    frames::Raw,
-    server::Server,
-    wait_for,
-};
 use bytes::Bytes;
 use engine::client::{ClientError, ClientOptions, PutOptions, blocking::Client};
 use serde_json::{Value, json};
@@ -27,6 +20,14 @@ use table::{Ask, Twin, rows};
 use wire::{
     Failure, FailureKind, Frame, FrameKind, Hello, Query, QueryBody, ReadMode, Reply, ReplyBody,
     RequestId, Role, ShardId, Token, Wait, limits,
+};
+
+use crate::cluster::{
+    acl::{ROOT, accessor, bearer, delete, get, guarded, put, said, token},
+    check,
+    frames::Raw,
+    server::Server,
+    wait_for,
 };
 
 /// What came of a request.

@@ -12,13 +12,14 @@ use std::{
     time::Duration,
 };
 
-use crate::fake_server::{Conversation, FakeServer};
-use crate::http_support::eventually;
 use bytes::Bytes;
+use curia_testing::eventually;
 use engine::client::{Client, ClientError, ClientOptions, PutOptions, blocking};
 use futures_lite::{StreamExt, stream::iter};
 use glommio::{LocalExecutorBuilder, Placement};
 use wire::{ClusterStatus, FailureKind, Index, KvRow, ReadMode, ReplyBody, limits};
+
+use crate::fake_server::{Conversation, FakeServer};
 
 /// Runs on an executor of its own.
 fn on_executor<R: Send + 'static>(run: impl AsyncFnOnce() -> R + Send + 'static) -> R {

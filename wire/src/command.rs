@@ -10,10 +10,13 @@
 use bytes::{Bytes, BytesMut};
 use flatbuffers::FlatBufferBuilder;
 
-use crate::codec::{self, Builder};
-use crate::frame::{FrameHead, FrameKind};
-use crate::generated::wire as fb;
-use crate::{Index, RecordCommand, RequestId, ShardId, Token, TxnOps, WireError, limits};
+use crate::{
+    Index, RecordCommand, RequestId, ShardId, Token, TxnOps, WireError,
+    codec::{self, Builder},
+    frame::{FrameHead, FrameKind},
+    generated::wire as fb,
+    limits,
+};
 
 const WHAT: &str = "command";
 

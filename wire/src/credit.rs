@@ -6,9 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::codec;
-use crate::generated::wire as fb;
-use crate::{WireError, limits};
+use crate::{WireError, codec, generated::wire as fb, limits};
 
 /// Pieces of an answer that were taken; the answer is named by the frame's request id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

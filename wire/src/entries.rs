@@ -17,9 +17,7 @@
 use bytes::Bytes;
 use raft::eraftpb::EntryType;
 
-use crate::codec;
-use crate::generated::wire::EntryHeader;
-use crate::{Index, Term, WireError, limits};
+use crate::{Index, Term, WireError, codec, generated::wire::EntryHeader, limits};
 
 /// The header of an entry whose bytes begin at `offset` of the blob.
 ///

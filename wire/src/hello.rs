@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 
-use crate::codec;
-use crate::generated::wire as fb;
-use crate::{ClusterId, Member, NodeId, ServerId, Token, WireError, limits};
+use crate::{
+    ClusterId, Member, NodeId, ServerId, Token, WireError, codec, generated::wire as fb, limits,
+};
 
 /// What a connection to the server port is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub enum Role {
     /// A client of the native protocol.
     #[default]
     Client = 0,
-    /// Another server's link for raft messages, forwarded requests, images and repair.
+    /// Another server's link for raft messages, forwarded requests, snapshots and repair.
     Peer = 1,
     /// Another server that only asks who we are, before any cluster exists.
     Probe = 2,

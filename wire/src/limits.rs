@@ -47,7 +47,7 @@ pub const RAFT_MESSAGES_PER_FRAME_MAX: usize = 4096;
 pub const ENTRIES_PER_MESSAGE_MAX: usize = 65_536;
 /// Longest context of a raft message, bytes: a read request's name or the mark of a transfer.
 pub const RAFT_CONTEXT_BYTES_MAX: usize = 256;
-/// Longest description of an image in a snapshot message, bytes. The image itself travels in chunks.
+/// Longest description of a snapshot in a snapshot message, bytes. The snapshot itself travels in chunks.
 pub const IMAGE_DESCRIPTOR_BYTES_MAX: usize = 4096;
 /// How long a blocking query waits if it does not say, ms (Consul `DefaultQueryTime`).
 pub const WAIT_MS_DEFAULT: u32 = 300_000;
@@ -69,7 +69,7 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub const ADDRESS_BYTES_MAX: usize = 256;
 /// Longest sentence in a failure or refusal, bytes; encoders cut what is longer.
 pub const MESSAGE_BYTES_MAX: usize = 4096;
-/// One piece of an image, bytes.
+/// One piece of a snapshot, bytes.
 pub const IMAGE_CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// One piece of a long reply, bytes of rows. A single row may be longer.
 pub const REPLY_BYTES_MAX: usize = 1024 * 1024;

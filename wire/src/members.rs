@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use flatbuffers::{ForwardsUOffset, Vector, WIPOffset};
 
-use crate::codec::{self, Builder};
-use crate::generated::wire as fb;
-use crate::{Index, NodeId, ServerId, Term, WireError, limits};
+use crate::{
+    Index, NodeId, ServerId, Term, WireError,
+    codec::{self, Builder},
+    generated::wire as fb,
+    limits,
+};
 
 const STATUS: &str = "cluster status";
 
@@ -44,7 +47,7 @@ pub struct ClusterStatus {
     pub members: Vec<Member>,
     /// Last entry of the log.
     pub last: (Index, Term),
-    /// What the newest image holds; zeros where there is none.
+    /// What the newest snapshot holds; zeros where there is none.
     pub image: (Index, Term),
     /// What a leader knows of the others; nothing from anybody else.
     pub peers: Vec<PeerStatus>,

@@ -6,9 +6,12 @@
 
 use bytes::Bytes;
 
-use crate::codec::{self, Builder};
-use crate::generated::wire as fb;
-use crate::{Command, Index, WatchFrom, WireError, limits};
+use crate::{
+    Command, Index, WatchFrom, WireError,
+    codec::{self, Builder},
+    generated::wire as fb,
+    limits,
+};
 
 const WHAT: &str = "query";
 

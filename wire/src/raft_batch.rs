@@ -9,12 +9,15 @@
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{Entry, Message, MessageType, Snapshot};
 
-use crate::codec::{self, Builder};
-use crate::entries;
-use crate::frame::{FrameHead, FrameKind};
-use crate::generated::wire as fb;
-use crate::raft_checks::{self, WHAT};
-use crate::{RequestId, ShardId, WireError, limits};
+use crate::{
+    RequestId, ShardId, WireError,
+    codec::{self, Builder},
+    entries,
+    frame::{FrameHead, FrameKind},
+    generated::wire as fb,
+    limits,
+    raft_checks::{self, WHAT},
+};
 
 /// A message has at least a type, a sender and a receiver, and the offset to it.
 const MESSAGE_BYTES_MIN: usize = 28;

@@ -6,9 +6,7 @@
 
 use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 
-use crate::codec;
-use crate::entries::Sequence;
-use crate::{Index, Term, WireError, limits};
+use crate::{Index, Term, WireError, codec, entries::Sequence, limits};
 
 pub(crate) const WHAT: &str = "raft message";
 

@@ -6,9 +6,12 @@
 //! a command from a client has it read once before the log (`fsm::records`), so that nothing that
 //! cannot be applied is ever proposed.
 
-use crate::codec::{self, Builder};
-use crate::generated::wire as fb;
-use crate::{WireError, limits};
+use crate::{
+    WireError,
+    codec::{self, Builder},
+    generated::wire as fb,
+    limits,
+};
 
 const WHAT: &str = "record command";
 

@@ -7,10 +7,13 @@
 use bytes::{Bytes, BytesMut};
 use flatbuffers::{ForwardsUOffset, UnionWIPOffset, Vector, WIPOffset};
 
-use crate::codec::{self, Builder};
-use crate::frame::{FrameHead, FrameKind};
-use crate::generated::wire as fb;
-use crate::{ClusterStatus, Index, KvChanges, RequestId, ShardId, TxnResult, WireError, limits};
+use crate::{
+    ClusterStatus, Index, KvChanges, RequestId, ShardId, TxnResult, WireError,
+    codec::{self, Builder},
+    frame::{FrameHead, FrameKind},
+    generated::wire as fb,
+    limits,
+};
 
 const WHAT: &str = "reply";
 /// A row is a table with two vectors at least, and the offset to it.
@@ -87,6 +90,18 @@ pub struct Failure {
     pub leader: String,
     /// When to try again; 0 where that says nothing.
     pub retry_after_ms: u32,
+}
+
+impl Failure {
+    /// A failure that names no leader and no time to retry after.
+    pub fn new(kind: FailureKind, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+            leader: String::new(),
+            retry_after_ms: 0,
+        }
+    }
 }
 
 /// One KV row.

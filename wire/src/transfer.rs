@@ -1,19 +1,21 @@
-//! How do an image's chunks and a damaged log's missing entries travel?
+//! How do a snapshot's chunks and a damaged log's missing entries travel?
 //!
 //! Both are pulled by the one that needs them, piece by piece, so that neither can crowd out
 //! raft's own messages. Their bytes are the frame's blob.
 
 use bytes::Bytes;
 
-use crate::codec;
-use crate::entries::{self, Sequence};
-use crate::generated::wire as fb;
-use crate::{Index, Term, WireError, limits};
+use crate::{
+    Index, Term, WireError, codec,
+    entries::{self, Sequence},
+    generated::wire as fb,
+    limits,
+};
 
-/// Asks the leader for a piece of an image.
+/// Asks the leader for a piece of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageFetch {
-    /// Last index the image contains.
+    /// Last index the snapshot contains.
     pub index: Index,
     /// Its term.
     pub term: Term,
@@ -23,20 +25,20 @@ pub struct ImageFetch {
     pub length: u32,
 }
 
-/// A piece of an image; its bytes are the frame's blob.
+/// A piece of a snapshot; its bytes are the frame's blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageChunk {
-    /// Last index the image contains.
+    /// Last index the snapshot contains.
     pub index: Index,
     /// Its term.
     pub term: Term,
     /// First byte sent.
     pub offset: u64,
-    /// Length of the whole image in bytes.
+    /// Length of the whole snapshot in bytes.
     pub total: u64,
     /// CRC32C of the blob.
     pub crc: u32,
-    /// There is no such image (any more): ask for a newer one.
+    /// There is no such snapshot (any more): ask for a newer one.
     pub missing: bool,
 }
 
@@ -53,7 +55,7 @@ pub struct EntriesFetch {
     pub next_term: Term,
     /// Which round of questions this belongs to; the answer repeats it.
     pub round: u64,
-    /// An image that reaches `first` is wanted, whatever the peer's log holds. One that has none
+    /// A snapshot that reaches `first` is wanted, whatever the peer's log holds. One that has none
     /// makes one.
     pub image: bool,
     /// The asker's commit index: what its gap held up to here is what is committed anywhere. 0 from servers
@@ -91,7 +93,7 @@ pub struct EntriesChunk {
     pub reason: String,
     /// The entries.
     pub entries: Vec<WireEntry>,
-    /// The entries wanted are no longer in its log but in its image up to this index; 0 otherwise.
+    /// The entries wanted are no longer in its log but in its snapshot up to this index; 0 otherwise.
     pub image_index: Index,
     /// Its term.
     pub image_term: Term,
@@ -159,7 +161,7 @@ impl ImageChunk {
     }
 
     /// Checks the frame's blob: it has the CRC, is no longer than a chunk may be and lies
-    /// within the image.
+    /// within the snapshot.
     pub fn check(&self, blob: &[u8]) -> Result<(), WireError> {
         codec::at_most(Self::WHAT, blob.len(), limits::IMAGE_CHUNK_BYTES_MAX)?;
         if blob.len() as u64 > self.total - self.offset.min(self.total) {

@@ -7,10 +7,13 @@
 use bytes::Bytes;
 use flatbuffers::{ForwardsUOffset, Vector, WIPOffset};
 
-use crate::codec::{self, Builder};
-use crate::command::KvVerb;
-use crate::generated::wire as fb;
-use crate::{KvRow, WireError, limits};
+use crate::{
+    KvRow, WireError,
+    codec::{self, Builder},
+    command::KvVerb,
+    generated::wire as fb,
+    limits,
+};
 
 const WHAT: &str = "transaction";
 /// An operation is a table with a key at least, and the offset to it.

@@ -8,9 +8,12 @@
 use bytes::Bytes;
 use flatbuffers::{UnionWIPOffset, WIPOffset};
 
-use crate::codec::{self, Builder};
-use crate::generated::wire as fb;
-use crate::{Index, KvRow, WireError, reply::put_row};
+use crate::{
+    Index, KvRow, WireError,
+    codec::{self, Builder},
+    generated::wire as fb,
+    reply::put_row,
+};
 
 const WHAT: &str = "changes";
 /// A change is a table with a row, and the offset to it.

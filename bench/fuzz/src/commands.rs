@@ -7,23 +7,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use engine::{
-    fsm::{
-        Fsm,
-        acl::{Bootstrap, PolicyDelete, PolicySet, RoleDelete, RoleSet, TokenDelete, TokenSet},
-        catalog::{CatalogVerb, CoordinatesRequest, DeregisterRequest, RegisterRequest},
-        config::{ConfigRequest, ConfigVerb},
-        mixed::{KvOp, MixedOp, MixedTxn},
-        queries::{QueryRequest, QueryVerb},
-        records::RecordOp,
-        sessions::{SessionRequest, SessionVerb, Tick},
-        tombstones::Reap,
-    },
-    state::records::{
-        AclPolicy, AclRole, AclToken, Check, ConfigEntry, Coord, Coordinate, JsonText, Node,
-        NodeIdentity, PolicyLink, PreparedQuery, QueryTemplate, RoleLink, Service, ServiceAddress,
-        ServiceCheck, ServiceIdentity, Session, Weights,
-    },
+use curia_fsm::{
+    Fsm,
+    acl::{Bootstrap, PolicyDelete, PolicySet, RoleDelete, RoleSet, TokenDelete, TokenSet},
+    catalog::{CatalogVerb, CoordinatesRequest, DeregisterRequest, RegisterRequest},
+    config::{ConfigRequest, ConfigVerb},
+    queries::{QueryRequest, QueryVerb},
+    records::RecordOp,
+    sessions::{SessionRequest, SessionVerb, Tick},
+    tombstones::Reap,
+    txn_catalog::{KvOp, MixedOp, MixedTxn},
+};
+use curia_state::records::{
+    AclPolicy, AclRole, AclToken, Check, ConfigEntry, Coord, Coordinate, JsonText, Node,
+    NodeIdentity, PolicyLink, PreparedQuery, QueryTemplate, RoleLink, Service, ServiceAddress,
+    ServiceCheck, ServiceIdentity, Session, Weights,
 };
 use wire::{Command, Index, KvCommand, KvVerb, Term, TxnOp, TxnOps, TxnVerb};
 

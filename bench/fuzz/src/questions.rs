@@ -1,13 +1,10 @@
 //! How do a fuzzer's choices become questions about the state?
 
-use engine::{
-    documents::{
-        AclQuestion, AgentQuestion, CatalogQuestion, ConfigQuestion, CoordinatesQuestion, Question,
-        SessionQuestion,
-        acl::View,
-        catalog::{About, Instances, Narrow},
-    },
-    fsm::{mixed::MixedTxn, records::RecordOp},
+use curia_fsm::{records::RecordOp, txn_catalog::MixedTxn};
+use curia_query::{
+    AclQuery, AgentQuery, CatalogQuery, ConfigQuery, CoordinatesQuery, RecordQuery, SessionQuery,
+    acl::View,
+    catalog::{About, Instances, Narrow},
 };
 
 use crate::{commands, feed::Feed};
@@ -21,36 +18,36 @@ const FILTERS: [&str; 5] = [
 ];
 
 /// A question.
-pub fn question(feed: &mut Feed<'_>) -> Question {
+pub fn question(feed: &mut Feed<'_>) -> RecordQuery {
     match feed.below(8) {
-        0 => Question::Acl(acl(feed)),
-        1 => Question::Agent(match feed.flag() {
-            true => AgentQuestion::Node { node: feed.name() },
-            false => AgentQuestion::Health {
+        0 => RecordQuery::Acl(acl(feed)),
+        1 => RecordQuery::Agent(match feed.flag() {
+            true => AgentQuery::Node { node: feed.name() },
+            false => AgentQuery::Health {
                 nodes: vec![[feed.below(3) as u8; 16]],
                 check: feed.name(),
             },
         }),
-        2 => Question::Config(match feed.flag() {
-            true => ConfigQuestion::List {
+        2 => RecordQuery::Config(match feed.flag() {
+            true => ConfigQuery::List {
                 kind: "service-defaults".into(),
             },
-            false => ConfigQuestion::Get {
+            false => ConfigQuery::Get {
                 kind: "mesh".into(),
                 name: feed.name(),
             },
         }),
-        3 => Question::Coordinates(CoordinatesQuestion::Nodes { segment: None }),
-        4 => Question::Session(match feed.below(3) {
-            0 => SessionQuestion::Info { id: id(feed) },
-            1 => SessionQuestion::Node { node: feed.name() },
-            _ => SessionQuestion::List,
+        3 => RecordQuery::Coordinates(CoordinatesQuery::Nodes { segment: None }),
+        4 => RecordQuery::Session(match feed.below(3) {
+            0 => SessionQuery::Info { id: id(feed) },
+            1 => SessionQuery::Node { node: feed.name() },
+            _ => SessionQuery::List,
         }),
         5 => match commands::record(feed, 9) {
-            RecordOp::Txn(ops) if MixedTxn::reads_only(&ops) => Question::Txn(ops),
-            _ => Question::Session(SessionQuestion::List),
+            RecordOp::Txn(ops) if MixedTxn::reads_only(&ops) => RecordQuery::Txn(ops),
+            _ => RecordQuery::Session(SessionQuery::List),
         },
-        _ => Question::Catalog(catalog(feed)),
+        _ => RecordQuery::Catalog(catalog(feed)),
     }
 }
 
@@ -58,7 +55,7 @@ fn id(feed: &mut Feed<'_>) -> String {
     feed.pick(&commands::IDS).to_owned()
 }
 
-fn catalog(feed: &mut Feed<'_>) -> CatalogQuestion {
+fn catalog(feed: &mut Feed<'_>) -> CatalogQuery {
     let instances = |feed: &mut Feed<'_>| Instances {
         service: feed.name(),
         connect: feed.flag(),
@@ -85,48 +82,48 @@ fn catalog(feed: &mut Feed<'_>) -> CatalogQuestion {
         node_meta: feed.several(1, |feed| (feed.name(), feed.name())),
         near: feed.name(),
     };
-    CatalogQuestion { about, narrow }
+    CatalogQuery { about, narrow }
 }
 
-fn acl(feed: &mut Feed<'_>) -> AclQuestion {
+fn acl(feed: &mut Feed<'_>) -> AclQuery {
     let view = View {
         now_ns: feed.number(),
         hide_secrets: feed.flag(),
     };
     match feed.below(12) {
-        0 => AclQuestion::Token {
+        0 => AclQuery::Token {
             accessor: id(feed),
             view,
         },
-        1 => AclQuestion::TokenSelf {
+        1 => AclQuery::TokenSelf {
             secret: id(feed),
             view,
         },
-        2 => AclQuestion::Tokens {
+        2 => AclQuery::Tokens {
             policy: id(feed),
             role: id(feed),
             auth_method: String::new(),
             service: feed.name(),
             view,
         },
-        3 => AclQuestion::Policy { id: id(feed) },
-        4 => AclQuestion::PolicyByName { name: feed.name() },
-        5 => AclQuestion::Policies,
-        6 => AclQuestion::Role { id: id(feed) },
-        7 => AclQuestion::Roles { policy: id(feed) },
-        8 => AclQuestion::Resolve {
+        3 => AclQuery::Policy { id: id(feed) },
+        4 => AclQuery::PolicyByName { name: feed.name() },
+        5 => AclQuery::Policies,
+        6 => AclQuery::Role { id: id(feed) },
+        7 => AclQuery::Roles { policy: id(feed) },
+        8 => AclQuery::Resolve {
             secret: id(feed),
             datacenter: "dc1".into(),
         },
-        9 => AclQuestion::Duties {
+        9 => AclQuery::Duties {
             now_ns: feed.number(),
             initial_management: id(feed),
         },
-        10 => AclQuestion::ServiceOf {
+        10 => AclQuery::ServiceOf {
             node: feed.name(),
             service_id: feed.name(),
             check_id: feed.name(),
         },
-        _ => AclQuestion::SessionNode { id: id(feed) },
+        _ => AclQuery::SessionNode { id: id(feed) },
     }
 }

@@ -1,7 +1,8 @@
 //! What may come in on a server port that is not a well-behaved peer?
 
 use std::{
-    io::{self, Read, Write},
+    io,
+    io::{Read, Write},
     net::{SocketAddr, TcpStream},
     time::Duration,
 };

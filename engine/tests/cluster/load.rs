@@ -15,12 +15,16 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    thread::{self, JoinHandle, sleep},
+    thread,
+    thread::{JoinHandle, sleep},
     time::{Duration, Instant},
 };
 
-use super::http::{Http, NoAnswer, Row};
-use super::{check, wait_for};
+use super::{
+    check,
+    http::{Http, NoAnswer, Row},
+    wait_for,
+};
 
 /// A client gives up after this long: more than the servers hold a request.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(15);

@@ -5,7 +5,8 @@
 
 use std::{
     ffi::{CStr, CString},
-    fs::{self, File},
+    fs,
+    fs::File,
     io,
     os::{fd::AsRawFd, unix::ffi::OsStrExt},
     path::{Path, PathBuf},

@@ -1,7 +1,8 @@
 //! One `curia agent` process: how is it started, watched and ended?
 
 use std::{
-    fs::{self, File},
+    fs,
+    fs::File,
     net::{IpAddr, SocketAddr},
     os::unix::process::{CommandExt, ExitStatusExt},
     path::{Path, PathBuf},

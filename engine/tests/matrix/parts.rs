@@ -11,6 +11,12 @@ mod waits;
 
 use std::collections::BTreeMap;
 
+use curia_gateway::route_table::ROUTES;
+use raw::{Answer, ask, ask_with};
+pub use row::Row;
+use row::{Ask, Mark};
+use serde_json::json;
+
 use crate::cluster::{
     acl::{ROOT, accessor, bearer, guarded},
     check,
@@ -18,11 +24,6 @@ use crate::cluster::{
     server::Server,
     wait_for,
 };
-use engine::server::http::ROUTES;
-use raw::{Answer, ask, ask_with};
-pub use row::Row;
-use row::{Ask, Mark, Right};
-use serde_json::json;
 
 /// Servers of the cluster: a leader and those who are not.
 const SERVERS: usize = 3;

@@ -1,7 +1,8 @@
 //! Each row as nobody, as the bearer of an unknown token, of one for something else, of one that
 //! refuses, may read, may write, may do everything.
 
-use super::{Filled, ROOT, Right, Row, World};
+use super::{Filled, Row, World, row::Right};
+use crate::cluster::acl::ROOT;
 
 /// Rules that no row speaks of.
 const ELSEWHERE: &str = "key \"nobody-asks-for-this\" { policy = \"write\" }";

@@ -6,7 +6,8 @@
 //! every spelling of its path: one that leads to the same route is answered as the plain one, and
 //! every other one is not answered at all, not even to the all-powerful.
 
-use super::{Filled, ROOT, Right, Row, World};
+use super::{Filled, Row, World, row::Right};
+use crate::cluster::acl::ROOT;
 
 impl World {
     pub fn spellings(&mut self, row: &Row) {

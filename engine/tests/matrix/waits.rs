@@ -5,9 +5,14 @@ use std::{
     time::Duration,
 };
 
-use super::{ROOT, Right, Row, World, ask, row::Mark, with};
+use super::{
+    Row, World,
+    raw::ask,
+    row::{Mark, Right},
+    with,
+};
 use crate::cluster::{
-    acl::{accessor, bearer},
+    acl::{ROOT, accessor, bearer},
     check, wait_for,
 };
 

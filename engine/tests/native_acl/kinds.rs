@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use engine::documents::{
-    AclQuestion, AgentQuestion, ConfigQuestion, CoordinatesQuestion, QueriesQuestion, Question,
-    SessionQuestion, catalog::About,
+use curia_query::{
+    AclQuery, AgentQuery, ConfigQuery, CoordinatesQuery, PreparedQueryRead, RecordQuery,
+    SessionQuery, catalog::About,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -34,7 +34,7 @@ impl Ask {
                 QueryBody::Status => "read Status".to_owned(),
                 QueryBody::Txn(_) => "read Txn".to_owned(),
                 QueryBody::Record(question) => {
-                    let question = Question::decode(question).expect("a question");
+                    let question = RecordQuery::decode(question).expect("a question");
                     kind_of(&serde_json::to_value(question).expect("plain data"))
                 }
             },
@@ -87,15 +87,15 @@ pub fn all() -> BTreeSet<String> {
             .iter()
             .map(|kind| format!("Record/{kind:?}")),
     );
-    for outer in variants::<Question>() {
+    for outer in variants::<RecordQuery>() {
         let inner = match &*outer {
-            "Acl" => variants::<AclQuestion>(),
-            "Agent" => variants::<AgentQuestion>(),
+            "Acl" => variants::<AclQuery>(),
+            "Agent" => variants::<AgentQuery>(),
             "Catalog" => variants::<About>(),
-            "Config" => variants::<ConfigQuestion>(),
-            "Coordinates" => variants::<CoordinatesQuestion>(),
-            "Queries" => variants::<QueriesQuestion>(),
-            "Session" => variants::<SessionQuestion>(),
+            "Config" => variants::<ConfigQuery>(),
+            "Coordinates" => variants::<CoordinatesQuery>(),
+            "Queries" => variants::<PreparedQueryRead>(),
+            "Session" => variants::<SessionQuery>(),
             "Archive" | "Autopilot" | "Txn" | "Usage" => {
                 kinds.insert(format!("question {outer}"));
                 continue;

@@ -1,21 +1,19 @@
 //! Every kind of question of the native protocol, with its twin over HTTP.
 
 use bytes::Bytes;
-use engine::{
-    documents::{
-        AclQuestion, AgentQuestion, CatalogQuestion, ConfigQuestion, CoordinatesQuestion,
-        QueriesQuestion, Question, SessionQuestion,
-        acl::View,
-        catalog::{About, Instances, Narrow},
-        queries::Execution,
-        usage::UsageQuestion,
-    },
-    fsm::{
-        catalog::CatalogVerb,
-        mixed::{MixedOp, MixedTxn},
-    },
-    state::records::Node,
+use curia_fsm::{
+    catalog::CatalogVerb,
+    txn_catalog::{MixedOp, MixedTxn},
 };
+use curia_query::{
+    AclQuery, AgentQuery, CatalogQuery, ConfigQuery, CoordinatesQuery, PreparedQueryRead,
+    RecordQuery, SessionQuery,
+    acl::View,
+    catalog::{About, Instances, Narrow},
+    prepared::Execution,
+    usage::UsageQuery,
+};
+use curia_state::records::Node;
 use wire::{QueryBody, TxnVerb, WatchFrom};
 
 use super::table::{
@@ -32,7 +30,7 @@ pub fn rows() -> Vec<Row> {
     all
 }
 
-fn question(question: Question) -> Ask {
+fn question(question: RecordQuery) -> Ask {
     Ask::Read(QueryBody::Record(question.encode()))
 }
 
@@ -81,7 +79,7 @@ fn keys() -> Vec<Row> {
 fn catalog() -> Vec<Row> {
     let about = |about| {
         let narrow = Narrow::default();
-        question(Question::Catalog(CatalogQuestion { about, narrow }))
+        question(RecordQuery::Catalog(CatalogQuery { about, narrow }))
     };
     let web = || Instances {
         service: "web".to_owned(),
@@ -152,146 +150,148 @@ fn records() -> Vec<Row> {
         seed: 0,
         datacenter: named("dc1"),
     };
-    let info = SessionQuestion::Info { id: named(HELD) };
-    let of_node = SessionQuestion::Node { node: named("n1") };
-    let entry = ConfigQuestion::Get {
+    let info = SessionQuery::Info { id: named(HELD) };
+    let of_node = SessionQuery::Node { node: named("n1") };
+    let entry = ConfigQuery::Get {
         kind: named("service-defaults"),
         name: named("web"),
     };
-    let entries = ConfigQuestion::List {
+    let entries = ConfigQuery::List {
         kind: named("service-defaults"),
     };
-    let place = CoordinatesQuestion::Node {
+    let place = CoordinatesQuery::Node {
         node: named("n1"),
         segment: segment.clone(),
     };
-    let places = CoordinatesQuestion::Nodes { segment };
-    let one = QueriesQuestion::Get {
+    let places = CoordinatesQuery::Nodes { segment };
+    let one = PreparedQueryRead::Get {
         id: named(QUERY),
         hide_tokens,
     };
-    let explain = QueriesQuestion::Explain {
+    let explain = PreparedQueryRead::Explain {
         asked: named("q"),
         hide_tokens,
     };
-    let usage = UsageQuestion {
+    let usage = UsageQuery {
         datacenter: named("dc1"),
     };
     let in_txn = r#"[{"Node": {"Verb": "get", "Node": {"Node": "n1"}}}]"#;
-    let agent = |question_| question(Question::Agent(question_));
-    let rows_of = AgentQuestion::Node { node: named("n1") };
-    let health = AgentQuestion::Health {
+    let agent = |question_| question(RecordQuery::Agent(question_));
+    let rows_of = AgentQuery::Node { node: named("n1") };
+    let health = AgentQuery::Health {
         nodes: Vec::new(),
         check: named("up"),
     };
     vec![
         row(
-            question(Question::Txn(MixedTxn { ops })),
+            question(RecordQuery::Txn(MixedTxn { ops })),
             http("PUT", "/v1/txn", in_txn),
             NODE,
         ),
         row(
-            question(Question::Config(entry)),
+            question(RecordQuery::Config(entry)),
             get("/v1/config/service-defaults/web"),
             WEB,
         ),
         row(
-            question(Question::Config(entries)),
+            question(RecordQuery::Config(entries)),
             get("/v1/config/service-defaults"),
             WEB,
         ),
         row(
-            question(Question::Coordinates(place)),
+            question(RecordQuery::Coordinates(place)),
             get("/v1/coordinate/node/n1"),
             NODE,
         ),
         row(
-            question(Question::Coordinates(places)),
+            question(RecordQuery::Coordinates(places)),
             get("/v1/coordinate/nodes"),
             NODE,
         ),
         row(
-            question(Question::Queries(one)),
+            question(RecordQuery::Queries(one)),
             get(format!("/v1/query/{QUERY}")),
             NAMED,
         ),
         row(
-            question(Question::Queries(QueriesQuestion::List { hide_tokens })),
+            question(RecordQuery::Queries(PreparedQueryRead::List {
+                hide_tokens,
+            })),
             get("/v1/query"),
             NAMED,
         ),
         row(
-            question(Question::Queries(explain)),
+            question(RecordQuery::Queries(explain)),
             get("/v1/query/q/explain"),
             NAMED,
         ),
         row(
-            question(Question::Queries(QueriesQuestion::Execute(how))),
+            question(RecordQuery::Queries(PreparedQueryRead::Execute(how))),
             get("/v1/query/q/execute"),
             BOTH,
         ),
         row(
-            question(Question::Session(info)),
+            question(RecordQuery::Session(info)),
             get(format!("/v1/session/info/{HELD}")),
             SESSION,
         ),
         row(
-            question(Question::Session(of_node)),
+            question(RecordQuery::Session(of_node)),
             get("/v1/session/node/n1"),
             SESSION,
         ),
         row(
-            question(Question::Session(SessionQuestion::List)),
+            question(RecordQuery::Session(SessionQuery::List)),
             get("/v1/session/list"),
             SESSION,
         ),
         row(
-            question(Question::Usage(usage)),
+            question(RecordQuery::Usage(usage)),
             get("/v1/operator/usage"),
             OPERATOR,
         ),
         row(
-            question(Question::Autopilot),
+            question(RecordQuery::Autopilot),
             get("/v1/operator/autopilot/configuration"),
             OPERATOR,
         ),
-        row(question(Question::Archive), Twin::Nobody, ACL),
+        row(question(RecordQuery::Archive), Twin::Nobody, ACL),
         row(agent(rows_of), Twin::Operator, BOTH),
         row(agent(health), Twin::Operator, BOTH),
     ]
 }
 
 fn acl_questions() -> Vec<Row> {
-    let ask = |asked| question(Question::Acl(asked));
+    let ask = |asked| question(RecordQuery::Acl(asked));
     let (view, none) = (View::default, String::new);
     let accessor = ANONYMOUS.to_owned();
     let name = || "global-management".to_owned();
     let id = || MANAGEMENT.to_owned();
-    let secret = || super::ROOT.to_owned();
-    let tokens = AclQuestion::Tokens {
+    let secret = || crate::cluster::acl::ROOT.to_owned();
+    let tokens = AclQuery::Tokens {
         policy: none(),
         role: none(),
         auth_method: none(),
         service: none(),
         view: view(),
     };
-    let myself = AclQuestion::TokenSelf {
+    let myself = AclQuery::TokenSelf {
         secret: secret(),
         view: view(),
     };
-    let one = AclQuestion::Token {
+    let one = AclQuery::Token {
         accessor,
         view: view(),
     };
-    let resolve = AclQuestion::Resolve {
+    let resolve = AclQuery::Resolve {
         secret: secret(),
         datacenter: none(),
     };
-    let duties = AclQuestion::Duties {
+    let duties = AclQuery::Duties {
         now_ns: 0,
         initial_management: none(),
     };
-    let service_of = AclQuestion::ServiceOf {
+    let service_of = AclQuery::ServiceOf {
         node: "n1".to_owned(),
         service_id: "web".to_owned(),
         check_id: none(),
@@ -302,43 +302,35 @@ fn acl_questions() -> Vec<Row> {
         row(ask(myself), Twin::Anyone, ACL),
         row(ask(tokens), get("/v1/acl/tokens"), ACL),
         row(
-            ask(AclQuestion::Policy { id: id() }),
+            ask(AclQuery::Policy { id: id() }),
             get(format!("/v1/acl/policy/{MANAGEMENT}")),
             ACL,
         ),
         row(
-            ask(AclQuestion::PolicyByName { name: name() }),
+            ask(AclQuery::PolicyByName { name: name() }),
             get("/v1/acl/policy/name/global-management"),
             ACL,
         ),
-        row(ask(AclQuestion::Policies), get("/v1/acl/policies"), ACL),
+        row(ask(AclQuery::Policies), get("/v1/acl/policies"), ACL),
         row(
-            ask(AclQuestion::Role { id: id() }),
+            ask(AclQuery::Role { id: id() }),
             get(format!("{role}/{MANAGEMENT}")),
             ACL,
         ),
         row(
-            ask(AclQuestion::RoleByName { name: name() }),
+            ask(AclQuery::RoleByName { name: name() }),
             get(format!("{role}/name/global-management")),
             ACL,
         ),
         row(
-            ask(AclQuestion::Roles { policy: none() }),
+            ask(AclQuery::Roles { policy: none() }),
             get("/v1/acl/roles"),
             ACL,
         ),
         row(ask(resolve), Twin::Operator, ACL),
         row(ask(duties), Twin::Operator, ACL),
         row(ask(service_of), Twin::Operator, ACL),
-        row(
-            ask(AclQuestion::SessionNode { id: id() }),
-            Twin::Operator,
-            ACL,
-        ),
-        row(
-            ask(AclQuestion::QueryName { id: id() }),
-            Twin::Operator,
-            ACL,
-        ),
+        row(ask(AclQuery::SessionNode { id: id() }), Twin::Operator, ACL),
+        row(ask(AclQuery::QueryName { id: id() }), Twin::Operator, ACL),
     ]
 }

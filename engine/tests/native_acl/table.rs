@@ -1,24 +1,22 @@
 //! Every kind of command of the native protocol, with its twin over HTTP; [`questions`] has what is read.
 
 use bytes::Bytes;
-use engine::{
-    documents::queries::{Definition, ServiceQuery},
-    fsm::{
-        acl::{Bootstrap, PolicyDelete, PolicySet, RoleDelete, RoleSet, TokenDelete, TokenSet},
-        autopilot::AutopilotRequest,
-        catalog::{CatalogVerb, CoordinatesRequest, DeregisterRequest, RegisterRequest},
-        config::{ConfigRequest, ConfigVerb},
-        mixed::{MixedOp, MixedTxn},
-        queries::{QueryRequest, QueryVerb},
-        records::RecordOp,
-        restore::RestoreStep,
-        sessions::{SessionRequest, SessionVerb, Tick},
-        tombstones::Reap,
-    },
-    state::records::{
-        AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry, Coordinate, JsonText,
-        NodeIdentity, PolicyLink, Service, Session,
-    },
+use curia_fsm::{
+    acl::{Bootstrap, PolicyDelete, PolicySet, RoleDelete, RoleSet, TokenDelete, TokenSet},
+    autopilot::AutopilotRequest,
+    catalog::{CatalogVerb, CoordinatesRequest, DeregisterRequest, RegisterRequest},
+    config::{ConfigRequest, ConfigVerb},
+    queries::{QueryRequest, QueryVerb},
+    records::RecordOp,
+    restore::RestoreStep,
+    sessions::{SessionRequest, SessionVerb, Tick},
+    tombstones::Reap,
+    txn_catalog::{MixedOp, MixedTxn},
+};
+use curia_query::prepared::{Definition, ServiceQuery};
+use curia_state::records::{
+    AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry, Coordinate, JsonText, NodeIdentity,
+    PolicyLink, Service, Session,
 };
 use serde_json::{Value, json};
 use wire::{

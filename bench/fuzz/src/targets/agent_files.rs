@@ -3,7 +3,7 @@
 //! `{what, …}`: a body as a client registers it, which is kept in files and loaded by another start;
 //! or the bytes of a file.
 
-use engine::server::agent::local::{CheckDefinition, Local, Origin, Place, ServiceDefinition};
+use curia_registry::local::{CheckDefinition, Local, Origin, Place, ServiceDefinition};
 
 use crate::feed::Feed;
 

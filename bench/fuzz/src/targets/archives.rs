@@ -9,15 +9,10 @@ use std::{
     sync::OnceLock,
 };
 
-use engine::{
-    documents::{
-        Question,
-        archive::{
-            container::{self, Meta},
-            convert, survey,
-        },
-    },
-    fsm::{Fsm, Outcome, records::RecordOp, restore::RestoreStep},
+use curia_fsm::{Fsm, Outcome, records::RecordOp, restore::RestoreStep};
+use curia_query::{
+    RecordQuery,
+    archive::{container, container::Meta, convert, inspect},
 };
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use wire::{Index, Term};
@@ -54,7 +49,7 @@ fn files(feed: &mut Feed<'_>) {
 fn rows(feed: &mut Feed<'_>) {
     let mut state = whole().to_vec();
     feed.edit(&mut state, EDITS_MAX);
-    let seen = survey::survey(&state[..], None);
+    let seen = inspect::survey(&state[..], None);
     let Some(once) = restored(&state) else { return };
     assert!(
         seen.is_ok(),
@@ -104,7 +99,7 @@ fn restored(state: &[u8]) -> Option<Fsm> {
 }
 
 fn saved(fsm: &Fsm) -> Vec<u8> {
-    let rows = Question::Archive.answer(fsm.store().tables());
+    let rows = RecordQuery::Archive.answer(fsm.store().tables());
     rows.expect("of any length").to_vec()
 }
 

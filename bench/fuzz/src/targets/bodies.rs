@@ -1,20 +1,18 @@
 //! Is every command that is let in at the door one that the state machine can carry out?
 //!
 //! `{kind, …}`: MessagePack as the body of a command of each kind, or the bytes of a whole command.
-//! What [`records::check`] accepts from a client is proposed; if applying it then failed, every
+//! What [`curia_fsm::records::check`] accepts from a client is proposed; if applying it then failed, every
 //! server would stop. Accepted commands are applied to a state with rows in it and judged by
 //! [`machine`](super::machine).
 
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use engine::{
-    documents::Question,
-    fsm::records::{self, RecordOp},
-};
+use curia_fsm::{records, records::RecordOp};
+use curia_query::RecordQuery;
 use wire::{Command, Index, RecordCommand, RecordKind, Term};
 
-use super::machine::{self, Entry};
+use super::{machine, machine::Entry};
 use crate::{commands, feed::Feed};
 
 /// A command of any bytes.
@@ -57,7 +55,7 @@ fn check(command: Bytes) {
 
 /// A question of any bytes, asked of a state with rows in it.
 fn question(bytes: &[u8]) {
-    if let Ok(question) = Question::decode(bytes) {
+    if let Ok(question) = RecordQuery::decode(bytes) {
         machine::check(rows(), 5, 0, &[question]);
     }
 }

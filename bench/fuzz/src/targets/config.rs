@@ -2,7 +2,7 @@
 //!
 //! `{what, text}`: a file in JSON, a file in HCL, or a JSON tree that is written in HCL and read.
 
-use engine::cli::doors;
+use curia_cli::fuzz;
 use serde_json::Value;
 
 use crate::feed::Feed;
@@ -16,8 +16,8 @@ pub fn run(data: &[u8]) {
     };
     match what {
         0 | 1 => {
-            let first = doors::configuration(text, what == 1);
-            assert_eq!(first, doors::configuration(text, what == 1));
+            let first = fuzz::configuration(text, what == 1);
+            assert_eq!(first, fuzz::configuration(text, what == 1));
             if let Err(errors) = first {
                 assert!(!errors.is_empty() && errors.iter().all(|error| !error.is_empty()));
             }
@@ -35,7 +35,7 @@ pub fn run(data: &[u8]) {
                 write(value, &mut out);
                 out.push('\n');
             }
-            let read = doors::hcl(&out).unwrap_or_else(|error| panic!("{out}: {error}"));
+            let read = fuzz::hcl(&out).unwrap_or_else(|error| panic!("{out}: {error}"));
             assert_eq!(read, Value::Object(members), "{out}");
         }
     }

@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use engine::{fsm::Fsm, shard::History};
+use curia_fsm::Fsm;
+use curia_shard::History;
 use wire::{ChangeOp, Cursor, Index, KvChange, ShardId, Term, Uuid};
 
 use crate::{commands, feed::Feed};

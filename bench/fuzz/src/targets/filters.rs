@@ -6,7 +6,7 @@
 
 use std::sync::OnceLock;
 
-use engine::filter::{FILTER_BYTES_MAX, Filter, Shape, shapes};
+use curia_syntax::filter::{FILTER_BYTES_MAX, Filter, Shape, shapes};
 use serde_json::{Value, json};
 
 use crate::feed::Feed;

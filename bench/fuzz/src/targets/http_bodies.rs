@@ -3,10 +3,8 @@
 //! `{endpoint, body}`. A command that comes of a body must be one that every server can apply. (By
 //! which names it is judged is no question any more: what is judged is that command.)
 
-use engine::{
-    fsm::{Fsm, records},
-    server::http::doors::{self, Endpoint},
-};
+use curia_fsm::{Fsm, records};
+use curia_http::{fuzz, fuzz::Endpoint};
 use wire::{Index, Term};
 
 use crate::feed::Feed;
@@ -15,7 +13,7 @@ use crate::feed::Feed;
 pub fn run(data: &[u8]) {
     let mut feed = Feed::new(data);
     let endpoint = feed.pick(&Endpoint::ALL);
-    let Ok(Some(command)) = doors::read(endpoint, feed.rest()) else {
+    let Ok(Some(command)) = fuzz::read(endpoint, feed.rest()) else {
         return;
     };
     assert_eq!(records::check(&command), Ok(()));

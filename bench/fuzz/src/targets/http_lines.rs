@@ -3,9 +3,10 @@
 //! `{what, text}`. A clean path is not redirected again; what is read and written again stays as it
 //! is; what a text means is what the standard library, or plain arithmetic, makes of it.
 
-use engine::server::http::{
-    doors,
-    go_text::{is_print, parse_duration, parse_uint, print_duration, quote},
+use curia_http::fuzz;
+use curia_syntax::{
+    durations::{parse_duration, print_duration},
+    go_compat::{is_print, parse_uint, quote},
 };
 
 use crate::feed::Feed;
@@ -30,19 +31,19 @@ pub fn run(data: &[u8]) {
     };
     match what {
         0 => {
-            if let Some(to) = doors::moved(text) {
+            if let Some(to) = fuzz::moved(text) {
                 assert!(to.starts_with('/'), "{text:?} to {to:?}");
                 assert_eq!(
-                    doors::moved(&to).filter(|_| to != "/v1/kv"),
+                    fuzz::moved(&to).filter(|_| to != "/v1/kv"),
                     None,
                     "{text:?}"
                 );
             }
             // What an escape hides is not shown to whoever judges by the path.
-            assert!(!doors::need(&METHODS[method], text).is_empty());
+            assert!(!fuzz::need(&METHODS[method], text).is_empty());
         }
         1 => {
-            let meaning = |query: &str| doors::query(query, b"a/").ok();
+            let meaning = |query: &str| fuzz::query(query, b"a/").ok();
             // As in Go: a name that nobody asks for changes nothing, and of repeated ones the first counts.
             let first = meaning(text);
             assert_eq!(meaning(&format!("unheard-of=1&{text}")), first, "{text:?}");
@@ -51,11 +52,11 @@ pub fn run(data: &[u8]) {
             assert_eq!(meaning(&format!("{text}{again}")), first, "{text:?}");
         }
         2 => {
-            if let Some(id) = doors::event_id(text) {
+            if let Some(id) = fuzz::event_id(text) {
                 assert_eq!(id, text);
             }
             let (query, id) = text.split_once(' ').unwrap_or((text, ""));
-            let _ = doors::watch_begins(query, id.as_bytes());
+            let _ = fuzz::watch_begins(query, id.as_bytes());
         }
         3 => {
             if let Some(ns) = parse_duration(text) {
@@ -75,7 +76,7 @@ pub fn run(data: &[u8]) {
 
 /// A text as it is written in a listing, and a document that is indented.
 fn strings(bytes: &[u8]) {
-    let written = doors::json_text(bytes);
+    let written = fuzz::json_text(bytes);
     let read: String = serde_json::from_slice(&written).expect("it is JSON");
     let mut expected = String::new();
     for chunk in bytes.utf8_chunks() {
@@ -88,7 +89,7 @@ fn strings(bytes: &[u8]) {
     assert_eq!(read, expected);
     if let Ok(value) = serde_json::from_slice::<serde_json::Value>(bytes) {
         let compact = serde_json::to_vec(&value).expect("a value");
-        let indented = doors::indented(compact.clone().into());
+        let indented = fuzz::indented(compact.clone().into());
         let again: serde_json::Value = serde_json::from_slice(&indented).expect("it is JSON");
         // Not to `value`: what is read of a number of many digits may differ in its last bit.
         let plain: serde_json::Value = serde_json::from_slice(&compact).expect("it is JSON");

@@ -6,10 +6,8 @@
 
 use std::sync::OnceLock;
 
-use engine::{
-    fsm::Fsm,
-    snapshot::image::{ImageError, ImageLoader, ImageMeta},
-};
+use curia_fsm::Fsm;
+use curia_snapshot::format::{SnapshotError, SnapshotLoader, SnapshotMeta};
 
 use super::machine;
 use crate::{commands, feed::Feed};
@@ -41,8 +39,8 @@ pub fn run(data: &[u8]) {
     }
 }
 
-fn load(bytes: &[u8], piece: usize) -> Result<(Fsm, ImageMeta), ImageError> {
-    let mut loader = ImageLoader::new();
+fn load(bytes: &[u8], piece: usize) -> Result<(Fsm, SnapshotMeta), SnapshotError> {
+    let mut loader = SnapshotLoader::new();
     for piece in bytes.chunks(piece.max(1)) {
         loader.push(piece)?;
     }
@@ -57,7 +55,7 @@ fn edited(feed: &mut Feed<'_>, seal: bool) -> Vec<u8> {
         // The third digest is the loader's, which names it.
         for _ in 0..2 {
             match load(&bytes, bytes.len()) {
-                Err(ImageError::Digest { place, found, .. }) => {
+                Err(SnapshotError::Digest { place, found, .. }) => {
                     let at = match place {
                         "header" => HEADER_DIGEST_AT,
                         _ => footer_at(&bytes) + FOOTER_DIGEST_AT,

@@ -5,14 +5,13 @@
 //! Recovery, inspection and the repair of a tail may refuse; they may not panic, and what is
 //! offered can be read or is refused in words.
 
-use engine::{
-    io::{
-        Disk,
-        mem::MemDisk,
-        sector::{self, SECTOR_BYTES, Stamp},
-    },
-    log::{EntryRef, HardState, Log},
+use curia_io::{
+    Disk,
+    mem::MemDisk,
+    sector,
+    sector::{SECTOR_BYTES, Stamp},
 };
+use curia_wal::{EntryRef, HardState, Log};
 use wire::{Index, ShardId, Term};
 
 use super::log_lives::{IDENTITY, after_cutting_the_tail, config};

@@ -8,12 +8,13 @@
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
 use bytes::Bytes;
-use engine::{
-    io::{Disk, LogDone, LogOp, SegmentNo, mem::Begun, mem::MemDisk},
-    log::{
-        Checkpoint, EntryRef, Gap, HardState, Log, LogConfig, LogError, LogIdentity, Recovered,
-        inspect, repair_cut_tail,
-    },
+use curia_io::{
+    Disk, LogDone, LogOp, SegmentNo,
+    mem::{Begun, MemDisk},
+};
+use curia_wal::{
+    Checkpoint, EntryRef, Gap, HardState, Log, LogConfig, LogError, LogIdentity, Recovered,
+    inspect, repair_cut_tail,
 };
 use wire::{Index, ShardId, Term};
 

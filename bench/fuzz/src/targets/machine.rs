@@ -7,11 +7,9 @@
 //! by the other.
 
 use bytes::Bytes;
-use engine::{
-    documents::{AclQuestion, Question},
-    fsm::{Fsm, Outcome},
-    snapshot::image::{ImageLoader, ImageWriter},
-};
+use curia_fsm::{Fsm, Outcome};
+use curia_query::{AclQuery, RecordQuery};
+use curia_snapshot::format::{SnapshotLoader, SnapshotWriter};
 use wire::{Index, ShardId, Term, Uuid};
 
 use crate::{commands, feed::Feed, questions};
@@ -36,7 +34,7 @@ pub fn run(data: &[u8]) {
 pub(super) type Entry = (Index, Term, Bytes);
 
 /// Applies these commands in all ways and compares.
-pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, questions: &[Question]) {
+pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, questions: &[RecordQuery]) {
     let (mut one_by_one, mut in_runs, mut replaced) = (Fsm::new(), Fsm::new(), Fsm::new());
     let mut outcomes = [const { Vec::<Outcome>::new() }; 3];
     let mut told = vec![(Index(0), None); questions.len()];
@@ -84,7 +82,7 @@ pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, question
         }
     }
     // The rows of an archive are MessagePack, and `archives` looks at them.
-    let of_json = |question: &&Question| **question != Question::Archive;
+    let of_json = |question: &&RecordQuery| **question != RecordQuery::Archive;
     for question in questions.iter().filter(of_json) {
         let answer = question.answer(one_by_one.store().tables()).expect("short");
         let json: Result<serde::de::IgnoredAny, _> = serde_json::from_slice(&answer);
@@ -98,13 +96,13 @@ pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, question
 
 /// Whether somebody may wait for another answer. What the judge of a command looks up it asks once, and its
 /// index is not that of the rows it reads: taking that for a lost wake-up was a mistake here (`bug-looked-up`).
-fn waits(question: &Question) -> bool {
-    use AclQuestion::{QueryName, ServiceOf, SessionNode};
+fn waits(question: &RecordQuery) -> bool {
+    use AclQuery::{QueryName, ServiceOf, SessionNode};
     let looked_up = matches!(
         question,
-        Question::Acl(ServiceOf { .. } | SessionNode { .. } | QueryName { .. })
+        RecordQuery::Acl(ServiceOf { .. } | SessionNode { .. } | QueryName { .. })
     );
-    !looked_up && !matches!(question, Question::Archive | Question::Txn(_))
+    !looked_up && !matches!(question, RecordQuery::Archive | RecordQuery::Txn(_))
 }
 
 fn apply(fsm: &mut Fsm, entries: &[Entry], outcomes: &mut Vec<Outcome>) {
@@ -120,7 +118,7 @@ pub(super) fn image(fsm: &Fsm) -> Vec<u8> {
 
 /// The image of a state that is somebody's.
 pub(super) fn image_of(fsm: &Fsm, cluster: Uuid, shard: ShardId, configuration: Bytes) -> Vec<u8> {
-    let mut writer = ImageWriter::new(fsm.view(), cluster, shard, configuration);
+    let mut writer = SnapshotWriter::new(fsm.view(), cluster, shard, configuration);
     let mut bytes = Vec::new();
     while let Some(chunk) = writer.next_chunk(usize::MAX) {
         bytes.extend_from_slice(&chunk);
@@ -130,7 +128,7 @@ pub(super) fn image_of(fsm: &Fsm, cluster: Uuid, shard: ShardId, configuration: 
 
 /// The state of an image that comes in pieces.
 fn load(bytes: &[u8], piece: usize) -> Fsm {
-    let mut loader = ImageLoader::new();
+    let mut loader = SnapshotLoader::new();
     for piece in bytes.chunks(piece.max(1)) {
         loader.push(piece).expect("it was just written");
     }

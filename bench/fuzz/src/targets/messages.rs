@@ -7,7 +7,8 @@
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use engine::{documents::Question, fsm::records};
+use curia_fsm::records;
+use curia_query::RecordQuery;
 use wire::{
     Bootstrap, BootstrapAnswer, Command, Credit, EntriesChunk, EntriesFetch, FrameDecoder,
     FrameKind, Hello, ImageChunk, ImageFetch, Query, QueryBody, Reply, ShardId, WireError,
@@ -37,9 +38,9 @@ pub(super) fn check(kind: FrameKind, payload: &Bytes, blob: &Bytes) {
                 body: QueryBody::Record(question),
                 ..
             }) = Query::decode(payload)
-                && let Ok(question) = Question::decode(&question)
+                && let Ok(question) = RecordQuery::decode(&question)
             {
-                let again = Question::decode(&question.encode());
+                let again = RecordQuery::decode(&question.encode());
                 let _ = question.subject();
                 assert_eq!(again, Ok(question));
             }
@@ -65,8 +66,8 @@ pub(super) fn check(kind: FrameKind, payload: &Bytes, blob: &Bytes) {
         }
         FrameKind::Credit => twice(payload, Credit::decode, Credit::encode),
         FrameKind::Event => {
-            if let Ok(event) = engine::server::agent::events::UserEvent::decode(blob) {
-                let again = engine::server::agent::events::UserEvent::decode(&event.encode());
+            if let Ok(event) = curia_registry::events::UserEvent::decode(blob) {
+                let again = curia_registry::events::UserEvent::decode(&event.encode());
                 assert_eq!(again.as_ref(), Ok(&event));
             }
         }

@@ -5,7 +5,7 @@
 //! else the longest prefix, else the default. Questions about prefixes are answered by asking the
 //! reference for every name of a small universe, in which every rule has names of its own.
 
-use engine::acl::{Access, Authorizer, Fallback, Resource, Rule, Rules, Scope};
+use curia_acl::{Access, Authorizer, Fallback, Resource, Rule, Rules, Scope};
 
 use super::rules_text;
 use crate::feed::Feed;

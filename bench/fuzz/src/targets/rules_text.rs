@@ -3,7 +3,7 @@
 //! Any text that is understood is written as HCL and as JSON from the rules that it means, and
 //! must mean the same rules.
 
-use engine::acl::{Access, RULES_BYTES_MAX, Resource, Rule, Rules, Scope};
+use curia_acl::{Access, RULES_BYTES_MAX, Resource, Rule, Rules, Scope};
 
 /// Reads a text.
 pub fn run(data: &[u8]) {

@@ -1,0 +1,30 @@
+//! How is Consul itself started?
+//!
+//! Asked and spoken to it is as curia is: that is what curia promises.
+
+use std::{path::Path, process::Command};
+
+use super::Node;
+
+/// What a benchmark asks for and Consul does not do by default: timing for machines that are not
+/// shared, and more than 200 connections from one address.
+const SETTINGS: &str =
+    "performance { raft_multiplier = 1 } limits { http_max_conns_per_client = 4096 }";
+
+/// The command that starts one server, with the ports that it has by default.
+pub fn command(binary: &Path, node: &Node, nodes: &[Node]) -> Command {
+    let mut command = Command::new(binary);
+    command
+        .arg("agent")
+        .arg("-server")
+        .arg(format!("-bootstrap-expect={}", nodes.len()))
+        .args(nodes.iter().map(|n| format!("-retry-join={}", n.ip)))
+        .arg("-retry-interval=1s")
+        .arg(format!("-node={}", node.name()))
+        .arg(format!("-bind={}", node.ip))
+        .arg(format!("-client={}", node.ip))
+        .arg(format!("-data-dir={}", node.data_dir.display()))
+        .arg(format!("-hcl={SETTINGS}"))
+        .arg("-log-level=warn");
+    command
+}

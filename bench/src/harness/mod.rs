@@ -1,0 +1,11 @@
+//! Code that measurement and verification share: server processes, scratch directories and reports.
+
+pub mod cluster;
+pub mod command;
+pub mod guard;
+pub mod http;
+pub mod machine;
+pub mod process;
+pub mod quorum;
+pub mod report;
+pub mod volume;

@@ -1,0 +1,12 @@
+//! The `curia-bench` subcommands that measure.
+
+pub mod compare;
+pub mod failover;
+pub mod floor;
+pub mod latency;
+pub mod memory;
+pub mod pairs;
+pub mod prove;
+pub mod smoke;
+pub mod starts;
+pub mod waiters;

@@ -1,0 +1,7 @@
+//! Benchmarks: load generators, the hardware floor and cost counters.
+
+pub mod commands;
+pub mod counters;
+pub mod floor;
+pub mod load;
+pub mod subject;

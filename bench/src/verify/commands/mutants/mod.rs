@@ -1,0 +1,134 @@
+//! `curia-bench mutants`: does the harness find every fault that is planted for it?
+//!
+//! For each mutant of `curia_fault::mutant` it runs seed after seed of the simulator, and now and then one
+//! of the crash images, until one fails. Each finding is tried again on the same seed without the
+//! mutant. If that fails as well it has found something else, which is worse: it does not count, the
+//! hunt goes on, and the run fails in the end. Before all that a control run must find nothing.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use curia_fault::mutant::Mutant;
+
+use crate::{Error, Result};
+
+mod search;
+mod summary;
+
+/// Options of the sub-command.
+#[derive(Args, Clone, Debug)]
+pub struct Options {
+    /// Only these mutants, by name.
+    #[arg(long, value_delimiter = ',', value_parser = Mutant::named)]
+    only: Vec<Mutant>,
+    /// Only so many of them, drawn by `--seed`.
+    #[arg(long, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
+    sample: Option<usize>,
+    /// What `--sample` draws by.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Most seeds of the simulator for each mutant.
+    #[arg(long, default_value_t = 10_000)]
+    seeds: u64,
+    /// The first of them.
+    #[arg(long, default_value_t = 1)]
+    first: u64,
+    /// Longest time for each mutant, seconds; a hunt that ends by it is told as such.
+    #[arg(long, default_value_t = 3600)]
+    seconds: u64,
+    /// Operations of clients in each seed.
+    #[arg(long, default_value_t = 1000)]
+    operations: u64,
+    /// Seeds of the control run without a mutant.
+    #[arg(long, default_value_t = 100)]
+    control: u64,
+    /// Mutants at a time [default: as many as there are cores]
+    #[arg(long, default_value_t = super::simulate::cores(), hide_default_value = true)]
+    jobs: usize,
+    /// Succeeds although a mutant was not found: to measure where the harness stands.
+    #[arg(long)]
+    survey: bool,
+    /// Where the report is written, in the folder `reliability`.
+    #[arg(long, default_value = "perf-reports")]
+    report_dir: std::path::PathBuf,
+    /// Write no report.
+    #[arg(long)]
+    no_report: bool,
+}
+
+/// Runs it.
+pub fn run(options: &Options) -> Result<()> {
+    let mutants = search::chosen(options);
+    let control = search::control(options)?;
+    println!("{}", summary::control(&control));
+    let hunts = search::all(options, &mutants)?;
+    summary::table(&hunts);
+    if !options.no_report {
+        summary::write(options, &control, &hunts)?;
+    }
+    verdict(&control, &hunts, options.survey)
+}
+
+/// What all of it comes to. `survey`: a mutant that lives is no failure.
+fn verdict(control: &search::Control, hunts: &[search::Hunt], survey: bool) -> Result<()> {
+    let lost: Vec<&str> = hunts
+        .iter()
+        .filter(|hunt| hunt.found.is_none())
+        .map(|hunt| hunt.mutant.name())
+        .collect();
+    if let Some((seed, why)) = control.failures.first() {
+        return Err(Error::Violation(format!(
+            "{} of {} seeds fail without any mutant; SEED={seed}: {why}",
+            control.failures.len(),
+            control.seeds
+        )));
+    }
+    let unsound: BTreeSet<_> = hunts.iter().flat_map(|hunt| &hunt.unsound).collect();
+    if let Some((command, why)) = unsound.first() {
+        return Err(Error::Violation(format!(
+            "{} seeds of the hunts fail without any mutant: {why}\nreplay: {command}",
+            unsound.len()
+        )));
+    }
+    if !lost.is_empty() && !survey {
+        return Err(Error::Violation(format!(
+            "{} of {} mutants live: {}",
+            lost.len(),
+            hunts.len(),
+            lost.join(", ")
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Found by reading: such a seed was counted, and neither its number nor what it had found was told.
+    #[test]
+    fn a_seed_that_fails_without_a_mutant_fails_the_run() {
+        let found = |unsound| search::Hunt {
+            mutant: Mutant::CasIgnoresIndex,
+            found: Some(search::Found {
+                seed: 2,
+                why: "a cas".to_owned(),
+            }),
+            seeds: 2,
+            unsound,
+            took: Duration::ZERO,
+        };
+        let control = search::Control::default();
+        verdict(&control, &[found(Vec::new())], false).expect("it was found");
+        let real = ("simulate --seed 1".to_owned(), "a lost write".to_owned());
+        let hunts = [found(vec![real.clone()]), found(vec![real])];
+        let Err(Error::Violation(said)) = verdict(&control, &hunts, true) else {
+            panic!("a promise was broken");
+        };
+        assert!(said.starts_with("1 seeds"), "{said}");
+        assert!(said.contains("a lost write") && said.contains("--seed 1"));
+        assert!(summary::line(&hunts[0]).contains("simulate --seed 1"));
+    }
+}

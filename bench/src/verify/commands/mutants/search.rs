@@ -1,0 +1,205 @@
+//! How is one mutant hunted down?
+
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use curia_fault::mutant::Mutant;
+use serde::de::DeserializeOwned;
+
+use super::Options;
+use crate::{
+    Result,
+    verify::{
+        commands::{images, simulate::Worker},
+        sim::{Fault, Outcome, Plan, Wish, random::Draw, shrink},
+    },
+};
+
+/// Every so-manieth seed is also one of [`images`], which knows more of disks.
+const IMAGES_EVERY: u64 = 10;
+
+/// A seed that shows a mutant.
+pub struct Found {
+    /// The seed.
+    pub seed: u64,
+    /// Which promise was seen to be broken.
+    pub why: String,
+}
+
+/// What became of a hunt.
+pub struct Hunt {
+    /// Who was hunted.
+    pub mutant: Mutant,
+    /// Where it was found.
+    pub found: Option<Found>,
+    /// Seeds that were run with it.
+    pub seeds: u64,
+    /// Those that fail without it as well: the command that replays each, and what was seen.
+    pub unsound: Vec<(String, String)>,
+    /// How long it took, wall clock.
+    pub took: Duration,
+}
+
+/// What the seeds come to without a mutant.
+#[derive(Default)]
+pub struct Control {
+    /// How many were run.
+    pub seeds: u64,
+    /// Operations in them.
+    pub operations: u64,
+    /// Those that failed.
+    pub failures: Vec<(u64, String)>,
+    /// How long it took, wall clock.
+    pub took: Duration,
+}
+
+/// The mutants that the options name.
+pub fn chosen(options: &Options) -> Vec<Mutant> {
+    let mut mutants = match options.only.is_empty() {
+        true => Mutant::ALL.to_vec(),
+        false => options.only.clone(),
+    };
+    if let Some(sample) = options.sample {
+        let mut draw = Draw::new(options.seed, 0);
+        while mutants.len() > sample {
+            mutants.swap_remove(draw.below(mutants.len() as u64) as usize);
+        }
+    }
+    mutants
+}
+
+/// Does `work` for every number below `count`, so many at a time, each job with a worker of its own.
+/// What comes out is in the order of the numbers.
+fn share_out<T: Send>(
+    jobs: usize,
+    count: usize,
+    work: impl Fn(usize, &mut Worker) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let next = AtomicUsize::new(0);
+    let done = Mutex::new(Vec::new());
+    std::thread::scope(|scope| {
+        for _ in 0..jobs.max(1) {
+            scope.spawn(|| {
+                let mut worker = Worker::default();
+                loop {
+                    let at = next.fetch_add(1, Ordering::Relaxed);
+                    if at >= count {
+                        break;
+                    }
+                    let result = work(at, &mut worker);
+                    done.lock()
+                        .expect("nobody panics with it")
+                        .push((at, result));
+                }
+            });
+        }
+    });
+    let mut done = done.into_inner().expect("all jobs ended");
+    done.sort_by_key(|(at, _)| *at);
+    done.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Runs the first seeds without a mutant.
+pub fn control(options: &Options) -> Result<Control> {
+    let began = Instant::now();
+    let answers = share_out(options.jobs, options.control as usize, |at, worker| {
+        let seed = options.first + at as u64;
+        let answer = worker.attempt(&Wish::of(seed, options.operations))?;
+        Ok((seed, answer))
+    })?;
+    let mut control = Control {
+        seeds: answers.len() as u64,
+        took: began.elapsed(),
+        ..Control::default()
+    };
+    for (seed, answer) in answers {
+        match answer {
+            Ok(outcome) => control.operations += outcome.operations,
+            Err(why) => control.failures.push((seed, why)),
+        }
+    }
+    Ok(control)
+}
+
+/// Hunts all of them, so many at a time.
+pub fn all(options: &Options, mutants: &[Mutant]) -> Result<Vec<Hunt>> {
+    share_out(options.jobs, mutants.len(), |at, worker| {
+        let hunt = hunt(options, mutants[at], worker)?;
+        println!("{}", super::summary::line(&hunt));
+        Ok(hunt)
+    })
+}
+
+fn hunt(options: &Options, mutant: Mutant, worker: &mut Worker) -> Result<Hunt> {
+    let began = Instant::now();
+    let mut hunt = Hunt {
+        mutant,
+        found: None,
+        seeds: 0,
+        unsound: Vec::new(),
+        took: Duration::ZERO,
+    };
+    for seed in options.first..options.first + options.seeds {
+        if hunt.found.is_some() || began.elapsed() > Duration::from_secs(options.seconds) {
+            break;
+        }
+        hunt.seeds += 1;
+        if !can_show(mutant, &Plan::draw(&Wish::of(seed, options.operations))) {
+            continue;
+        }
+        if (seed - options.first).is_multiple_of(IMAGES_EVERY) {
+            let command = |mutant| images::command(seed, mutant);
+            hunt.attempt::<u64>(worker, seed, command)?;
+        }
+        if hunt.found.is_none() {
+            let wish = Wish::of(seed, options.operations);
+            let command = |mutant| {
+                let wish = wish.clone();
+                shrink::command(&Wish { mutant, ..wish })
+            };
+            hunt.attempt::<Outcome>(worker, seed, command)?;
+        }
+    }
+    hunt.took = began.elapsed();
+    Ok(hunt)
+}
+
+/// Whether what a mutant does wrong is ever done in this world. To look takes no time, a seed does.
+fn can_show(mutant: Mutant, plan: &Plan) -> bool {
+    let any = |faults: &[Fault]| faults.iter().any(|fault| plan.has(*fault));
+    match mutant {
+        Mutant::DoubtForgotten | Mutant::RepairFromAnyLeader => {
+            plan.servers > 2 && any(&[Fault::Corrupt, Fault::LostWrite, Fault::Misdirected])
+        }
+        // Otherwise the cache holds more than a seed writes.
+        Mutant::UnappliedForgotten | Mutant::CacheUnbounded => any(&[Fault::SmallLimits]),
+        // Old answers come late nowhere else.
+        Mutant::EchoOfOlderTerm => plan.servers > 1 && any(&[Fault::Ghosts]),
+        Mutant::PrefixWakesNobody => plan.reads,
+        _ => true,
+    }
+}
+
+impl Hunt {
+    /// Runs a seed with the mutant, and if it fails without it as well.
+    fn attempt<T: DeserializeOwned>(
+        &mut self,
+        worker: &mut Worker,
+        seed: u64,
+        command: impl Fn(Option<Mutant>) -> String,
+    ) -> Result<()> {
+        if let Err(why) = worker.ask::<T>(&command(Some(self.mutant)))? {
+            let sound = command(None);
+            match worker.ask::<T>(&sound)? {
+                Ok(_) => self.found = Some(Found { seed, why }),
+                Err(why) => self.unsound.push((sound, why)),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,489 @@
+//! `curia-bench nemesis`: does every promise hold while everything goes wrong?
+//!
+//! Clusters of the given sizes, one after the other, each tormented until its share of kills is
+//! done, in rounds that are judged (see [`crate::verify::nemesis`]). It prints the seed, which repeats what
+//! is chosen though not when processes are scheduled, and ends with an error at the first thing that
+//! is not as promised, leaving everything about it in place. There is a report in either case.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use clap::Args;
+use serde::Serialize;
+
+use crate::{
+    Error, Result,
+    harness::{
+        cluster::Product,
+        command::{Common, CuriaBinary, Progress, Sizes},
+        guard::Scratch,
+        report::{Report, table::Table},
+    },
+    verify::{
+        checker::History,
+        nemesis::{
+            client::{Clients, Stage},
+            disk::Disk,
+            faults::{Fault, Need},
+            final_checks,
+            final_checks::Counts,
+            http::{Http, NODE},
+            network::Place,
+            schedule::{Done, Torment, wait_for_service},
+            servers::Servers,
+        },
+    },
+};
+
+/// Kills of a round, after which it is judged.
+const KILLS_PER_ROUND: u64 = 40;
+/// A round without kills is over after this.
+const ROUND_MAX: Duration = Duration::from_secs(60);
+/// Cycles for which clients stay with the same keys.
+const CYCLES_PER_GENERATION: u64 = 2;
+/// Decided calls that show that clients are served again.
+const SERVED: u64 = 40;
+
+/// Options of the sub-command.
+#[derive(Args, Debug)]
+pub struct Options {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    curia: CuriaBinary,
+    /// Cluster sizes, one after the other; at least 3 each.
+    #[arg(long, default_value = "3,5")]
+    servers: Sizes,
+    /// Servers to kill in all, with `kill -9` or power cuts.
+    #[arg(long, default_value_t = 50)]
+    kills: u64,
+    /// Goes on for at least this long, seconds.
+    #[arg(long, default_value_t = 0)]
+    seconds: u64,
+    /// Repeats the choices of another run [default: from the clock].
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Only these faults [default: all that the host allows].
+    #[arg(long, value_enum, value_delimiter = ',')]
+    faults: Vec<Fault>,
+    /// Clients.
+    #[arg(long, default_value_t = 8)]
+    clients: usize,
+}
+
+/// What came of one size.
+#[derive(Clone, Debug, Serialize)]
+struct Row {
+    servers: usize,
+    seed: u64,
+    rounds: u64,
+    seconds: f64,
+    #[serde(flatten)]
+    done: Done,
+    #[serde(flatten)]
+    counts: Counts,
+}
+
+/// Runs it.
+pub fn run(options: &Options) -> Result<()> {
+    if options.servers.0.iter().any(|size| !(3..=9).contains(size)) {
+        return Err(Error::Usage(
+            "--servers takes sizes from 3 to 9: fewer survive no failure".into(),
+        ));
+    }
+    if options.clients == 0 {
+        return Err(Error::Usage("--clients must be at least 1".into()));
+    }
+    let Product::Curia(binary) = options.curia.product()? else {
+        return Err(Error::Usage("only curia is tormented".into()));
+    };
+    let site = options.common.site()?;
+    let seed = options.seed.unwrap_or_else(|| {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        now.map_or(1, |now| now.as_micros() as u64 % 1_000_000_000)
+    });
+    println!("seed {seed}");
+    let mut report = options.common.report("reliability/nemesis", &site);
+    report.about("Servers, clients and judges share these cores.");
+    let mut rows = Vec::new();
+    let mut broken = None;
+    let place = Place::enter();
+    let sizes = &options.servers.0;
+    for (nth, &size) in sizes.iter().enumerate() {
+        if nth == 0 {
+            report.note(format!("Servers lived in {}.", place.describe()));
+        }
+        let (faults, missing) = allowed(&options.faults, &place);
+        if !missing.is_empty() {
+            let names: Vec<String> = missing.iter().map(|fault| fault.name()).collect();
+            let note = format!("NOT TESTED, impossible on this host: {}.", names.join(", "));
+            println!("{note}");
+            if nth == 0 {
+                report.note(note);
+            }
+        }
+        if options.kills > 0 && !faults.iter().any(|fault| fault.kills()) {
+            return Err(Error::Usage(
+                "none of these --faults kills a server: add `kill`, or say --kills 0 and for how many --seconds".into(),
+            ));
+        }
+        let share = |total: u64| {
+            total * (nth as u64 + 1) / sizes.len() as u64 - total * nth as u64 / sizes.len() as u64
+        };
+        let run = Run {
+            binary: binary.clone(),
+            size,
+            seed: seed.wrapping_add(nth as u64),
+            kills: share(options.kills),
+            seconds: share(options.seconds),
+            clients: options.clients,
+            network: site.network(),
+            faults,
+        };
+        let mut home = Scratch::create(site.data_dir(), "nemesis", false)?;
+        match run.torment(place.again(), home.path()) {
+            Ok((row, found)) => {
+                rows.push(row);
+                broken = found;
+            }
+            Err(error) => broken = Some(error),
+        }
+        if let Some(error) = &broken {
+            home.keep();
+            report.note(format!("Ended early. {}", first_line(error, home.path())));
+            break;
+        }
+    }
+    conclude(&options.common, &mut report, &rows, broken)
+}
+
+/// What was found, without the servers' words behind it and without a path: reports are published.
+fn first_line(error: &Error, home: &Path) -> String {
+    let text = error.to_string();
+    let line = text.lines().next().unwrap_or_default();
+    line.replace(&home.display().to_string(), "DATA")
+}
+
+/// Writes the report, and says how the run ends.
+fn conclude(
+    common: &Common,
+    report: &mut Report,
+    rows: &[Row],
+    broken: Option<Error>,
+) -> Result<()> {
+    report.table(table(rows));
+    for row in rows {
+        report.raw(row);
+    }
+    let written = match rows {
+        // It did not even begin.
+        [] => Ok(()),
+        _ => common.finish(report),
+    };
+    if let Some(broken) = broken {
+        if let Err(error) = written {
+            eprintln!("no report: {error}");
+        }
+        return Err(broken);
+    }
+    written?;
+    rows.iter().try_for_each(|row| row.done.check_effects())?;
+    let undecided: u64 = rows.iter().map(|row| row.counts.undecided).sum();
+    match undecided {
+        0 => Ok(()),
+        n => Err(Error::Environment(format!(
+            "{n} objects could not be decided within the judge's memory"
+        ))),
+    }
+}
+
+/// Which of the wanted faults this host allows, and which it does not.
+fn allowed(wanted: &[Fault], place: &Place) -> (Vec<Fault>, Vec<Fault>) {
+    let wanted = match wanted {
+        [] => Fault::all(),
+        some => some,
+    };
+    wanted.iter().partition(|fault| place.meets(fault.need()))
+}
+
+/// One size's torment.
+struct Run {
+    binary: PathBuf,
+    size: usize,
+    seed: u64,
+    kills: u64,
+    seconds: u64,
+    clients: usize,
+    network: [u8; 3],
+    faults: Vec<Fault>,
+}
+
+impl Run {
+    /// What was done, and what was found if it ended early.
+    fn torment(&self, place: Place, home: &Path) -> Result<(Row, Option<Error>)> {
+        let began = Instant::now();
+        let needs = |needs: &[Need]| self.faults.iter().any(|f| needs.contains(&f.need()));
+        let recording = needs(&[Need::Recorder]);
+        let own_disks = recording || needs(&[Need::Disk, Need::Throttle]);
+        let disk = |place: &Path| match own_disks {
+            true => Disk::create(place, recording).map(Some),
+            false => Ok(None),
+        };
+        let mut servers = Servers::new(&self.binary, home, self.network, self.size, disk)?;
+        let mut torment = Torment::new(place, self.faults.clone(), self.size, self.seed);
+        let mut counts = Counts::default();
+        let progress = Progress::new();
+        for at in 0..self.size {
+            servers.start(at)?;
+        }
+        let mut rounds = 0;
+        let result: Result<()> = (|| {
+            servers.wait_agreed(final_checks::EQUAL_MAX)?;
+            register_node(&servers)?;
+            while torment.done.kills < self.kills
+                || began.elapsed().as_secs() < self.seconds
+                || rounds == 0
+            {
+                rounds += 1;
+                self.round(rounds, &mut servers, &mut torment, &mut counts, home)?;
+                progress.line(format!(
+                    "{} servers, round {rounds}: {} kills, {} operations judged, {:.0} s",
+                    self.size,
+                    torment.done.kills,
+                    counts.operations,
+                    began.elapsed().as_secs_f64()
+                ));
+            }
+            Ok(())
+        })();
+        progress.clear();
+        let broken = result.err().map(|error| {
+            final_checks::save_data(&mut servers, home);
+            // Not all that can be found is found by the judges.
+            counts.violations = counts.violations.max(1);
+            let seed = format!(
+                "seed {}, round {rounds}, {:?}: {error}",
+                self.seed, torment.done
+            );
+            Error::Violation(seed)
+        });
+        let row = Row {
+            servers: self.size,
+            seed: self.seed,
+            rounds,
+            seconds: began.elapsed().as_secs_f64(),
+            done: torment.done.clone(),
+            counts,
+        };
+        Ok((row, broken))
+    }
+
+    fn round(
+        &self,
+        number: u64,
+        servers: &mut Servers,
+        torment: &mut Torment,
+        counts: &mut Counts,
+        home: &Path,
+    ) -> Result<()> {
+        let stage = Stage::new(format!("n{number}/"), servers.http(), servers.native());
+        let clients = Clients::start(&stage, self.clients, self.seed.wrapping_add(number << 20));
+        let tormented = self.cycles(&stage, servers, torment);
+        let mut history = History {
+            operations: clients.finish(),
+        };
+        let judged = tormented.and_then(|()| {
+            if let Some(odd) = stage.odd().first() {
+                let what = format!("an answer that no server should give: {odd}");
+                return Err(Error::Violation(what));
+            }
+            let rows = final_checks::wait_equal(servers, &stage.prefix)?;
+            final_checks::read_all(servers, &stage, &mut history)?;
+            let mut found = Counts::of(&history);
+            let verdict = final_checks::judge(&history, &mut found);
+            counts.add(&found);
+            if found.acknowledged == 0 || rows.is_empty() {
+                let what = "nothing was acknowledged: the round proves nothing";
+                return Err(Error::Violation(what.into()));
+            }
+            verdict
+        });
+        judged.map_err(|error| final_checks::keep(&error, Some(&history), home))?;
+        forget(servers, &stage.prefix);
+        Ok(())
+    }
+
+    fn cycles(
+        &self,
+        stage: &Arc<Stage>,
+        servers: &mut Servers,
+        torment: &mut Torment,
+    ) -> Result<()> {
+        let began = Instant::now();
+        let until = (torment.done.kills + KILLS_PER_ROUND).min(self.kills.max(torment.done.kills));
+        let mut cycles = 0;
+        while (torment.done.kills < until || cycles == 0) && began.elapsed() < ROUND_MAX {
+            torment.cycle(servers)?;
+            cycles += 1;
+            if cycles % CYCLES_PER_GENERATION == 0 {
+                stage.next_generation();
+            }
+        }
+        torment.heal(servers)?;
+        servers.wait_agreed(final_checks::EQUAL_MAX)?;
+        wait_for_service(|| stage.decided(), SERVED, final_checks::EQUAL_MAX, servers)
+    }
+}
+
+/// Sessions are of a node that nobody tends, so that only clients end them.
+fn register_node(servers: &Servers) -> Result<()> {
+    let body = format!(r#"{{"Node":"{NODE}","Address":"127.0.0.9"}}"#);
+    let deadline = Instant::now() + final_checks::EQUAL_MAX;
+    let mut link = Http::new(servers.http()[0]);
+    loop {
+        let answer = link.ask("PUT", "/v1/catalog/register", body.as_bytes());
+        match answer {
+            Some(answer) if answer.body.starts_with(b"true") => return Ok(()),
+            other if Instant::now() > deadline => {
+                return Err(Error::Server(format!(
+                    "a node cannot be registered: {other:?}"
+                )));
+            }
+            _ => std::thread::sleep(Duration::from_millis(50)),
+        }
+    }
+}
+
+/// Deletes a judged round's keys; if that fails they only take space.
+fn forget(servers: &Servers, prefix: &str) {
+    let mut link = Http::new(servers.http()[0]);
+    link.ask("DELETE", &format!("/v1/kv/{prefix}?recurse"), b"");
+}
+
+fn table(rows: &[Row]) -> Table {
+    let mut table = Table::new(
+        "Torment of real servers: what was done, and what clients saw, judged",
+        &[
+            "servers",
+            "seed",
+            "rounds",
+            "s",
+            "kills",
+            "leaders",
+            "faults",
+            "packets lost",
+            "out of space",
+            "repairs",
+            "operations",
+            "acknowledged",
+            "refused",
+            "unknown",
+            "reads",
+            "objects",
+            "undecided",
+            "violations",
+        ],
+    );
+    for row in rows {
+        let faults: Vec<String> = row
+            .done
+            .faults
+            .iter()
+            .map(|(name, count)| format!("{name} {count}"))
+            .collect();
+        table.row(vec![
+            row.servers.to_string(),
+            row.seed.to_string(),
+            row.rounds.to_string(),
+            format!("{:.0}", row.seconds),
+            row.done.kills.to_string(),
+            row.done.leaders_killed.to_string(),
+            faults.join(", "),
+            row.done.packets_lost.to_string(),
+            row.done.out_of_space.to_string(),
+            row.done.repairs.to_string(),
+            row.counts.operations.to_string(),
+            row.counts.acknowledged.to_string(),
+            row.counts.refused.to_string(),
+            row.counts.unknown.to_string(),
+            row.counts.reads.to_string(),
+            row.counts.objects.to_string(),
+            row.counts.undecided.to_string(),
+            row.counts.violations.to_string(),
+        ]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_host_does_not_allow_is_named_and_not_run() {
+        let (faults, missing) = allowed(&[], &Place::bare());
+        assert!(faults.contains(&Fault::Kill) && faults.contains(&Fault::Rot));
+        assert!(missing.contains(&Fault::Cut) && missing.contains(&Fault::Power));
+        assert_eq!(faults.len() + missing.len(), Fault::all().len());
+    }
+
+    /// A full disk had 64 KiB left, in which a server's images fitted, and its log recycled its segments: no
+    /// server ever noticed, and every report counted the fault as made.
+    #[test]
+    fn a_fault_without_effect_fails_the_run() {
+        let mut done = Done::default();
+        done.faults.insert(Fault::Full.name(), 10);
+        assert!(done.check_effects().is_err());
+        done.out_of_space = 1;
+        assert!(done.check_effects().is_ok());
+        done.faults.insert(Fault::Loss.name(), 10);
+        assert!(done.check_effects().is_err());
+        done.packets_lost = 1;
+        assert!(done.check_effects().is_ok());
+        done.faults.insert(Fault::Rot.name(), 10);
+        assert!(done.check_effects().is_err());
+        done.repairs = 1;
+        assert!(done.check_effects().is_ok());
+    }
+
+    /// Found by reading: a run that found something left no report, and those that did had "0" for a
+    /// constant in the column of violations.
+    #[test]
+    fn a_run_that_finds_something_is_reported_too() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let common = Common {
+            data_dir: Some(root.path().join("data")),
+            keep_data: false,
+            allow_tmpfs: true,
+            report_dir: root.path().join("reports"),
+            no_report: false,
+            network: None,
+        };
+        let site = common.site().expect("a place");
+        let mut report = common.report("reliability/nemesis", &site);
+        let row = Row {
+            servers: 3,
+            seed: 7,
+            rounds: 1,
+            seconds: 1.0,
+            done: Done::default(),
+            counts: Counts {
+                violations: 41,
+                ..Counts::default()
+            },
+        };
+        let lost = Error::Violation(format!("a write is lost in {}\n...", root.path().display()));
+        let line = first_line(&lost, root.path());
+        assert_eq!(line, "PROMISE BROKEN: a write is lost in DATA");
+        let ended = conclude(&common, &mut report, &[row], Some(lost));
+        assert!(matches!(ended, Err(Error::Violation(_))), "{ended:?}");
+        let folder = root.path().join("reports/reliability/nemesis");
+        let run = std::fs::read_dir(folder).expect("a report").next();
+        let run = run.expect("one").expect("it can be read").path();
+        let text = std::fs::read_to_string(run.join("report.md")).expect("its text");
+        assert!(text.contains(" 41 |"), "{text}");
+    }
+}

@@ -1,0 +1,237 @@
+//! `curia-bench simulate`: whole clusters in virtual time, by seed.
+//!
+//! Every seed is a run of its own, so they share the cores. A run may take hours: it says each
+//! minute how far it is, adds what it has come to to a record, and survives whatever a seed does
+//! ([`worker`]). Each failure is printed with the command that replays it, the first one is made smaller
+//! at the end; see [`crate::verify::sim`].
+
+mod record;
+mod worker;
+
+use std::{
+    path::PathBuf,
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        mpsc,
+    },
+};
+
+use clap::Args;
+use curia_fault::mutant::Mutant;
+use record::Recorder;
+use worker::Answer;
+pub use worker::Worker;
+
+use crate::{
+    Error, Result,
+    harness::machine,
+    verify::{
+        sim,
+        sim::{Fault, Outcome, Wish, shrink},
+    },
+};
+
+/// Options of the sub-command.
+#[derive(Args, Clone, Debug)]
+pub struct Options {
+    /// How many seeds, from `--first` on.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    first: u64,
+    /// Only this seed, twice: it must be the same both times.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Looks for the least that fails as the seed does.
+    #[arg(long, requires = "seed")]
+    shrink: bool,
+    /// Operations of clients in each seed.
+    #[arg(long, default_value_t = 1000)]
+    operations: u64,
+    /// Servers, from 1 to 7 [default: as the seed draws].
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
+    servers: Option<u8>,
+    /// Threads, each with its own seeds [default: as many as there are cores]
+    #[arg(long, default_value_t = cores(), hide_default_value = true)]
+    jobs: usize,
+    /// Faults that do not exist in any seed.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    without: Vec<Fault>,
+    /// With this planted fault; see `curia-bench mutants`.
+    #[arg(long, value_parser = Mutant::named)]
+    mutant: Option<Mutant>,
+    /// File that what the run comes to is appended to, each minute.
+    #[arg(long, value_name = "FILE")]
+    record: Option<PathBuf>,
+    /// Runs nothing, and says what the runs in these records came to together; a seed that was run twice
+    /// counts twice.
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    sum: Vec<PathBuf>,
+    /// Writes a report of what the run came to, or the records that are summed.
+    #[arg(long, conflicts_with = "seed")]
+    report: bool,
+    /// Where reports are written.
+    #[arg(long, default_value = "perf-reports")]
+    report_dir: PathBuf,
+    /// Say on the error output what goes on.
+    #[arg(long)]
+    tell: bool,
+    /// Runs the seeds that another process asks for.
+    #[arg(long, hide = true)]
+    worker: bool,
+}
+
+/// How many there are.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+impl Options {
+    /// Of the one seed that is asked for.
+    fn the_wish(&self) -> Wish {
+        self.wish(self.seed.unwrap_or_default())
+    }
+
+    fn wish(&self, seed: u64) -> Wish {
+        Wish {
+            seed,
+            operations: self.operations,
+            servers: self.servers.map(usize::from),
+            without: self.without.clone(),
+            mutant: self.mutant,
+            tell: self.tell,
+        }
+    }
+}
+
+/// Runs it.
+pub fn run(options: &Options) -> Result<()> {
+    if options.worker {
+        return worker::serve();
+    }
+    if !options.sum.is_empty() {
+        return record::sum(&options.sum)?.tell(options);
+    }
+    match options.seed {
+        Some(seed) if options.shrink => make_smaller(&options.wish(seed)),
+        Some(seed) => replay(&options.wish(seed)),
+        None => run_all(options),
+    }
+}
+
+/// What a job says of a seed.
+type Word = (u64, Result<Answer<Outcome>>);
+
+fn run_all(options: &Options) -> Result<()> {
+    let next = AtomicU64::new(options.first);
+    let end = options.first.saturating_add(options.seeds);
+    let (tell, told) = mpsc::channel::<Word>();
+    let recorder = std::thread::scope(|scope| {
+        for _ in 0..options.jobs.max(1) {
+            let (tell, next) = (tell.clone(), &next);
+            scope.spawn(move || {
+                let mut worker = Worker::default();
+                loop {
+                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    // Nobody listens any longer when the run has failed.
+                    if seed >= end
+                        || tell
+                            .send((seed, attempt(&mut worker, &options.wish(seed))))
+                            .is_err()
+                    {
+                        break;
+                    }
+                }
+            });
+        }
+        drop(tell);
+        let mut recorder = Recorder::new(options);
+        for (seed, answer) in told {
+            recorder.add(seed, answer?)?;
+        }
+        recorder.close()?;
+        Ok::<_, Error>(recorder)
+    })?;
+    let told = recorder.totals().tell(options);
+    let Some(seed) = recorder.first_failure() else {
+        return told;
+    };
+    if let Err(error) = told {
+        eprintln!("no report: {error}");
+    }
+    // Also when it passes the second time: a failure that comes and goes is the worst kind.
+    make_smaller(&options.wish(seed)).and(Err(Error::Violation(format!(
+        "SEED={seed} failed in this run, and not when it was run again"
+    ))))
+}
+
+/// Seeds of which each so many-th is run twice, and must be the same.
+const TWICE_EACH: u64 = 100;
+
+/// Runs a seed, some twice.
+fn attempt(worker: &mut Worker, wish: &Wish) -> Result<Answer<Outcome>> {
+    let first = worker.attempt(wish)?;
+    Ok(match first {
+        Ok(first) if wish.seed.is_multiple_of(TWICE_EACH) => same(first, worker.attempt(wish)?),
+        first => first,
+    })
+}
+
+/// Holds the second run of a seed against its first.
+fn same(first: Outcome, second: Answer<Outcome>) -> Answer<Outcome> {
+    const DIFFER: &str = "two runs of this seed differ: the simulator is not deterministic";
+    match second {
+        Ok(second) if second.digest == first.digest => Ok(first),
+        Ok(_) => Err(DIFFER.to_owned()),
+        Err(why) => Err(format!("{DIFFER}; only the second fails: {why}")),
+    }
+}
+
+fn make_smaller(wish: &Wish) -> Result<()> {
+    let mut worker = Worker::default();
+    let Err(why) = worker.attempt(wish)? else {
+        println!("SEED={}: nothing fails", wish.seed);
+        return Ok(());
+    };
+    println!("Making seed {} smaller…", wish.seed);
+    let fails = |wish: &Wish| worker.attempt(wish).ok()?.err();
+    let (least, why) = shrink::shrink(wish, why, fails);
+    Err(Error::Violation(format!(
+        "SEED={} COMMIT={}: {why}\nreplay: {}\nin full: {}",
+        wish.seed,
+        machine::commit(),
+        shrink::command(&least),
+        shrink::command(wish),
+    )))
+}
+
+/// In this process, so that a debugger or a panic's backtrace sees it.
+fn replay(wish: &Wish) -> Result<()> {
+    let failed = |why| {
+        let (seed, commit, command) = (wish.seed, machine::commit(), shrink::command(wish));
+        Error::Violation(format!(
+            "SEED={seed} COMMIT={commit}: {why}\nreplay: {command}"
+        ))
+    };
+    let first = sim::run(wish).map_err(failed)?;
+    same(first, sim::run(wish)).map_err(failed)?;
+    println!("SEED={}: {first:?}", wish.seed);
+    println!("{:#?}", sim::Plan::draw(wish));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Found by reading: a seed that passed, and broke a promise when it was run again, counted as passed.
+    #[test]
+    fn a_second_run_that_fails_is_a_failure() {
+        let run = |seed| sim::run(&Wish::of(seed, 10));
+        let first = run(1).expect("nothing is wrong");
+        assert!(same(first, run(1)).is_ok());
+        assert!(same(first, run(2)).is_err());
+        assert!(same(first, Err("lost".to_owned())).is_err_and(|why| why.ends_with("lost")));
+    }
+}

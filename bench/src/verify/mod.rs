@@ -1,0 +1,7 @@
+//! Verification: the simulator, fault injection on real servers, storage fault tests and history checkers.
+
+pub mod checker;
+pub mod commands;
+pub mod nemesis;
+pub mod sim;
+pub mod storage;

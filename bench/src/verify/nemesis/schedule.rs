@@ -1,0 +1,507 @@
+//! What is done to the servers, in which order, and what must never be done at once?
+//!
+//! A run is cycles. In each, some *weather* begins (a cut, a slow disk, a paused server…), then
+//! servers are killed in it, and come back in it or after it; then the weather ends. The atlas of
+//! what may be lost (as TigerBeetle's): flushed data is damaged on one chosen server only, for the
+//! whole run, and only when all others run and it was whole since; a power cut takes unflushed data
+//! only, so it may hit all.
+//!
+//! Invariant: after [`Torment::heal`] no fault is in force and every server runs.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    fs::File,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use super::{
+    disk::needed, faults::Fault, network::Place, random::Dice, recorder::Loss, servers::Servers,
+};
+use crate::{Context, Error, Result};
+
+/// What was done, for the report.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub struct Done {
+    /// How often each fault was made, by name.
+    pub faults: BTreeMap<String, u64>,
+    /// Servers that were killed with `kill -9`, all reasons together.
+    pub kills: u64,
+    /// Leaders among them.
+    pub leaders_killed: u64,
+    /// Single packets that the kernel dropped.
+    pub packets_lost: u64,
+    /// Full disks whose server said that it had no space.
+    pub out_of_space: u64,
+    /// Bits flipped.
+    pub bits: u64,
+    /// Of these, in images.
+    pub image_bits: u64,
+    /// Starts after flipped bits that found the damage, and had it repaired by the peers.
+    pub repairs: u64,
+    /// Writes that waited for a flush when power was cut.
+    pub unflushed: u64,
+    /// Of these, lost.
+    pub unflushed_lost: u64,
+    /// Of these, torn.
+    pub unflushed_torn: u64,
+}
+
+/// A fault that was made so often has had some effect.
+const TIMES_THAT_SHOW: u64 = 3;
+
+impl Done {
+    /// `Err` if a fault was made again and again and did nothing: such a run proves less than it says.
+    pub fn check_effects(&self) -> Result<()> {
+        let effects = [
+            (Fault::Loss, self.packets_lost),
+            (Fault::Full, self.out_of_space),
+            (Fault::Rot, self.repairs),
+        ];
+        for (fault, effects) in effects {
+            let name = fault.name();
+            let times = self.faults.get(&name).copied().unwrap_or(0);
+            if times >= TIMES_THAT_SHOW && effects == 0 {
+                return Err(Error::Environment(format!(
+                    "the fault `{name}` was made {times} times, and had no effect"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, fault: Fault) {
+        *self.faults.entry(fault.name()).or_default() += 1;
+    }
+}
+
+/// The one who does it.
+#[derive(Debug)]
+pub struct Torment {
+    dice: Dice,
+    place: Place,
+    faults: Vec<Fault>,
+    /// The only server whose flushed data is ever damaged.
+    rotten: usize,
+    /// Servers whose own data directory is put aside.
+    aside: Vec<usize>,
+    /// What was done so far.
+    pub done: Done,
+}
+
+impl Torment {
+    /// With these faults, all of which the host allows.
+    pub fn new(place: Place, faults: Vec<Fault>, servers: usize, seed: u64) -> Self {
+        let mut dice = Dice::new(seed, 1);
+        Self {
+            rotten: dice.below(servers),
+            dice,
+            place,
+            faults,
+            aside: Vec::new(),
+            done: Done::default(),
+        }
+    }
+
+    /// One cycle: weather, kills in it, and the end of both.
+    pub fn cycle(&mut self, servers: &mut Servers) -> Result<()> {
+        let weather: Vec<Fault> = self
+            .faults
+            .iter()
+            .copied()
+            .filter(|fault| !matches!(fault, Fault::Kill))
+            .collect();
+        if !weather.is_empty() && !self.dice.once_in(4) {
+            let fault = *self.dice.one_of(&weather);
+            self.begin(fault, servers)?;
+        }
+        self.rest(100, 700);
+        servers.check_alive()?;
+        if self.faults.contains(&Fault::Kill) {
+            self.kill(servers)?;
+        }
+        self.rest(50, 400);
+        self.end(servers)?;
+        self.rest(100, 500);
+        servers.check_alive()
+    }
+
+    /// Ends every fault and starts every server.
+    pub fn heal(&mut self, servers: &mut Servers) -> Result<()> {
+        self.end(servers)?;
+        for at in 0..servers.count() {
+            servers.at(at).ahead_s = 0;
+        }
+        Ok(())
+    }
+
+    fn rest(&mut self, from_ms: usize, to_ms: usize) {
+        sleep(self.dice.millis(from_ms, to_ms));
+    }
+
+    fn kill(&mut self, servers: &mut Servers) -> Result<()> {
+        let victims = match servers.leader().filter(|_| self.dice.once_in(2)) {
+            Some(leader) => {
+                self.done.leaders_killed += 1;
+                vec![leader]
+            }
+            None => self.dice.some_servers(servers.count()),
+        };
+        self.kill_these(servers, &victims)?;
+        self.done.count(Fault::Kill);
+        self.rest(0, 500);
+        if self.dice.once_in(4) {
+            // They come back only when the weather is over.
+            return Ok(());
+        }
+        for at in victims {
+            servers.start(at)?;
+        }
+        Ok(())
+    }
+
+    fn kill_these(&mut self, servers: &mut Servers, victims: &[usize]) -> Result<()> {
+        self.done.kills += servers.kill(victims)? as u64;
+        Ok(())
+    }
+
+    fn begin(&mut self, fault: Fault, servers: &mut Servers) -> Result<()> {
+        let count = servers.count();
+        let one = self.dice.below(count);
+        let other = (one + 1 + self.dice.below(count - 1)) % count;
+        match fault {
+            Fault::Kill => {}
+            Fault::Pause => {
+                for at in self.dice.some_servers(count) {
+                    servers.pause(at);
+                }
+                self.rest(100, 1800);
+            }
+            Fault::Cut => self.cut(servers, one, other)?,
+            Fault::OneWay => self.cut_one_way(servers, one, other)?,
+            Fault::Flapping => self.flap(servers, one, other)?,
+            Fault::Loss => self.lose_packets(servers, one)?,
+            Fault::Delay => {
+                self.place.narrow(servers.ip(one), servers.ip(other))?;
+                self.rest(100, 800);
+            }
+            Fault::Throttle => {
+                if let Some(pid) = servers.pid(one) {
+                    needed(&mut servers.at(one).disk)?.throttle(pid)?;
+                    self.rest(100, 1200);
+                }
+            }
+            Fault::Full => self.fill_disk(servers, one)?,
+            Fault::Clock => {
+                self.kill_these(servers, &[one])?;
+                servers.at(one).ahead_s = self.dice.below(400 * 86_400) as u64;
+                servers.start(one)?;
+            }
+            Fault::Wipe => self.wipe(servers, one)?,
+            Fault::Rot => self.rot(servers)?,
+            Fault::Power => self.cut_power(servers)?,
+        }
+        self.done.count(fault);
+        Ok(())
+    }
+
+    /// Two servers, or one and all others, or of five two and the rest.
+    fn cut(&mut self, servers: &Servers, one: usize, other: usize) -> Result<()> {
+        if servers.count() >= 5 && self.dice.once_in(3) {
+            return self.split(servers, one, other);
+        }
+        let others: Vec<usize> = match self.dice.once_in(2) {
+            true => vec![other],
+            false => (0..servers.count()).filter(|at| *at != one).collect(),
+        };
+        for other in others {
+            self.place.cut(servers.ip(one), servers.ip(other))?;
+            self.place.cut(servers.ip(other), servers.ip(one))?;
+        }
+        self.rest(200, 1800);
+        Ok(())
+    }
+
+    /// A minority of two on its own, or, half of the time, with a third server that hears both sides.
+    fn split(&mut self, servers: &Servers, one: usize, other: usize) -> Result<()> {
+        let rest = (0..servers.count()).filter(|at| ![one, other].contains(at));
+        let bridge = usize::from(self.dice.once_in(2));
+        for far in rest.skip(bridge) {
+            for near in [one, other] {
+                self.place.cut(servers.ip(near), servers.ip(far))?;
+                self.place.cut(servers.ip(far), servers.ip(near))?;
+            }
+        }
+        self.rest(200, 1800);
+        Ok(())
+    }
+
+    /// One direction between two servers, or a server that is deaf, or mute.
+    fn cut_one_way(&mut self, servers: &Servers, one: usize, other: usize) -> Result<()> {
+        let others = (0..servers.count()).filter(|at| *at != one);
+        match self.dice.below(3) {
+            0 => self.place.cut(servers.ip(one), servers.ip(other))?,
+            1 => {
+                for other in others {
+                    self.place.cut(servers.ip(one), servers.ip(other))?;
+                }
+            }
+            _ => {
+                for other in others {
+                    self.place.cut(servers.ip(other), servers.ip(one))?;
+                }
+            }
+        }
+        self.rest(200, 1800);
+        Ok(())
+    }
+
+    /// On all ways to and from one server, or on all that there are.
+    fn lose_packets(&mut self, servers: &Servers, one: usize) -> Result<()> {
+        let (count, everywhere) = (servers.count(), self.dice.once_in(3));
+        let percent = *self.dice.one_of(&[3, 10, 25, 50]);
+        let ways = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+        for (from, to) in ways.filter(|(from, to)| from != to) {
+            if everywhere || from == one || to == one {
+                self.place.lose(servers.ip(from), servers.ip(to), percent)?;
+            }
+        }
+        self.rest(200, 1800);
+        Ok(())
+    }
+
+    /// Short cuts in one direction or both, for about a second.
+    fn flap(&mut self, servers: &Servers, one: usize, other: usize) -> Result<()> {
+        let both = self.dice.once_in(2);
+        let (a, b) = (servers.ip(one), servers.ip(other));
+        for _ in 0..8 {
+            self.place.cut(a, b)?;
+            if both {
+                self.place.cut(b, a)?;
+            }
+            self.rest(10, 70);
+            self.place.mend(a, b)?;
+            self.place.mend(b, a)?;
+            self.rest(10, 120);
+        }
+        Ok(())
+    }
+
+    /// Of this server or the leader, until it has said so and a while longer.
+    fn fill_disk(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
+        const NOTICED_MAX: Duration = Duration::from_secs(5);
+        let leader = servers.leader().filter(|_| self.dice.once_in(2));
+        let one = leader.unwrap_or(one);
+        let said = |servers: &Servers| servers.said(one, "No space left on device");
+        let (before, deadline) = (said(servers), Instant::now() + NOTICED_MAX);
+        // Again and again, since what the server removes makes room.
+        while said(servers) == before && Instant::now() < deadline {
+            needed(&mut servers.at(one).disk)?.fill()?;
+            self.rest(20, 50);
+        }
+        self.done.out_of_space += u64::from(said(servers) > before);
+        self.rest(300, 3000);
+        Ok(())
+    }
+
+    /// A server comes up with nothing, looks around, and later gets its own data back.
+    fn wipe(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
+        self.kill_these(servers, &[one])?;
+        let data = servers.at(one).node.data_dir.clone();
+        if !data.exists() {
+            return servers.start(one);
+        }
+        rename(&data, &kept(&data))?;
+        self.aside.push(one);
+        servers.start(one)?;
+        self.rest(300, 1500);
+        Ok(())
+    }
+
+    fn give_back(&mut self, servers: &mut Servers) -> Result<()> {
+        for one in std::mem::take(&mut self.aside) {
+            self.kill_these(servers, &[one])?;
+            let data = servers.at(one).node.data_dir.clone();
+            // It may not have come to make one.
+            if data.exists() {
+                fs::remove_dir_all(&data).context(|| format!("remove {}", data.display()))?;
+            }
+            rename(&kept(&data), &data)?;
+        }
+        Ok(())
+    }
+
+    /// Again and again until the server has to repair something: most bits lie where nothing is needed.
+    fn rot(&mut self, servers: &mut Servers) -> Result<()> {
+        const TRIES_MAX: usize = 6;
+        let rotten = self.rotten;
+        let said = |servers: &Servers| servers.said(rotten, "repaired: shard=");
+        for _ in 0..TRIES_MAX {
+            let before = said(servers);
+            self.flip_bits(servers)?;
+            if said(servers) > before {
+                self.done.repairs += 1;
+                break;
+            }
+        }
+        self.rest(100, 800);
+        Ok(())
+    }
+
+    /// Flips bits of the chosen server's files, if it is whole and all others are up, and starts it again.
+    fn flip_bits(&mut self, servers: &mut Servers) -> Result<()> {
+        const WHOLE_MAX: Duration = Duration::from_secs(60);
+        // The others' copies must be whole: they are never damaged, but they must know what is
+        // committed before one more copy goes.
+        self.end(servers)?;
+        servers.wait_agreed(WHOLE_MAX)?;
+        self.kill_these(servers, &[self.rotten])?;
+        let data = servers.at(self.rotten).node.data_dir.clone();
+        let files = damageable(&data);
+        let mut flipped = Vec::new();
+        for _ in 0..=self.dice.below(3) {
+            if files.is_empty() {
+                break;
+            }
+            let file = self.dice.one_of(&files).clone();
+            let length = fs::metadata(&file).map_or(0, |found| found.len());
+            if length > 0 {
+                let place = self.dice.below(length as usize) as u64;
+                let bit = 1 << self.dice.below(8);
+                flip(&file, place, bit)?;
+                flipped.push((file, place, bit));
+            }
+        }
+        self.done.bits += flipped.len() as u64;
+        let images = flipped.iter().filter(|(file, ..)| is_image(file));
+        self.done.image_bits += images.count() as u64;
+        if servers.start_ends(self.rotten, WHOLE_MAX)? {
+            return Err(Error::Violation(format!(
+                "after bits of {flipped:?} were flipped, node-{} ended by itself, though its peers are whole:\n{}",
+                self.rotten + 1,
+                servers.last_words(self.rotten)
+            )));
+        }
+        Ok(())
+    }
+
+    /// Of one server, some, or all at once.
+    fn cut_power(&mut self, servers: &mut Servers) -> Result<()> {
+        let victims: Vec<usize> = self.dice.some_servers(servers.count());
+        if !self.dice.once_in(3) {
+            for &at in &victims {
+                needed(&mut servers.at(at).disk)?.arm_power_cut();
+            }
+            self.rest(10, 250);
+        }
+        for &at in &victims {
+            needed(&mut servers.at(at).disk)?.cut_power();
+        }
+        self.done.kills += servers.kill_after_power_cut(&victims) as u64;
+        for &at in &victims {
+            let disk = needed(&mut servers.at(at).disk)?;
+            disk.release(None)?;
+            let Loss {
+                waiting,
+                lost,
+                torn,
+            } = disk.restore_power(&mut self.dice)?;
+            self.done.unflushed += waiting as u64;
+            self.done.unflushed_lost += lost as u64;
+            self.done.unflushed_torn += torn as u64;
+        }
+        for at in victims {
+            servers.start(at)?;
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, servers: &mut Servers) -> Result<()> {
+        self.done.packets_lost += self.place.lost()?;
+        self.place.heal()?;
+        servers.resume();
+        for at in 0..servers.count() {
+            let pid = servers.pid(at);
+            if let Some(disk) = &mut servers.at(at).disk {
+                disk.release(pid)?;
+                disk.make_room()?;
+            }
+        }
+        self.give_back(servers)?;
+        for at in 0..servers.count() {
+            servers.start(at)?;
+        }
+        Ok(())
+    }
+}
+
+fn kept(data: &Path) -> PathBuf {
+    data.with_extension("aside")
+}
+
+/// Durably, as whoever puts disks in and out does it: a power cut that undid it would leave a server
+/// with an empty directory for good. (One did, in the first long run.)
+fn rename(from: &Path, to: &Path) -> Result<()> {
+    let what = || format!("rename {} to {}", from.display(), to.display());
+    fs::rename(from, to).context(what)?;
+    let folder = to.parent().unwrap_or(to);
+    File::open(folder)
+        .and_then(|folder| folder.sync_all())
+        .context(what)
+}
+
+/// Files of the log and images. What says who a server is belongs to no peer, and is not damaged.
+fn damageable(data: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for folder in ["log-0", "images"] {
+        let Ok(entries) = fs::read_dir(data.join(folder)) else {
+            continue;
+        };
+        let paths = entries.flatten().map(|entry| entry.path());
+        files.extend(paths.filter(|path| path.is_file()));
+    }
+    files.sort();
+    files
+}
+
+fn is_image(file: &Path) -> bool {
+    file.parent()
+        .is_some_and(|folder| folder.ends_with("images"))
+}
+
+fn flip(file: &Path, place: u64, bit: u8) -> Result<()> {
+    let what = || format!("flip a bit of {}", file.display());
+    let open = File::options()
+        .read(true)
+        .write(true)
+        .open(file)
+        .context(what)?;
+    let mut byte = [0];
+    open.read_exact_at(&mut byte, place).context(what)?;
+    open.write_all_at(&[byte[0] ^ bit], place).context(what)?;
+    open.sync_all().context(what)
+}
+
+/// Waits until clients get answers again.
+pub fn wait_for_service(
+    mut decided: impl FnMut() -> u64,
+    more: u64,
+    patience: Duration,
+    servers: &mut Servers,
+) -> Result<()> {
+    let (goal, deadline) = (decided() + more, Instant::now() + patience);
+    while decided() < goal {
+        servers.check_alive()?;
+        if Instant::now() > deadline {
+            return Err(Error::Violation(format!(
+                "the faults are over, and within {patience:?} only {} of {more} calls were decided",
+                decided() + more - goal
+            )));
+        }
+        sleep(Duration::from_millis(10));
+    }
+    Ok(())
+}

@@ -1,0 +1,256 @@
+//! What is true of each server by itself, turn after turn?
+//!
+//! | it holds | that |
+//! |---|---|
+//! | watches | nobody waits for a change that has happened (reliability promise 20) |
+//! | answers to those who waited | there was a change, or their time was over |
+//! | indexes | the index of a listing never falls while a server runs |
+//! | reads of mode `default` and `consistent` | whoever answers has applied all that anybody had heard of when they were asked |
+//! | reads of mode `consistent`, and others without a lease | a quorum has answered what the leader sent after they came |
+//!
+//! The second and third need what nobody is sure of otherwise: clocks that do not jump.
+
+use ahash::AHashMap;
+use curia_shard::{Answered, Effects, Reply, Ticket};
+use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
+
+use super::{
+    plan::{Fault, MS, Plan},
+    recorder::Broken,
+    replica_state::Seats,
+    world::World,
+};
+
+/// The prefixes that clients write under.
+const PREFIXES: [&[u8]; 3] = [b"p0/", b"p1/", b"p2/"];
+/// The fastest clock of any plan runs at twice the true rate.
+const FASTEST: u64 = 2;
+
+/// What was seen of each server so far.
+#[derive(Default)]
+pub struct Checks {
+    /// Blocking queries: who was asked, when, and to wait for what.
+    asked: AHashMap<Ticket, (u64, Wait)>,
+    /// The indexes of the prefixes, by server, start and shard.
+    indexes: Seats<Option<(u32, [u64; PREFIXES.len()])>>,
+    /// When the state of a server was last replaced by a snapshot, which wakes everybody there.
+    replaced: AHashMap<usize, u64>,
+    /// Whether time goes on evenly enough for deadlines to mean something.
+    even: bool,
+    /// Whether a lease keeps what it promises, so that reads of mode `default` are exact.
+    lease_holds: bool,
+    /// The last index that any client has heard of.
+    known: AHashMap<ShardId, Index>,
+    /// Exact reads that were not answered yet.
+    exact: AHashMap<Ticket, Exact>,
+}
+
+/// What an answer must not be older than.
+struct Exact {
+    shard: ShardId,
+    /// What was known when it was asked.
+    known: Index,
+    /// The last term that somebody led in when it came.
+    newest: Term,
+    /// When it came, on the clock of the server that it came to.
+    came_ns: u64,
+    /// Whether its mode is `consistent`: a lease, which rests on clocks, is not enough.
+    consistent: bool,
+}
+
+impl Checks {
+    /// Of a world in which nothing has happened.
+    pub fn new(plan: &Plan) -> Self {
+        Self {
+            even: !plan.has(Fault::ClockJump),
+            lease_holds: plan.lease_holds,
+            ..Self::default()
+        }
+    }
+
+    /// A query is asked.
+    pub fn asked(&mut self, ticket: Ticket, now_ns: u64, shard: ShardId, query: &Query) {
+        if query.wait.ms > 0 {
+            self.asked.insert(ticket, (now_ns, query.wait));
+        }
+        let exact = match query.mode {
+            ReadMode::Consistent => true,
+            ReadMode::Default => self.lease_holds,
+            ReadMode::Stale => false,
+        };
+        if exact {
+            let known = self.known.get(&shard).copied().unwrap_or_default();
+            let exact = Exact {
+                shard,
+                known,
+                newest: Term(0),
+                came_ns: 0,
+                consistent: query.mode == ReadMode::Consistent,
+            };
+            self.exact.insert(ticket, exact);
+        }
+    }
+
+    /// A query has come to a server, at this time of its clock; somebody has led in the term `newest`.
+    pub fn arrived(&mut self, ticket: Ticket, newest: Term, clock_ns: u64) {
+        if let Some(exact) = self.exact.get_mut(&ticket) {
+            exact.came_ns = clock_ns;
+            if self.even {
+                exact.newest = newest;
+            }
+        }
+    }
+
+    /// A client hears an answer, and may tell everybody.
+    pub fn heard(&mut self, shard: ShardId, reply: &Reply) {
+        let index = match reply {
+            Reply::Written { index, .. }
+            | Reply::Txn { index, .. }
+            | Reply::Document { index, .. } => *index,
+            Reply::Read(read) => read.index,
+        };
+        let known = self.known.entry(shard).or_default();
+        *known = index.max(*known);
+    }
+}
+
+impl World {
+    /// Looks at what a turn has left behind. `changed`: shards in which something was applied;
+    /// `installed`: a state was replaced.
+    pub(super) fn check(
+        &mut self,
+        at: usize,
+        effects: &Effects,
+        changed: &[ShardId],
+        installed: bool,
+    ) -> Result<(), Broken> {
+        if !changed.is_empty() {
+            self.check_watches(at, effects)?;
+        }
+        if installed {
+            self.checks.replaced.insert(at, self.now_ns);
+        }
+        if self.checks.even {
+            self.check_answers(at, effects)?;
+            self.check_indexes(at, changed, installed)?;
+        }
+        Ok(())
+    }
+
+    fn check_watches(&self, at: usize, effects: &Effects) -> Result<(), Broken> {
+        if effects.again {
+            return Ok(());
+        }
+        let core = self.servers[at].core.as_ref().expect("it is up");
+        for (shard, member) in core.members() {
+            if let Some(ticket) = member.slept_through() {
+                return Err(format!(
+                    "shard {shard}: server {at} lets request {} wait, which has slept through a change",
+                    ticket.0
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// An exact read is not older than what was known when it was asked for, whatever it reads.
+    pub(super) fn check_age(&mut self, at: usize, answered: &Answered) -> Result<(), Broken> {
+        let exact = self.checks.exact.remove(&answered.ticket);
+        let (Some(exact), Ok(Reply::Read(read))) = (exact, &answered.result) else {
+            return Ok(());
+        };
+        let Exact {
+            shard,
+            known,
+            newest,
+            came_ns,
+            consistent,
+        } = exact;
+        let member = self.servers[at]
+            .core
+            .as_ref()
+            .and_then(|core| core.member(shard));
+        let term = member.expect("it answers").replica().term();
+        if term < newest {
+            return Err(format!(
+                "shard {shard}: server {at} answers request {} as of term {term}, and somebody had led in term {newest} before it came",
+                answered.ticket.0
+            ));
+        }
+        let by_lease = answered.lease_until_ns.is_some() && !consistent;
+        if !by_lease && !self.leases.answered_since(shard, at, term, came_ns) {
+            return Err(format!(
+                "shard {shard}: server {at} answers request {}, and no quorum has confirmed since it came that it leads",
+                answered.ticket.0
+            ));
+        }
+        let applied = read.applied;
+        match applied >= known {
+            true => Ok(()),
+            false => Err(format!(
+                "shard {shard}: server {at} answers request {} with its state at index {applied}, and somebody had heard of index {known} before it was asked",
+                answered.ticket.0
+            )),
+        }
+    }
+
+    /// Who waits for a change is answered when there is one, or when its time is over.
+    fn check_answers(&mut self, at: usize, effects: &Effects) -> Result<(), Broken> {
+        for answered in &effects.answers {
+            let Some((asked_ns, wait)) = self.checks.asked.remove(&answered.ticket) else {
+                continue;
+            };
+            let Ok(Reply::Read(read)) = &answered.result else {
+                continue;
+            };
+            // Those who are woken by it may be answered some turns later.
+            let replaced_ns = self.checks.replaced.get(&at);
+            if replaced_ns.is_some_and(|replaced_ns| *replaced_ns >= asked_ns) {
+                continue;
+            }
+            let waited_ns = self.now_ns - asked_ns;
+            let early = waited_ns < u64::from(wait.ms) * MS / FASTEST;
+            if early && read.index <= wait.index {
+                return Err(format!(
+                    "server {at}: request {} waits for a change after index {}, and woke for nothing at index {} after {} ms",
+                    answered.ticket.0,
+                    wait.index,
+                    read.index,
+                    waited_ns / MS
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_indexes(
+        &mut self,
+        at: usize,
+        changed: &[ShardId],
+        installed: bool,
+    ) -> Result<(), Broken> {
+        let server = &self.servers[at];
+        let core = server.core.as_ref().expect("it is up");
+        for shard in changed {
+            let store = core.member(*shard).expect("it has changed").fsm().store();
+            let now = PREFIXES.map(|prefix| store.kv_prefix_index(prefix).0);
+            let seen = (server.boot, now);
+            let before = self.checks.indexes[(at, *shard)].replace(seen);
+            let Some((boot, before)) = before else {
+                continue;
+            };
+            if boot != server.boot || installed {
+                continue;
+            }
+            for ((prefix, before), now) in PREFIXES.iter().zip(before).zip(now) {
+                if now < before {
+                    return Err(format!(
+                        "shard {shard}: server {at}: the index of {} falls from {before} to {now}",
+                        prefix.escape_ascii()
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,480 @@
+//! What do clients go through, from a call to its answer?
+//!
+//! ```text
+//!   call ─► ask ─► (a server) ─► heard: answered            the history has the answer
+//!            ▲                    heard: refused, try again  nothing happened: asked once more
+//!            └────────────────────┘      unknown, cut off    the history has none
+//! ```
+//!
+//! As the production router does, a request that was refused before anything happened is asked
+//! again, of another server; one of which nobody knows what became of it never is, unless it is a
+//! read. A refusal is a promise too: what was refused must not be in the log at the end.
+
+use std::collections::BTreeMap;
+
+use ahash::AHashMap;
+use bytes::Bytes;
+use curia_shard::{Answered, Event, Reply, Request, Ticket};
+use wire::{FailureKind, Query, ReadMode, ShardId};
+
+use super::{
+    plan::{MS, Plan},
+    random::Draw,
+    recorder::Broken,
+    workload::{Client, Mix, Wanted, registration},
+    world::{Happening, Unanswered, World},
+};
+use crate::verify::checker::{Answer, Call, History, Operation, Row};
+
+/// Shortest and longest patience of a client, ns.
+const PATIENCE_NS: (u64, u64) = (300 * MS, 1500 * MS);
+
+/// Patience of what must be answered before the rest makes sense, ns.
+const LONG_PATIENCE_NS: u64 = 60_000 * MS;
+
+/// Longest pause before what was refused is asked again, ns: at first, and in the end.
+const PAUSE_NS: (u64, u64) = (20 * MS, 160 * MS);
+/// The slowest clock of any plan runs at half the true rate, so that a wait may last for twice as long.
+const SLOWEST: u64 = 2;
+
+/// What is asked for.
+pub enum Body {
+    /// An operation of a client: (client, its number in the history).
+    Operation(usize, usize, Wanted),
+    /// A command of a locker: (locker, its operation, as it is encoded).
+    Lock(usize, usize, Bytes),
+    /// A step of a restorer, as it is encoded.
+    Restore(usize, Bytes),
+    /// A query of a reader.
+    Read(usize, Query),
+    /// A command of the simulator's own.
+    Command(Bytes),
+}
+
+impl Body {
+    /// Whether nobody need know what became of it.
+    fn is_read(&self) -> bool {
+        match self {
+            Self::Operation(_, _, wanted) => {
+                matches!(wanted.call, Call::Get { .. } | Call::GetStale { .. })
+            }
+            Self::Read(..) => true,
+            Self::Lock(..) | Self::Restore(..) | Self::Command(_) => false,
+        }
+    }
+}
+
+struct Asking {
+    shard: u16,
+    body: Body,
+    /// The request under way.
+    ticket: Option<Ticket>,
+    aim: usize,
+    /// How often it was asked in vain.
+    refusals: u32,
+}
+
+/// All clients.
+pub struct Clients {
+    clients: Vec<Client>,
+    mixes: Vec<Mix>,
+    draw: Draw,
+    asking: BTreeMap<u64, Asking>,
+    tickets: AHashMap<Ticket, u64>,
+    next_ticket: u64,
+    next_asking: u64,
+    next_client: u32,
+    called: u64,
+    /// What clients saw, by shard.
+    pub histories: Vec<History>,
+    /// Requests of each operation: (shard, operation, ticket).
+    pub tickets_of: Vec<(u16, usize, Ticket)>,
+    /// Requests of which it was said that nothing happened.
+    refused: Vec<(u16, Ticket)>,
+}
+
+impl Clients {
+    /// As the plan has them.
+    pub fn new(plan: &Plan) -> Self {
+        let mut draw = Draw::new(plan.seed, 5);
+        let mixes = (0..plan.shards).map(|_| Mix::draw(&mut draw, plan));
+        let mixes = mixes.collect();
+        let clients: Vec<Client> = (0..plan.clients * u32::from(plan.shards))
+            .map(|number| Client {
+                number,
+                shard: (number % u32::from(plan.shards)) as u16,
+                aim: draw.below(plan.servers as u64) as usize,
+                ..Client::default()
+            })
+            .collect();
+        Self {
+            next_client: clients.len() as u32,
+            clients,
+            mixes,
+            draw,
+            asking: BTreeMap::new(),
+            tickets: AHashMap::new(),
+            next_ticket: 0,
+            next_asking: 0,
+            called: 0,
+            histories: vec![History::default(); usize::from(plan.shards)],
+            tickets_of: Vec::new(),
+            refused: Vec::new(),
+        }
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.clients.len()
+    }
+
+    /// Whether every operation was called.
+    pub fn have_called(&self, plan: &Plan) -> bool {
+        self.called >= plan.operations
+    }
+
+    /// Whether every operation was called, and none is under way. Readers read on.
+    pub fn are_done(&self, plan: &Plan) -> bool {
+        let reads = |asking: &Asking| matches!(asking.body, Body::Read(..));
+        self.have_called(plan) && self.asking.values().all(reads)
+    }
+
+    /// Operations called so far.
+    pub fn called(&self) -> u64 {
+        self.called
+    }
+
+    /// What is still waited for.
+    pub fn describe(&self) -> String {
+        let waiting: Vec<String> = self
+            .asking
+            .values()
+            .take(5)
+            .map(|asking| match &asking.body {
+                Body::Operation(_, no, wanted) => format!("operation {no} {:?}", wanted.call),
+                Body::Lock(_, no, _) => format!("operation {no} of the lockers"),
+                Body::Restore(at, _) => format!("a step of restorer {at}"),
+                Body::Read(at, query) => format!("reader {at} {query:?}"),
+                Body::Command(_) => "a command of the simulator's".to_owned(),
+            })
+            .collect();
+        waiting.join("; ")
+    }
+
+    fn add(&mut self, shard: u16, aim: usize, body: Body) -> u64 {
+        self.next_asking += 1;
+        let asking = Asking {
+            shard,
+            body,
+            ticket: None,
+            aim,
+            refusals: 0,
+        };
+        self.asking.insert(self.next_asking, asking);
+        self.next_asking
+    }
+
+    /// The first thing that was refused and yet is in the log.
+    pub fn broken_refusal(&self, decided: impl Fn(u16, Ticket) -> bool) -> Option<(u16, Ticket)> {
+        let mut refused = self.refused.iter().copied();
+        refused.find(|(shard, ticket)| decided(*shard, *ticket))
+    }
+}
+
+impl World {
+    /// Asks each shard for something that must be answered: at the start the node that sessions
+    /// belong to, at the end the same again, which shows that writes are taken.
+    pub(super) fn ask_all_shards(&mut self) {
+        for shard in 0..self.plan.all_shards() {
+            let aim = self.clients.draw.below(self.plan.servers as u64) as usize;
+            let body = Body::Command(registration());
+            self.ask_for(shard, aim, body, LONG_PATIENCE_NS);
+        }
+    }
+
+    /// Asks for something, for as long as somebody waits for it.
+    pub(super) fn ask_for(&mut self, shard: u16, aim: usize, body: Body, patience_ns: u64) {
+        let asking = self.clients.add(shard, aim, body);
+        let until_ns = self.now_ns + patience_ns;
+        self.queue.at(until_ns, Happening::GiveUp(asking));
+        self.ask(asking);
+    }
+
+    /// A client asks for its next thing.
+    pub(super) fn call(&mut self, at: usize) {
+        let clients = &mut self.clients;
+        if clients.called >= self.plan.operations {
+            return;
+        }
+        clients.called += 1;
+        let client = &clients.clients[at];
+        let shard = client.shard;
+        let history = &mut clients.histories[usize::from(shard)];
+        let no = history.operations.len();
+        let mix = &clients.mixes[usize::from(shard)];
+        let wanted = mix.call(&mut clients.draw, client, no);
+        history.operations.push(Operation {
+            client: client.number,
+            call: wanted.call.clone(),
+            called_ns: self.now_ns,
+            answer: None,
+        });
+        let aim = match wanted.mode == ReadMode::Stale || clients.draw.chance(50) {
+            true => clients.draw.below(self.plan.servers as u64) as usize,
+            false => client.aim,
+        };
+        let patience_ns = clients.draw.within(PATIENCE_NS.0, PATIENCE_NS.1);
+        let patience_ns = patience_ns + u64::from(wanted.wait.ms) * MS;
+        self.ask_for(shard, aim, Body::Operation(at, no, wanted), patience_ns);
+    }
+
+    /// Sends a request to a server.
+    pub(super) fn ask(&mut self, no: u64) {
+        let clients = &mut self.clients;
+        let Some(asking) = clients.asking.get_mut(&no) else {
+            return;
+        };
+        clients.next_ticket += 1;
+        let ticket = Ticket(clients.next_ticket);
+        asking.ticket = Some(ticket);
+        clients.tickets.insert(ticket, no);
+        let request = match &asking.body {
+            Body::Operation(_, op, wanted) => {
+                let request = wanted.request();
+                if matches!(request, Request::Write(_)) {
+                    clients.tickets_of.push((asking.shard, *op, ticket));
+                }
+                request
+            }
+            Body::Lock(_, operation, command) => {
+                self.lockers.tickets.push((*operation, ticket));
+                Request::Write(command.clone())
+            }
+            Body::Restore(at, command) => {
+                self.restorers.asks(*at, ticket);
+                Request::Write(command.clone())
+            }
+            Body::Read(_, query) => Request::Read(query.clone()),
+            Body::Command(command) => Request::Write(command.clone()),
+        };
+        let (to, shard) = (asking.aim, ShardId(asking.shard));
+        let boot = self.servers[to].boot;
+        let mut due_ns = self.now_ns;
+        if let Request::Read(query) = &request {
+            due_ns += SLOWEST * u64::from(query.wait.ms) * MS;
+            self.checks.asked(ticket, self.now_ns, shard, query);
+        }
+        self.waiting.insert(ticket, Unanswered { at: to, due_ns });
+        let way_ns = self.time_draw.within(10_000, MS / 2);
+        self.queue.at(
+            self.now_ns + way_ns,
+            Happening::Asked(to, boot, ticket, shard, Box::new(request)),
+        );
+    }
+
+    /// An answer reached its client.
+    pub(super) fn heard(&mut self, answered: Answered) -> Result<(), Broken> {
+        let Answered { ticket, result, .. } = answered;
+        self.digest.mix(ticket.0 << 8 | u64::from(result.is_ok()));
+        let Some(no) = self.clients.tickets.remove(&ticket) else {
+            return Err(format!("request {} is answered twice", ticket.0));
+        };
+        if let Err(failure) = &result
+            && promises_nothing(failure.kind)
+            && let Some(asking) = self.clients.asking.get(&no)
+        {
+            self.clients.refused.push((asking.shard, ticket));
+        }
+        let Some(asking) = self.clients.asking.get_mut(&no) else {
+            // Its client has given up.
+            return Ok(());
+        };
+        asking.ticket = None;
+        let shard = ShardId(asking.shard);
+        match result {
+            Ok(reply) => {
+                self.checks.heard(shard, &reply);
+                let decided = self.recorder.shard(shard).decided(ticket.0);
+                check_decided(&reply, decided)?;
+                let answer = match (&asking.body, reply) {
+                    (Body::Operation(_, _, wanted), reply) => Some(wanted.answer(reply)?),
+                    (Body::Lock(..) | Body::Restore(..), Reply::Written { ok, index }) => {
+                        let index = index.0;
+                        Some(Answer::Done { ok, index })
+                    }
+                    (Body::Read(at, query), reply) => {
+                        let (at, mode) = (*at, query.mode);
+                        self.clients.asking.remove(&no);
+                        return self.was_read(at, mode, Some(reply));
+                    }
+                    _ => None,
+                };
+                self.end(no, answer)?;
+            }
+            Err(failure) if failure.kind == FailureKind::OutcomeUnknown => self.end(no, None)?,
+            Err(failure) => {
+                if let Body::Operation(..) | Body::Lock(..) | Body::Restore(..) = &asking.body
+                    && let Some(answer) = Wanted::refusal(&failure)
+                {
+                    self.end(no, Some(answer))?;
+                } else if promises_nothing(failure.kind) {
+                    self.try_again(no, &failure.leader);
+                } else {
+                    return Err(format!("a request is answered with {failure:?}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What was refused is asked again, of the leader that was named or of anybody.
+    fn try_again(&mut self, no: u64, leader: &str) {
+        let named = self.leader_at(leader);
+        let asking = self.clients.asking.get_mut(&no).expect("it was there");
+        let draw = &mut self.clients.draw;
+        asking.aim = named.unwrap_or_else(|| draw.below(self.plan.servers as u64) as usize);
+        if let (Body::Operation(client, ..), Some(named)) = (&asking.body, named) {
+            self.clients.clients[*client].aim = named;
+        }
+        let pause_ns_max = match asking.body {
+            // All others need what these do.
+            Body::Command(_) => PAUSE_NS.0,
+            _ => (PAUSE_NS.0 << asking.refusals.min(8)).min(PAUSE_NS.1),
+        };
+        asking.refusals += 1;
+        let pause_ns = draw.within(MS, pause_ns_max);
+        self.queue.at(self.now_ns + pause_ns, Happening::Again(no));
+    }
+
+    /// The connection broke before an answer came.
+    pub(super) fn cut_off(&mut self, ticket: Ticket) -> Result<(), Broken> {
+        let Some(no) = self.clients.tickets.remove(&ticket) else {
+            return Ok(());
+        };
+        let Some(asking) = self.clients.asking.get_mut(&no) else {
+            return Ok(());
+        };
+        asking.ticket = None;
+        // The simulator's commands do the same however often they are carried out.
+        let again = asking.body.is_read() || matches!(asking.body, Body::Command(_));
+        match again {
+            true => self.try_again(no, ""),
+            false => self.end(no, None)?,
+        }
+        Ok(())
+    }
+
+    /// A client waits no longer. Of a read its server is told so, as when a connection closes.
+    pub(super) fn give_up(&mut self, no: u64) -> Result<(), Broken> {
+        let Some(asking) = self.clients.asking.get(&no) else {
+            return Ok(());
+        };
+        let shard = ShardId(asking.shard);
+        let answer = match asking.ticket {
+            Some(_) => None,
+            None => Some(Answer::Refused),
+        };
+        // In peace nobody is cancelled, so that `overdue` sees a read that was forgotten.
+        if !self.calm
+            && let Some(ticket) = asking.ticket.filter(|_| asking.body.is_read())
+            && let Some(request) = self.waiting.remove(&ticket)
+            && self.servers[request.at].core.is_some()
+        {
+            let tickets = vec![ticket];
+            self.post(request.at, Event::Cancel { shard, tickets });
+        }
+        self.end(no, answer)
+    }
+
+    /// An operation is over; without an answer nobody knows what came of it.
+    fn end(&mut self, no: u64, answer: Option<Answer>) -> Result<(), Broken> {
+        let clients = &mut self.clients;
+        let asking = clients.asking.remove(&no).expect("it was there");
+        let (at, op, wanted) = match asking.body {
+            Body::Operation(at, op, wanted) => (at, op, wanted),
+            Body::Lock(at, operation, _) => {
+                self.locked(at, operation, answer);
+                return Ok(());
+            }
+            Body::Restore(at, _) => {
+                self.restored(at, answer);
+                return Ok(());
+            }
+            Body::Read(at, query) => return self.was_read(at, query.mode, None),
+            Body::Command(_) => return Ok(()),
+        };
+        let client = &mut clients.clients[at];
+        match &answer {
+            Some(answer) => remember(client, &wanted.call, answer),
+            None => {
+                client.number = clients.next_client;
+                clients.next_client += 1;
+                client.aim = clients.draw.below(self.plan.servers as u64) as usize;
+            }
+        }
+        let history = &mut clients.histories[usize::from(asking.shard)];
+        history.operations[op].answer = answer.map(|answer| (self.now_ns, answer));
+        let think_ns = clients.draw.below(self.plan.think_ns_max);
+        self.queue.at(self.now_ns + think_ns, Happening::Call(at));
+        Ok(())
+    }
+}
+
+/// Whether this failure says that nothing has happened.
+fn promises_nothing(kind: FailureKind) -> bool {
+    matches!(
+        kind,
+        FailureKind::NotLeader
+            | FailureKind::NoLeader
+            | FailureKind::Busy
+            | FailureKind::DiskFull
+            | FailureKind::ShuttingDown
+    )
+}
+
+/// What is acknowledged was decided where the answer says: it is in the log, and applied.
+fn check_decided(reply: &Reply, decided: Option<wire::Index>) -> Result<(), Broken> {
+    let said = match reply {
+        Reply::Written { index, .. } | Reply::Txn { index, .. } | Reply::Document { index, .. } => {
+            *index
+        }
+        Reply::Read(_) => return Ok(()),
+    };
+    match decided == Some(said) {
+        true => Ok(()),
+        false => Err(format!(
+            "a write is acknowledged at index {said}, and was decided at {decided:?}"
+        )),
+    }
+}
+
+/// What a client learns from an answer.
+fn remember(client: &mut Client, call: &Call, answer: &Answer) {
+    let mut saw = |key: &str, row: &Row| {
+        client.seen.insert(key.to_owned(), row.modify_index);
+    };
+    match (call, answer) {
+        (Call::Get { key } | Call::GetStale { key }, Answer::Row(Some(row), _)) => saw(key, row),
+        (Call::Get { key } | Call::GetStale { key }, Answer::Row(None, _)) => {
+            client.seen.remove(key);
+        }
+        (Call::Step(step), Answer::Done { ok: true, index }) => {
+            use crate::verify::checker::Step;
+            if let Step::Set { key, .. }
+            | Step::Cas { key, .. }
+            | Step::Acquire { key, .. }
+            | Step::Release { key, .. } = step
+            {
+                client.seen.insert(key.clone(), *index);
+            }
+        }
+        (Call::CreateSession, Answer::Session { session, .. }) => {
+            client.sessions.push(session.clone());
+        }
+        // Sometimes it goes on with a session that is no more.
+        (Call::DestroySession { .. }, _) if client.sessions.len() > 1 => {
+            client.sessions.pop();
+        }
+        _ => {}
+    }
+}

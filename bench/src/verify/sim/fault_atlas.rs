@@ -1,0 +1,219 @@
+//! What may be destroyed?
+//!
+//! The *fault atlas* (TigerBeetle's word) leaves a good copy of everything that was acknowledged, so that
+//! the cluster must stay right and come back whole. It has two halves. Fewer servers than make a majority
+//! are *forsaken*: anything of their logs and snapshots may go, votes too, as many at once as chance will have
+//! it. Which they are is settled for a whole run: a misdirected write may be found long after. All others
+//! [`rot`](super::bit_rot) sector by sector. A lone server is never damaged: nobody could help it.
+//!
+//! One more thing is spared, because the log's README names it as a limit: the writes at the very
+//! tail, which nothing yet names durable, are not lost behind the server's back.
+
+use std::{collections::VecDeque, ops::Range};
+
+use curia_io::{Disk, SegmentNo, mem::Piece, sector::SECTOR_BYTES};
+
+use super::{
+    plan::{Fault, MS},
+    world::World,
+};
+
+/// Writes that are remembered, so that they can be lost.
+const REMEMBERED_WRITES: usize = 16;
+
+/// A write to a log that was acknowledged.
+#[derive(Debug)]
+pub struct Past {
+    segment: SegmentNo,
+    /// What was there before.
+    before: Piece,
+    /// Place of its issue and of its completion in the order of both.
+    issued: u64,
+    completed: u64,
+    /// It names durable what was issued up to this place.
+    names: u64,
+}
+
+/// The last writes to a log.
+#[derive(Debug, Default)]
+pub struct Pasts {
+    order: u64,
+    /// The server knows that all which was issued up to this place has ended.
+    heard: u64,
+    issued: VecDeque<(u64, Past)>,
+    done: VecDeque<Past>,
+}
+
+impl Pasts {
+    /// The server takes a turn, and hears of the writes that have ended.
+    pub fn turn(&mut self) {
+        let under_way = self.issued.front();
+        self.heard = under_way.map_or(self.order, |(_, past)| past.issued - 1);
+    }
+
+    /// A write with this token is issued over `before`.
+    pub fn issue(&mut self, token: u64, segment: SegmentNo, before: Piece) {
+        self.order += 1;
+        let past = Past {
+            segment,
+            before,
+            issued: self.order,
+            completed: 0,
+            names: self.heard,
+        };
+        self.issued.push_back((token, past));
+    }
+
+    /// A write has ended; one that failed names nothing durable.
+    pub fn complete(&mut self, token: u64, written: bool) {
+        self.order += 1;
+        let Some(at) = self.issued.iter().position(|(mine, _)| *mine == token) else {
+            return;
+        };
+        if let Some((_, mut past)) = self.issued.remove(at).filter(|_| written) {
+            past.completed = self.order;
+            self.done.push_back(past);
+        }
+        while self.done.len() > REMEMBERED_WRITES {
+            self.done.pop_front();
+        }
+    }
+
+    /// The process is gone.
+    pub fn clear(&mut self) {
+        self.issued.clear();
+    }
+
+    /// Whether a later write names it durable. One that was issued after its end need not: an earlier one may
+    /// still have been under way, or the server stood still with what it had decided before.
+    fn is_named(&self, past: &Past) -> bool {
+        self.done.iter().any(|later| later.names >= past.issued)
+    }
+
+    /// How many of the acknowledged writes had ended when the last of them was issued.
+    fn followed(&self) -> usize {
+        let newest = self.done.iter().map(|past| past.issued).max().unwrap_or(0);
+        self.done
+            .iter()
+            .take_while(|past| past.completed < newest)
+            .count()
+    }
+}
+
+/// In so many of a thousand strikes on a server that has snapshots, one of them is hit.
+const IMAGE_HITS: u32 = 250;
+
+impl World {
+    /// Gives a server up to any damage, if a majority is left. Returns whether it is forsaken.
+    fn forsake(&mut self, at: usize) -> bool {
+        let forsaken = self.servers.iter().filter(|server| server.forsaken).count();
+        let one_more = forsaken < (self.servers.len() - 1) / 2;
+        self.servers[at].forsaken |= one_more;
+        self.servers[at].forsaken
+    }
+
+    /// Settles who is forsaken, so that what the others hold can be relied on.
+    pub(super) fn forsake_all_that_may_be(&mut self) {
+        if self.plan.forsakes() {
+            for at in 0..self.servers.len() {
+                self.forsake(at);
+            }
+        }
+    }
+
+    /// A storage fault strikes a server, which is down then, if the atlas allows for it.
+    pub(super) fn damage(&mut self, at: usize, kind: Fault) {
+        if !self.forsake(at) {
+            return;
+        }
+        let for_ns = self.nemesis.draw.spread(MS, 200 * MS);
+        self.crash(at, for_ns);
+        match kind {
+            Fault::LostWrite => self.lose_write(at, false),
+            Fault::Misdirected => self.lose_write(at, true),
+            _ => self.corrupt(at),
+        }
+    }
+
+    /// Flips a bit in some sectors, or in a snapshot.
+    pub(super) fn corrupt(&mut self, at: usize) {
+        let draw = &mut self.nemesis.draw;
+        let server = &self.servers[at];
+        let images = server.image_disk.list().unwrap_or_default();
+        let images: Vec<(String, u64)> = images.into_iter().filter(|file| file.1 > 0).collect();
+        if !images.is_empty() && draw.chance(IMAGE_HITS) {
+            let (name, bytes) = draw.pick(&images);
+            server.image_disk.flip(name, draw.below(*bytes * 8));
+            return;
+        }
+        let Ok(files) = server.log_disk.list() else {
+            return;
+        };
+        let segments = files
+            .into_iter()
+            .filter(|(name, _)| name.ends_with(".segment"));
+        let segments: Vec<(String, u64)> = segments.collect();
+        for _ in 0..draw.within(1, 4) {
+            let past = match server.pasts.done.is_empty() || draw.chance(400) {
+                true => None,
+                false => Some(draw.below(server.pasts.done.len() as u64) as usize),
+            };
+            let (name, byte) = match past.map(|past| &server.pasts.done[past]) {
+                Some(past) => (
+                    past.segment.file_name(),
+                    past.before.range().start as u64 + draw.below(past.before.range().len() as u64),
+                ),
+                None => {
+                    let (name, bytes) = draw.pick(&segments);
+                    (name.clone(), draw.below(*bytes))
+                }
+            };
+            if segments.iter().any(|(known, _)| *known == name) {
+                server.log_disk.flip(&name, byte * 8 + draw.below(8));
+            }
+        }
+    }
+
+    /// A write that was acknowledged is not there; `misdirected`: it is somewhere else.
+    fn lose_write(&mut self, at: usize, misdirected: bool) {
+        let draw = &mut self.nemesis.draw;
+        let server = &self.servers[at];
+        let followed = server.pasts.followed();
+        if followed == 0 {
+            return;
+        }
+        let past = &server.pasts.done[draw.below(followed as u64) as usize];
+        let name = past.segment.file_name();
+        if !matches!(server.log_disk.length(&name), Ok(Some(_))) || !server.pasts.is_named(past) {
+            return;
+        }
+        let (range, before) = (past.before.range(), past.before.to_vec());
+        let sectors = (before.len() / SECTOR_BYTES) as u64;
+        let all = misdirected || draw.chance(500);
+        let lost: Vec<bool> = (0..sectors).map(|_| all || draw.chance(500)).collect();
+        let elsewhere = draw.next() as usize;
+        // Where it went by mistake, what was written since is in its place.
+        let later = server.pasts.done.iter();
+        let later =
+            later.filter(|other| other.segment == past.segment && other.issued > past.issued);
+        let later: Vec<Range<usize>> = later.map(|other| other.before.range()).collect();
+        server.log_disk.edit(&name, |bytes| {
+            let written = bytes[range.clone()].to_vec();
+            for (sector, _) in lost.iter().enumerate().filter(|(_, lost)| **lost) {
+                let held = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;
+                let place = range.start + held.start..range.start + held.end;
+                bytes[place].copy_from_slice(&before[held]);
+            }
+            if misdirected {
+                let blocks = (bytes.len() - written.len()) / 4096 + 1;
+                let to = elsewhere % blocks * 4096;
+                let kept = later.iter().map(|range| bytes[range.clone()].to_vec());
+                let kept: Vec<Vec<u8>> = kept.collect();
+                bytes[to..to + written.len()].copy_from_slice(&written);
+                for (range, kept) in later.iter().zip(kept) {
+                    bytes[range.clone()].copy_from_slice(&kept);
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,311 @@
+//! What has a server promised to its peers, and does it keep to that?
+//!
+//! A broken promise does harm only if two or three things more go wrong, which may take millions of
+//! seeds. So each is held against what the server does itself:
+//!
+//! | it promised | so |
+//! |---|---|
+//! | not to disturb others | it stands for election only if a quorum would vote for it (pre-vote, Ongaro's thesis §9.6) |
+//! | a vote | it gives none to another server in that term (Raft paper §5.2), whatever happens to it |
+//! | to hold entries | they are in its log when it starts, unless a later leader had them cut |
+//! | either of them | it outlasts a power cut at the moment when the word leaves: tried on a copy of the disk |
+//! | to hold entries that are committed since | they are in its log whenever it takes part again, whatever was damaged and repaired |
+//! | that an entry is committed | it is of its own term (§5.4.2), and on its disk unless a quorum has it without: tried on a copy |
+
+use ahash::AHashMap;
+use curia_consensus::Replica;
+use curia_wal::{HardState, Log, Recovered};
+use raft::eraftpb::{Message, MessageType};
+use wire::{Index, RaftEnvelope, ServerId, ShardId, Term};
+
+use super::{
+    plan::{Plan, SERVERS_MAX, SHARDS_MAX},
+    random::Draw,
+    recorder::{Broken, Recorder},
+    replica_state::Seats,
+    server::{after_power_cut, place_of},
+    world::World,
+};
+use crate::harness::quorum::quorum;
+
+/// Of a thousand votes, those for which a power cut is tried: reading a log takes as long as some
+/// hundred turns.
+const VOTES_TRIED: u32 = 100;
+/// The same of acknowledged entries, which are many more.
+const ENTRIES_TRIED: u32 = 2;
+/// The same of entries that a leader takes for committed.
+const COMMITS_TRIED: u32 = 4;
+
+/// What all servers have promised.
+pub struct Promises {
+    draw: Draw,
+    servers: usize,
+    /// The last term in which each server would have voted for a candidate, by candidate and shard.
+    willing: AHashMap<(usize, ShardId), [u64; SERVERS_MAX]>,
+    /// Whom a server voted for, by server, shard and term.
+    votes: AHashMap<(usize, ShardId, u64), u64>,
+    /// The last vote of a server, by server and shard.
+    last_votes: AHashMap<(usize, ShardId), (Term, u64)>,
+    /// The last entry that a server said to hold, by server and shard, with the term it said so in.
+    held: Seats<Option<(Term, Index)>>,
+    /// The last committed entry among those.
+    bound: Seats<Option<Index>>,
+    /// The last entry that a leader took for committed, and the term it led in.
+    commits: Seats<Option<(Term, Index)>>,
+}
+
+impl Promises {
+    /// Of servers that have said nothing yet.
+    pub fn new(plan: &Plan) -> Self {
+        Self {
+            draw: Draw::new(plan.seed, 23),
+            servers: plan.servers,
+            willing: AHashMap::default(),
+            votes: AHashMap::default(),
+            last_votes: AHashMap::default(),
+            held: Seats::default(),
+            bound: Seats::default(),
+            commits: Seats::default(),
+        }
+    }
+
+    /// A server sends a message.
+    pub fn sent(
+        &mut self,
+        shard: ShardId,
+        server: usize,
+        envelope: &RaftEnvelope,
+    ) -> Result<(), Broken> {
+        let message = &envelope.message;
+        let vote = match message.get_msg_type() {
+            MessageType::MsgRequestPreVoteResponse if !message.reject => {
+                let candidate = (place_of(ServerId(message.to)), shard);
+                let willing = &mut self.willing.entry(candidate).or_default()[server];
+                *willing = message.term.max(*willing);
+                return Ok(());
+            }
+            MessageType::MsgRequestVote => {
+                let willing = self.willing.get(&(server, shard)).into_iter().flatten();
+                // raft-rs counts a late word of the round before, too.
+                let others = willing.filter(|term| **term + 1 >= message.term).count();
+                if others + 1 < quorum(self.servers) {
+                    return Err(format!(
+                        "shard {shard}: server {server} stands for election in term {}, and no quorum would have it",
+                        message.term
+                    ));
+                }
+                message.from
+            }
+            MessageType::MsgRequestVoteResponse if !message.reject => message.to,
+            MessageType::MsgAppendResponse if !message.reject => {
+                let said = (Term(message.term), Index(message.index));
+                let held = &mut self.held[(server, shard)];
+                *held = Some(said).max(*held);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let voted = (Term(message.term), vote);
+        let last = self.last_votes.entry((server, shard)).or_insert(voted);
+        *last = voted.max(*last);
+        let votes = self.votes.entry((server, shard, message.term));
+        let first = *votes.or_insert(vote);
+        match first == vote {
+            true => Ok(()),
+            false => Err(format!(
+                "shard {shard}: server {server} votes twice in term {}: for {first} and {vote}",
+                message.term
+            )),
+        }
+    }
+
+    /// A server sends a message; if it acknowledges entries, they are in its log now.
+    pub fn acknowledged(
+        &mut self,
+        shard: ShardId,
+        server: usize,
+        message: &Message,
+        replica: &Replica,
+        recorder: &Recorder,
+    ) {
+        if message.get_msg_type() != MessageType::MsgAppendResponse
+            || message.reject
+            || Term(message.term) != replica.term()
+        {
+            return;
+        }
+        let committed = recorder.shard(shard);
+        let last = committed.last().min(Index(message.index));
+        let own = replica.store().term_of(last.0).map(Term);
+        if own.is_some() && own == committed.term_of(last) {
+            let bound = &mut self.bound[(server, shard)];
+            *bound = Some(last).max(*bound);
+        }
+    }
+
+    /// A server has read its log. What it believes of a shard without asking anybody is what it said.
+    pub fn started(
+        &self,
+        server: usize,
+        recovered: &Recovered,
+        to_repair: &[ShardId],
+    ) -> Result<(), Broken> {
+        let believed = recovered.shards.iter();
+        for (shard, found) in believed.filter(|(shard, _)| !to_repair.contains(shard)) {
+            let state = &found.checkpoint.hard_state;
+            if let Some((term, vote)) = self.last_votes.get(&(server, *shard))
+                && (state.term < *term || state.term == *term && state.vote != *vote)
+            {
+                return Err(format!(
+                    "shard {shard}: server {server} starts in term {} with a vote for {}, and has voted for {vote} in term {term}",
+                    state.term, state.vote
+                ));
+            }
+            let Some((term, index)) = &self.held[(server, *shard)] else {
+                continue;
+            };
+            // A server is at least at the term of its last entry, also before it has written that down.
+            let now = state.term.max(found.last_term);
+            if now < *term || now == *term && found.last_index < *index {
+                return Err(format!(
+                    "shard {shard}: server {server} starts in term {now} with entries up to {}, and has acknowledged {index} in term {term}",
+                    found.last_index
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A server is about to take part with this log.
+    pub fn opened(&self, server: usize, log: &Log, recorder: &Recorder) -> Result<(), Broken> {
+        for shard in (0..SHARDS_MAX as u16).map(ShardId) {
+            let Some(bound) = self.bound[(server, shard)] else {
+                continue;
+            };
+            let committed = recorder.shard(shard).term_of(bound);
+            if log.first_index(shard) <= bound && log.term(shard, bound) != committed {
+                return Err(format!(
+                    "shard {shard}: server {server} takes part without entry {bound}, which it has acknowledged and which is committed"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A shard of a server was repaired, by the log of a leader of `followed` if its end was damaged;
+    /// before it asked, somebody had led in the term `newest`.
+    /// Only a vote in a term in which nobody was elected may be forgotten (`curia_server::startup::repair`).
+    pub fn repaired(
+        &mut self,
+        server: usize,
+        shard: ShardId,
+        state: HardState,
+        followed: Option<Term>,
+        newest: Term,
+    ) -> Result<(), Broken> {
+        if let Some(followed) = followed.filter(|followed| *followed < newest) {
+            return Err(format!(
+                "shard {shard}: server {server} takes the log of a leader of term {followed}, and another had been elected in term {newest} before it asked"
+            ));
+        }
+        self.votes
+            .retain(|(of, at, term), _| (*of, *at) != (server, shard) || *term <= state.term.0);
+        self.last_votes
+            .insert((server, shard), (state.term, state.vote));
+        Ok(())
+    }
+}
+
+impl World {
+    /// A leader takes entries for committed: would it have them if its power failed now?
+    pub(super) fn try_commit(&mut self, shard: ShardId, at: usize) -> Result<(), Broken> {
+        let core = self.servers[at].core.as_ref().expect("it leads");
+        let replica = core.member(shard).expect("of this shard").replica();
+        let (term, commit) = (replica.term(), replica.commit());
+        let before = self.promises.commits[(at, shard)].replace((term, commit));
+        // What it knew to be committed before it led is not what it has counted.
+        let is_own = replica.store().term_of(commit.0) == Some(term.0);
+        if !is_own && before.is_some_and(|before| before.0 == term && before.1 < commit) {
+            return Err(format!(
+                "shard {shard}: leader {at} of term {term} counts entry {commit} of an earlier term as committed"
+            ));
+        }
+        if before == Some((term, commit))
+            || !is_own
+            || !self.promises.draw.chance(COMMITS_TRIED)
+            || self.servers[at].forsaken
+        {
+            return Ok(());
+        }
+        let others = (0..self.servers.len()).filter(|other| *other != at);
+        let said = others.filter_map(|other| self.promises.held[(other, shard)]);
+        if said.filter(|said| *said >= (term, commit)).count() >= quorum(self.servers.len()) {
+            return Ok(());
+        }
+        let found = after_power_cut(&self.servers[at].log_disk, at, &self.plan);
+        let found = found.map_err(|why| format!("server {at} after a power cut: {why}"))?;
+        let last = found.shards.get(&shard).map(|found| found.last_index);
+        match last >= Some(commit) {
+            true => Ok(()),
+            false => Err(format!(
+                "shard {shard}: leader {at} takes entry {commit} for committed, and would not have it after a power cut"
+            )),
+        }
+    }
+
+    /// A promise is about to leave: would the server remember it if its power failed now?
+    pub(super) fn try_power_cut(
+        &mut self,
+        shard: ShardId,
+        at: usize,
+        envelope: &RaftEnvelope,
+    ) -> Result<(), Broken> {
+        let message = &envelope.message;
+        let (vote, tried) = match message.get_msg_type() {
+            MessageType::MsgRequestVote => (Some(message.from), VOTES_TRIED),
+            MessageType::MsgRequestVoteResponse if !message.reject => {
+                (Some(message.to), VOTES_TRIED)
+            }
+            MessageType::MsgAppendResponse if !message.reject => (None, ENTRIES_TRIED),
+            _ => return Ok(()),
+        };
+        // What damage has done to a log shows when it is read, and is no broken promise.
+        if !self.promises.draw.chance(tried) || self.servers[at].forsaken {
+            return Ok(());
+        }
+        let found = after_power_cut(&self.servers[at].log_disk, at, &self.plan);
+        let found = found.map_err(|why| format!("server {at} after a power cut: {why}"))?;
+        let found = found.shards.get(&shard);
+        let hard_state = found.map(|found| &found.checkpoint.hard_state);
+        let term = hard_state.map_or(0, |state| state.term.0);
+        let kept = match vote {
+            Some(vote) => {
+                term > message.term
+                    || term == message.term && hard_state.is_some_and(|state| state.vote == vote)
+            }
+            None => {
+                let core = self.servers[at].core.as_ref().expect("it says something");
+                let member = core.member(shard).expect("of this shard");
+                let last = found.map_or_else(Default::default, |found| {
+                    (found.last_index, found.last_term)
+                });
+                // Entries that it has since replaced may lie there under the same numbers.
+                let (index, newest) = member.replica().last_entry();
+                let is_old = last.0 == index && last.1 < newest;
+                // A server is at least at the term of its last entry.
+                let term = term.max(last.1.0);
+                term > message.term || term == message.term && last.0.0 >= message.index && !is_old
+            }
+        };
+        match kept {
+            true => Ok(()),
+            false => Err(format!(
+                "shard {shard}: server {at} says {:?} for {:?} up to {} in term {}, and would not know it after a power cut",
+                message.get_msg_type(),
+                vote,
+                message.index,
+                message.term
+            )),
+        }
+    }
+}

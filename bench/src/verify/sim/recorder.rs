@@ -1,0 +1,247 @@
+//! What is true of all servers together, and does it stay so?
+//!
+//! The recorder sees what no server can: every leader, every entry that is sent, every run that is
+//! applied, on all servers.
+//!
+//! | it holds | that |
+//! |---|---|
+//! | leaders | a term has one leader at most (Raft paper §5.2, election safety) |
+//! | entries | an entry of one index and term is the same everywhere, and so is the term of the one before it (§5.3, log matching) |
+//! | committed | what one server applied at an index, every server applies there (§5.4, state machine safety) |
+//! | digests | states at the same applied index are equal |
+
+use std::collections::BTreeMap;
+
+use ahash::AHashMap;
+use curia_shard::Trace;
+use wire::{Index, RaftEnvelope, ShardId, Term};
+
+use super::random::Digest;
+
+/// A promise that was broken, in a sentence.
+pub type Broken = String;
+
+/// One shard, as all servers together have it.
+#[derive(Default)]
+pub struct Shard {
+    /// Term and digest of each committed entry, from index 2 on: the first is the configuration.
+    committed: Vec<(Term, u64)>,
+    leaders: BTreeMap<Term, usize>,
+    /// Digest of each entry that was sent, and the term of the one before it, by index and term.
+    entries: AHashMap<(u64, u64), (u64, u64)>,
+    digests: AHashMap<u64, u64>,
+    /// The place in the log that each request was given.
+    proposed: AHashMap<u64, (Index, Term)>,
+    /// The request that was given a place at a term.
+    places: AHashMap<(Index, Term), u64>,
+}
+
+/// All shards.
+pub struct Recorder {
+    shards: Vec<Shard>,
+}
+
+impl Recorder {
+    /// Of a cluster in which nothing has happened.
+    pub fn new(shards: u16) -> Self {
+        Self {
+            shards: (0..shards).map(|_| Shard::default()).collect(),
+        }
+    }
+
+    /// One shard.
+    pub fn shard(&self, shard: ShardId) -> &Shard {
+        &self.shards[usize::from(shard.0)]
+    }
+
+    /// A server leads at this term.
+    pub fn leads(&mut self, shard: ShardId, term: Term, server: usize) -> Result<(), Broken> {
+        let known = self.shards[usize::from(shard.0)].leaders.entry(term);
+        let first = *known.or_insert(server);
+        match first == server {
+            true => Ok(()),
+            false => Err(format!(
+                "shard {shard}: servers {first} and {server} both lead in term {term}"
+            )),
+        }
+    }
+
+    /// A server sends a message.
+    pub fn sent(
+        &mut self,
+        shard: ShardId,
+        server: usize,
+        envelope: &RaftEnvelope,
+    ) -> Result<(), Broken> {
+        let message = &envelope.message;
+        let (mut next, mut before) = (message.index, message.log_term);
+        for entry in &message.entries {
+            next += 1;
+            if entry.index != next {
+                return Err(format!(
+                    "shard {shard}: server {server} sends entry {} in the place of {next}",
+                    entry.index
+                ));
+            }
+            let sent = (Digest::of(&entry.data), before);
+            let known = &mut self.shards[usize::from(shard.0)].entries;
+            let first = *known.entry((entry.index, entry.term)).or_insert(sent);
+            if first != sent {
+                return Err(format!(
+                    "shard {shard}: server {server} sends another entry {} of term {} than was seen before (behind one of term {before}; then: {})",
+                    entry.index, entry.term, first.1
+                ));
+            }
+            before = entry.term;
+        }
+        Ok(())
+    }
+
+    /// What a turn of a server decided.
+    pub fn turned(&mut self, server: usize, trace: &mut Trace) -> Result<(), Broken> {
+        for (shard, ticket, index, term) in trace.proposed.drain(..) {
+            let recorded = &mut self.shards[usize::from(shard.0)];
+            recorded.proposed.insert(ticket.0, (index, term));
+            if recorded.places.insert((index, term), ticket.0).is_some() {
+                return Err(format!(
+                    "shard {shard}: server {server} gives entry {index} of term {term} to a second request"
+                ));
+            }
+        }
+        for (shard, index, term, data) in trace.applied.drain(..) {
+            self.applied(shard, server, index, term, &data)?;
+        }
+        trace.installed.clear();
+        Ok(())
+    }
+
+    /// The only server starts with a log that ends at `last`: requests that had places behind it never happened.
+    /// It needs nobody's vote, so it may have lost a term too, and give the same places in the same term anew.
+    pub fn starts_alone(&mut self, shard: ShardId, last: Index) {
+        let recorded = &mut self.shards[usize::from(shard.0)];
+        recorded.proposed.retain(|_, (index, _)| *index <= last);
+        recorded.places.retain(|(index, _), _| *index <= last);
+    }
+
+    /// A server applied an entry.
+    pub fn applied(
+        &mut self,
+        shard: ShardId,
+        server: usize,
+        index: Index,
+        term: Term,
+        data: &[u8],
+    ) -> Result<(), Broken> {
+        let committed = &mut self.shards[usize::from(shard.0)].committed;
+        let (at, entry) = (index.0 as usize - 2, (term, Digest::of(data)));
+        match committed.get(at) {
+            Some(known) if *known == entry => Ok(()),
+            Some(known) => Err(format!(
+                "shard {shard}: server {server} applies an entry {index} of term {term} where one of term {} was committed",
+                known.0
+            )),
+            None if at == committed.len() => {
+                committed.push(entry);
+                Ok(())
+            }
+            None => Err(format!(
+                "shard {shard}: server {server} applies entry {index}, and nobody has applied {}",
+                committed.len() + 2
+            )),
+        }
+    }
+
+    /// A server's state at its applied index.
+    pub fn state(
+        &mut self,
+        shard: ShardId,
+        server: usize,
+        applied: Index,
+        digest: u64,
+    ) -> Result<(), Broken> {
+        let digests = &mut self.shards[usize::from(shard.0)].digests;
+        let first = *digests.entry(applied.0).or_insert(digest);
+        match first == digest {
+            true => Ok(()),
+            false => Err(format!(
+                "shard {shard}: the state of server {server} at index {applied} is not what another's was"
+            )),
+        }
+    }
+}
+
+impl Shard {
+    /// The last index that anybody applied.
+    pub fn last(&self) -> Index {
+        Index(self.committed.len() as u64 + 1)
+    }
+
+    /// The last term that somebody led in.
+    pub fn newest_term(&self) -> Term {
+        self.leaders
+            .last_key_value()
+            .map_or(Term(0), |(term, _)| *term)
+    }
+
+    /// Term of the committed entry at an index, from 2 on.
+    pub fn term_of(&self, index: Index) -> Option<Term> {
+        let at = (index.0 as usize).checked_sub(2)?;
+        Some(self.committed.get(at)?.0)
+    }
+
+    /// Whether this command is what is committed at an index, from 2 on.
+    pub fn holds(&self, index: Index, command: &[u8]) -> bool {
+        self.committed[index.0 as usize - 2].1 == Digest::of(command)
+    }
+
+    /// Where a request was decided, if it was.
+    pub fn decided(&self, ticket: u64) -> Option<Index> {
+        let (index, term) = self.proposed.get(&ticket)?;
+        (self.term_of(*index) == Some(*term)).then_some(*index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::{Entry, Message, MessageType};
+
+    use super::*;
+
+    /// An append of one empty entry, 5 of term 3.
+    fn behind(term: u64) -> RaftEnvelope {
+        let mut entry = Entry::default();
+        (entry.index, entry.term) = (5, 3);
+        let mut message = Message::default();
+        message.set_msg_type(MessageType::MsgAppend);
+        (message.index, message.log_term) = (4, term);
+        message.set_entries(vec![entry].into());
+        RaftEnvelope {
+            sent_at: 0,
+            echo: 0,
+            message,
+        }
+    }
+
+    #[test]
+    fn a_term_of_a_shard_has_one_leader() {
+        let mut recorder = Recorder::new(2);
+        let mut leads = |shard, term, server| recorder.leads(ShardId(shard), Term(term), server);
+        for (shard, term, server) in [(0, 2, 0), (0, 2, 0), (0, 3, 1), (1, 2, 1)] {
+            leads(shard, term, server).expect("nobody else leads there");
+        }
+        let broken = leads(0, 2, 1).expect_err("also after a later term has begun");
+        assert!(broken.contains("0 and 1 both lead in term 2"), "{broken}");
+    }
+
+    /// Found by reading: two logs with the same entry and different ones before it went unseen until
+    /// both were applied.
+    #[test]
+    fn an_entry_stands_behind_the_same_one_everywhere() {
+        let mut recorder = Recorder::new(1);
+        let mut sent = |server, term| recorder.sent(ShardId(0), server, &behind(term));
+        sent(0, 2).expect("the first");
+        sent(1, 2).expect("the same");
+        let broken = sent(2, 1).expect_err("another log");
+        assert!(broken.contains("sends another entry 5"), "{broken}");
+    }
+}

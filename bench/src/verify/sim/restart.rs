@@ -1,0 +1,253 @@
+//! How does a server end, and what must be true when it begins again?
+//!
+//! It ends by a power cut, by `kill -9`, by a disk that failed, or in order. Then it starts as in
+//! production: it reads its log, repairs what was damaged, and opens its shards. What it believes is
+//! held against what it has promised before it says a word.
+
+use curia_shard::{Effects, Event, Ticket};
+use wire::{Index, ShardId};
+
+use super::{
+    plan::{MS, TICK_NS},
+    recorder::Broken,
+    server::CLUSTER,
+    world::{Happening, World},
+};
+
+/// What a server says when it stops because a write to its log failed, which is the only reason that a
+/// planted fault can give it.
+const LOG_FAILED: &str = "nothing more is written to this log";
+/// Longest pause before a server is started again that could not start, ns.
+const START_PAUSE_NS_MAX: u64 = 500 * MS;
+
+impl World {
+    /// Everything that waits for an answer of this server will not get one.
+    pub(super) fn hang_up(&mut self, at: usize) {
+        let mut tickets: Vec<Ticket> = self
+            .waiting
+            .iter()
+            .filter(|(_, request)| request.at == at)
+            .map(|(ticket, _)| *ticket)
+            .collect();
+        tickets.sort_unstable();
+        for ticket in tickets {
+            self.waiting.remove(&ticket);
+            self.queue.at(self.now_ns + MS, Happening::CutOff(ticket));
+        }
+        for peer in 0..self.servers.len() {
+            let after_ns = self.time_draw.below(5 * MS);
+            self.queue
+                .at(self.now_ns + after_ns, Happening::Broken(peer, at));
+        }
+    }
+
+    /// The process of a server ends, for so long; what it wrote is in the kernel's hands.
+    pub(super) fn end_process(&mut self, at: usize, for_ns: u64) {
+        self.tell(|| {
+            format!(
+                "the process of server {at} is killed, for {} ms",
+                for_ns / MS
+            )
+        });
+        self.servers[at].kill();
+        self.hang_up(at);
+        self.start_after(at, for_ns);
+    }
+
+    /// A server's power fails, for so long.
+    pub(super) fn crash(&mut self, at: usize, for_ns: u64) {
+        self.tell(|| format!("server {at} loses power for {} ms", for_ns / MS));
+        let draw = &mut self.disk_draw;
+        self.servers[at].lose_power(self.now_ns, &mut || draw.next());
+        self.hang_up(at);
+        self.start_after(at, for_ns);
+    }
+
+    fn start_after(&mut self, at: usize, for_ns: u64) {
+        self.counts.restarts += 1;
+        let boot = self.servers[at].boot;
+        self.queue
+            .at(self.now_ns + for_ns, Happening::Start(at, boot));
+    }
+
+    /// A server said that it cannot go on.
+    pub(super) fn stopped(
+        &mut self,
+        at: usize,
+        why: &str,
+        effects: &mut Effects,
+    ) -> Result<(), Broken> {
+        if !self.servers[at].write_failed || !why.contains(LOG_FAILED) {
+            return Err(format!("server {at} stopped: {why}"));
+        }
+        self.tell(|| format!("server {at} stops: {why}"));
+        let trace = effects.trace.take();
+        *effects = Effects {
+            trace,
+            ..Effects::default()
+        };
+        self.servers[at].kill();
+        self.hang_up(at);
+        let for_ns = self.time_draw.within(MS, 300 * MS);
+        self.start_after(at, for_ns);
+        Ok(())
+    }
+
+    pub(super) fn stopped_in_order(&mut self, at: usize) {
+        self.servers[at].kill();
+        self.hang_up(at);
+        let for_ns = self.time_draw.within(MS, 200 * MS);
+        self.start_after(at, for_ns);
+    }
+
+    /// What was planted kept a server from starting. It says so, and is started again, after a longer
+    /// pause each time: each start reads the whole log.
+    pub(super) fn start_again(&mut self, at: usize) {
+        let server = &mut self.servers[at];
+        let pause_ns = (MS << server.failed_starts.min(9)).min(START_PAUSE_NS_MAX);
+        server.failed_starts += 1;
+        let boot = server.boot;
+        self.queue
+            .at(self.now_ns + pause_ns, Happening::Start(at, boot));
+    }
+
+    pub(super) fn start(&mut self, at: usize, boot: u32) -> Result<(), Broken> {
+        let server = &mut self.servers[at];
+        if server.boot != boot || server.core.is_some() || server.ward.is_some() {
+            return Ok(());
+        }
+        server.begin_start();
+        let (log, recovered) = match self.servers[at].recover(at, &self.plan) {
+            Ok(found) => found,
+            // A planted fault was still to come, or it needs another segment and there is no space.
+            Err(_) if self.servers[at].is_excused() => {
+                self.start_again(at);
+                return Ok(());
+            }
+            Err(why) => return Err(format!("server {at} does not start: {why}")),
+        };
+        self.tell(|| format!("server {at} starts: {recovered:?}"));
+        let to_repair =
+            curia_shard::repair::damaged(&recovered, &super::server::shards(&self.plan));
+        self.promises.started(at, &recovered, &to_repair)?;
+        if self.servers.len() == 1 {
+            // With anything to repair it would have refused.
+            for (shard, found) in &recovered.shards {
+                self.recorder.starts_alone(*shard, found.last_index);
+            }
+        } else if !to_repair.is_empty() {
+            return self.admit(at, log, recovered, None);
+        }
+        self.open(at, log, recovered)
+    }
+
+    /// Opens a log that is whole.
+    pub(super) fn open(
+        &mut self,
+        at: usize,
+        log: curia_wal::Log,
+        mut recovered: curia_wal::Recovered,
+    ) -> Result<(), Broken> {
+        self.promises.opened(at, &log, &self.recorder)?;
+        let replayed = self.note_replayed(at, &log, &recovered)?;
+        let (plan, now_ns) = (&self.plan, self.now_ns);
+        let server = &mut self.servers[at];
+        let boot = server.boot;
+        let opened = match replayed {
+            Ok(()) => server.open(at, plan, now_ns, log, &recovered),
+            Err(why) if !server.was_struck() => {
+                return Err(format!("server {at} does not open: {why}"));
+            }
+            Err(_) => {
+                self.start_again(at);
+                return Ok(());
+            }
+        };
+        if let Err(failed) = opened {
+            let (mut log, why) = *failed;
+            // As in production, what calls a snapshot lost is believed, whatever was planted.
+            let Some(shard) = why.lost_image() else {
+                if server.was_struck() {
+                    self.start_again(at);
+                    return Ok(());
+                }
+                return Err(format!("server {at} does not open: {why}"));
+            };
+            let images = &server.image_disk;
+            match curia_shard::repair::adopt_image(shard, CLUSTER, &mut log, &mut recovered, images)
+            {
+                Ok(true) => {}
+                Ok(false) => return self.admit(at, log, recovered, Some(shard)),
+                Err(why) => return self.repair_failed(at, &why),
+            }
+            self.tell(|| format!("server {at} takes a newer image: {why}"));
+            let clock_ns = self.servers[at].clock_ns(self.now_ns);
+            return match log.flush_blocking(&self.servers[at].log_disk, clock_ns) {
+                Ok(()) => self.open(at, log, recovered),
+                Err(_) if self.servers[at].is_excused() => {
+                    self.start_again(at);
+                    Ok(())
+                }
+                Err(why) => Err(format!("server {at} cannot take a newer image: {why}")),
+            };
+        }
+        let core = self.servers[at].core.as_ref().expect("it was opened");
+        let all: Vec<ShardId> = core.members().map(|(shard, _)| *shard).collect();
+        self.look_at_states(at, &all)?;
+        let tick_ns = self.now_ns + self.time_draw.below(TICK_NS);
+        self.queue.at(tick_ns, Happening::Tick(at, boot));
+        self.post(at, Event::Wake);
+        Ok(())
+    }
+
+    /// Looks at the states of these shards, which have changed.
+    pub(super) fn look_at_states(&mut self, at: usize, changed: &[ShardId]) -> Result<(), Broken> {
+        let core = self.servers[at].core.as_ref().expect("it is up");
+        if let Some(shard) = self.lockers.shard.filter(|shard| changed.contains(shard)) {
+            let history = &self.lockers.history;
+            self.tenure.look(shard, core, self.now_ns, history);
+        }
+        for shard in changed {
+            let member = core.member(*shard).expect("it has changed");
+            // An installed snapshot counts as applied only once its checkpoint is durable.
+            let (index, _) = member.fsm().applied();
+            let digest = member.fsm().digest();
+            self.recorder.state(*shard, at, index, digest)?;
+            self.digest.mix(digest);
+            if self.plan.restore_shard == Some(*shard) {
+                self.restorers.look(index, self.servers[at].rows(*shard))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What a start replays is applied without a turn: the recorder hears here of what nobody has
+    /// applied before, and looks at the state that all of it comes to. The inner error is the disk's.
+    fn note_replayed(
+        &mut self,
+        at: usize,
+        log: &curia_wal::Log,
+        recovered: &curia_wal::Recovered,
+    ) -> Result<Result<(), String>, Broken> {
+        for (shard, found) in &recovered.shards {
+            let commit = found.checkpoint.hard_state.commit.min(found.last_index);
+            let unheard = Index(self.recorder.shard(*shard).last().0 + 1);
+            let mut next = found.first_index.max(unheard);
+            while next <= commit {
+                let disk = &self.servers[at].log_disk;
+                let entries = match log.read_blocking(disk, *shard, next, commit, 1 << 20) {
+                    Ok(entries) => entries,
+                    Err(error) => return Ok(Err(error.to_string())),
+                };
+                let Some(last) = entries.last() else { break };
+                next = Index(last.index.0 + 1);
+                for entry in &entries {
+                    let (index, term) = (entry.index, entry.term);
+                    self.recorder
+                        .applied(*shard, at, index, term, &entry.data)?;
+                }
+            }
+        }
+        Ok(Ok(()))
+    }
+}

@@ -1,0 +1,385 @@
+//! How does one seed go, from its beginning to its verdict?
+//!
+//! *Safety*: operations under faults, while the recorder looks on. *Liveness*: faults stop, and
+//! within [`CALM_NS_MAX`] of virtual time every server must be up, hold the same log and state, and
+//! each shard must take a write. *Verdict*: everything that was acknowledged, refused and read is
+//! held against what the log says.
+
+use curia_fault::{buggify, mutant};
+use curia_shard::Ticket;
+use serde::{Deserialize, Serialize};
+use wire::{Index, ShardId};
+
+use super::{
+    plan::{Fault, MS, Plan, Wish},
+    random::Digest,
+    recorder::Broken,
+    world::{Counts, Happening, World},
+};
+use crate::verify::checker::{Answer, History, indexed, indexed::Place, locks, wgl};
+
+/// Longest time with faults, ns of virtual time: what is left to be asked for is asked in peace.
+pub const TORMENT_NS_MAX: u64 = 12_000 * MS;
+/// How long after the last fault everything must be well, ns of virtual time. Clients have half of it.
+pub const CALM_NS_MAX: u64 = 60_000 * MS;
+/// Between two looks at whether everything is well, ns of virtual time.
+const LOOK_NS: u64 = 10 * MS;
+/// No run ends before a request is answered whose answer is due for so long, ns.
+const LATE_NS: u64 = 100 * MS;
+/// The first of every so many seeds is also read by the complete judge, which takes its time.
+const SEARCHED_EVERY: u64 = 20;
+/// Memory of its search, bytes. This is also what bounds its time: a seed that takes minutes counts as one
+/// that does not end.
+const SEARCH_BYTES_MAX: usize = 8 << 20;
+
+/// What a seed came to.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Outcome {
+    /// Of every event, in order.
+    pub digest: Digest,
+    /// What was counted.
+    pub counts: Counts,
+    /// Operations of clients.
+    pub operations: u64,
+    /// Those that were answered.
+    pub answered: u64,
+}
+
+/// Runs a seed. `Err` says which promise was broken.
+pub fn run(wish: &Wish) -> Result<Outcome, Broken> {
+    let plan = Plan::draw(wish);
+    buggify::arm(plan.seed, &plan.rare);
+    mutant::choose(wish.mutant);
+    let mut world = World::new(plan);
+    let result = world.run();
+    mutant::choose(None);
+    buggify::arm(0, &[]);
+    result.map_err(|broken| {
+        let at_ms = world.now_ns / MS;
+        format!("{broken} (at {at_ms} ms of virtual time)")
+    })
+}
+
+impl World {
+    fn run(&mut self) -> Result<Outcome, Broken> {
+        self.ask_all_shards();
+        while self.now_ns < TORMENT_NS_MAX && !self.clients.are_done(&self.plan) {
+            self.step()?;
+        }
+        self.become_calm();
+        let until_ns = self.now_ns + CALM_NS_MAX;
+        let mut look_ns = 0;
+        let mut asked = false;
+        loop {
+            self.step()?;
+            if self.now_ns < look_ns {
+                continue;
+            }
+            look_ns = self.now_ns + LOOK_NS;
+            if !self.clients.are_done(&self.plan) && self.now_ns < until_ns - CALM_NS_MAX / 2 {
+                continue;
+            }
+            if !asked {
+                asked = true;
+                self.ask_all_shards();
+            } else if self.is_well() {
+                break;
+            } else if self.now_ns > until_ns {
+                return Err(self.unwell());
+            }
+        }
+        self.verdict()
+    }
+
+    /// Faults stop.
+    fn become_calm(&mut self) {
+        self.calm = true;
+        self.calm_ns = Some(self.now_ns);
+        self.network.heal();
+        for at in 0..self.servers.len() {
+            let server = &mut self.servers[at];
+            // Nothing comes between what a turn decided and what is done of it.
+            let until_ns = server.paused_until_ns.min(self.now_ns);
+            server.paused_until_ns = until_ns.max(server.holds_until_ns);
+            server.stalled_until_ns = server.stalled_until_ns.min(self.now_ns);
+            server.log_disk.set_capacity(None);
+            server.image_disk.set_capacity(None);
+            server.is_full = false;
+            server.log_disk.fail_never();
+            server.image_disk.fail_never();
+            if server.turn_is_due {
+                let boot = server.boot;
+                self.queue.at(self.now_ns, Happening::Turn(at, boot));
+            }
+            let (up, boot) = (server.core.is_some(), server.boot);
+            if !up && server.ward.is_none() {
+                self.queue.at(self.now_ns, Happening::Start(at, boot));
+            }
+        }
+    }
+
+    /// All servers are up, hold the same, and everybody was answered.
+    fn is_well(&self) -> bool {
+        let Some(first) = self.servers[0].core.as_ref() else {
+            return false;
+        };
+        self.clients.are_done(&self.plan)
+            && self.overdue().is_none()
+            && self.tenure.alive().is_empty()
+            && self.uninformed().next().is_none()
+            && first.members().all(|(shard, member)| {
+                let last = member.replica().last_index();
+                let mut leaders = 0;
+                let equal = self.servers.iter().all(|server| {
+                    let member = server.core.as_ref().and_then(|core| core.member(*shard));
+                    member.is_some_and(|member| {
+                        let replica = member.replica();
+                        leaders += usize::from(replica.is_leader());
+                        replica.last_index() == last
+                            && replica.applied_index() == last
+                            && member.fsm().applied().0 == last
+                    })
+                });
+                equal && leaders == 1 && self.recorder.shard(*shard).last() == last
+            })
+    }
+
+    /// Shards of which somebody who follows them was not told everything.
+    fn uninformed(&self) -> impl Iterator<Item = u16> {
+        (0..self.plan.shards).filter(move |shard| {
+            let last = self.recorder.shard(ShardId(*shard)).last();
+            !self.readers.know(*shard, last)
+        })
+    }
+
+    /// The first request that should have been answered by now, and the server that it was asked of. One that
+    /// is up answers each (`curia_shard::Event::Request`), also where its client has given up long ago.
+    fn overdue(&self) -> Option<(Ticket, usize)> {
+        let waiting = self.waiting.iter();
+        let late = waiting.filter(|(_, request)| {
+            request.due_ns + LATE_NS < self.now_ns && self.servers[request.at].core.is_some()
+        });
+        late.map(|(ticket, request)| (*ticket, request.at)).min()
+    }
+
+    fn unwell(&self) -> Broken {
+        let mut positions = Vec::new();
+        for (at, server) in self.servers.iter().enumerate() {
+            let Some(core) = &server.core else {
+                positions.push(format!(
+                    "server {at}: down (ward: {})",
+                    server.ward.is_some()
+                ));
+                continue;
+            };
+            for (shard, member) in core.members() {
+                let replica = member.replica();
+                positions.push(format!(
+                    "server {at} shard {shard}: term {} leads {} last {} commit {} applied {} ({})",
+                    replica.term(),
+                    replica.is_leader(),
+                    replica.last_index(),
+                    replica.commit(),
+                    replica.applied_index(),
+                    replica.followers_in_words()
+                ));
+            }
+        }
+        format!(
+            "no liveness: {} s after the last fault the cluster is not well: {}; waiting: {}; sessions that live: {:?}; shards whose followers were not told everything: {:?}; request that is not answered, and its server: {:?}",
+            CALM_NS_MAX / 1000 / MS,
+            positions.join(", "),
+            self.clients.describe(),
+            self.tenure.alive(),
+            self.uninformed().collect::<Vec<_>>(),
+            self.overdue()
+        )
+    }
+
+    /// Lets the linear-time judge read a shard's history, with the places that the log tells of, and
+    /// holds every server's state against the one that it comes to.
+    fn judge(&mut self, shard: u16) -> Result<(), Broken> {
+        let recorded = self.recorder.shard(ShardId(shard));
+        let history = &self.clients.histories[usize::from(shard)];
+        let mut places = vec![Place::Never; history.operations.len()];
+        let tickets = self.clients.tickets_of.iter();
+        for (_, operation, ticket) in tickets.filter(|(of, ..)| *of == shard) {
+            if let Some(index) = recorded.decided(ticket.0) {
+                if places[*operation] != Place::Never {
+                    return Err(format!("operation {operation} was carried out twice"));
+                }
+                places[*operation] = Place::At(index.0);
+            }
+        }
+        let judged = indexed::judge(history, &places)
+            .map_err(|impossible| format!("shard {shard}: {impossible}"))?;
+        self.counts.judged += judged.judged as u64;
+        if self.plan.seed % SEARCHED_EVERY == 1 {
+            let verdict = search(history, &places);
+            if let Some(why) = verdict.violations.first() {
+                return Err(format!("shard {shard}: {why}"));
+            }
+            self.counts.searched += verdict.objects as u64;
+            self.counts.undecided += verdict.undecided.len() as u64;
+        }
+        let versions = &judged.versions;
+        self.counts.reads += self.readers.judge(shard, history, versions)?;
+        let servers = self.servers.iter().enumerate();
+        for (at, server) in servers {
+            let rows = server.rows(ShardId(shard));
+            if let Some(difference) = indexed::difference(&judged.model, &rows) {
+                return Err(format!("shard {shard}: server {at}: {difference}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Both judges of sessions and locks, where clocks do not jump.
+    fn judge_locks(&mut self) -> Result<(), Broken> {
+        let (Some(shard), false) = (self.lockers.shard, self.plan.has(Fault::ClockJump)) else {
+            return Ok(());
+        };
+        let lockers = &self.lockers;
+        let told = locks::judge(&lockers.history).map_err(|why| format!("locks: {why}"))?;
+        let recorded = self.recorder.shard(shard);
+        let decided = |ticket: curia_shard::Ticket| recorded.decided(ticket.0);
+        let calm_ns = self.calm_ns.filter(|_| self.plan.keeps_time());
+        let held = self
+            .tenure
+            .judge(&lockers.history, &lockers.tickets, decided, calm_ns)?;
+        self.counts.locks += told as u64 + held;
+        Ok(())
+    }
+
+    fn verdict(&mut self) -> Result<Outcome, Broken> {
+        let decided = |shard: u16, ticket: curia_shard::Ticket| -> Option<Index> {
+            self.recorder.shard(ShardId(shard)).decided(ticket.0)
+        };
+        let refused = self
+            .clients
+            .broken_refusal(|shard, ticket| decided(shard, ticket).is_some());
+        if let Some((shard, ticket)) = refused {
+            return Err(format!(
+                "shard {shard}: request {} was refused as if nothing had happened, and is in the log at {:?}",
+                ticket.0,
+                decided(shard, ticket)
+            ));
+        }
+        for shard in 0..self.plan.shards {
+            self.judge(shard)?;
+        }
+        self.judge_locks()?;
+        if let Some(shard) = self.plan.restore_shard {
+            self.counts.restores = self.restorers.judge(self.recorder.shard(shard))?;
+        }
+        self.counts.faults = self.nemesis.strikes + self.network.lost;
+        self.counts.virtual_ns = self.now_ns;
+        let operations = self.clients.histories.iter().flat_map(|h| &h.operations);
+        let answered = operations.filter(|op| op.answer.is_some()).count() as u64;
+        Ok(Outcome {
+            digest: self.digest,
+            counts: self.counts,
+            operations: self.clients.called(),
+            answered,
+        })
+    }
+}
+
+/// Lets the complete judge read a history. It finds the places of operations by itself, and is told only
+/// which of those without an answer never took place: each of them would double what there is to search.
+fn search(history: &History, places: &[Place]) -> wgl::Verdict {
+    let mut history = history.clone();
+    for (operation, place) in history.operations.iter_mut().zip(places) {
+        if operation.answer.is_none() && *place == Place::Never {
+            operation.answer = Some((operation.called_ns, Answer::Refused));
+        }
+    }
+    let rules = wgl::Rules {
+        memory_bytes_max: SEARCH_BYTES_MAX,
+        ..wgl::Rules::default()
+    };
+    wgl::judge(&history, &rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::world::Unanswered, *};
+    use crate::verify::checker::{Call, Operation, Step};
+
+    /// Found by reading: whoever was never answered gave up after a while, and that was all.
+    #[test]
+    fn a_request_that_nobody_answers_is_noticed() {
+        let plan = Plan {
+            reads: false,
+            ..Plan::draw(&Wish::in_peace(1, 5, 1))
+        };
+        let mut world = World::new(plan);
+        world.run().expect("nothing is wrong");
+        assert!(world.is_well());
+        let due_ns = world.now_ns;
+        let forgotten = Unanswered { at: 0, due_ns };
+        world.waiting.insert(Ticket(u64::MAX), forgotten);
+        assert!(world.is_well(), "it is not late yet");
+        world.now_ns += LATE_NS + 1;
+        assert_eq!(world.overdue(), Some((Ticket(u64::MAX), 0)));
+        assert!(!world.is_well());
+    }
+
+    /// Found by reading: the complete judge read the histories of real servers only.
+    #[test]
+    fn the_complete_judge_reads_what_a_seed_has_left() {
+        let outcome = run(&Wish::of(1, 50)).expect("nothing is wrong");
+        assert!(outcome.counts.searched > 0, "{:?}", outcome.counts);
+        let write = |value: &str, answer| Operation {
+            client: 1,
+            call: Call::Step(Step::Set {
+                key: "k".to_owned(),
+                value: value.to_owned(),
+            }),
+            called_ns: 10,
+            answer,
+        };
+        let read = Operation {
+            call: Call::Get {
+                key: "k".to_owned(),
+            },
+            called_ns: 30,
+            answer: Some((40, Answer::Row(None, 2))),
+            ..write("", None)
+        };
+        let lost = write("lost", None);
+        let done = write("done", Some((20, Answer::Done { ok: true, index: 2 })));
+        let verdict = |first: Operation, place| {
+            let operations = vec![first, read.clone()];
+            search(&History { operations }, &[place, Place::Never])
+        };
+        assert!(verdict(lost, Place::Never).is_clean());
+        assert_eq!(verdict(done, Place::At(2)).violations.len(), 1);
+    }
+
+    /// A failure that was planted in the disk of snapshots struck during a repair. The server stopped, as it should,
+    /// and that was taken for a broken promise.
+    #[test]
+    fn a_repair_may_stop_for_a_planted_failure() {
+        for seed in [13_275, 15_332] {
+            run(&Wish::of(seed, 1000)).expect("it is started again");
+        }
+    }
+
+    /// The atlas let a write be lost that nothing named durable yet, which no log can tell from a torn one.
+    #[test]
+    fn writes_that_nothing_names_are_spared() {
+        for seed in [36_108, 52_625, 64_282] {
+            run(&Wish::of(seed, 1000)).expect("nothing is lost");
+        }
+    }
+
+    /// A lone server lost a term with a request that it had not answered, and began the same term anew. An entry of
+    /// its own came to stand in the request's place, and the judge missed the request in the state.
+    #[test]
+    fn what_a_lone_server_lost_unanswered_never_happened() {
+        for seed in [26_219, 28_237] {
+            run(&Wish::of(seed, 1000)).expect("nothing is wrong");
+        }
+    }
+}

@@ -1,0 +1,822 @@
+//! How do servers, network, disks and clients go through virtual time together?
+//!
+//! One thread and one queue of happenings. A server's turn takes whatever has reached its inbox, as
+//! the production executor does, and its effects become happenings again: a message arrives, a disk
+//! answers, a client hears. Nothing but the queue and the draws decides what comes next.
+
+use std::{collections::BTreeMap, hash::Hash, mem};
+
+use ahash::AHashMap;
+use curia_io::{FileOp, LogOp};
+use curia_shard::{Answered, Core, Effects, Event, Request, Ticket, Trace, Transfer};
+use raft::eraftpb::MessageType;
+use serde::{Deserialize, Serialize};
+use wire::{EntriesFetch, RaftEnvelope, ServerId, ShardId, Term};
+
+use super::{
+    checks::Checks,
+    clients::Clients,
+    frames::Frames,
+    leases::Leases,
+    lockers::Lockers,
+    nemesis::Nemesis,
+    network::Network,
+    plan::{Fault, MS, Plan, SHARDS_MAX, TICK_NS},
+    queue::Queue,
+    raft_checks::Promises,
+    random::{Digest, Draw},
+    readers::Readers,
+    recorder::{Broken, Recorder},
+    restorers::{RESTORERS, Restorers},
+    server::{Server, Writing, begin, place_at, place_of, raft_id},
+    session_checks::Tenure,
+};
+
+/// What travels between servers.
+#[derive(Debug)]
+pub enum Parcel {
+    /// Raft messages of one turn.
+    Raft(Vec<RaftEnvelope>),
+    /// A piece of a snapshot, or a question or answer about entries.
+    Transfer(Transfer),
+    /// A damaged server asks for entries.
+    EntriesFetch(EntriesFetch),
+}
+
+/// What happens, as the digest of a run knows it: which kind, and of messages what they say.
+fn kind(what: &Happening) -> u64 {
+    let mut digest = Digest::default();
+    mem::discriminant(what).hash(&mut digest);
+    if let Happening::Arrive {
+        from,
+        to,
+        parcel: Parcel::Raft(envelopes),
+        ..
+    } = what
+    {
+        digest.mix((from << 8 | to) as u64);
+        for envelope in envelopes {
+            let message = &envelope.message;
+            digest.mix(message.msg_type as u64);
+            digest.mix(message.term);
+            digest.mix(message.index);
+        }
+    }
+    digest.0
+}
+
+/// What can happen.
+pub enum Happening {
+    /// Something arrives at a server.
+    Arrive {
+        /// From whom.
+        from: usize,
+        /// At whom.
+        to: usize,
+        /// Which start of the receiver it was sent to.
+        boot: u32,
+        /// Of which shard.
+        shard: ShardId,
+        /// What.
+        parcel: Parcel,
+    },
+    /// A write to a log ends.
+    Written(usize, u32, Writing),
+    /// Another operation on a log is carried out.
+    Logged(usize, u32, LogOp),
+    /// An operation on snapshots is carried out.
+    Filed(usize, u32, FileOp),
+    /// A tick of a server's timer.
+    Tick(usize, u32),
+    /// A server takes its inbox.
+    Turn(usize, u32),
+    /// A server that stood still does what its last turn decided.
+    Perform(usize, u32, Box<Effects>),
+    /// A server has nothing to do.
+    Rest(usize, u32),
+    /// A connection to a peer breaks: (at, peer).
+    Broken(usize, usize),
+    /// A server starts.
+    Start(usize, u32),
+    /// A server that repairs its log asks again.
+    Round(usize, u32),
+    /// A client asks for its next thing.
+    Call(usize),
+    /// A locker does.
+    Lock(usize),
+    /// A reader does.
+    Read(usize),
+    /// A restorer does.
+    Restore(usize),
+    /// A client asks again for what was refused.
+    Again(u64),
+    /// A request reaches a server.
+    Asked(usize, u32, Ticket, ShardId, Box<Request>),
+    /// An answer reaches its client.
+    Heard(Box<Answered>),
+    /// The connection broke before the answer came.
+    CutOff(Ticket),
+    /// A client waits no longer.
+    GiveUp(u64),
+    /// The nemesis strikes.
+    Strike,
+    /// What the nemesis did ends.
+    Relent(u64),
+}
+
+/// What was counted. Records of earlier builds lack what was not counted then.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    /// Happenings.
+    pub events: u64,
+    /// Turns of servers.
+    pub turns: u64,
+    /// Faults: those of the nemesis, and messages that did not arrive.
+    pub faults: u64,
+    /// Starts after a crash.
+    pub restarts: u64,
+    /// Snapshots that replaced a state.
+    pub installs: u64,
+    /// Repairs of damaged logs.
+    pub repairs: u64,
+    /// Those that began while another server repaired itself.
+    pub repairs_at_once: u64,
+    /// Those with which a majority was under repair.
+    pub repairs_of_most: u64,
+    /// Sectors that rotted on servers that are not forsaken.
+    pub rotted: u64,
+    /// Archives that were restored.
+    pub restores: u64,
+    /// Repairs for a snapshot that was lost, where none lay beside it that would do.
+    pub images_lost: u64,
+    /// Answers that were held against the model or against time.
+    pub judged: u64,
+    /// Ends of sessions and changes of holders that were held against time.
+    pub locks: u64,
+    /// Listings and changes that were held against the log.
+    pub reads: u64,
+    /// Objects that the complete judge went through.
+    pub searched: u64,
+    /// Those of which it could not say within its bounds.
+    pub undecided: u64,
+    /// Virtual time, ns.
+    pub virtual_ns: u64,
+}
+
+impl Counts {
+    /// Both together.
+    pub fn add(&mut self, other: &Self) {
+        self.events += other.events;
+        self.turns += other.turns;
+        self.faults += other.faults;
+        self.restarts += other.restarts;
+        self.installs += other.installs;
+        self.repairs += other.repairs;
+        self.repairs_at_once += other.repairs_at_once;
+        self.repairs_of_most += other.repairs_of_most;
+        self.rotted += other.rotted;
+        self.restores += other.restores;
+        self.images_lost += other.images_lost;
+        self.judged += other.judged;
+        self.locks += other.locks;
+        self.reads += other.reads;
+        self.searched += other.searched;
+        self.undecided += other.undecided;
+        self.virtual_ns += other.virtual_ns;
+    }
+}
+
+/// A request that waits for its answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Unanswered {
+    /// Of which server it was asked.
+    pub at: usize,
+    /// Until when it may wait for a change, ns; without that, when it was asked.
+    pub due_ns: u64,
+}
+
+/// Everything.
+pub struct World {
+    pub(super) plan: Plan,
+    pub(super) now_ns: u64,
+    pub(super) queue: Queue<Happening>,
+    pub(super) servers: Vec<Server>,
+    pub(super) network: Network,
+    pub(super) clients: Clients,
+    pub(super) nemesis: Nemesis,
+    pub(super) recorder: Recorder,
+    pub(super) checks: Checks,
+    pub(super) promises: Promises,
+    pub(super) leases: Leases,
+    pub(super) lockers: Lockers,
+    pub(super) tenure: Tenure,
+    pub(super) readers: Readers,
+    pub(super) restorers: Restorers,
+    pub(super) disk_draw: Draw,
+    pub(super) time_draw: Draw,
+    pub(super) digest: Digest,
+    pub(super) counts: Counts,
+    /// Requests that wait for their answers.
+    pub(super) waiting: AHashMap<Ticket, Unanswered>,
+    frames: Frames,
+    /// When the last message of each link arrives.
+    arrivals: Vec<u64>,
+    /// What each server has answered each leader last: (from, to, shard). Only where there are ghosts.
+    said: BTreeMap<(usize, usize, ShardId), RaftEnvelope>,
+    /// Empty effects for the next turn, with the room that earlier ones have taken.
+    spare: Option<Box<Effects>>,
+    /// Faults have stopped.
+    pub(super) calm: bool,
+    /// When they did.
+    pub(super) calm_ns: Option<u64>,
+}
+
+impl World {
+    /// A cluster that was just formed and starts now.
+    pub fn new(plan: Plan) -> Self {
+        let mut time_draw = Draw::new(plan.seed, 3);
+        let servers: Vec<Server> = (0..plan.servers)
+            .map(|at| {
+                let clock_ns = time_draw.within(1, 1_000_000 * MS);
+                Server::new(at, &plan, clock_ns)
+            })
+            .collect();
+        let mut world = Self {
+            now_ns: 0,
+            queue: Queue::default(),
+            network: Network::new(&plan),
+            clients: Clients::new(&plan),
+            nemesis: Nemesis::new(&plan),
+            recorder: Recorder::new(plan.all_shards()),
+            checks: Checks::new(&plan),
+            promises: Promises::new(&plan),
+            leases: Leases::new(&plan),
+            lockers: Lockers::new(&plan),
+            tenure: Tenure::default(),
+            readers: Readers::new(&plan),
+            restorers: Restorers::new(&plan),
+            disk_draw: Draw::new(plan.seed, 4),
+            digest: Digest(plan.seed),
+            counts: Counts::default(),
+            waiting: AHashMap::new(),
+            frames: Frames::new(plan.seed),
+            arrivals: vec![0; plan.servers * plan.servers],
+            said: BTreeMap::new(),
+            spare: None,
+            calm: false,
+            calm_ns: None,
+            servers,
+            time_draw,
+            plan,
+        };
+        for at in 0..world.servers.len() {
+            world.servers[at].boot = 1;
+            world.queue.at(0, Happening::Start(at, 1));
+        }
+        for client in 0..world.clients.len() {
+            let at_ns = world.time_draw.below(100 * MS);
+            world.queue.at(at_ns, Happening::Call(client));
+        }
+        for (locker, at_ns) in world.lockers.begin_ns().into_iter().enumerate() {
+            world.queue.at(at_ns, Happening::Lock(locker));
+        }
+        for reader in 0..world.readers.len() {
+            world.queue.at(200 * MS, Happening::Read(reader));
+        }
+        for restorer in 0..RESTORERS {
+            world.queue.at(
+                (100 + 150 * restorer as u64) * MS,
+                Happening::Restore(restorer),
+            );
+        }
+        world.queue.at(200 * MS, Happening::Strike);
+        world
+    }
+
+    /// Says what goes on, where somebody wants to know.
+    pub(super) fn tell(&self, what: impl FnOnce() -> String) {
+        if self.plan.tell {
+            let at_us = self.now_ns / 1000;
+            eprintln!("{:6}.{:03} ms  {}", at_us / 1000, at_us % 1000, what());
+        }
+    }
+
+    /// Lets the next thing happen.
+    pub fn step(&mut self) -> Result<(), Broken> {
+        let (at_ns, what) = self.queue.next().expect("servers tick for ever");
+        self.now_ns = at_ns;
+        self.counts.events += 1;
+        self.digest.mix(at_ns);
+        self.happen(what)
+    }
+
+    fn happen(&mut self, what: Happening) -> Result<(), Broken> {
+        self.digest.mix(kind(&what));
+        match what {
+            Happening::Arrive {
+                from,
+                to,
+                boot,
+                shard,
+                parcel,
+            } => self.arrive(from, to, boot, shard, parcel)?,
+            Happening::Written(at, boot, writing) if self.is_up(at, boot) => {
+                let done = self.servers[at].log_disk.finish(writing);
+                let written = done.result.is_ok();
+                self.servers[at].pasts.complete(done.token, written);
+                self.post(at, Event::Log(done));
+            }
+            Happening::Logged(at, boot, op) if self.is_up(at, boot) => {
+                let done = self.servers[at].log_disk.execute(op);
+                self.post(at, Event::Log(done));
+            }
+            Happening::Filed(at, boot, op) if self.is_up(at, boot) => {
+                let done = self.servers[at].image_disk.execute_file(op);
+                self.post(at, Event::File(done));
+            }
+            Happening::Tick(at, boot) if self.is_up(at, boot) => {
+                // A timer of its own clock, a little late.
+                let ppm = self.plan.drift_ppm[at];
+                let period = (TICK_NS as i64 * 1_000_000 / (1_000_000 + ppm)) as u64;
+                let late = self.time_draw.below(MS / 4);
+                let next = self.now_ns + period + late;
+                self.queue.at(next, Happening::Tick(at, boot));
+                self.check_bounds(at)?;
+                if self.servers[at].paused_until_ns <= self.now_ns {
+                    let core = self.servers[at].core.as_ref().expect("it is up");
+                    self.leases.ticked(at, core)?;
+                }
+                self.post(at, Event::Wake);
+            }
+            Happening::Turn(at, boot) if self.is_up(at, boot) => self.turn(at)?,
+            Happening::Perform(at, boot, mut effects) if self.is_up(at, boot) => {
+                self.perform(at, &mut effects)?;
+            }
+            Happening::Rest(at, boot)
+                if self.is_up(at, boot) && self.servers[at].inbox.is_empty() =>
+            {
+                // An earlier rest may have told it.
+                let core = self.servers[at].core.as_ref();
+                if core.is_some_and(Core::has_commit_to_tell) {
+                    self.post(at, Event::Rest);
+                }
+            }
+            Happening::Broken(at, peer) => {
+                let server = raft_id(peer);
+                if self.servers[at].core.is_some() {
+                    self.post(at, Event::PeerDown { server });
+                }
+            }
+            Happening::Start(at, boot) => self.start(at, boot)?,
+            Happening::Round(at, boot) if self.servers[at].boot == boot => self.round(at)?,
+            Happening::Call(client) => self.call(client),
+            Happening::Lock(locker) => self.lock(locker),
+            Happening::Read(reader) => self.read(reader),
+            Happening::Restore(restorer) => self.restore(restorer),
+            Happening::Again(asking) => self.ask(asking),
+            Happening::Asked(at, boot, ticket, shard, request) => {
+                if self.is_up(at, boot) {
+                    let newest = self.recorder.shard(shard).newest_term();
+                    let clock_ns = self.servers[at].clock_ns(self.now_ns);
+                    self.checks.arrived(ticket, newest, clock_ns);
+                    let request = *request;
+                    self.post(
+                        at,
+                        Event::Request {
+                            ticket,
+                            shard,
+                            request,
+                        },
+                    );
+                } else {
+                    // Nobody was there to take it.
+                    self.waiting.remove(&ticket);
+                    self.queue.at(self.now_ns + MS, Happening::CutOff(ticket));
+                }
+            }
+            Happening::Heard(answered) => self.heard(*answered)?,
+            Happening::CutOff(ticket) => self.cut_off(ticket)?,
+            Happening::GiveUp(asking) => self.give_up(asking)?,
+            Happening::Strike => self.strike(),
+            Happening::Relent(no) => self.relent(no),
+            // Of an earlier start.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// What is bounded keeps to its bound.
+    fn check_bounds(&self, at: usize) -> Result<(), Broken> {
+        let limits = &self.plan.limits;
+        let core = self.servers[at].core.as_ref().expect("it is up");
+        // What a turn brings is written if there was space before it, and a follower that stood still may be
+        // brought all that its leader's log holds. Votes and checkpoints get their segments also beyond that;
+        // one is being filled then, and one prepared.
+        let most = 2 * (limits.log_bytes_max + limits.segment_bytes);
+        let keeps = |what: &str, bytes: u64, most: u64| match bytes <= most {
+            true => Ok(()),
+            false => Err(format!(
+                "server {at}: {what} takes {bytes} bytes, and may take {most}"
+            )),
+        };
+        keeps("the log", core.log_stats().disk_bytes, most)?;
+        for member in core.members().map(|(_, member)| member) {
+            let most = limits.history_bytes_max as u64;
+            keeps("a watch history", member.history().bytes() as u64, most)?;
+            // Entries that are not applied yet stay in memory, however many they are.
+            let replica = member.replica();
+            if replica.applied_index() == replica.last_index() {
+                let bytes = replica.store().cache_bytes() as u64;
+                keeps("an entry cache", bytes, limits.cache_bytes_max as u64)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a server runs, and is the same start as was meant.
+    fn is_up(&self, at: usize, boot: u32) -> bool {
+        self.servers[at].boot == boot && self.servers[at].core.is_some()
+    }
+
+    /// Something happened to a server: it takes it with its next turn.
+    pub(super) fn post(&mut self, at: usize, event: Event) {
+        let server = &mut self.servers[at];
+        server.inbox.push(event);
+        if !server.turn_is_due {
+            server.turn_is_due = true;
+            let wake_ns = self.time_draw.below(60_000);
+            let at_ns = (self.now_ns + wake_ns).max(server.paused_until_ns);
+            let boot = server.boot;
+            self.queue.at(at_ns, Happening::Turn(at, boot));
+        }
+    }
+
+    fn arrive(
+        &mut self,
+        from: usize,
+        to: usize,
+        boot: u32,
+        shard: ShardId,
+        parcel: Parcel,
+    ) -> Result<(), Broken> {
+        self.frames.check(&parcel)?;
+        let up = self.servers[to].core.is_some();
+        // A message belongs to a connection, which ends with the process; a ghost does not.
+        let meant = self.servers[to].boot == boot || self.plan.has(Fault::Ghosts);
+        if !meant || !self.network.is_open(from, to) {
+            return Ok(());
+        }
+        let from = raft_id(from);
+        if !up {
+            return self.arrive_at_patient(from, to, shard, parcel);
+        }
+        let event = match parcel {
+            Parcel::Raft(messages) => {
+                self.leases.arrived(shard, place_of(from), to, &messages);
+                Event::Peer {
+                    from,
+                    shard,
+                    messages,
+                }
+            }
+            Parcel::EntriesFetch(fetch) => Event::EntriesFetch { from, shard, fetch },
+            Parcel::Transfer(Transfer::ImageFetch(fetch)) => {
+                Event::ImageFetch { from, shard, fetch }
+            }
+            Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => Event::ImageChunk {
+                from,
+                shard,
+                chunk,
+                bytes,
+            },
+            Parcel::Transfer(Transfer::EntriesChunk(chunk)) => {
+                Event::EntriesChunk { from, shard, chunk }
+            }
+        };
+        self.post(to, event);
+        Ok(())
+    }
+
+    fn turn(&mut self, at: usize) -> Result<(), Broken> {
+        let server = &mut self.servers[at];
+        if server.paused_until_ns > self.now_ns {
+            let boot = server.boot;
+            let until = server.paused_until_ns;
+            self.queue.at(until, Happening::Turn(at, boot));
+            return Ok(());
+        }
+        server.turn_is_due = false;
+        server.pasts.turn();
+        let clock_ns = server.clock_ns(self.now_ns);
+        let mut effects = self.spare.take().unwrap_or_else(|| {
+            Box::new(Effects {
+                trace: Some(Box::new(Trace::default())),
+                ..Effects::default()
+            })
+        });
+        let core = server.core.as_mut().expect("it is up");
+        core.turn(clock_ns, &mut server.inbox, &mut effects);
+        self.counts.turns += 1;
+        self.look_on(at, &mut effects)?;
+        let pause = match self.calm {
+            false => self.nemesis.pause_within_turn(&self.plan),
+            true => None,
+        };
+        if let Some(pause_ns) = pause {
+            // The process stands still between what it decided and what it does.
+            let until = self.now_ns + pause_ns;
+            self.servers[at].paused_until_ns = until;
+            self.servers[at].holds_until_ns = until;
+            let boot = self.servers[at].boot;
+            self.queue.at(until, Happening::Perform(at, boot, effects));
+        } else {
+            self.perform(at, &mut effects)?;
+            self.spare = Some(effects);
+        }
+        Ok(())
+    }
+
+    /// Lets the recorder see what a turn did.
+    fn look_on(&mut self, at: usize, effects: &mut Effects) -> Result<(), Broken> {
+        let trace = effects.trace.as_mut().expect("it was asked for");
+        let installed = !trace.installed.is_empty();
+        // A state changes when something is applied, and looking at it takes longer than most turns.
+        let applied = trace.applied.iter().map(|(shard, ..)| *shard);
+        let mut changed: Vec<ShardId> = applied
+            .chain(trace.installed.iter().map(|(shard, _)| *shard))
+            .collect();
+        changed.sort_unstable();
+        changed.dedup();
+        self.counts.installs += trace.installed.len() as u64;
+        self.recorder.turned(at, trace)?;
+        self.check(at, effects, &changed, installed)?;
+        let clock_ns = self.servers[at].clock_ns(self.now_ns);
+        let core = self.servers[at].core.as_ref().expect("it is up");
+        let (mut led, mut elected) = ([None; SHARDS_MAX], Vec::new());
+        for (shard, member) in core.members() {
+            let replica = member.replica();
+            let applied = replica.applied_index();
+            if replica.is_leader() {
+                led[usize::from(shard.0)] = Some(*shard);
+                if replica.term() > self.recorder.shard(*shard).newest_term() {
+                    elected.push((*shard, replica.term()));
+                }
+                self.recorder.leads(*shard, replica.term(), at)?;
+                let newest = self.recorder.shard(*shard).newest_term();
+                self.leases.leads(*shard, at, replica, clock_ns, newest)?;
+            } else {
+                let boot = self.servers[at].boot;
+                self.leases.follows(*shard, at, boot, replica);
+            }
+            if !replica.store().fetched_is_current() {
+                return Err(format!(
+                    "shard {shard}: server {at} keeps entries for its followers that are no longer in its log"
+                ));
+            }
+            self.digest
+                .mix(applied.0 ^ replica.term().0 << 40 ^ replica.commit().0 << 20);
+        }
+        if !changed.is_empty() {
+            self.look_at_states(at, &changed)?;
+        }
+        for shard in led.into_iter().flatten() {
+            self.try_commit(shard, at)?;
+        }
+        if self.plan.has(Fault::Ghosts) && !self.calm {
+            for (shard, term) in elected {
+                self.haunt(at, shard, term);
+            }
+            self.remember_answers(at, effects);
+        }
+        for (_, shard, envelope) in &effects.raft {
+            self.recorder.sent(*shard, at, envelope)?;
+            self.promises.sent(*shard, at, envelope)?;
+            self.leases
+                .sent(*shard, at, &self.servers[at], self.now_ns, envelope)?;
+            let core = self.servers[at].core.as_ref().expect("it is up");
+            let replica = core.member(*shard).expect("of this shard").replica();
+            let message = &envelope.message;
+            self.promises
+                .acknowledged(*shard, at, message, replica, &self.recorder);
+            self.try_power_cut(*shard, at, envelope)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps what a server answers to leaders that asked it to confirm them.
+    fn remember_answers(&mut self, at: usize, effects: &Effects) {
+        for (to, shard, envelope) in &effects.raft {
+            let kind = envelope.message.get_msg_type();
+            let answers = matches!(
+                kind,
+                MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
+            );
+            if answers && envelope.echo != 0 {
+                let link = (at, place_of(*to), *shard);
+                self.said.insert(link, envelope.clone());
+            }
+        }
+    }
+
+    /// A server was elected, and now hears once more what it was answered when it led before.
+    fn haunt(&mut self, at: usize, shard: ShardId, term: Term) {
+        for from in 0..self.servers.len() {
+            let old = self.said.get(&(from, at, shard));
+            let Some(old) = old.filter(|old| old.message.term < term.0) else {
+                continue;
+            };
+            let ghost = Happening::Arrive {
+                from,
+                to: at,
+                boot: self.servers[at].boot,
+                shard,
+                parcel: Parcel::Raft(vec![old.clone()]),
+            };
+            self.queue.at(self.now_ns, ghost);
+        }
+    }
+
+    fn perform(&mut self, at: usize, effects: &mut Effects) -> Result<(), Broken> {
+        if let Some(why) = effects.fatal.take() {
+            return self.stopped(at, &why, effects);
+        }
+        for notice in effects.notices.drain(..) {
+            self.tell(|| format!("server {at}: {notice:?}"));
+        }
+        self.send_raft(at, effects);
+        for (to, shard, transfer) in effects.transfers.drain(..) {
+            self.send(at, to, shard, Parcel::Transfer(transfer));
+        }
+        self.submit(at, effects);
+        self.answer(at, effects)?;
+        let server = &self.servers[at];
+        let boot = server.boot;
+        let core = server.core.as_ref().expect("it is up");
+        if core.has_commit_to_tell() {
+            let rest_ns = self.time_draw.within(MS / 20, MS);
+            self.queue
+                .at(self.now_ns + rest_ns, Happening::Rest(at, boot));
+        }
+        if server.stopping && core.is_shut_down() {
+            self.stopped_in_order(at);
+        } else if mem::take(&mut effects.again) {
+            self.post(at, Event::Wake);
+        }
+        Ok(())
+    }
+
+    /// One parcel per peer and shard, with all its messages of this turn. Those to one peer share their
+    /// way, as in production they leave in one flush; but each message goes on its own where they may
+    /// overtake each other.
+    fn send_raft(&mut self, at: usize, effects: &mut Effects) {
+        let apart = self.network.reorders();
+        let mut flushed = None;
+        let mut raft = mem::take(&mut effects.raft);
+        raft.sort_by_key(|(to, shard, _)| (*to, *shard));
+        let mut messages = raft.drain(..).peekable();
+        while let Some((to, shard, first)) = messages.next() {
+            let mut batch = vec![first];
+            while !apart
+                && let Some((_, _, next)) = messages.next_if(|(t, s, _)| (*t, *s) == (to, shard))
+            {
+                batch.push(next);
+            }
+            let ways = match flushed {
+                Some((peer, ways)) if peer == to && !apart => ways,
+                _ => self.network.ways(at, place_of(to)),
+            };
+            flushed = Some((to, ways));
+            self.send_by(ways, at, place_of(to), shard, Parcel::Raft(batch));
+        }
+        drop(messages);
+        effects.raft = raft;
+    }
+
+    /// Sends something to a server.
+    pub(super) fn send(&mut self, from: usize, to: ServerId, shard: ShardId, parcel: Parcel) {
+        let to = place_of(to);
+        if to < self.servers.len() {
+            let ways = self.network.ways(from, to);
+            self.send_by(ways, from, to, shard, parcel);
+        }
+    }
+
+    /// Sends it by these [`ways`](Network::ways).
+    fn send_by(
+        &mut self,
+        [first, again]: [Option<u64>; 2],
+        from: usize,
+        to: usize,
+        shard: ShardId,
+        parcel: Parcel,
+    ) {
+        let boot = self.servers[to].boot;
+        if let (Some(way_ns), Parcel::Raft(messages)) = (again, &parcel) {
+            let parcel = Parcel::Raft(messages.clone());
+            self.deliver(from, to, boot, shard, way_ns, parcel);
+        }
+        match first {
+            Some(way_ns) => self.deliver(from, to, boot, shard, way_ns, parcel),
+            None => self.network.lost += 1,
+        }
+    }
+
+    fn deliver(
+        &mut self,
+        from: usize,
+        to: usize,
+        boot: u32,
+        shard: ShardId,
+        way_ns: u64,
+        parcel: Parcel,
+    ) {
+        let link = from * self.servers.len() + to;
+        let mut at_ns = self.now_ns + way_ns;
+        if !self.network.reorders() {
+            at_ns = at_ns.max(self.arrivals[link]);
+            self.arrivals[link] = at_ns;
+        }
+        self.queue.at(
+            at_ns,
+            Happening::Arrive {
+                from,
+                to,
+                boot,
+                shard,
+                parcel,
+            },
+        );
+    }
+
+    /// Gives the disks their work.
+    fn submit(&mut self, at: usize, effects: &mut Effects) {
+        let remembers = self.plan.forsakes();
+        for op in effects.log.drain(..) {
+            let takes_ns = self.disk_time();
+            let server = &mut self.servers[at];
+            let ready_ns = self.now_ns.max(server.stalled_until_ns) + takes_ns;
+            let boot = server.boot;
+            let happening = match op {
+                LogOp::Write { .. } => {
+                    if remembers {
+                        server.remember(&op);
+                    }
+                    Happening::Written(at, boot, server.write(op))
+                }
+                LogOp::Read { .. } => Happening::Logged(at, boot, op),
+                // Background work may be carried out long before its answer is heard, or after.
+                other if self.disk_draw.chance(500) => {
+                    Happening::Written(at, boot, begin(&server.log_disk, other))
+                }
+                other => Happening::Logged(at, boot, other),
+            };
+            self.queue.at(ready_ns, happening);
+        }
+        for op in effects.files.drain(..) {
+            let takes_ns = self.disk_time();
+            let server = &mut self.servers[at];
+            // The lane does one thing after the other.
+            let from_ns = self.now_ns.max(server.lane_free_ns);
+            let ready_ns = from_ns.max(server.stalled_until_ns) + takes_ns;
+            server.lane_free_ns = ready_ns;
+            let boot = server.boot;
+            self.queue.at(ready_ns, Happening::Filed(at, boot, op));
+        }
+    }
+
+    fn disk_time(&mut self) -> u64 {
+        let most = match self.calm {
+            true => self.plan.write_ns_max.min(MS),
+            false => self.plan.write_ns_max,
+        };
+        most / 4 + self.disk_draw.below(most)
+    }
+
+    fn answer(&mut self, at: usize, effects: &mut Effects) -> Result<(), Broken> {
+        let clock_ns = self.servers[at].clock_ns(self.now_ns);
+        for answered in effects.answers.drain(..) {
+            let answered = answered.leave(clock_ns);
+            // Where nobody else writes in the meantime, no history shows it.
+            if let (Ok(_), Some(until_ns)) = (&answered.result, answered.lease_until_ns)
+                && until_ns <= clock_ns
+            {
+                return Err(format!(
+                    "server {at} answers under a lease that ended {} us ago",
+                    (clock_ns - until_ns) / 1000
+                ));
+            }
+            self.check_age(at, &answered)?;
+            self.waiting.remove(&answered.ticket);
+            let way_ns = self.time_draw.within(10_000, MS / 2);
+            self.queue
+                .at(self.now_ns + way_ns, Happening::Heard(Box::new(answered)));
+        }
+        Ok(())
+    }
+
+    /// The server at an address that a refusal named.
+    pub(super) fn leader_at(&self, address: &str) -> Option<usize> {
+        place_at(address).filter(|at| *at < self.servers.len())
+    }
+}

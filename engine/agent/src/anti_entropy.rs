@@ -1,0 +1,305 @@
+//! When is the catalog told what is registered here?
+//!
+//! At once when something changes, and of everything each minute or more often, since others may have
+//! written to this node's part of the catalog, and outputs that changed alone wait for it. One task does it, one command after the other; while there is
+//! no leader it tries again, ever more rarely. Whoever registers something waits until the catalog was
+//! told, as in Consul, unless that fails. With ACLs it is told with tokens, which count as they are then:
+//! what they do not allow is said in the log, and tried again with the next comparison of everything,
+//! which a new token of the server's begins at once.
+//!
+//! What the catalog refuses of a change may only show that others have written to it since it was read (a
+//! check whose service somebody took out), so everything is compared once more soon. What it refuses then
+//! waits for the next time, and keeps nothing else back.
+
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
+
+use curia_acl::Resource;
+use curia_fsm::records::RecordOp;
+use curia_gateway::{
+    AnswerBody, Gateway,
+    auth::{Bearer, SyncAuthorizer},
+};
+use curia_query::{AgentQuery, NodeRows, RecordQuery};
+use curia_registry::local::{Item, Origin};
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
+
+use crate::{
+    service::{Agent, now_ms, random_below},
+    sync::{Seen, Telling, portions},
+};
+
+/// Between two comparisons of everything (Consul: `aeInterval`).
+const FULL_INTERVAL: Duration = Duration::from_secs(60);
+/// The least, where outputs of checks are to be told sooner (`check_update_interval`).
+const FULL_INTERVAL_LEAST: Duration = Duration::from_secs(1);
+/// First and longest pause after something failed.
+const RETRY_FIRST: Duration = Duration::from_millis(500);
+const RETRY_LONGEST: Duration = Duration::from_secs(15);
+/// Registrations that are compared without letting others run.
+const COMPARED_AT_ONCE: usize = 256;
+
+/// Keeps the catalog in step with an agent.
+pub struct AntiEntropy<G> {
+    agent: Rc<Agent>,
+    gateway: G,
+    judge: SyncAuthorizer<G>,
+    /// `None`: it must be read.
+    seen: Option<Seen>,
+    /// When it is read again at the latest, by [`now_ms`].
+    full_at_ms: u64,
+    /// Whether it was said that the node is in it.
+    said: bool,
+    /// Whether the catalog has refused something in this step.
+    refused: bool,
+}
+
+fn bearer(origin: Origin, token: &str) -> Bearer<'_> {
+    match origin {
+        Origin::Client => Bearer::Client(token),
+        Origin::Configuration => Bearer::File(token),
+    }
+}
+
+impl<G: Gateway> AntiEntropy<G> {
+    /// Of the agent of this node.
+    pub fn new(agent: Rc<Agent>, gateway: G, judge: SyncAuthorizer<G>) -> Self {
+        Self {
+            agent,
+            gateway,
+            judge,
+            seen: None,
+            full_at_ms: 0,
+            said: false,
+            refused: false,
+        }
+    }
+
+    /// For ever.
+    pub async fn run(mut self) {
+        let mut pause = RETRY_FIRST;
+        loop {
+            let version = self.agent.with_local(|local| local.version());
+            let items = self.agent.with_local(|local| local.take_unsynced());
+            let compares = self.seen.is_none();
+            self.refused = false;
+            let told = self.step(&items).await;
+            if told.is_err() {
+                self.agent.with_local(|local| local.not_synced(items));
+            }
+            self.agent.told(told.is_ok().then_some(version));
+            match told {
+                Ok(()) if self.refused && !compares => {
+                    self.seen = None;
+                    sleep(pause).await;
+                }
+                Ok(()) => {
+                    pause = RETRY_FIRST;
+                    if compares {
+                        self.full_at_ms = self.next_full_ms();
+                    }
+                    self.wait().await;
+                }
+                Err(failure) => {
+                    self.seen = None;
+                    log::debug!(target: "agent", "the catalog was not told: {}", failure.message);
+                    sleep(pause).await;
+                    pause = (pause * 2).min(RETRY_LONGEST);
+                }
+            }
+        }
+    }
+
+    /// Waits for a change, or until everything is due: changes that keep coming do not put that off.
+    async fn wait(&mut self) {
+        let left = Duration::from_millis(self.full_at_ms.saturating_sub(now_ms()));
+        let due = async {
+            sleep(left).await;
+        };
+        self.agent.changed.rung().or(due).await;
+        if self.agent.take_resync() || now_ms() >= self.full_at_ms {
+            self.seen = None;
+        }
+    }
+
+    /// When everything is due again that has just been compared.
+    fn next_full_ms(&self) -> u64 {
+        let told_after = self.agent.with_local(|local| local.outputs().told_after);
+        let interval = match told_after.is_zero() {
+            // They are told at once.
+            true => FULL_INTERVAL,
+            false => told_after.clamp(FULL_INTERVAL_LEAST, FULL_INTERVAL),
+        };
+        // Servers that started together are not to go together.
+        let interval_ms = interval.as_millis() as u64;
+        now_ms() + interval_ms + random_below(interval_ms / 2)
+    }
+
+    /// Tells of these items, which have changed, and of everything when it is due.
+    async fn step(&mut self, items: &BTreeSet<Item>) -> Result<(), Failure> {
+        let items = match self.seen {
+            Some(_) => items.clone(),
+            None => {
+                let seen = self.read().await?;
+                if !std::mem::replace(&mut self.said, true) {
+                    // Test suites for Consul wait for these words.
+                    log::info!(target: "agent", "Synced node info");
+                }
+                let overridden = self
+                    .agent
+                    .with_local(|local| seen.overridden_tags(local, items));
+                for (id, tags) in overridden {
+                    self.agent
+                        .with_local(|local| local.override_tags(&id, &tags));
+                }
+                let all = self.agent.with_local(|local| seen.all(local));
+                let node = seen.node_telling(&self.agent.own());
+                self.seen = Some(seen);
+                if let Some(node) = node {
+                    self.tell(node).await?;
+                }
+                self.agent.after_sync().await;
+                all.into_iter().chain(items.iter().cloned()).collect()
+            }
+        };
+        let all = self
+            .agent
+            .with_local(|local| portions(local, items, COMPARED_AT_ONCE));
+        for portion in all {
+            self.tell_all(portion).await?;
+            glommio::executor().yield_task_queue_now().await;
+        }
+        Ok(())
+    }
+
+    async fn tell_all(&mut self, items: BTreeSet<Item>) -> Result<(), Failure> {
+        let Some(seen) = &self.seen else {
+            return Ok(());
+        };
+        let own = self.agent.own();
+        let tellings = self
+            .agent
+            .with_local(|local| seen.tellings(local, &own, now_ms(), &items));
+        for telling in tellings {
+            self.tell(telling).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the catalog. What it refuses is said in the log, and again with the next comparison
+    /// of everything; what failed otherwise is found again by it.
+    async fn tell(&mut self, telling: Telling) -> Result<(), Failure> {
+        let Some(telling) = self.allowed(telling).await? else {
+            return Ok(());
+        };
+        let command = telling.command();
+        let told = match Command::decode(&command).err() {
+            None => self.gateway.record(command).await,
+            // Nobody would take it, now or later: it is too long.
+            Some(error) => Err(Failure::new(FailureKind::Refused, error.to_string())),
+        };
+        match told {
+            Ok(_) => {
+                log::debug!(target: "agent", "synced: {:?}", telling.items);
+            }
+            Err(failure) if failure.kind == FailureKind::Refused => {
+                log::warn!(
+                    target: "agent",
+                    "the catalog refuses what is registered here: {:?}: {}",
+                    telling.items,
+                    failure.message
+                );
+                self.refused = true;
+                return Ok(());
+            }
+            Err(failure) => return Err(failure),
+        }
+        if let Some(seen) = &mut self.seen {
+            seen.told(&telling.op);
+        }
+        if let RecordOp::Register(request) = &telling.op {
+            self.agent.with_local(|local| {
+                for check in &request.checks {
+                    local.output_told(&check.check_id, &check.output);
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// What of it the tokens allow that it is told with. The rest is said in the log, in Consul's words.
+    async fn allowed(&self, telling: Telling) -> Result<Option<Telling>, Failure> {
+        let RecordOp::Register(request) = &telling.op else {
+            return Ok(Some(telling));
+        };
+        let node = &request.node;
+        if !request.skip_node_update {
+            let may = self.judge.may_write(Bearer::Agent, Resource::Node, node);
+            if may.await? {
+                return Ok(Some(telling));
+            }
+            log::warn!(target: "agent", "Node info update blocked by ACLs");
+            return Ok(None);
+        }
+        let mut forbidden = BTreeSet::new();
+        if let Some(service) = &request.service {
+            let (origin, token) = self.agent.with_local(|local| {
+                let held = local.services().get(&service.id);
+                held.map_or_else(Default::default, |held| {
+                    (held.origin, held.definition.token.clone())
+                })
+            });
+            let bearer = bearer(origin, &token);
+            let may = self
+                .judge
+                .may_write(bearer, Resource::Service, &service.service);
+            if !may.await? {
+                log::warn!(target: "agent", "Service registration blocked by ACLs: {:?}", service.id);
+                forbidden.insert(Item::Service(service.id.clone()));
+            }
+        }
+        for check in &request.checks {
+            let (origin, token) = self.agent.with_local(|local| {
+                let held = local.checks().get(&check.check_id);
+                held.map_or_else(Default::default, |held| {
+                    (held.origin, held.definition.token.clone())
+                })
+            });
+            let bearer = bearer(origin, &token);
+            let (resource, name) = match &*check.service_id {
+                "" => (Resource::Node, node),
+                _ => (Resource::Service, &check.service_name),
+            };
+            if !self.judge.may_write(bearer, resource, name).await? {
+                log::warn!(target: "agent", "Check registration blocked by ACLs: {:?}", check.check_id);
+                forbidden.insert(Item::Check(check.check_id.clone()));
+            }
+        }
+        let Some(seen) = &self.seen else {
+            return Ok(Some(telling));
+        };
+        Ok(telling.without(&forbidden, seen))
+    }
+
+    /// What the catalog holds of this node.
+    async fn read(&self) -> Result<Seen, Failure> {
+        let question = RecordQuery::Agent(AgentQuery::Node {
+            node: self.agent.own().node.node.clone(),
+        });
+        let query = Query {
+            mode: ReadMode::Default,
+            body: QueryBody::Record(question.encode()),
+            min_index: Index(0),
+            wait: Wait::default(),
+        };
+        let answer = self.gateway.read(query).await?;
+        let garbled = |why: String| Failure::new(FailureKind::Internal, why);
+        match answer.body {
+            AnswerBody::Document(text) => NodeRows::decode(&text.whole().await?)
+                .map(Seen::new)
+                .map_err(|error| garbled(error.to_string())),
+            _ => Err(garbled("no document for a question".to_owned())),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Where is the server? `-http-addr` and `CONSUL_HTTP_ADDR`, as Consul's clients read them.
+//!
+//! Whoever asks for TLS never gets less: nothing leads from HTTPS back to HTTP.
+
+use std::path::PathBuf;
+
+use curia_syntax::go_compat::parse_bool;
+
+use crate::error::CliError;
+
+/// Where a server is unless told.
+pub(crate) const DEFAULT: &str = "127.0.0.1:8500";
+
+/// Where requests go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Address {
+    /// `http://HOST:PORT` or `https://HOST:PORT`, with the path that a proxy has put before the API's, if any.
+    Tcp(String),
+    /// A socket in the file system.
+    Unix(PathBuf),
+}
+
+impl Address {
+    /// Reads HOST:PORT, http://HOST:PORT, https://HOST:PORT, tcp://HOST:PORT or unix://PATH. `ssl` is
+    /// what `CONSUL_HTTP_SSL` says.
+    pub(super) fn parse(address: &str, ssl: &str) -> Result<Self, CliError> {
+        let wants_https = match parse_bool(ssl) {
+            Some(wants) => wants,
+            None if ssl.is_empty() => false,
+            None => {
+                return Err(CliError(format!(
+                    "Error: CONSUL_HTTP_SSL={ssl}: must be true or false; nothing was sent"
+                )));
+            }
+        };
+        let wrong = |why: &str| {
+            CliError(format!(
+                "Error: -http-addr (CONSUL_HTTP_ADDR) {address:?}: {why}: give HOST:PORT, \
+                 http://HOST:PORT, https://HOST:PORT or unix://PATH"
+            ))
+        };
+        let (scheme, rest) = address.split_once("://").unwrap_or(("", address));
+        let spoken = match scheme {
+            "" | "tcp" | "http" if !wants_https => "http",
+            "" | "tcp" | "http" | "https" => "https",
+            "unix" if rest.is_empty() => return Err(wrong("not a path")),
+            "unix" if wants_https => {
+                return Err(wrong(
+                    "CONSUL_HTTP_SSL asks for HTTPS, which sockets of the file system do not speak; \
+                     nothing was sent",
+                ));
+            }
+            "unix" => return Ok(Self::Unix(rest.into())),
+            _ => return Err(wrong("no such scheme")),
+        };
+        let host = match rest.trim_end_matches('/') {
+            // As to Consul, nothing said is the default.
+            "" if address.is_empty() => DEFAULT,
+            host => host,
+        };
+        let has_path = host.contains('/') && !scheme.starts_with("http");
+        if host.is_empty() || has_path || host.starts_with('/') || host.contains([' ', '?', '#']) {
+            return Err(wrong("not an address"));
+        }
+        Ok(Self::Tcp(format!("{spoken}://{host}")))
+    }
+
+    /// Whether it is spoken to by HTTPS.
+    pub(super) fn is_https(&self) -> bool {
+        matches!(self, Self::Tcp(base) if base.starts_with("https:"))
+    }
+
+    /// What URLs begin with.
+    pub(super) fn base(&self) -> &str {
+        match self {
+            Self::Tcp(base) => base,
+            // Go's client sends the path of the socket as the host; nobody reads it.
+            Self::Unix(_) => "http://localhost",
+        }
+    }
+
+    /// What people call it.
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::Tcp(base) => base.clone(),
+            Self::Unix(path) => format!("unix://{}", path.display()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_checked() {
+        let tcp = |base: &str| Address::Tcp(base.into());
+        for (text, address) in [
+            ("127.0.0.1:8500", tcp("http://127.0.0.1:8500")),
+            ("", tcp("http://127.0.0.1:8500")),
+            ("http://curia.example:1/", tcp("http://curia.example:1")),
+            ("http://proxy/curia/", tcp("http://proxy/curia")),
+            ("https://proxy/curia/", tcp("https://proxy/curia")),
+            ("tcp://[::1]:8500", tcp("http://[::1]:8500")),
+            (
+                "unix:///run/curia.sock",
+                Address::Unix("/run/curia.sock".into()),
+            ),
+        ] {
+            assert_eq!(Address::parse(text, "").unwrap(), address);
+        }
+        for bad in ["ftp://a", "unix://", "a/b", "http://", "http:///a", "a b"] {
+            let error = Address::parse(bad, "").unwrap_err().0;
+            assert!(error.contains("-http-addr"), "{bad}");
+        }
+    }
+
+    /// Only `1` and `true` were known: with `CONSUL_HTTP_SSL=TRUE`, as Go's programs take it, the
+    /// token went over the network in the clear.
+    #[test]
+    fn whoever_asks_for_tls_never_gets_less() {
+        let parsed = |address: &str, ssl: &str| Address::parse(address, ssl).ok();
+        let tcp = |base: &str| Some(Address::Tcp(base.into()));
+        for ssl in ["1", "TRUE", "T", "True"] {
+            for address in ["a:1", "tcp://a:1", "http://a:1", "https://a:1"] {
+                assert_eq!(parsed(address, ssl), tcp("https://a:1"), "{ssl} {address}");
+            }
+            assert_eq!(parsed("unix:///a", ssl), None, "{ssl}");
+        }
+        for ssl in ["", "0", "f", "False", "FALSE"] {
+            assert_eq!(parsed("a:1", ssl), tcp("http://a:1"), "{ssl}");
+            assert_eq!(parsed("https://a:1", ssl), tcp("https://a:1"), "{ssl}");
+        }
+        assert_eq!(parsed("a:1", "yes"), None);
+    }
+}

@@ -1,0 +1,502 @@
+//! How do the command-line clients talk to a server, and what do they say when none is there?
+//!
+//! Two kinds of failure are told apart, because locks and watches ride out the one and not the
+//! other: a request that was not answered is an `Err`, an answer of any status is a [`Reply`].
+
+mod address;
+pub(crate) mod flags;
+pub(crate) mod kv_row;
+pub(crate) mod tls;
+mod unix;
+
+use std::{env, io::Read, time::Duration};
+
+use address::Address;
+pub(crate) use address::DEFAULT as DEFAULT_ADDRESS;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use flags::ClientFlags;
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Serialize, de::DeserializeOwned};
+use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout, http::Response};
+
+use crate::{error::CliError, format::encoding::decode};
+
+/// What is escaped in a path: everything but what RFC 3986 allows there.
+const PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'%')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'[')
+    .add(b'\\')
+    .add(b']')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
+/// What is escaped in a query: that, and what separates pairs.
+const QUERY: &AsciiSet = &PATH.add(b'&').add(b'+').add(b'=').add(b'/');
+/// What is escaped in one segment of a path: everything but what RFC 3986 calls unreserved.
+const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// For a server's machine to answer at all.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a server to begin its answer, beyond what it was told to wait. It waits up to 7 s for a
+/// leader itself.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest answer that is read, bytes.
+const ANSWER_BYTES_MAX: u64 = 4 << 30;
+
+/// A server's HTTP API. Copies share connections, and may be used on several threads.
+#[derive(Clone)]
+pub(crate) struct Client {
+    agent: Agent,
+    address: Address,
+    /// Headers that say who asks.
+    who: Vec<(&'static str, String)>,
+    query: Vec<String>,
+    /// For a server to begin its answer, beyond what it was told to wait.
+    patience: Duration,
+}
+
+/// A server's answer.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    /// `X-Consul-Index`; 0 if there is none.
+    pub(crate) index: u64,
+    /// `X-Consul-ContentHash`, of documents that are waited for by their hash.
+    pub(crate) content_hash: Option<String>,
+    /// `Location`, of a redirect. It is not followed.
+    pub(crate) elsewhere: Option<String>,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Client {
+    pub(crate) fn new(flags: &ClientFlags) -> Result<Self, CliError> {
+        Self::with_ssl(flags, &said("CONSUL_HTTP_SSL"))
+    }
+
+    /// As [`Client::new`], for the server that has started this process: what the environment says of HTTPS is
+    /// meant for others.
+    pub(crate) fn of_parent(flags: &ClientFlags) -> Result<Self, CliError> {
+        Self::with_ssl(flags, "")
+    }
+
+    fn with_ssl(flags: &ClientFlags, ssl: &str) -> Result<Self, CliError> {
+        // As in Consul, an empty flag says nothing.
+        let address = match &*flags.http_addr {
+            "" => said("CONSUL_HTTP_ADDR"),
+            given => given.to_owned(),
+        };
+        let address = Address::parse(&address, ssl)?;
+        let config = Agent::config_builder()
+            .http_status_as_error(false)
+            // Those of the environment are for the web: a server on this machine, and the token for it,
+            // are none of their business.
+            .proxy(None)
+            // Nor are they of whoever an answer sends to; and there a PUT or DELETE would arrive as a GET.
+            .max_redirects(0)
+            .timeout_connect(Some(CONNECT_TIMEOUT));
+        let agent = match &address {
+            Address::Tcp(_) if address.is_https() => tls::agent(config, &flags.tls, said)?,
+            Address::Tcp(_) => config.build().into(),
+            Address::Unix(path) => {
+                let connector = unix::UnixConnector(path.clone());
+                Agent::with_parts(config.build(), connector, unix::NoResolver)
+            }
+        };
+        let mut query = Vec::new();
+        if let Some(datacenter) = &flags.datacenter {
+            query.push(pair("dc", datacenter));
+        }
+        if flags.stale {
+            query.push("stale".into());
+        }
+        // There are none here, and the server says so: what is another's is not to be taken for it.
+        for (value, name) in [(&flags.namespace, "ns"), (&flags.partition, "partition")] {
+            let value = value.as_ref().filter(|value| !value.is_empty());
+            query.extend(value.map(|value| pair(name, value)));
+        }
+        let mut who = Vec::new();
+        who.extend(token(flags)?.map(|token| ("X-Consul-Token", token)));
+        who.extend(basic_auth(&said("CONSUL_HTTP_AUTH")).map(|auth| ("Authorization", auth)));
+        Ok(Self {
+            agent,
+            address,
+            who,
+            query,
+            patience: ANSWER_TIMEOUT,
+        })
+    }
+
+    /// The same, less or more patient.
+    pub(crate) fn with_patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+
+    /// GETs `path` with the pairs of `query`.
+    pub(crate) fn get(&self, path: &str, query: &[String]) -> Result<Reply, CliError> {
+        self.get_within(path, query, self.patience)
+    }
+
+    /// As [`Client::get`], of a server that was told to wait up to `wait` before it answers.
+    pub(crate) fn get_blocking(
+        &self,
+        path: &str,
+        query: &[String],
+        wait: Duration,
+    ) -> Result<Reply, CliError> {
+        // Servers add up to a sixteenth.
+        self.get_within(path, query, wait + wait / 16 + self.patience)
+    }
+
+    /// GETs what goes on until somebody leaves; its body, once the server has begun it.
+    pub(crate) fn stream(
+        &self,
+        path: &str,
+        query: &[String],
+    ) -> Result<impl Read + Send + 'static, CliError> {
+        let called = self.begin(path, query, self.patience);
+        let response = called.map_err(|error| self.failed(error, self.patience))?;
+        match response.status().as_u16() {
+            200 => Ok(response.into_body().into_reader()),
+            _ => Err(self.read(Ok(response), self.patience)?.refusal()),
+        }
+    }
+
+    /// GETs a document that is too long for memory: its index, and its body once the server has begun it.
+    pub(crate) fn download(&self, path: &str) -> Result<(u64, impl Read + use<>), CliError> {
+        let called = self.begin(path, &[], self.patience);
+        let response = called.map_err(|error| self.failed(error, self.patience))?;
+        match response.status().as_u16() {
+            200 => Ok((index_of(&response), response.into_body().into_reader())),
+            _ => Err(self.read(Ok(response), self.patience)?.refusal()),
+        }
+    }
+
+    /// PUTs what is too long for memory. A server that does not want it says so before it was sent.
+    pub(crate) fn upload(&self, path: &str, body: &mut dyn Read) -> Result<Reply, CliError> {
+        let request = self.signed(self.agent.put(self.url(path, &[])));
+        let request = request.header("Expect", "100-continue").config();
+        let request = request.timeout_recv_response(Some(self.patience)).build();
+        self.read(request.send(SendBody::from_reader(body)), self.patience)
+    }
+
+    fn get_within(
+        &self,
+        path: &str,
+        query: &[String],
+        timeout: Duration,
+    ) -> Result<Reply, CliError> {
+        let called = self.begin(path, query, timeout);
+        self.read(called, timeout)
+    }
+
+    fn begin(
+        &self,
+        path: &str,
+        query: &[String],
+        timeout: Duration,
+    ) -> Result<Response<Body>, ureq::Error> {
+        let request = self.signed(self.agent.get(self.url(path, query))).config();
+        request.timeout_recv_response(Some(timeout)).build().call()
+    }
+
+    /// PUTs `body` to `path`.
+    pub(crate) fn put(&self, path: &str, query: &[String], body: &[u8]) -> Result<Reply, CliError> {
+        let request = self.signed(self.agent.put(self.url(path, query))).config();
+        let request = request.timeout_recv_response(Some(self.patience)).build();
+        self.read(request.send(body), self.patience)
+    }
+
+    /// PUTs a document to `path`; the document that is answered.
+    pub(crate) fn put_json(
+        &self,
+        path: &str,
+        document: &impl Serialize,
+    ) -> Result<Vec<u8>, CliError> {
+        let body = serde_json::to_vec(document)
+            .map_err(|error| CliError(format!("this cannot be said in JSON: {error}")))?;
+        self.put(path, &[], &body)?.success()
+    }
+
+    /// As [`Client::put`], given up after `timeout` whatever it hangs at.
+    pub(crate) fn put_within(
+        &self,
+        path: &str,
+        query: &[String],
+        body: &[u8],
+        timeout: Duration,
+    ) -> Result<Reply, CliError> {
+        let request = self.signed(self.agent.put(self.url(path, query))).config();
+        let request = request.timeout_global(Some(timeout)).build();
+        self.read(request.send(body), timeout)
+    }
+
+    fn signed<Kind>(&self, request: RequestBuilder<Kind>) -> RequestBuilder<Kind> {
+        let who = self.who.iter();
+        who.fold(request, |request, (name, value)| {
+            request.header(*name, value)
+        })
+    }
+
+    /// DELETEs `path`.
+    pub(crate) fn delete(&self, path: &str, query: &[String]) -> Result<Reply, CliError> {
+        let request = self
+            .signed(self.agent.delete(self.url(path, query)))
+            .config();
+        let request = request.timeout_recv_response(Some(self.patience)).build();
+        self.read(request.call(), self.patience)
+    }
+
+    fn url(&self, path: &str, query: &[String]) -> String {
+        let mut url = format!("{}{path}", self.address.base());
+        for (at, pair) in self.query.iter().chain(query).enumerate() {
+            url.push(if at == 0 { '?' } else { '&' });
+            url.push_str(pair);
+        }
+        url
+    }
+
+    fn read(
+        &self,
+        called: Result<Response<Body>, ureq::Error>,
+        timeout: Duration,
+    ) -> Result<Reply, CliError> {
+        let name = self.address.name();
+        let response = called.map_err(|error| self.failed(error, timeout))?;
+        let status = response.status().as_u16();
+        let header = |name: &str| {
+            let value = response.headers().get(name)?;
+            Some(value.to_str().ok()?.to_owned())
+        };
+        let index = index_of(&response);
+        let content_hash = header("X-Consul-ContentHash");
+        let elsewhere = header("Location").filter(|_| (300..400).contains(&status));
+        let mut body = Vec::new();
+        response
+            .into_body()
+            .into_with_config()
+            .limit(ANSWER_BYTES_MAX)
+            .reader()
+            .read_to_end(&mut body)
+            .map_err(|error| CliError(format!("the answer of {name} broke off: {error}")))?;
+        Ok(Reply {
+            status,
+            index,
+            content_hash,
+            elsewhere,
+            body,
+        })
+    }
+
+    fn failed(&self, error: ureq::Error, timeout: Duration) -> CliError {
+        match error {
+            ureq::Error::Timeout(Timeout::RecvResponse | Timeout::Global) => CliError(format!(
+                "the server at {} has taken the request and not answered it for {} s. If it \
+                 was a write, it may or may not have happened: read before you try again",
+                self.address.name(),
+                timeout.as_secs()
+            )),
+            error => match tls::trouble(&error) {
+                Some(why) => CliError(format!(
+                    "cannot speak HTTPS with {}: {why}",
+                    self.address.name()
+                )),
+                None => self.unreachable(&error.to_string()),
+            },
+        }
+    }
+
+    fn unreachable(&self, why: &str) -> CliError {
+        CliError(format!(
+            "no server answers at {}: {why}. Is one running there? Start one with `curia agent -dev`, \
+             or name another with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
+            self.address.name()
+        ))
+    }
+}
+
+impl Reply {
+    /// The body of a success; otherwise status and text as Consul's client library prints them.
+    pub(crate) fn success(self) -> Result<Vec<u8>, CliError> {
+        match self.status {
+            200 => Ok(self.body),
+            _ => Err(self.refusal()),
+        }
+    }
+
+    /// The error that an answer other than 200 is.
+    pub(crate) fn refusal(&self) -> CliError {
+        let why = match &self.elsewhere {
+            Some(elsewhere) => format!(
+                "it sends to {elsewhere}, and nothing was sent there: if that is the server, name it with \
+                 -http-addr or CONSUL_HTTP_ADDR"
+            ),
+            None => String::from_utf8_lossy(&self.body).trim_end().to_owned(),
+        };
+        CliError(format!("Unexpected response code: {} ({why})", self.status))
+    }
+
+    /// The document of a success.
+    pub(crate) fn json<T: DeserializeOwned>(self) -> Result<T, CliError> {
+        serde_json::from_slice(&self.success()?)
+            .map_err(|error| CliError(format!("the server's answer is not as expected: {error}")))
+    }
+
+    /// Consul's answer to a write.
+    pub(crate) fn took_effect(self) -> Result<bool, CliError> {
+        Ok(self.success()?.trim_ascii() == b"true")
+    }
+}
+
+/// `X-Consul-Index`; 0 if there is none.
+fn index_of(response: &Response<Body>) -> u64 {
+    let index = response.headers().get("X-Consul-Index");
+    let index = index.and_then(|index| index.to_str().ok());
+    index.and_then(|index| index.parse().ok()).unwrap_or(0)
+}
+
+/// The index to wait with after an answer of index `answered` to a wait with `asked`.
+///
+/// An index that goes back (the state was restored) means to start over, with 0; no index at all
+/// is 1, for 0 would not wait.
+pub(crate) fn next_index(asked: u64, answered: u64) -> u64 {
+    match answered < asked {
+        true => 0,
+        false => answered.max(1),
+    }
+}
+
+/// What the environment says; empty if nothing.
+fn said(variable: &str) -> String {
+    env::var(variable).unwrap_or_default()
+}
+
+/// The token to send, as in Consul: of the file that is named, or that is given, or of the environment in
+/// the same order.
+fn token(flags: &ClientFlags) -> Result<Option<String>, CliError> {
+    chosen_token(flags, |name| std::env::var(name).ok())
+}
+
+fn chosen_token(
+    flags: &ClientFlags,
+    environment: impl Fn(&str) -> Option<String>,
+) -> Result<Option<String>, CliError> {
+    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    let file = match (given(&flags.token_file), given(&flags.token)) {
+        (None, None) => given(&environment("CONSUL_HTTP_TOKEN_FILE")),
+        (file, _) => file,
+    };
+    let token = match file {
+        None => given(&flags.token).or_else(|| environment("CONSUL_HTTP_TOKEN")),
+        Some(path) => {
+            let loading =
+                |why: String| CliError(format!("Error loading token file {path} : {why}"));
+            let bytes = std::fs::read(&path).map_err(|error| loading(error.to_string()))?;
+            Some(decode(&bytes).map_err(loading)?.trim().to_owned())
+        }
+    };
+    Ok(token.filter(|token| !token.is_empty()))
+}
+
+/// `USER:PASSWORD` for a proxy before the server.
+fn basic_auth(user: &str) -> Option<String> {
+    let colon = if user.contains(':') { "" } else { ":" };
+    (!user.is_empty()).then(|| format!("Basic {}", STANDARD.encode(format!("{user}{colon}"))))
+}
+
+/// Path of a key.
+pub(crate) fn kv_path(key: &str) -> String {
+    // A server would redirect `//`, `/./` and `/../` to another key; an escaped slash stays.
+    let escaped = utf8_percent_encode(key, PATH).to_string();
+    let odd = escaped.starts_with('/')
+        || escaped.contains("//")
+        || escaped
+            .split('/')
+            .any(|segment| matches!(segment, "." | ".."));
+    format!(
+        "/v1/kv/{}",
+        if odd {
+            escaped.replace('/', "%2F")
+        } else {
+            escaped
+        }
+    )
+}
+
+/// `prefix/name`, where the name is one segment whatever is in it.
+pub(crate) fn path_of(prefix: &str, name: &str) -> String {
+    format!("{prefix}/{}", utf8_percent_encode(name, SEGMENT))
+}
+
+/// `name=value`, escaped.
+pub(crate) fn pair(name: &str, value: &str) -> String {
+    format!("{name}={}", utf8_percent_encode(value, QUERY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_without_a_password_has_an_empty_one() {
+        assert_eq!(basic_auth(""), None);
+        assert_eq!(basic_auth("a:b:c").as_deref(), Some("Basic YTpiOmM="));
+        assert_eq!(basic_auth("a").as_deref(), Some("Basic YTo="));
+    }
+
+    /// A file that the environment named won over a token that was given: commands ran as somebody else.
+    #[test]
+    fn what_is_given_wins_over_the_environment() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str| {
+            let path = dir.path().join(name);
+            std::fs::write(&path, name).unwrap();
+            path.to_str().unwrap().to_owned()
+        };
+        let (named, of_environment) = (file("named"), file("environment"));
+        let environment = |name: &str| match name {
+            "CONSUL_HTTP_TOKEN_FILE" => Some(of_environment.clone()),
+            _ => Some("variable".to_owned()),
+        };
+        let chosen = |token: &str, token_file: &str| {
+            let flags = ClientFlags {
+                token: Some(token.to_owned()),
+                token_file: Some(token_file.to_owned()),
+                ..ClientFlags::default()
+            };
+            chosen_token(&flags, environment).unwrap().unwrap()
+        };
+        assert_eq!(chosen("given", &named), "named");
+        assert_eq!(chosen("given", ""), "given");
+        assert_eq!(chosen("", ""), "environment");
+    }
+
+    #[test]
+    fn keys_survive_the_path() {
+        for (key, path) in [
+            ("a/b", "/v1/kv/a/b"),
+            ("a b?c#d%", "/v1/kv/a%20b%3Fc%23d%25"),
+            ("a//b", "/v1/kv/a%2F%2Fb"),
+            ("/a/b", "/v1/kv/%2Fa%2Fb"),
+            ("a/../b", "/v1/kv/a%2F..%2Fb"),
+            ("\u{e9}", "/v1/kv/%C3%A9"),
+        ] {
+            assert_eq!(kv_path(key), path);
+        }
+        assert_eq!(
+            path_of("/v1/catalog/node", "a/b c"),
+            "/v1/catalog/node/a%2Fb%20c"
+        );
+    }
+}

@@ -1,0 +1,365 @@
+//! How do commands speak HTTPS: whom do they believe, and as whom do they come?
+//!
+//! A server speaks HTTP only; one at an `https://` address has a proxy before it. Flags and variables are
+//! Consul's, and so is what wins: a flag over its variable, a file of authorities over a directory of them,
+//! and either over those of the machine.
+//!
+//! `ureq` panics at a client's certificate that is no good, and passes over authorities that are none. So
+//! both are looked at here, where it is still known which file they are from.
+
+use std::{
+    fmt::Display,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use curia_syntax::go_compat::parse_bool;
+use rustls::{
+    CertificateError, Error as TlsError, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    sign::CertifiedKey,
+};
+use ureq::{
+    Agent, Error,
+    config::ConfigBuilder,
+    http::Uri,
+    tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig},
+    typestate::AgentScope,
+    unversioned::{
+        resolver::DefaultResolver,
+        transport::{ConnectionDetails, Connector, RustlsConnector, TcpConnector, Transport},
+    },
+};
+
+use super::flags::TlsFlags;
+use crate::error::CliError;
+
+const CA_FILE: &str = "-ca-file (CONSUL_CACERT)";
+const CA_PATH: &str = "-ca-path (CONSUL_CAPATH)";
+const CLIENT_CERT: &str = "-client-cert (CONSUL_CLIENT_CERT)";
+const CLIENT_KEY: &str = "-client-key (CONSUL_CLIENT_KEY)";
+const SERVER_NAME: &str = "-tls-server-name (CONSUL_TLS_SERVER_NAME)";
+
+/// Completes `config` to a client that speaks HTTPS and nothing less, as flags and environment say.
+pub(super) fn agent(
+    config: ConfigBuilder<AgentScope>,
+    flags: &TlsFlags,
+    environment: impl Fn(&str) -> String,
+) -> Result<Agent, CliError> {
+    // As in Consul, an empty flag says nothing.
+    let said = |flag: &Option<String>, variable: &str| match flag.as_deref() {
+        None | Some("") => environment(variable),
+        Some(given) => given.to_owned(),
+    };
+    let verify = environment("CONSUL_HTTP_SSL_VERIFY");
+    let verify = match parse_bool(&verify) {
+        Some(verify) => verify,
+        None if verify.is_empty() => true,
+        None => {
+            return Err(CliError(format!(
+                "Error: CONSUL_HTTP_SSL_VERIFY={verify}: must be true or false; nothing was sent"
+            )));
+        }
+    };
+    let mut tls = TlsConfig::builder().disable_verification(!verify);
+    if verify {
+        let file = said(&flags.ca_file, "CONSUL_CACERT");
+        let dir = said(&flags.ca_path, "CONSUL_CAPATH");
+        tls = tls.root_certs(match (&*file, &*dir) {
+            ("", "") => authorities_of_machine()
+                .map_err(|why| CliError(format!("Error: {why}, or with {CA_FILE}")))?,
+            ("", dir) => authorities_in(Path::new(dir))?,
+            (file, _) => roots(&authorities(CA_FILE, Path::new(file))?),
+        });
+    }
+    let certificate = said(&flags.client_cert, "CONSUL_CLIENT_CERT");
+    let key = said(&flags.client_key, "CONSUL_CLIENT_KEY");
+    match (&*certificate, &*key) {
+        ("", "") => {}
+        ("", _) | (_, "") => {
+            return Err(CliError(format!(
+                "Error: {CLIENT_CERT} and {CLIENT_KEY} belong together: only one is given"
+            )));
+        }
+        (certificate, key) => {
+            let identity = identity(Path::new(certificate), Path::new(key))?;
+            tls = tls.client_cert(Some(identity));
+        }
+    }
+    let config = config.https_only(true).tls_config(tls.build()).build();
+    let name = said(&flags.tls_server_name, "CONSUL_TLS_SERVER_NAME");
+    if name.is_empty() {
+        return Ok(config.into());
+    }
+    let named = format!("https://{name}").parse::<Uri>();
+    let (Ok(named), Ok(_)) = (named, ServerName::try_from(&*name)) else {
+        return Err(CliError(format!(
+            "Error: {SERVER_NAME} {name:?}: no certificate has such a name"
+        )));
+    };
+    let connector = ().chain(TcpConnector::default()).chain(NamedConnector {
+        named,
+        tls: RustlsConnector::default(),
+    });
+    Ok(Agent::with_parts(
+        config,
+        connector,
+        DefaultResolver::default(),
+    ))
+}
+
+/// Whom this machine believes, as by a server's checks.
+pub(crate) fn authorities_of_machine() -> Result<RootCerts, String> {
+    let found = rustls_native_certs::load_native_certs();
+    if found.certs.is_empty() {
+        let why = found.errors.first().map(|error| format!(": {error}"));
+        return Err(format!(
+            "this machine has no certificates of authorities{}; install them (ca-certificates), or name \
+             them with SSL_CERT_FILE",
+            why.unwrap_or_default()
+        ));
+    }
+    Ok(roots(&found.certs))
+}
+
+/// Why there is no HTTPS with a server, and what to do; `None` if the error is about something else.
+pub(super) fn trouble(error: &Error) -> Option<String> {
+    let error = match error {
+        Error::Io(error) => error.get_ref()?.downcast_ref::<TlsError>()?,
+        Error::Rustls(error) => error,
+        _ => return None,
+    };
+    let advice = match error {
+        TlsError::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => format!(". Say with {SERVER_NAME} which of its names is meant"),
+        TlsError::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => format!(". Name the certificate of its authority with {CA_FILE}"),
+        TlsError::InvalidMessage(_) => {
+            ". What answers there does not speak HTTPS, and a server of curia never does without a proxy: \
+             say http://HOST:PORT, and leave CONSUL_HTTP_SSL unset"
+                .into()
+        }
+        TlsError::AlertReceived(_) => {
+            format!(". It may want to know who comes: {CLIENT_CERT} and {CLIENT_KEY}")
+        }
+        _ => String::new(),
+    };
+    Some(format!("{error}{advice}"))
+}
+
+fn wrong(name: &str, file: &Path, why: impl Display) -> CliError {
+    CliError(format!("Error: {name} {}: {why}", file.display()))
+}
+
+fn read(name: &str, file: &Path) -> Result<Vec<u8>, CliError> {
+    fs::read(file).map_err(|error| wrong(name, file, error))
+}
+
+fn certificates(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
+    let text = read(name, file)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let found = found.map_err(|error| wrong(name, file, error))?;
+    match found.is_empty() {
+        true => Err(wrong(
+            name,
+            file,
+            "no certificate is in it; in PEM, one begins with -----BEGIN CERTIFICATE-----",
+        )),
+        false => Ok(found),
+    }
+}
+
+fn authorities(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
+    let found = certificates(name, file)?;
+    let (good, _) = RootCertStore::empty().add_parsable_certificates(found.iter().cloned());
+    match good {
+        0 => Err(wrong(name, file, "what is in it is no certificate")),
+        _ => Ok(found),
+    }
+}
+
+/// As Consul, all files below a directory, each of which must hold a certificate.
+fn authorities_in(dir: &Path) -> Result<RootCerts, CliError> {
+    let files = files_below(dir).map_err(|error| wrong(CA_PATH, dir, error))?;
+    if files.is_empty() {
+        return Err(wrong(CA_PATH, dir, "no file is in it"));
+    }
+    let mut found = Vec::new();
+    for file in files {
+        found.extend(authorities(CA_PATH, &file)?);
+    }
+    Ok(roots(&found))
+}
+
+fn files_below(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let (mut files, mut dirs) = (Vec::new(), vec![dir.to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            let path = entry.path();
+            // A link to a directory is neither: it may lead round in a circle.
+            match entry.file_type()?.is_dir() {
+                true => dirs.push(path),
+                false if !path.is_dir() => files.push(path),
+                false => {}
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn roots(certificates: &[CertificateDer<'static>]) -> RootCerts {
+    let certificates = certificates.iter();
+    RootCerts::from(certificates.map(|one| Certificate::from_der(one).to_owned()))
+}
+
+/// A client's certificate, with those that lead to its authority, and its key.
+fn identity(certificate: &Path, key: &Path) -> Result<ClientCert, CliError> {
+    let chain = certificates(CLIENT_CERT, certificate)?;
+    let text = read(CLIENT_KEY, key)?;
+    let private = PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
+        let why = format!("no private key can be read: {error}; it must be PEM, and not encrypted");
+        wrong(CLIENT_KEY, key, why)
+    })?;
+    CertifiedKey::from_der(chain.clone(), private, &ring::default_provider()).map_err(|error| {
+        let why = format!("it does not fit {}: {error}", certificate.display());
+        wrong(CLIENT_KEY, key, why)
+    })?;
+    let private = PrivateKey::from_pem(&text).map_err(|error| wrong(CLIENT_KEY, key, error))?;
+    let chain = chain.iter();
+    let chain: Vec<_> = chain
+        .map(|one| Certificate::from_der(one).to_owned())
+        .collect();
+    Ok(ClientCert::new_with_certs(&chain, private))
+}
+
+/// Speaks TLS with whoever holds a certificate of another name than the address has.
+#[derive(Debug)]
+struct NamedConnector {
+    /// `https://NAME`.
+    named: Uri,
+    tls: RustlsConnector,
+}
+
+impl<In: Transport> Connector<In> for NamedConnector {
+    type Out = <RustlsConnector as Connector<In>>::Out;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        chained: Option<In>,
+    ) -> Result<Option<Self::Out>, Error> {
+        let named = ConnectionDetails {
+            uri: &self.named,
+            addrs: details.addrs.clone(),
+            config: details.config,
+            request_level: details.request_level,
+            resolver: details.resolver,
+            now: details.now,
+            timeout: details.timeout,
+            current_time: details.current_time.clone(),
+            run_connector: details.run_connector.clone(),
+            register_shutdown: details.register_shutdown.clone(),
+        };
+        self.tls.connect(&named, chained)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_the_file_and_what_is_wrong_with_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str, text: &str| {
+            let path = dir.path().join(name);
+            fs::write(&path, text).unwrap();
+            path.display().to_string()
+        };
+        let identity = || {
+            let key = rcgen::KeyPair::generate().unwrap();
+            let certificate = rcgen::CertificateParams::new(vec!["me.example".to_owned()]).unwrap();
+            let certificate = certificate.self_signed(&key).unwrap();
+            (certificate.pem(), key.serialize_pem())
+        };
+        let (certificate, key) = identity();
+        let (certificate, key) = (file("certificate", &certificate), file("key", &key));
+        let (strange, text) = (file("strange", &identity().1), file("text", "hello"));
+        let hollow = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let hollow = file("hollow", hollow);
+        let missing = dir.path().join("missing").display().to_string();
+        let authorities = dir.path().join("authorities").display().to_string();
+        fs::create_dir(&authorities).unwrap();
+        let readme = file("authorities/readme", "hello");
+
+        let refusal = |variables: &[(&str, &str)]| {
+            let environment = |name: &str| {
+                let said = variables.iter().find(|(variable, _)| *variable == name);
+                said.map_or_else(String::new, |(_, value)| (*value).to_owned())
+            };
+            let made = agent(Agent::config_builder(), &TlsFlags::default(), environment);
+            made.map_or_else(|CliError(why)| why, |_| "none".into())
+        };
+        let refused = |variables: &[(&str, &str)], name: &str, file: &str, why: &str| {
+            let (refusal, told) = (refusal(variables), format!("Error: {name} {file}: {why}"));
+            assert!(refusal.starts_with(&told), "{refusal}\nand not {told}");
+        };
+        let nothing = "no certificate is in it";
+        let by_file = |file: &str, why: &str| {
+            refused(&[("CONSUL_CACERT", file)], CA_FILE, file, why);
+        };
+        by_file(&missing, "No such file");
+        by_file(&text, nothing);
+        by_file(&hollow, "what is in it is no certificate");
+        refused(
+            &[("CONSUL_CAPATH", &missing)],
+            CA_PATH,
+            &missing,
+            "No such file",
+        );
+        refused(
+            &[("CONSUL_CAPATH", &authorities)],
+            CA_PATH,
+            &readme,
+            nothing,
+        );
+
+        let anyone = ("CONSUL_HTTP_SSL_VERIFY", "false");
+        let (shown, with) = (("CONSUL_CLIENT_CERT", &*certificate), "CONSUL_CLIENT_KEY");
+        assert_eq!(refusal(&[anyone, shown, (with, &key)]), "none");
+        let misfit = format!("it does not fit {certificate}");
+        refused(
+            &[anyone, shown, (with, &strange)],
+            CLIENT_KEY,
+            &strange,
+            &misfit,
+        );
+        refused(
+            &[anyone, shown, (with, &text)],
+            CLIENT_KEY,
+            &text,
+            "no private key",
+        );
+        let swapped = [anyone, ("CONSUL_CLIENT_CERT", &*key), (with, &*key)];
+        refused(&swapped, CLIENT_CERT, &key, nothing);
+        for (variables, why) in [
+            ([anyone, shown], "belong together"),
+            ([anyone, (with, &*key)], "belong together"),
+            (
+                [anyone, ("CONSUL_TLS_SERVER_NAME", "a b")],
+                "no certificate has such a name",
+            ),
+            (
+                [shown, ("CONSUL_HTTP_SSL_VERIFY", "maybe")],
+                "must be true or false",
+            ),
+        ] {
+            let refusal = refusal(&variables);
+            assert!(refusal.contains(why), "{refusal}");
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! `curia operator autopilot`: by what measure is a server well?
+
+use clap::{Args, Subcommand};
+use curia_syntax::go_compat::parse_bool;
+use serde_json::{Map, Value, json};
+
+use crate::{
+    client::{Client, flags::ClientFlags, pair},
+    error::CliError,
+    format::{go_json::none, output::say},
+};
+
+/// Where the configuration is read and written.
+const PATH: &str = "/v1/operator/autopilot/configuration";
+/// Its fields, in the order in which Consul prints them.
+const FIELDS: [&str; 8] = [
+    "CleanupDeadServers",
+    "LastContactThreshold",
+    "MaxTrailingLogs",
+    "MinQuorum",
+    "ServerStabilizationTime",
+    "RedundancyZoneTag",
+    "DisableUpgradeMigration",
+    "UpgradeVersionTag",
+];
+
+/// Reads and changes by what measure servers are well.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AutopilotCommand {
+    GetConfig(Box<GetConfig>),
+    SetConfig(Box<SetConfig>),
+}
+
+/// Prints the configuration.
+///
+///   curia operator autopilot get-config
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct GetConfig {
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Changes the configuration. What is not named stays.
+///
+///   curia operator autopilot set-config -max-trailing-logs=500 -last-contact-threshold=1s
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct SetConfig {
+    /// Kept, and without an effect: who belongs to a cluster is fixed when it forms
+    #[arg(long, value_name = "BOOL")]
+    cleanup_dead_servers: Option<String>,
+    /// Time without an answer to the leader after which a server is not well
+    #[arg(long, value_name = "DURATION")]
+    last_contact_threshold: Option<String>,
+    /// Entries by which a server may trail the leader and be well
+    #[arg(long, value_name = "N")]
+    max_trailing_logs: Option<u64>,
+    /// Kept, and without an effect
+    #[arg(long, value_name = "N")]
+    min_quorum: Option<u64>,
+    /// Kept, and without an effect
+    #[arg(long, value_name = "DURATION")]
+    server_stabilization_time: Option<String>,
+    #[arg(long, hide = true)]
+    redundancy_zone_tag: Option<String>,
+    #[arg(long, hide = true)]
+    disable_upgrade_migration: Option<String>,
+    #[arg(long, hide = true)]
+    upgrade_version_tag: Option<String>,
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(crate) fn run(command: &AutopilotCommand) -> Result<(), CliError> {
+    match command {
+        AutopilotCommand::GetConfig(flags) => {
+            none(&flags.args)?;
+            say(lines(&configuration(&Client::new(&flags.client)?)?))
+        }
+        AutopilotCommand::SetConfig(flags) => set(flags),
+    }
+}
+
+fn configuration(client: &Client) -> Result<Map<String, Value>, CliError> {
+    client
+        .get(PATH, &[])
+        .and_then(|reply| reply.json())
+        .map_err(|CliError(why)| CliError(format!("Error querying Autopilot configuration: {why}")))
+}
+
+/// `Name = value`; texts in quotes, but for durations.
+fn lines(configuration: &Map<String, Value>) -> String {
+    let line = |name: &&str| match configuration.get(*name) {
+        Some(Value::String(text)) if !name.ends_with("Tag") => format!("{name} = {text}"),
+        value => format!("{name} = {}", value.unwrap_or(&Value::Null)),
+    };
+    let lines: Vec<String> = FIELDS.iter().map(line).collect();
+    lines.join("\n")
+}
+
+impl SetConfig {
+    /// What is to change.
+    fn changes(&self) -> Result<Map<String, Value>, CliError> {
+        let flag = |name: &str, text: &Option<String>| match text {
+            None => Ok(None),
+            Some(text) => match parse_bool(text) {
+                Some(flag) => Ok(Some(json!(flag))),
+                None => Err(CliError(format!(
+                    "Error: -{name}={text}: must be true or false"
+                ))),
+            },
+        };
+        let text = |text: &Option<String>| text.as_ref().map(|text| json!(text));
+        let number = |number: Option<u64>| number.map(|number| json!(number));
+        let values = [
+            flag("cleanup-dead-servers", &self.cleanup_dead_servers)?,
+            text(&self.last_contact_threshold),
+            number(self.max_trailing_logs),
+            number(self.min_quorum),
+            text(&self.server_stabilization_time),
+            text(&self.redundancy_zone_tag),
+            flag("disable-upgrade-migration", &self.disable_upgrade_migration)?,
+            text(&self.upgrade_version_tag),
+        ];
+        let named = FIELDS.into_iter().zip(values);
+        Ok(named
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .collect())
+    }
+}
+
+fn set(flags: &SetConfig) -> Result<(), CliError> {
+    none(&flags.args)?;
+    let changes = flags.changes()?;
+    let client = Client::new(&flags.client)?;
+    let mut wanted = configuration(&client)?;
+    wanted.extend(changes);
+    let index = wanted.get("ModifyIndex").and_then(Value::as_u64);
+    let index = pair("cas", &index.unwrap_or(0).to_string());
+    let updated = client
+        .put(PATH, &[index], Value::Object(wanted).to_string().as_bytes())
+        .and_then(|reply| reply.took_effect())
+        .map_err(|CliError(why)| {
+            CliError(format!("Error setting Autopilot configuration: {why}"))
+        })?;
+    match updated {
+        true => say("Configuration updated!"),
+        false => Err(CliError(
+            "Configuration could not be atomically updated, please try again".into(),
+        )),
+    }
+}

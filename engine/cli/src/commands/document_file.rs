@@ -1,0 +1,27 @@
+//! Definitions in files: JSON or HCL, whichever it is, from a path or standard input.
+
+use std::{fs, io, io::Read};
+
+use serde_json::Value;
+
+use crate::{config, error::CliError, format::encoding::decode};
+
+/// Reads a file, or standard input for `-`.
+pub(crate) fn text(path: &str) -> Result<String, CliError> {
+    let wrong = |why: &dyn std::fmt::Display| match path {
+        "-" => CliError(format!("Failed to read stdin: {why}")),
+        path => CliError(format!("Failed to read file {path}: {why}")),
+    };
+    let mut bytes = Vec::new();
+    match path {
+        "-" => io::stdin().lock().read_to_end(&mut bytes).map(drop),
+        path => fs::read(path).map(|read| bytes = read),
+    }
+    .map_err(|error| wrong(&error))?;
+    decode(&bytes).map_err(|why| wrong(&why))
+}
+
+/// Reads a document: JSON if it begins as an object of JSON does, otherwise HCL.
+pub(crate) fn parse(text: &str) -> Result<Value, CliError> {
+    config::parse_hcl(text).map_err(CliError)
+}

@@ -1,0 +1,125 @@
+//! `curia operator raft list-peers`.
+
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+
+use crate::{
+    client::{Client, flags::ClientFlags},
+    error::CliError,
+    format::output::columns,
+};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Configuration {
+    servers: Vec<Server>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Server {
+    #[serde(rename = "ID")]
+    id: String,
+    node: String,
+    address: String,
+    leader: bool,
+    protocol_version: String,
+    voter: bool,
+    #[serde(default)]
+    last_index: u64,
+}
+
+pub(crate) fn list_peers(flags: ListPeers) -> Result<(), CliError> {
+    let getting = |CliError(why)| CliError(format!("Error getting peers: {why}"));
+    let body = Client::new(&flags.client)?
+        .get("/v1/operator/raft/configuration", &[])
+        .and_then(|reply| reply.success())
+        .map_err(getting)?;
+    let configuration: Configuration = serde_json::from_slice(&body)
+        .map_err(|error| getting(CliError(format!("the answer is not as expected: {error}"))))?;
+    print!("{}", table(&configuration));
+    Ok(())
+}
+
+/// Consul's columns, two spaces apart.
+fn table(configuration: &Configuration) -> String {
+    let heading = [
+        "Node",
+        "ID",
+        "Address",
+        "State",
+        "Voter",
+        "RaftProtocol",
+        "Commit Index",
+        "Trails Leader By",
+    ];
+    let mut rows = vec![heading.map(String::from).to_vec()];
+    let mut servers = configuration.servers.iter();
+    let leader = servers.find(|server| server.leader);
+    let newest = leader.map_or(0, |leader| leader.last_index);
+    for server in &configuration.servers {
+        let state = if server.leader { "leader" } else { "follower" };
+        let trails = match newest.saturating_sub(server.last_index) {
+            _ if server.leader => "-".to_string(),
+            1 => "1 commit".to_string(),
+            commits => format!("{commits} commits"),
+        };
+        rows.push(vec![
+            server.node.clone(),
+            server.id.clone(),
+            server.address.clone(),
+            state.to_string(),
+            server.voter.to_string(),
+            server.protocol_version.clone(),
+            server.last_index.to_string(),
+            trails,
+        ]);
+    }
+    columns(&rows)
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum OperatorCommand {
+    /// Looks at the raft peer set.
+    #[command(subcommand)]
+    Raft(RaftCommand),
+    #[command(subcommand)]
+    Autopilot(super::autopilot::AutopilotCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RaftCommand {
+    /// Lists the servers of the peer set and who leads.
+    ListPeers(Box<ListPeers>),
+}
+
+#[derive(Args, Debug, Default)]
+pub(crate) struct ListPeers {
+    #[command(flatten)]
+    pub(crate) client: ClientFlags,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Found by reading: the last two columns, by which one sees who lags, were not there.
+    #[test]
+    fn peers_are_listed_in_consuls_columns() {
+        let configuration: Configuration = serde_json::from_str(
+            r#"{"Servers":[
+                {"ID":"id-1","Node":"server-one","Address":"127.0.0.2:8300","Leader":true,"ProtocolVersion":"3","Voter":true,"LastIndex":1167},
+                {"ID":"id-2","Node":"s2","Address":"127.0.0.3:8300","Leader":false,"ProtocolVersion":"3","Voter":false,"LastIndex":1166},
+                {"ID":"id-3","Node":"s3","Address":"127.0.0.4:8300","Leader":false,"ProtocolVersion":"3","Voter":true,"LastIndex":1159}
+            ],"Index":0}"#,
+        )
+        .unwrap();
+        assert_eq!(
+            table(&configuration),
+            "Node        ID    Address         State     Voter  RaftProtocol  Commit Index  Trails Leader By\n\
+             server-one  id-1  127.0.0.2:8300  leader    true   3             1167          -\n\
+             s2          id-2  127.0.0.3:8300  follower  false  3             1166          1 commit\n\
+             s3          id-3  127.0.0.4:8300  follower  true   3             1159          8 commits\n"
+        );
+    }
+}

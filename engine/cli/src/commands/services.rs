@@ -1,0 +1,355 @@
+//! `curia services`: registers and deregisters services with a server's agent.
+//!
+//! From flags, or from files as the agent's configuration has them: `service` or `services`, in
+//! JSON or HCL. Files are read as the agent reads its own: a mistake in one is told, not sent.
+
+use std::fmt::Display;
+
+use clap::{ArgAction, Args, Subcommand};
+use curia_config::definitions::ServiceDefinition;
+use curia_registry::configured::service_json;
+use serde_json::{Map, Value, json};
+
+use super::document_file;
+use crate::{
+    client::{Client, flags::ClientFlags, path_of},
+    config,
+    error::CliError,
+    format::{go_json::key_value, output::say},
+};
+
+/// Registers and deregisters services.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServicesCommand {
+    Register(ServicesRegister),
+    Deregister(ServicesDeregister),
+}
+
+/// Registers services with the server asked.
+///
+///   curia services register web.hcl
+///   curia services register -name=web -port=80 -tag=v2 -meta=owner=me
+///
+/// A file holds what the agent's configuration would: service = {...}, or services = [...]. Of a
+/// directory all files are taken that the agent would read.
+/// Registrations are kept in the server's data directory and survive its restarts.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct ServicesRegister {
+    /// Id of the service [default: its name]
+    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
+    id: String,
+    /// Name of the service
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "",
+        hide_default_value = true
+    )]
+    name: String,
+    /// Address of the service [default: that of the node]
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<String>,
+    /// Port of the service
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+    /// Unix socket of the service, instead of address and port
+    #[arg(long, value_name = "PATH")]
+    socket: Option<String>,
+    /// Another address of the service: lan, wan, or a name of your own. Repeatable.
+    #[arg(long, value_name = "NAME=HOST:PORT", action = ArgAction::Append)]
+    tagged_address: Vec<String>,
+    /// What kind of service it is, if not a usual one: connect-proxy, mesh-gateway, ...
+    #[arg(
+        long,
+        value_name = "KIND",
+        default_value = "",
+        hide_default_value = true
+    )]
+    kind: String,
+    /// Tag. Repeatable.
+    #[arg(long, value_name = "TAG", action = ArgAction::Append)]
+    tag: Vec<String>,
+    /// Metadata. Repeatable.
+    #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]
+    meta: Vec<String>,
+    /// Files of definitions; - for standard input
+    #[arg(value_name = "FILE")]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Deregisters services from the server asked.
+///
+///   curia services deregister -id=web
+///   curia services deregister web.hcl
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct ServicesDeregister {
+    /// Id of the service
+    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
+    id: String,
+    /// Files of definitions; - for standard input
+    #[arg(value_name = "FILE")]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(crate) fn run(command: &ServicesCommand) -> Result<(), CliError> {
+    match command {
+        ServicesCommand::Register(flags) => register(flags),
+        ServicesCommand::Deregister(flags) => deregister(flags),
+    }
+}
+
+fn register(flags: &ServicesRegister) -> Result<(), CliError> {
+    let services = match (&*flags.name, &flags.args[..]) {
+        ("", []) => {
+            return Err(CliError(
+                "Service registration requires at least one argument or flags.".into(),
+            ));
+        }
+        ("", files) => definitions(files)?.iter().map(brief).collect(),
+        (_, []) => vec![from_flags(flags)?],
+        _ => {
+            return Err(CliError(
+                "Service registration requires arguments or -id, not both.".into(),
+            ));
+        }
+    };
+    let client = Client::new(&flags.client)?;
+    for service in services {
+        let name = service["Name"].as_str().unwrap_or_default();
+        client
+            .put(
+                "/v1/agent/service/register",
+                &[],
+                service.to_string().as_bytes(),
+            )
+            .and_then(|reply| reply.success())
+            .map_err(|CliError(why)| {
+                CliError(format!("Error registering service {name:?}: {why}"))
+            })?;
+        say(format!("Registered service: {name}"))?;
+    }
+    Ok(())
+}
+
+/// A definition without what is as it would be anyway: servers refuse fields that are younger than they.
+fn brief(service: &ServiceDefinition) -> Value {
+    let shorten = |definition: &mut Value| {
+        let unsaid = [
+            json!(null),
+            json!(""),
+            json!(false),
+            json!(0),
+            json!([]),
+            json!({}),
+        ];
+        if let Value::Object(fields) = definition {
+            fields.retain(|_, value| !unsaid.contains(value));
+        }
+    };
+    let mut service = service_json(service);
+    let checks = service.get_mut("Checks").and_then(Value::as_array_mut);
+    checks.into_iter().flatten().for_each(shorten);
+    shorten(&mut service);
+    service
+}
+
+fn from_flags(flags: &ServicesRegister) -> Result<Value, CliError> {
+    let id = match &*flags.id {
+        "" => &flags.name,
+        id => id,
+    };
+    let meta: Map<String, Value> = flags
+        .meta
+        .iter()
+        .map(|text| key_value("-meta", text).map(|(key, value)| (key, value.into())))
+        .collect::<Result<_, _>>()?;
+    let mut service = json!({ "ID": id, "Name": flags.name, "Tags": flags.tag, "Meta": meta });
+    if !flags.kind.is_empty() {
+        service["Kind"] = json!(flags.kind);
+    }
+    for text in &flags.tagged_address {
+        let (name, address) = key_value("-tagged-address", text)?;
+        // Without a port it is the service's.
+        let (host, port) = match address.rsplit_once(':') {
+            Some((host, port)) if address.parse::<std::net::IpAddr>().is_err() => {
+                (host, port.parse().ok())
+            }
+            _ => (&*address, flags.port.or(Some(0))),
+        };
+        let port: u16 =
+            port.ok_or_else(|| CliError(format!("-tagged-address={text}: give NAME=HOST:PORT")))?;
+        let host = host.trim_matches(['[', ']']);
+        service["TaggedAddresses"][name] = json!({ "Address": host, "Port": port });
+    }
+    if let Some(address) = &flags.address {
+        service["Address"] = json!(address);
+    }
+    if let Some(port) = flags.port {
+        service["Port"] = json!(port);
+    }
+    if let Some(socket) = &flags.socket {
+        service["SocketPath"] = json!(socket);
+    }
+    Ok(service)
+}
+
+/// The files that are named. As Consul's, commands go on past one that defines no service: it may stand
+/// among others.
+fn files_at(paths: &[String]) -> Result<Vec<String>, CliError> {
+    config::files_at(paths).map_err(|error| CliError(format!("Error reading services: {error}")))
+}
+
+fn tell_of_none(file: &str) {
+    eprintln!("{file}: it defines no service: give service = {{...}} or services = [...]");
+}
+
+/// All services of some files.
+fn definitions(paths: &[String]) -> Result<Vec<ServiceDefinition>, CliError> {
+    let mut services = Vec::new();
+    for file in &files_at(paths)? {
+        let wrong = |why: &dyn Display| format!("Error reading service {file}: {why}");
+        let text = document_file::text(file).map_err(|error| wrong(&error))?;
+        let (found, warnings) = config::services(&text).map_err(|errors| {
+            let lines: Vec<String> = errors.iter().map(|error| wrong(error)).collect();
+            lines.join("\n")
+        })?;
+        if found.is_empty() {
+            tell_of_none(file);
+        }
+        for warning in warnings {
+            eprintln!("{file}: {warning}");
+        }
+        services.extend(found);
+    }
+    Ok(services)
+}
+
+/// Ids of all services of some files, or else their names: nothing more matters to take them away.
+fn ids(paths: &[String]) -> Result<Vec<String>, CliError> {
+    let text = |service: &Value, field: &str| {
+        let mut fields = service.as_object()?.iter();
+        let (_, value) = fields.find(|(name, _)| name.eq_ignore_ascii_case(field))?;
+        let text = value.as_str().filter(|text| !text.is_empty());
+        text.map(str::to_owned)
+    };
+    let mut ids = Vec::new();
+    for file in &files_at(paths)? {
+        let wrong =
+            |CliError(why): CliError| CliError(format!("Error reading service {file}: {why}"));
+        let document = document_file::text(file)
+            .and_then(|text| document_file::parse(&text))
+            .map_err(wrong)?;
+        let before = ids.len();
+        for (key, value) in document.as_object().into_iter().flatten() {
+            if !["service", "services"]
+                .iter()
+                .any(|known| key.eq_ignore_ascii_case(known))
+            {
+                continue;
+            }
+            let services = match value {
+                Value::Array(several) => &several[..],
+                one => std::slice::from_ref(one),
+            };
+            let named = |one: &Value| text(one, "id").or_else(|| text(one, "name"));
+            ids.extend(services.iter().filter_map(named));
+        }
+        if ids.len() == before {
+            tell_of_none(file);
+        }
+    }
+    Ok(ids)
+}
+
+fn deregister(flags: &ServicesDeregister) -> Result<(), CliError> {
+    let ids = match (&*flags.id, &flags.args[..]) {
+        ("", []) => {
+            return Err(CliError(
+                "Service deregistration requires at least one argument or -id flag.".into(),
+            ));
+        }
+        ("", files) => ids(files)?,
+        (id, []) => vec![id.to_owned()],
+        _ => {
+            return Err(CliError(
+                "Service deregistration requires arguments or -id, not both.".into(),
+            ));
+        }
+    };
+    let client = Client::new(&flags.client)?;
+    for id in ids {
+        client
+            .put(&path_of("/v1/agent/service/deregister", &id), &[], b"")
+            .and_then(|reply| reply.success())
+            .map_err(|CliError(why)| {
+                CliError(format!("Error deregistering service {id:?}: {why}"))
+            })?;
+        say(format!("Deregistered service: {id}"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(text: &str) -> Vec<String> {
+        let (services, _) = config::services(text).unwrap();
+        let mut names: Vec<String> = services.into_iter().map(|one| one.name).collect();
+        names.sort();
+        names
+    }
+
+    /// Found by reading: the file was sent as it was read. A port that was misspelt was left out without a
+    /// word, and a service with one block `checks` was refused.
+    #[test]
+    fn files_are_read_as_the_agent_reads_its_own() {
+        let mistakes = config::services("service { name = \"web\" prot = 80 }").unwrap_err();
+        let told: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+        assert_eq!(told, ["service.prot: unknown key (did you mean port?)"]);
+        let text = "service { name = \"web\" port = 80 checks { ttl = \"10s\" } }";
+        let (services, _) = config::services(text).unwrap();
+        let sent = service_json(&services[0]);
+        assert_eq!((&sent["ID"], &sent["Port"]), (&json!("web"), &json!(80)));
+        assert_eq!(sent["Checks"][0]["TTL"], json!(10_000_000_000_u64));
+    }
+
+    /// Found beside Consul 1.8.7, which refused every file: it knows no `SocketPath` yet, and no `ID` of a
+    /// service's check.
+    #[test]
+    fn servers_that_are_older_take_what_is_sent() {
+        let text = "service { name = \"web\" weights { warning = 0 } check { ttl = \"10s\" } }";
+        let (services, _) = config::services(text).unwrap();
+        let sent = brief(&services[0]);
+        let names: Vec<&String> = sent.as_object().unwrap().keys().collect();
+        assert_eq!(names, ["Checks", "ID", "Name", "Weights"]);
+        assert_eq!(sent["Weights"], json!({"Passing": 1, "Warning": 0}));
+        let check = &sent["Checks"][0];
+        assert_eq!(check["CheckID"], "service:web");
+        assert!(check.get("ID").is_none() && check.get("FailuresBeforeWarning").is_none());
+    }
+
+    #[test]
+    fn services_come_from_json_and_hcl() {
+        assert_eq!(names(r#"{"service":{"name":"web"}}"#), ["web"]);
+        assert_eq!(
+            names(r#"{"Services":[], "services":[{"Name":"a"},{"name":"b"}]}"#),
+            ["a", "b"]
+        );
+        assert_eq!(
+            names("service {\n  name = \"web\"\n  port = 80\n}"),
+            ["web"]
+        );
+        assert_eq!(
+            names("service { name = \"a\" }\nservice { name = \"b\" }"),
+            ["a", "b"]
+        );
+        assert!(names(r#"{"node_name":"x"}"#).is_empty());
+    }
+}

@@ -1,0 +1,286 @@
+//! `curia snapshot inspect`: says what is in an archive, which need not be of this cluster.
+
+use std::{
+    ffi::OsStr,
+    fmt::Display,
+    fs,
+    fs::File,
+    io::{BufReader, BufWriter, Seek},
+    path::Path,
+};
+
+use clap::Args;
+use curia_query::archive::{
+    container::{Meta, unpack},
+    inspect::{KeyGroups, Stats, survey},
+};
+use serde::Serialize;
+
+use super::{file_of, open};
+use crate::{
+    error::CliError,
+    format::output::{Format, indented, say},
+};
+
+/// Shows what is in an archive: how many rows of which kind, and how long they are.
+///
+///   curia snapshot inspect backup.snap
+///   curia snapshot inspect -kvdetails -kvdepth=3 -kvfilter=app/ backup.snap
+///   curia snapshot inspect raft/snapshots/2-12426-1604593650375/state.bin    (of a Consul server's own)
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Inspect {
+    /// Also shows which keys take how much, by the beginnings of their names
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, hide_possible_values = true, value_name = "BOOL")]
+    kvdetails: bool,
+    /// With -kvdetails: how many segments of a name count
+    #[arg(long, value_name = "N", default_value_t = 2)]
+    kvdepth: usize,
+    /// With -kvdetails: only keys that begin with this
+    #[arg(
+        long,
+        value_name = "PREFIX",
+        default_value = "",
+        hide_default_value = true
+    )]
+    kvfilter: String,
+    #[command(flatten)]
+    format: Format,
+    /// The archive
+    #[arg(value_name = "FILE")]
+    args: Vec<String>,
+}
+
+/// Consul's names, in its order.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Shown {
+    meta: ShownMeta,
+    stats: Vec<Row>,
+    #[serde(rename = "StatsKV")]
+    stats_kv: Option<Vec<Row>>,
+    total_size: u64,
+    #[serde(rename = "TotalSizeKV")]
+    total_size_kv: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownMeta {
+    #[serde(rename = "ID")]
+    id: String,
+    size: u64,
+    index: u64,
+    term: u64,
+    version: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row {
+    name: String,
+    sum: u64,
+    count: u64,
+}
+
+pub(super) fn run(flags: &Inspect) -> Result<(), CliError> {
+    let json = flags.format.json()?;
+    let name = file_of(&flags.args)?;
+    let (file, path) = (open(name)?, Path::new(name));
+    let is_state = |name: &OsStr| name.eq_ignore_ascii_case("state.bin");
+    let (meta, state) = match path.file_name().is_some_and(is_state) {
+        true => (meta_beside(path)?, file),
+        false => unpacked(file)?,
+    };
+    let groups = flags.kvdetails.then_some(KeyGroups {
+        depth: flags.kvdepth,
+        filter: &flags.kvfilter,
+    });
+    let found = survey(BufReader::new(state), groups)
+        .map_err(|error| CliError(format!("Error extracting snapshot data: {error}")))?;
+    let shown = Shown::new(meta, &found.kinds, groups.map(|_| &found.keys[..]));
+    match json {
+        false => say(shown.pretty()),
+        true => {
+            let text = serde_json::to_string(&shown).map_err(reading)?;
+            say(indented(&text, "   "))
+        }
+    }
+}
+
+fn reading(why: impl Display) -> CliError {
+    CliError(format!("Error reading snapshot: {why}"))
+}
+
+/// What an archive says of itself, and its rows: they are to be believed once it was read to its end.
+fn unpacked(archive: File) -> Result<(Meta, File), CliError> {
+    let mut state = BufWriter::new(tempfile().map_err(reading)?);
+    let meta = unpack(BufReader::new(archive), &mut state).map_err(reading)?;
+    let mut state = state.into_inner().map_err(reading)?;
+    state.rewind().map_err(reading)?;
+    Ok((meta, state))
+}
+
+/// A Consul server keeps its own snapshots unpacked, each in a folder.
+fn meta_beside(state: &Path) -> Result<Meta, CliError> {
+    let wrong = |what: &str, why: &dyn Display| {
+        CliError(format!(
+            "Error {what} meta.json from internal snapshot dir: {why}"
+        ))
+    };
+    let meta = fs::read(state.with_file_name("meta.json"));
+    let meta = meta.map_err(|error| wrong("reading", &error))?;
+    serde_json::from_slice(&meta).map_err(|error| wrong("parsing", &error))
+}
+
+/// A file without a name in the folder for such files.
+fn tempfile() -> Result<File, String> {
+    let name = format!("curia-inspect-{}", std::process::id());
+    let path = std::env::temp_dir().join(name);
+    let mut create = fs::OpenOptions::new();
+    std::os::unix::fs::OpenOptionsExt::mode(&mut create, 0o600);
+    let file = create.read(true).write(true).create_new(true).open(&path);
+    let file = file.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+    fs::remove_file(&path).map_err(|error| error.to_string())?;
+    Ok(file)
+}
+
+impl Shown {
+    fn new(meta: Meta, kinds: &[Stats], keys: Option<&[Stats]>) -> Self {
+        let rows = |stats: &[Stats]| -> Vec<Row> {
+            let stats = stats.iter();
+            stats
+                .map(|stats| Row {
+                    name: stats.name.clone(),
+                    sum: stats.bytes,
+                    count: stats.count,
+                })
+                .collect()
+        };
+        let total = |stats: &[Stats]| stats.iter().map(|stats| stats.bytes).sum();
+        Self {
+            meta: ShownMeta {
+                id: meta.id,
+                size: meta.size,
+                index: meta.index,
+                term: meta.term,
+                version: meta.version,
+            },
+            stats: rows(kinds),
+            stats_kv: keys.map(rows),
+            total_size: total(kinds),
+            total_size_kv: keys.map_or(0, total),
+        }
+    }
+
+    fn pretty(&self) -> String {
+        let meta = &self.meta;
+        let pair = |name: &str, value: String| vec![name.to_owned(), value];
+        let mut out = table(&[
+            pair("ID", meta.id.clone()),
+            pair("Size", meta.size.to_string()),
+            pair("Index", meta.index.to_string()),
+            pair("Term", meta.term.to_string()),
+            pair("Version", meta.version.to_string()),
+        ]);
+        out += "\n";
+        out += &stats("Type", &self.stats, self.total_size);
+        if let Some(keys) = &self.stats_kv {
+            out += "\n";
+            out += &stats("Key Name", keys, self.total_size_kv);
+        }
+        out.trim_end().to_owned()
+    }
+}
+
+fn stats(heading: &str, rows: &[Row], total: u64) -> String {
+    let cells = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
+    let line = ["----"; 3];
+    let mut all = vec![cells([heading, "Count", "Size"]), cells(line)];
+    for row in rows {
+        all.push(cells([&row.name, &row.count.to_string(), &size(row.sum)]));
+    }
+    all.push(cells(line));
+    all.push(cells(["Total", "", &size(total)]));
+    table(&all)
+}
+
+/// Rows of cells, in columns six spaces apart.
+fn table(rows: &[Vec<String>]) -> String {
+    let columns = rows.first().map_or(0, Vec::len);
+    let width = |column: usize| {
+        let cells = rows.iter().map(|row| row[column].chars().count());
+        cells.max().unwrap_or(0) + 6
+    };
+    let widths: Vec<usize> = (0..columns).map(width).collect();
+    let mut out = String::new();
+    for row in rows {
+        let cells = row.iter().zip(&widths);
+        let line: String = cells
+            .map(|(cell, width)| format!("{cell:width$}"))
+            .collect();
+        out += &format!(" {}\n", line.trim_end());
+    }
+    out
+}
+
+/// A length as Consul shows it: `12.3KB`.
+fn size(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
+    let power = (bytes.max(1).ilog2() / 10).min(4);
+    let number = bytes as f64 / (1u64 << (10 * power)) as f64;
+    let number = format!("{number:.1}");
+    match bytes {
+        0 => "0".to_owned(),
+        _ => format!("{}{}", number.trim_end_matches(".0"), UNITS[power as usize]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archives_are_shown_as_consul_shows_them() {
+        let meta = Meta {
+            version: 1,
+            id: "2-12426-1604593650375".into(),
+            index: 12426,
+            term: 2,
+            size: 17228,
+            ..Meta::default()
+        };
+        let of = |name: &str, count, bytes| Stats {
+            name: name.into(),
+            count,
+            bytes,
+        };
+        let kinds = [of("KVS", 27, 12_630), of("CoordinateBatchUpdate", 1, 166)];
+        let keys = [of("vault/core", 16, 6_080), of("vault/logical", 4, 2_048)];
+        let shown = Shown::new(meta, &kinds, Some(&keys));
+        let expected = "\
+\x20ID           2-12426-1604593650375
+ Size         17228
+ Index        12426
+ Term         2
+ Version      1
+
+ Type                       Count      Size
+ ----                       ----       ----
+ KVS                        27         12.3KB
+ CoordinateBatchUpdate      1          166B
+ ----                       ----       ----
+ Total                                 12.5KB
+
+ Key Name           Count      Size
+ ----               ----       ----
+ vault/core         16         5.9KB
+ vault/logical      4          2KB
+ ----               ----       ----
+ Total                         7.9KB";
+        assert_eq!(shown.pretty(), expected);
+        for (bytes, text) in [(0, "0"), (1023, "1023B"), (1024, "1KB"), (5 << 30, "5GB")] {
+            assert_eq!(size(bytes), text);
+        }
+    }
+}

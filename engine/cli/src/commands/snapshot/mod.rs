@@ -1,0 +1,65 @@
+//! `curia snapshot`: archives of all of the state, which Consul reads and writes, too.
+
+mod inspect;
+mod restore;
+mod save;
+
+use std::{fs::File, io::IsTerminal, time::Duration};
+
+use clap::Subcommand;
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::error::CliError;
+
+/// Saves, restores and inspects archives of all of the state.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    Save(save::Save),
+    Restore(restore::Restore),
+    Inspect(inspect::Inspect),
+}
+
+pub(crate) fn run(command: &SnapshotCommand) -> Result<(), CliError> {
+    match command {
+        SnapshotCommand::Save(flags) => save::run(flags),
+        SnapshotCommand::Restore(flags) => restore::run(flags),
+        SnapshotCommand::Inspect(flags) => inspect::run(flags),
+    }
+}
+
+/// For a server to read an archive, and for all to carry it out: seconds for each gigabyte.
+const PATIENCE: Duration = Duration::from_secs(3600);
+
+/// The one argument, a file; Consul's words for anything else.
+fn file_of(args: &[String]) -> Result<&str, CliError> {
+    match args {
+        [file] => Ok(file),
+        [] => Err(CliError("Missing FILE argument".to_owned())),
+        args => Err(CliError(format!(
+            "Too many arguments (expected 1, got {}); flags come before FILE",
+            args.len()
+        ))),
+    }
+}
+
+fn open(file: &str) -> Result<File, CliError> {
+    File::open(file).map_err(|error| CliError(format!("Error opening snapshot file: {error}")))
+}
+
+/// A bar on standard error, if someone watches. `bytes`: how long it will be, if that is known.
+fn progress(bytes: Option<u64>) -> ProgressBar {
+    if !std::io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let (bar, template) = match bytes {
+        Some(bytes) => (
+            ProgressBar::new(bytes),
+            "{bar:40} {bytes}/{total_bytes}, {eta} left",
+        ),
+        None => (ProgressBar::new_spinner(), "{spinner} {bytes}"),
+    };
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+    bar
+}

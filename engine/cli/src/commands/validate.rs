@@ -1,0 +1,59 @@
+//! `curia validate`: are these configuration files right?
+//!
+//! Consul's texts and exit codes. Warnings go to standard error, so that the answer stays one line.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::{config, error::CliError};
+
+pub(crate) fn validate(flags: &ValidateFlags) -> Result<(), CliError> {
+    if flags.paths.is_empty() {
+        return Err(CliError(
+            "Must specify at least one config file or directory".into(),
+        ));
+    }
+    match config::validate(&flags.paths, flags.config_format.as_deref()) {
+        Ok(warnings) => {
+            if !flags.quiet {
+                for warning in warnings {
+                    eprintln!("{warning}");
+                }
+                println!("Configuration is valid!");
+            }
+            Ok(())
+        }
+        Err(errors) => {
+            let texts: Vec<String> = errors.iter().map(|error| error.to_string()).collect();
+            Err(CliError(match &texts[..] {
+                [one] => format!("Config validation failed: {one}"),
+                several => format!(
+                    "Config validation failed: {} errors:\n  * {}",
+                    several.len(),
+                    several.join("\n  * ")
+                ),
+            }))
+        }
+    }
+}
+
+/// Checks configuration files without starting anything.
+///
+///   curia validate /etc/curia.d
+///   curia validate -config-format=hcl curia.conf
+///
+/// Prints "Configuration is valid!", or all that is wrong.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct ValidateFlags {
+    /// Prints errors only
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, hide_possible_values = true, value_name = "BOOL")]
+    pub(crate) quiet: bool,
+    /// Reads all files as json or hcl, whatever their endings
+    #[arg(long, value_name = "FORMAT")]
+    pub(crate) config_format: Option<String>,
+    /// Files and directories, as the agent's -config-file and -config-dir
+    #[arg(value_name = "FILE_OR_DIR")]
+    pub(crate) paths: Vec<PathBuf>,
+}

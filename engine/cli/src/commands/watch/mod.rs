@@ -1,0 +1,46 @@
+//! `curia watch`: runs a watch that is given by flags or by a server configuration.
+
+pub(crate) mod configured;
+
+use std::{process::ExitCode, sync::mpsc, thread};
+
+use crate::{
+    client::Client,
+    error::CliError,
+    format::output::{indented, say},
+    process::{child, child::Event},
+    watch::{WatchFlags, follow, handle, source::Source},
+};
+
+pub(crate) fn run(flags: &WatchFlags) -> Result<ExitCode, CliError> {
+    if let Some(server) = flags.agent {
+        return configured::run(server, &flags.client.http_addr);
+    }
+    let source = Source::new(flags)?;
+    let client = Client::new(&flags.client)?;
+    let querying = |CliError(why)| CliError(format!("Error querying Consul agent: {why}"));
+    // A first question at once: who is mistaken about the server is to hear of it.
+    let first = source.ask(&client, None).map_err(querying)?;
+    if flags.args.is_empty() {
+        say(indented(&first.text, "    "))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let (events, news) = mpsc::channel();
+    child::take_signals(events.clone())?;
+    let (ask_again, wanted) = mpsc::channel();
+    let telling = events.clone();
+    thread::spawn(move || follow(&source, &client, Some(first), &telling, &wanted));
+    loop {
+        match news.recv() {
+            Ok(Event::News(answer)) => {
+                if let Some(ended) = handle(flags, &answer, &events, &news)? {
+                    return Ok(ended);
+                }
+                let _ = ask_again.send(());
+            }
+            Ok(Event::Signal(signal)) if child::ends(signal) => return Ok(ExitCode::SUCCESS),
+            Ok(_) => {}
+            Err(_) => return Ok(ExitCode::FAILURE),
+        }
+    }
+}

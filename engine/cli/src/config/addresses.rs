@@ -1,0 +1,448 @@
+//! Where does a server listen, and whom does it join?
+
+use std::{
+    fs,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+};
+
+use curia_config::{GOSSIP_PORT, HttpAddress, UnixSocketOptions};
+
+use super::{
+    ConfigError,
+    check::err,
+    interfaces::{all_ipv4, ipv4_of, private_ipv4},
+    layer::{Layer, Sourced},
+    templates::rendered,
+};
+
+/// A port number, or `-1` for none, as which Consul takes any negative one.
+pub(super) fn port(
+    value: Option<Sourced<i64>>,
+    flag: &str,
+    default: i64,
+    zero: bool,
+) -> Result<i64, ConfigError> {
+    match value {
+        Some(Sourced { value: 0, origin }) if !zero => err(format!(
+            "{origin}: 0 is not a port: choose 1 to 65535 with {flag}, or -1 for none"
+        )),
+        Some(Sourced { value, origin }) if value > 65_535 => err(format!(
+            "{origin}: {value} is not a port: choose -1 (none) to 65535 with {flag}"
+        )),
+        value => Ok(value.map_or(default, |value| value.value.max(-1))),
+    }
+}
+
+/// An IP address, or one of the templates by which Consul's users name one.
+pub(super) fn ip(text: &Sourced<&str>) -> Result<IpAddr, ConfigError> {
+    let expanded = expanded(text.value, &text.origin)?;
+    one_ip(expanded.trim(), &text.origin)
+}
+
+fn one_ip(text: &str, origin: &str) -> Result<IpAddr, ConfigError> {
+    let bare = text.trim_start_matches('[').trim_end_matches(']');
+    bare.parse().or_else(|_| {
+        err(format!(
+            "{origin}: {text:?} is not an IP address: give one such as 10.0.0.1, without a port"
+        ))
+    })
+}
+
+/// A text with the address in the place of each template, `{{ … }}`.
+fn expanded(text: &str, origin: &str) -> Result<String, ConfigError> {
+    let mut out = String::new();
+    let mut rest = text;
+    while let Some((before, template)) = rest.split_once("{{") {
+        let Some((template, after)) = template.split_once("}}") else {
+            return err(format!("{origin}: {text:?}: a template ends with }}}}"));
+        };
+        out.push_str(before);
+        out.push_str(&named_ip(template.trim(), origin)?);
+        rest = after;
+    }
+    out.push_str(rest);
+    Ok(out)
+}
+
+/// The address that a template names, or several.
+fn named_ip(template: &str, origin: &str) -> Result<String, ConfigError> {
+    let (function, argument) = template.split_once(' ').unwrap_or((template, ""));
+    let quoted = argument.trim();
+    let name = ['"', '`'].iter().find_map(|quote| {
+        let rest = quoted.strip_prefix(*quote)?;
+        rest.strip_suffix(*quote)
+    });
+    let (found, missing) = match (function, name) {
+        ("GetPrivateIP", None) if quoted.is_empty() => {
+            let first = private_ipv4().into_iter().next();
+            (first, "this machine has no private IPv4 address".to_owned())
+        }
+        ("GetInterfaceIP", Some(name)) => {
+            let missing = format!("no interface {name} is up and has an IPv4 address");
+            (ipv4_of(name), missing)
+        }
+        _ => match rendered(template, all_ipv4()) {
+            Some(found) if !found.is_empty() => return Ok(found),
+            Some(_) => (None, "this machine has no such IPv4 address".to_owned()),
+            None => {
+                return err(format!(
+                    "{origin}: {template:?}: curia knows {{{{ GetPrivateIP }}}}, {{{{ GetInterfaceIP \
+                     \"NAME\" }}}} and simple pipelines such as {{{{ GetPrivateInterfaces | include \
+                     \"network\" \"10.0.0.0/8\" | attr \"address\" }}}}: give the address itself"
+                ));
+            }
+        },
+    };
+    let found = found.map(|ip| ip.to_string());
+    found.ok_or_else(|| ConfigError(format!("{origin}: {template}: {missing}")))
+}
+
+/// The address that other servers are told: a concrete one.
+pub(super) fn advertise(layer: &Layer, bind: IpAddr) -> Result<IpAddr, ConfigError> {
+    if let Some(text) = layer.said("advertise_addr") {
+        let ip = ip(&text)?;
+        if ip.is_unspecified() {
+            return err(format!(
+                "{}: {ip} cannot be reached by other servers: give one address of this machine",
+                text.origin
+            ));
+        }
+        return Ok(ip);
+    }
+    if !bind.is_unspecified() {
+        return Ok(bind);
+    }
+    let found = private_ipv4();
+    match found[..] {
+        [ip] => Ok(IpAddr::V4(ip)),
+        [] => err(format!(
+            "-bind={bind}: other servers need one address to reach this one, and this machine has no \
+             private IPv4 address: choose one with -bind=IP or -advertise=IP"
+        )),
+        _ => {
+            let found: Vec<String> = found.iter().map(Ipv4Addr::to_string).collect();
+            err(format!(
+                "-bind={bind}: other servers need one address to reach this one, and this machine has \
+                 several: choose one of {} with -bind=IP or -advertise=IP",
+                found.join(", ")
+            ))
+        }
+    }
+}
+
+/// Where HTTP is served: `addresses.http`, or else `client_addr`; each may be several, with spaces
+/// between.
+pub(super) fn http_addresses(layer: &Layer) -> Result<Vec<HttpAddress>, ConfigError> {
+    let port = port(layer.number("ports.http"), "-http-port", 8500, true)?;
+    let given = layer
+        .said("addresses.http")
+        .or_else(|| layer.text("client_addr"));
+    let Some(Sourced { value, origin }) = given else {
+        let localhost = SocketAddr::from((Ipv4Addr::LOCALHOST, port.max(0) as u16));
+        return Ok((port >= 0)
+            .then_some(HttpAddress::Tcp(localhost))
+            .into_iter()
+            .collect());
+    };
+    let mut addresses: Vec<HttpAddress> = Vec::new();
+    let value = expanded(value, &origin)?;
+    let mut texts: Vec<&str> = value.split_whitespace().collect();
+    if texts.is_empty() {
+        texts.push("");
+    }
+    for text in texts {
+        let address = match text.strip_prefix("unix://") {
+            Some("") => {
+                return err(format!(
+                    "{origin}: unix:// needs a path: unix:///run/curia.sock"
+                ));
+            }
+            Some(path) => Some(HttpAddress::Unix(PathBuf::from(path))),
+            None => {
+                let ip = one_ip(text, &origin)?;
+                (port >= 0).then(|| HttpAddress::Tcp(SocketAddr::new(ip, port as u16)))
+            }
+        };
+        addresses.extend(address.filter(|address| !addresses.contains(address)));
+    }
+    Ok(addresses)
+}
+
+/// `unix_sockets`.
+pub(super) fn unix_sockets(layer: &Layer) -> Result<UnixSocketOptions, ConfigError> {
+    let mode = match layer
+        .text("unix_sockets.mode")
+        .filter(|mode| !mode.value.is_empty())
+    {
+        None => None,
+        Some(Sourced { value, origin }) => match u32::from_str_radix(value, 8) {
+            Ok(mode) if mode <= 0o777 => Some(mode),
+            _ => {
+                return err(format!(
+                    "{origin}: {value:?} are no permissions: give them as octal digits, such as \"0770\""
+                ));
+            }
+        },
+    };
+    Ok(UnixSocketOptions {
+        user: number_of(layer.text("unix_sockets.user"), "/etc/passwd", "user")?,
+        group: number_of(layer.text("unix_sockets.group"), "/etc/group", "group")?,
+        mode,
+    })
+}
+
+/// The number of a user or group: given, or looked up by name in the machine's own file.
+fn number_of(
+    text: Option<Sourced<&str>>,
+    file: &str,
+    what: &str,
+) -> Result<Option<u32>, ConfigError> {
+    let Some(Sourced { value, origin }) = text.filter(|text| !text.value.is_empty()) else {
+        return Ok(None);
+    };
+    if let Ok(number) = value.parse() {
+        return Ok(Some(number));
+    }
+    let names = fs::read_to_string(file).unwrap_or_default();
+    let mut lines = names.lines().map(|line| line.split(':'));
+    let found = lines.find_map(|mut fields| {
+        let found = fields.next() == Some(value);
+        fields.nth(1).filter(|_| found)?.parse().ok()
+    });
+    match found {
+        Some(number) => Ok(Some(number)),
+        None => err(format!(
+            "{origin}: {file} has no {what} {value:?}: give its name or its number"
+        )),
+    }
+}
+
+/// Whom to join. What a template or a variable has left empty names nobody.
+pub(super) fn to_join(layer: &Layer) -> impl Iterator<Item = &Sourced<String>> {
+    let all = layer.texts("retry_join").iter();
+    all.filter(|join| !join.value.trim().is_empty())
+}
+
+/// `host:port` of the servers to join, each once.
+pub(super) fn retry_join(layer: &Layer, default_port: u16) -> Result<Vec<String>, ConfigError> {
+    let mut addresses: Vec<String> = Vec::new();
+    for Sourced { value, origin } in to_join(layer) {
+        for address in value.split(',').map(str::trim) {
+            let address = match with_port(address, default_port) {
+                Some(address) => address,
+                None if address.contains("provider=") => {
+                    return err(format!(
+                        "{origin}: {address:?}: cloud auto-join is not supported: give HOST or HOST:PORT"
+                    ));
+                }
+                None => {
+                    return err(format!(
+                        "{origin}: {address:?} is not an address: give HOST or HOST:PORT, several \
+                         separated by commas"
+                    ));
+                }
+            };
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+    }
+    Ok(addresses)
+}
+
+/// `ports.serf_lan`, where it was given.
+pub(super) fn gossip_port(layer: &Layer) -> Result<Option<u16>, ConfigError> {
+    let port = port(layer.number("ports.serf_lan"), "-serf-lan-port", -1, true)?;
+    Ok((port > 0).then_some(port as u16))
+}
+
+/// Nobody gossips here: servers meet at their server port. Those that have a gossip port of their own answer
+/// there, too; this only knows that others most likely have the ports that this one has.
+pub(super) fn without_gossip(
+    addresses: Vec<String>,
+    gossip_port: Option<u16>,
+    server_port: u16,
+    warnings: &mut Vec<String>,
+) -> Vec<String> {
+    let gossip_port = gossip_port.unwrap_or(GOSSIP_PORT);
+    let mut joined: Vec<String> = Vec::new();
+    for address in addresses {
+        let host = address.strip_suffix(&format!(":{gossip_port}"));
+        let address = match host.filter(|_| ![0, gossip_port].contains(&server_port)) {
+            None => address,
+            Some(host) => {
+                let meant = format!("{host}:{server_port}");
+                warnings.push(format!(
+                    "retry_join: {address} names Consul's port for gossip, which nobody speaks here; taken for {meant}"
+                ));
+                meant
+            }
+        };
+        if !joined.contains(&address) {
+            joined.push(address);
+        }
+    }
+    joined
+}
+
+/// `host:port` with the port filled in; `None` for what is neither.
+fn with_port(address: &str, default_port: u16) -> Option<String> {
+    if let Ok(ip) = address.parse::<IpAddr>() {
+        return Some(SocketAddr::new(ip, default_port).to_string());
+    }
+    if let Ok(address) = address.parse::<SocketAddr>() {
+        return (address.port() > 0).then(|| address.to_string());
+    }
+    let (host, port) = match address.split_once(':') {
+        Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)?),
+        None => (address, default_port),
+    };
+    let plausible = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
+    (!host.is_empty() && host.bytes().all(plausible)).then(|| format!("{host}:{port}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn layer(file: serde_json::Value) -> Layer {
+        let mut layer = Layer::default();
+        layer.set_all(file, &|key| key.to_string());
+        assert!(layer.errors.is_empty(), "{:?}", layer.errors);
+        layer
+    }
+
+    /// Configurations for Consul name the port for gossip; the cluster never formed, and nothing said why.
+    #[test]
+    fn servers_that_are_named_by_their_gossip_port_are_joined() {
+        let mut warnings = Vec::new();
+        let given = ["a:8301", "a:8300", "[::1]:8301", "b:9"].map(String::from);
+        assert_eq!(
+            without_gossip(given.to_vec(), None, 8300, &mut warnings),
+            ["a:8300", "[::1]:8300", "b:9"]
+        );
+        assert_eq!(warnings.len(), 2);
+        assert_eq!(
+            without_gossip(given.to_vec(), None, 8301, &mut warnings),
+            given
+        );
+    }
+
+    /// Found by reading: only Consul's usual port for gossip was understood, and a cluster that had chosen
+    /// another never formed.
+    #[test]
+    fn servers_that_are_named_by_a_gossip_port_of_their_own_are_joined() {
+        let by_file = layer(json!({"ports": {"serf_lan": 9301}}));
+        let mut by_flag = Layer::default();
+        by_flag.set_flag("ports.serf_lan", "-serf-lan-port", "9301".into());
+        for layer in [by_file, by_flag] {
+            assert!(layer.warnings.is_empty(), "{:?}", layer.warnings);
+            let port = gossip_port(&layer).unwrap();
+            assert_eq!(port, Some(9301));
+            let given = ["a:9301", "b:8301"].map(String::from).to_vec();
+            let joined = without_gossip(given, port, 8300, &mut Vec::new());
+            assert_eq!(joined, ["a:8300", "b:8301"]);
+        }
+        for (given, port) in [(-1, Ok(None)), (0, Ok(None)), (70_000, Err(()))] {
+            let layer = layer(json!({"ports": {"serf_lan": given}}));
+            assert_eq!(gossip_port(&layer).map_err(drop), port, "{given}");
+        }
+    }
+
+    #[test]
+    fn http_is_served_where_the_keys_say() {
+        for (file, addresses) in [
+            (json!({}), vec!["127.0.0.1:8500"]),
+            (json!({"ports": {"http": -1}}), vec![]),
+            (json!({"ports": {"http": -7}}), vec![]),
+            (
+                json!({"client_addr": "10.0.0.1", "addresses": {"http": ""}}),
+                vec!["10.0.0.1:8500"],
+            ),
+            (json!({"client_addr": "0.0.0.0"}), vec!["0.0.0.0:8500"]),
+            (
+                json!({"client_addr": "127.0.0.1 ::1 127.0.0.1", "ports": {"http": 1}}),
+                vec!["127.0.0.1:1", "[::1]:1"],
+            ),
+            (
+                json!({"client_addr": "10.0.0.1", "addresses": {"http": "10.0.0.2"}}),
+                vec!["10.0.0.2:8500"],
+            ),
+            (
+                json!({"addresses": {"http": "unix:///run/c.sock"}}),
+                vec!["unix:///run/c.sock"],
+            ),
+            (
+                json!({"addresses": {"http": "unix:///run/c.sock [::1]"}, "ports": {"http": -1}}),
+                vec!["unix:///run/c.sock"],
+            ),
+        ] {
+            let found = http_addresses(&layer(file.clone())).unwrap();
+            let found: Vec<String> = found.iter().map(HttpAddress::to_string).collect();
+            assert_eq!(found, addresses, "{file}");
+        }
+        let wrong = http_addresses(&layer(json!({"addresses": {"http": "unix://"}}))).unwrap_err();
+        assert_eq!(
+            wrong.0,
+            "addresses.http: unix:// needs a path: unix:///run/curia.sock"
+        );
+    }
+
+    #[test]
+    fn sockets_have_owners_by_name_or_number_and_octal_permissions() {
+        let options = unix_sockets(&layer(json!({
+            "unix_sockets": {"user": "root", "group": "12", "mode": "0770"}
+        })));
+        assert_eq!(
+            options.unwrap(),
+            UnixSocketOptions {
+                user: Some(0),
+                group: Some(12),
+                mode: Some(0o770)
+            }
+        );
+        let wrong = |file| unix_sockets(&layer(file)).unwrap_err().0;
+        assert_eq!(
+            wrong(json!({"unix_sockets": {"user": "no such"}})),
+            "unix_sockets.user: /etc/passwd has no user \"no such\": give its name or its number"
+        );
+        assert_eq!(
+            wrong(json!({"unix_sockets": {"mode": "0o99"}})),
+            "unix_sockets.mode: \"0o99\" are no permissions: give them as octal digits, such as \"0770\""
+        );
+    }
+
+    /// Found by reading: a template was understood only where it stood alone, and none named an interface.
+    #[test]
+    fn templates_stand_among_other_addresses() {
+        let text = "{{ GetInterfaceIP \"lo\" }} ::1 {{GetInterfaceIP `lo`}}";
+        let found = http_addresses(&layer(json!({ "client_addr": text }))).unwrap();
+        let found: Vec<String> = found.iter().map(HttpAddress::to_string).collect();
+        assert_eq!(found, ["127.0.0.1:8500", "[::1]:8500"]);
+        let none = layer(json!({"client_addr": "{{ GetInterfaceIP \"none such\" }}"}));
+        assert_eq!(
+            http_addresses(&none).unwrap_err().0,
+            "client_addr: GetInterfaceIP \"none such\": no interface none such is up and has an IPv4 \
+             address"
+        );
+    }
+
+    #[test]
+    fn templates_that_are_not_known_are_named() {
+        let read = |text| ip(&Sourced::new(text, "bind_addr"));
+        for text in ["{{ GetPublicIP }}", "{{ GetInterfaceIP lo }}"] {
+            let wrong = read(text).unwrap_err();
+            assert!(wrong.0.contains("give the address itself"), "{wrong}");
+        }
+        let wrong = read("{{ GetPrivateIP").unwrap_err();
+        assert!(wrong.0.ends_with("a template ends with }}"), "{wrong}");
+        match (read("{{GetPrivateIP}}"), private_ipv4().first()) {
+            (Ok(ip), Some(private)) => assert_eq!(ip, IpAddr::V4(*private)),
+            (Err(error), None) => assert!(error.0.contains("no private IPv4"), "{error}"),
+            (other, _) => panic!("{other:?}"),
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! Flags of `curia agent` that clap's derive cannot describe.
+//!
+//! `-config-file` and `-config-dir` are one list: which came first decides what wins. And Consul's
+//! flags for what curia has not (or has as a key only) are taken as their keys, so that a start
+//! script runs on unchanged, with the key's warning. They are left out of the help.
+
+use std::path::PathBuf;
+
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
+
+use super::{Named, keys_read};
+
+/// `-config-file`, `-config-dir` and `-config-format`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sources {
+    /// In the order given.
+    pub(crate) named: Vec<Named>,
+    pub(crate) config_format: Option<String>,
+}
+
+impl Args for Sources {
+    fn augment_args(command: Command) -> Command {
+        let named = |long: &'static str, value, help| {
+            Arg::new(long)
+                .long(long)
+                .value_name(value)
+                .action(ArgAction::Append)
+                .help(help)
+        };
+        command
+            .arg(named(
+                "config-file",
+                "FILE",
+                "Configuration file: JSON or HCL by its ending, with Consul's keys. Repeatable: later \
+                 values win, lists grow, and flags win over files",
+            ))
+            .arg(named(
+                "config-dir",
+                "DIR",
+                "Directory of configuration files: all *.json and *.hcl in it, in name order. \
+                 Repeatable",
+            ))
+            .arg(
+                Arg::new("config-format")
+                    .long("config-format")
+                    .value_name("FORMAT")
+                    .help("Reads all files as json or hcl, whatever their endings"),
+            )
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Sources {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        let mut named = Vec::new();
+        for (long, flag) in [
+            ("config-file", "-config-file"),
+            ("config-dir", "-config-dir"),
+        ] {
+            let places = matches.indices_of(long).into_iter().flatten();
+            let paths = matches.get_many::<String>(long).into_iter().flatten();
+            for (place, path) in places.zip(paths) {
+                let path = PathBuf::from(path);
+                named.push((place, Named { flag, path }));
+            }
+        }
+        named.sort_by_key(|(place, _)| *place);
+        Ok(Self {
+            named: named.into_iter().map(|(_, named)| named).collect(),
+            config_format: matches.get_one::<String>("config-format").cloned(),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// Consul's flags that are taken as keys: flag, key, and whether the flag needs no value.
+pub(crate) const FOREIGN_FLAGS: &[(&str, &str, bool)] = &[
+    ("advertise-wan", "advertise_addr_wan", false),
+    (
+        "allow-write-http-from",
+        "http_config.allow_write_http_from",
+        false,
+    ),
+    ("alt-domain", "alt_domain", false),
+    ("auto-reload-config", "auto_reload_config", true),
+    ("check_output_max_size", "check_output_max_size", false),
+    ("default-query-time", "default_query_time", false),
+    ("disable-host-node-id", "disable_host_node_id", true),
+    ("disable-keyring-file", "disable_keyring_file", true),
+    ("dns-port", "ports.dns", false),
+    ("domain", "domain", false),
+    (
+        "enable-local-script-checks",
+        "enable_local_script_checks",
+        true,
+    ),
+    ("enable-script-checks", "enable_script_checks", true),
+    ("encrypt", "encrypt", false),
+    ("grpc-port", "ports.grpc", false),
+    ("grpc-tls-port", "ports.grpc_tls", false),
+    ("https-port", "ports.https", false),
+    ("join", "start_join", false),
+    ("join-wan", "start_join_wan", false),
+    ("log-file", "log_file", false),
+    ("log-json", "log_json", true),
+    ("log-rotate-bytes", "log_rotate_bytes", false),
+    ("log-rotate-duration", "log_rotate_duration", false),
+    ("log-rotate-max-files", "log_rotate_max_files", false),
+    ("max-query-time", "max_query_time", false),
+    ("non-voting-server", "non_voting_server", true),
+    ("partition", "partition", false),
+    ("primary-gateway", "primary_gateways", false),
+    ("protocol", "protocol", false),
+    ("raft-protocol", "raft_protocol", false),
+    ("read-replica", "read_replica", true),
+    ("recursor", "recursors", false),
+    ("rejoin", "rejoin_after_leave", true),
+    ("retry-interval-wan", "retry_interval_wan", false),
+    ("retry-join-wan", "retry_join_wan", false),
+    ("retry-max", "retry_max", false),
+    ("retry-max-wan", "retry_max_wan", false),
+    ("segment", "segment", false),
+    ("serf-lan-allowed-cidrs", "serf_lan_allowed_cidrs", false),
+    ("serf-lan-bind", "serf_lan", false),
+    ("serf-lan-port", "ports.serf_lan", false),
+    ("serf-wan-allowed-cidrs", "serf_wan_allowed_cidrs", false),
+    ("serf-wan-bind", "serf_wan", false),
+    ("serf-wan-port", "ports.serf_wan", false),
+    ("syslog", "enable_syslog", true),
+    ("ui", "ui", true),
+    ("ui-content-path", "ui_content_path", false),
+    ("ui-dir", "ui_dir", false),
+];
+
+/// Columns of the list of keys in the help.
+const HELP_WIDTH: usize = 90;
+
+/// Those that were given: which of the table, and the value.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ForeignFlags(pub(crate) Vec<(usize, String)>);
+
+impl Args for ForeignFlags {
+    fn augment_args(command: Command) -> Command {
+        FOREIGN_FLAGS
+            .iter()
+            .fold(command, |command, (flag, _, bare)| {
+                let arg = Arg::new(*flag)
+                    .long(*flag)
+                    .hide(true)
+                    .action(ArgAction::Append);
+                command.arg(match bare {
+                    true => arg
+                        .num_args(0..=1)
+                        .require_equals(true)
+                        .default_missing_value("true"),
+                    false => arg,
+                })
+            })
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for ForeignFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        let given = |(at, (flag, ..)): (usize, &(&str, _, _))| {
+            let values = matches.get_many::<String>(flag).into_iter().flatten();
+            values.map(|value| (at, value.clone())).collect::<Vec<_>>()
+        };
+        Ok(Self(
+            FOREIGN_FLAGS.iter().enumerate().flat_map(given).collect(),
+        ))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// The end of the help: which keys of configuration files are read.
+pub(crate) fn keys_help() -> String {
+    let mut text = String::from("Keys of configuration files that curia reads:");
+    let mut room = 0;
+    for key in keys_read() {
+        let needed = key.len() + 2;
+        if needed > room {
+            text.push_str("\n ");
+            room = HELP_WIDTH;
+        }
+        room -= needed;
+        text.push(' ');
+        text.push_str(key);
+        text.push(',');
+    }
+    text.pop();
+    text.push_str(
+        "\n\nConsul's other keys are accepted with a warning, and its other flags as their keys.",
+    );
+    text
+}
+
+/// Runs a server.
+///
+/// A server needs -data-dir and a way into a cluster. One on its own:
+///
+///   curia agent -server -bootstrap -data-dir=/var/lib/curia -bind=10.0.0.1
+///
+/// Three that find each other (the same on each, with its own -bind and -node):
+///
+///   curia agent -server -bootstrap-expect=3 -data-dir=/var/lib/curia
+///         -bind=10.0.0.1 -node=s1 -retry-join=10.0.0.1,10.0.0.2,10.0.0.3
+///
+/// A stopped or killed server restarts from its data directory alone. SIGINT and SIGTERM
+/// shut it down cleanly; SIGHUP and `curia reload` have it read its configuration files again.
+#[derive(Args, Clone, Debug, Default)]
+#[command(verbatim_doc_comment, after_long_help = keys_help())]
+pub(crate) struct AgentFlags {
+    /// One server for trying things out: ready at once, data in a temporary directory that goes
+    /// with it, on 127.0.0.1.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
+    pub(crate) dev: Option<bool>,
+    /// Runs as a server. Required, except with -dev: curia has no client agents.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
+    pub(crate) server: Option<bool>,
+    /// Forms a cluster of this one server if it has no data yet. Start at most one server of a
+    /// cluster with it.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
+    pub(crate) bootstrap: Option<bool>,
+    /// Forms a cluster as soon as N servers without data have found each other, all with the
+    /// same N. Excludes -bootstrap.
+    #[arg(long, value_name = "N")]
+    pub(crate) bootstrap_expect: Option<String>,
+    /// Address of another server, HOST or HOST:PORT, tried until it answers. Repeatable, and
+    /// comma-separated. The port defaults to this server's -server-port.
+    #[arg(long, value_name = "ADDR", action = ArgAction::Append)]
+    pub(crate) retry_join: Vec<String>,
+    /// Time between two complaints of an address that cannot be resolved. Servers are tried several
+    /// times a second until a cluster was found [default: 30s]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) retry_interval: Option<String>,
+    /// Name of this server, unique in its cluster [default: host name]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) node: Option<String>,
+    /// Id of this server, a UUID [default: made at the first start and kept in the data directory]
+    #[arg(long, value_name = "UUID")]
+    pub(crate) node_id: Option<String>,
+    /// IP address to listen on for other servers and native clients, and to reach other servers
+    /// from [default: 0.0.0.0; with -dev 127.0.0.1]
+    #[arg(long, value_name = "IP")]
+    pub(crate) bind: Option<String>,
+    /// IP address at which other servers reach this one [default: -bind, or with 0.0.0.0 the only
+    /// private IPv4 address of this machine]
+    #[arg(long, value_name = "IP")]
+    pub(crate) advertise: Option<String>,
+    /// IP address to serve HTTP on [default: 127.0.0.1]
+    #[arg(long, value_name = "IP")]
+    pub(crate) client: Option<String>,
+    /// Port to serve HTTP on; -1 for no HTTP [default: 8500]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) http_port: Option<String>,
+    /// Port for other servers and native clients; -1 for none, which only a server on its own can
+    /// do without [default: 8300]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) server_port: Option<String>,
+    /// Directory for the log, images and identity of this server. Required, except with -dev.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<String>,
+    /// Name of the datacenter [default: dc1]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) datacenter: Option<String>,
+    #[command(flatten)]
+    pub(crate) sources: Sources,
+    /// A piece of configuration in HCL, such as 'log_level = "debug"'. Wins over files and other
+    /// flags. Repeatable.
+    #[arg(long, value_name = "HCL", action = ArgAction::Append)]
+    pub(crate) hcl: Vec<String>,
+    /// Sets any key of a configuration file, such as performance.raft_multiplier=1. Repeatable.
+    #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]
+    pub(crate) set: Vec<String>,
+    /// How much to log: trace, debug, info, warn or err [default: info]
+    #[arg(long, value_name = "LEVEL")]
+    pub(crate) log_level: Option<String>,
+    /// Number of executors (threads that own shards and connections) [default: one per
+    /// processor, pinned to it]
+    #[arg(long, value_name = "N")]
+    pub(crate) executors: Option<String>,
+    /// Number of shards, fixed when the cluster is formed. More than 1 is experimental [default: 1]
+    #[arg(long, value_name = "N")]
+    pub(crate) shards: Option<String>,
+    /// File to write the process id to
+    #[arg(long, value_name = "FILE")]
+    pub(crate) pid_file: Option<String>,
+    /// Metadata of this server's node. Repeatable.
+    #[arg(long, value_name = "KEY:VALUE", action = ArgAction::Append)]
+    pub(crate) node_meta: Vec<String>,
+    #[command(flatten)]
+    pub(crate) foreign: ForeignFlags,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::is_key, *};
+
+    #[test]
+    fn every_flag_of_consuls_has_a_key() {
+        for (flag, key, _) in FOREIGN_FLAGS {
+            assert!(is_key(key), "-{flag}: {key}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Which commands and flags are there? One declaration, from which parsing and help are made.
+//!
+//! Names are Consul's. All flags take one dash or two, `-flag=value` or `-flag value`, and come
+//! before the arguments, as Consul's do (see `args`).
+
+use clap::{Args, Parser, Subcommand};
+
+use crate::{
+    commands::{
+        log_tools::LogCommand, operator::OperatorCommand, reload::ReloadFlags,
+        validate::ValidateFlags,
+    },
+    config::flags::AgentFlags,
+};
+
+/// A Raft-replicated, Consul-API-compatible coordination store.
+///
+/// A cluster of 1 to 9 servers keeps keys and values (configuration, locks, leader election)
+/// on a majority of its disks before it acknowledges a write. Clients speak Consul's HTTP API.
+///
+/// Start a server to try it out:      curia agent -dev
+/// Write a key and read it back:      curia kv put colour blue; curia kv get colour
+///
+/// Flags take one dash or two, `-flag=value` or `-flag value`, and come before the arguments.
+#[derive(Debug, Parser)]
+#[command(
+    name = "curia",
+    bin_name = "curia",
+    version = env!("CARGO_PKG_VERSION"),
+    max_term_width = 100,
+    verbatim_doc_comment,
+    next_line_help = true,
+    subcommand_required = true,
+    arg_required_else_help = true,
+    args_override_self = true,
+    disable_help_subcommand = true
+)]
+pub(crate) struct Curia {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Agent(Box<AgentFlags>),
+    Validate(ValidateFlags),
+    Reload(ReloadFlags),
+    /// Reads and writes keys of a running cluster.
+    #[command(subcommand)]
+    Kv(crate::commands::kv::KvCommand),
+    Lock(crate::commands::lock::LockFlags),
+    Watch(crate::watch::WatchFlags),
+    #[command(subcommand)]
+    Acl(crate::commands::acl::AclCommand),
+    #[command(subcommand)]
+    Session(crate::commands::session::SessionCommand),
+    #[command(subcommand)]
+    Catalog(crate::commands::catalog::CatalogCommand),
+    #[command(subcommand)]
+    Services(crate::commands::services::ServicesCommand),
+    Event(crate::commands::event::EventFlags),
+    Maint(crate::commands::maint::MaintFlags),
+    /// Reads and writes config entries.
+    #[command(subcommand)]
+    Config(crate::commands::config_entries::ConfigCommand),
+    /// Saves and restores all of the state.
+    #[command(subcommand)]
+    Snapshot(crate::commands::snapshot::SnapshotCommand),
+    Members(crate::commands::members::MembersFlags),
+    Monitor(crate::commands::monitor::MonitorFlags),
+    Info(crate::commands::members::InfoFlags),
+    Join(crate::commands::membership::JoinFlags),
+    ForceLeave(crate::commands::membership::ForceLeaveFlags),
+    /// Looks into the cluster itself.
+    #[command(subcommand)]
+    Operator(OperatorCommand),
+    /// Inspects and repairs the log of a stopped server.
+    #[command(subcommand)]
+    Log(LogCommand),
+    Version(VersionFlags),
+}
+
+/// Prints the version.
+#[derive(Args, Debug, Default)]
+pub(crate) struct VersionFlags {
+    #[command(flatten)]
+    pub(crate) format: crate::format::output::Format,
+}

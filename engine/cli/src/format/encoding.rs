@@ -1,0 +1,83 @@
+//! How does a text file become text, whoever has saved it?
+//!
+//! Editors and shells, Windows' most of all, write a byte-order mark, or UTF-16 with one: what a file
+//! says of its encoding is believed. One that says nothing is UTF-8, or an error that says what to do.
+
+/// Reads the bytes of a text file.
+///
+/// # Errors
+/// Why they are no text, to be put behind the file's name.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
+        bytes => utf8(bytes)?,
+    };
+    match text.find('\0') {
+        None => Ok(text),
+        Some(at) => Err(format!(
+            "line {} has a null character: is it UTF-16? Save the file as UTF-8",
+            line_of(text.as_bytes(), at)
+        )),
+    }
+}
+
+fn utf8(bytes: &[u8]) -> Result<String, String> {
+    std::str::from_utf8(bytes)
+        .map(str::to_owned)
+        .map_err(|error| {
+            format!(
+                "line {} is not UTF-8: save the file in that encoding",
+                line_of(bytes, error.valid_up_to())
+            )
+        })
+}
+
+fn utf16(bytes: &[u8], order: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (pairs, []) = bytes.as_chunks() else {
+        return Err(
+            "it begins as UTF-16 and ends within a character: save the file as UTF-8".into(),
+        );
+    };
+    char::decode_utf16(pairs.iter().map(|pair| order(*pair)))
+        .collect::<Result<_, _>>()
+        .map_err(|_| "it begins as UTF-16 and goes on otherwise: save the file as UTF-8".into())
+}
+
+fn line_of(bytes: &[u8], at: usize) -> usize {
+    bytes[..at].iter().filter(|byte| **byte == b'\n').count() + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_file_says_of_its_encoding_is_believed() {
+        let text = "a = \"é€😀\"\n";
+        let wide = |order: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            let units = std::iter::once(0xfeff).chain(text.encode_utf16());
+            units.flat_map(order).collect()
+        };
+        let marked = [b"\xef\xbb\xbf", text.as_bytes()].concat();
+        let (little, big) = (wide(u16::to_le_bytes), wide(u16::to_be_bytes));
+        for bytes in [text.as_bytes(), &marked, &little, &big] {
+            assert_eq!(decode(bytes).as_deref(), Ok(text));
+        }
+        assert_eq!(decode(b""), Ok(String::new()));
+    }
+
+    #[test]
+    fn what_is_no_text_is_told_by_line() {
+        for (bytes, why) in [
+            (&b"a\nb\xe9"[..], "line 2 is not UTF-8"),
+            (b"a\0=\0", "line 1 has a null character: is it UTF-16?"),
+            (b"\xff\xfea", "it begins as UTF-16 and ends within"),
+            (b"\xff\xfe\x00\xd8a\0", "it begins as UTF-16 and goes on"),
+        ] {
+            let told = decode(bytes).unwrap_err();
+            assert!(told.starts_with(why), "{told}");
+        }
+    }
+}

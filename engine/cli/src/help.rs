@@ -1,0 +1,85 @@
+//! How does the help of a command end? With what it shares with all others: environment, exit codes.
+
+use clap::Command;
+
+const ENVIRONMENT: &str = "\
+Environment:
+  CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_HTTP_TOKEN_FILE
+                    what the flags say; a flag wins, and then a token's file
+  CONSUL_HTTP_AUTH  USER:PASSWORD for a proxy before the server
+  CONSUL_HTTP_SSL   true speaks HTTPS: for a server behind a proxy that does
+  CONSUL_HTTP_SSL_VERIFY
+                    false believes whoever answers
+  CONSUL_CACERT, CONSUL_CAPATH, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY, CONSUL_TLS_SERVER_NAME
+                    what the flags for HTTPS say; a flag wins
+Proxies that it names for the web are not used.";
+
+const EXIT_CODES: &str = "\
+Exit code: 0 if it was done, 1 if not; standard error says why.";
+
+/// Completes the help of a command and of those below it.
+pub(crate) fn complete(command: Command) -> Command {
+    if command.has_subcommands() {
+        return command.mut_subcommands(complete);
+    }
+    let mut parts = Vec::new();
+    if command
+        .get_arguments()
+        .any(|arg| arg.get_id() == "http_addr")
+    {
+        parts.push(ENVIRONMENT);
+    }
+    // Those that have others say so themselves.
+    let about = command.get_long_about().or(command.get_about());
+    if !about.is_some_and(|about| about.to_string().contains("Exit code: ")) {
+        parts.push(EXIT_CODES);
+    }
+    match command.get_after_long_help() {
+        Some(_) => command,
+        None => command.after_long_help(parts.join("\n\n")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::{super::flags::Curia, *};
+
+    fn check(command: &mut Command, path: &str) {
+        let help = command.render_long_help().to_string();
+        for child in command.get_subcommands_mut() {
+            let path = format!("{path} {}", child.get_name());
+            check(child, &path);
+        }
+        assert!(help.contains("Usage: "), "{path}: {help}");
+        if command.has_subcommands() || path == "curia agent" {
+            return;
+        }
+        assert!(help.contains("Exit code: "), "{path}: {help}");
+        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+            assert!(arg.get_help().is_some(), "{path}: {}", arg.get_id());
+        }
+        // An example, but of those that take nothing worth one.
+        let plain = [
+            " list",
+            " version",
+            " reload",
+            " list-peers",
+            " inspect",
+            " repair",
+        ];
+        let example = help.contains(&format!("  {path}")) || help.contains("| curia");
+        assert!(
+            example || plain.iter().any(|end| path.ends_with(end)),
+            "{path}: {help}"
+        );
+    }
+
+    #[test]
+    fn every_command_explains_itself() {
+        let mut curia = complete(Curia::command());
+        curia.build();
+        check(&mut curia, "curia");
+    }
+}

@@ -1,0 +1,166 @@
+//! The command line and the configuration loader.
+//!
+//! [`run`] is a table of commands. `agent` ends in a checked [`AgentConfig`] for the server;
+//! every other command is a client of a running server's HTTP API, or a tool for files at rest.
+//! Errors name the flag, file or address and what to do, and end in exit code 1.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+mod args;
+mod client;
+mod commands;
+mod config;
+pub mod error;
+mod flags;
+mod format;
+#[doc(hidden)]
+pub mod fuzz;
+mod help;
+pub mod logging;
+pub mod process;
+mod watch;
+
+use std::{ffi::OsString, fmt::Display, process::ExitCode};
+
+use clap::{CommandFactory, FromArgMatches};
+use commands::{
+    acl, autopilot, catalog, config_entries, event, kv, lock, log_tools,
+    log_tools::LogCommand,
+    maint, members, membership, monitor, operator,
+    operator::{OperatorCommand, RaftCommand},
+    reload, services, session, snapshot, validate,
+};
+use curia_config::{AgentConfig, changes::Source};
+use error::CliError;
+use flags::{Command, Curia, VersionFlags};
+use format::output;
+
+/// Version and, where the build knows it, revision: `curia v0.1.0`.
+pub fn version() -> String {
+    match revision() {
+        "" => format!("curia v{}", env!("CARGO_PKG_VERSION")),
+        revision => format!("curia v{}\nRevision {revision}", env!("CARGO_PKG_VERSION")),
+    }
+}
+
+/// Prints the version, as JSON with Consul's names of the fields.
+fn show_version(flags: &VersionFlags) -> Result<(), CliError> {
+    if !flags.format.json()? {
+        return output::say(version());
+    }
+    let document = serde_json::json!({
+        "Version": env!("CARGO_PKG_VERSION"),
+        "Revision": revision(),
+        "Prerelease": env!("CARGO_PKG_VERSION_PRE"),
+    });
+    output::say(output::indented(&document.to_string(), "   "))
+}
+
+/// Commit this build was made from (`CURIA_REVISION` at build time); empty where unknown.
+pub fn revision() -> &'static str {
+    option_env!("CURIA_REVISION").unwrap_or_default()
+}
+
+/// Runs one command line, the program's name first. `start_agent` serves until it is told to stop;
+/// it is given what reads the configuration again.
+pub fn run<E: Display>(
+    args: impl IntoIterator<Item = OsString>,
+    start_agent: impl FnOnce(AgentConfig, Source) -> Result<(), E>,
+) -> ExitCode {
+    let parsed = match parse(args) {
+        Ok(parsed) => parsed,
+        Err(Stop::Shown(text)) => {
+            print!("{text}");
+            return ExitCode::SUCCESS;
+        }
+        Err(Stop::Wrong(text)) => {
+            eprintln!("{text}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let done = match parsed.command {
+        Command::Agent(flags) => agent_config(&flags).and_then(|config| {
+            let source: Source =
+                Box::new(move || agent_config(&flags).map_err(|error| error.to_string()));
+            start_agent(config, source).map_err(|error| CliError(format!("Error: {error}")))
+        }),
+        Command::Validate(validate) => validate::validate(&validate),
+        Command::Reload(reload) => reload::reload(&reload),
+        Command::Lock(lock) => return ended(lock::run(&lock)),
+        Command::Watch(watch) => return ended(commands::watch::run(&watch)),
+        Command::Monitor(monitor) => return ended(monitor::run(&monitor)),
+        Command::Members(members) => return ended(members::members(&members)),
+        Command::Info(info) => members::info(&info),
+        Command::Join(join) => membership::join(&join),
+        Command::ForceLeave(leave) => membership::force_leave(&leave),
+        Command::Acl(command) => acl::run(&command),
+        Command::Session(command) => session::run(&command),
+        Command::Catalog(command) => catalog::run(&command),
+        Command::Services(command) => services::run(&command),
+        Command::Event(event) => event::run(&event),
+        Command::Maint(maint) => maint::run(&maint),
+        Command::Config(command) => config_entries::run(&command),
+        Command::Kv(command) => kv::run(&command),
+        Command::Snapshot(command) => snapshot::run(&command),
+        Command::Operator(OperatorCommand::Raft(RaftCommand::ListPeers(peers))) => {
+            operator::list_peers(*peers)
+        }
+        Command::Operator(OperatorCommand::Autopilot(command)) => autopilot::run(&command),
+        Command::Log(LogCommand::Inspect(inspect)) => log_tools::inspect(&inspect.dir),
+        Command::Log(LogCommand::Repair(repair)) => log_tools::repair(&repair),
+        Command::Version(flags) => show_version(&flags),
+    };
+    ended(done.map(|()| ExitCode::SUCCESS))
+}
+
+/// The exit code of a command, whose error is printed.
+fn ended(done: Result<ExitCode, CliError>) -> ExitCode {
+    match done {
+        Ok(code) => code,
+        Err(CliError(text)) => {
+            eprintln!("{text}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Reads the command line of `curia agent`, without starting anything. For tests and tools.
+pub fn parse_agent(args: impl IntoIterator<Item = OsString>) -> Result<AgentConfig, CliError> {
+    match parse(args) {
+        Ok(Curia {
+            command: Command::Agent(flags),
+        }) => agent_config(&flags),
+        Ok(_) => Err(CliError("Error: not a `curia agent` command line".into())),
+        Err(Stop::Shown(text) | Stop::Wrong(text)) => Err(CliError(text)),
+    }
+}
+
+fn agent_config(flags: &config::flags::AgentFlags) -> Result<AgentConfig, CliError> {
+    config::build(flags).map_err(|errors| {
+        let lines: Vec<String> = errors
+            .iter()
+            .map(|error| format!("Error: {error}"))
+            .collect();
+        CliError(lines.join("\n"))
+    })
+}
+
+/// Why there is nothing to run.
+enum Stop {
+    /// Help was asked for and is to be shown.
+    Shown(String),
+    /// The command line is wrong.
+    Wrong(String),
+}
+
+fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Curia, Stop> {
+    let curia = help::complete(Curia::command());
+    let args = args::normalise(args, &curia).map_err(Stop::Wrong)?;
+    let matches = curia.try_get_matches_from(args);
+    matches
+        .and_then(|matches| Curia::from_arg_matches(&matches))
+        .map_err(|error| match error.exit_code() {
+            0 => Stop::Shown(error.to_string()),
+            _ => Stop::Wrong(error.to_string().trim_end().to_string()),
+        })
+}

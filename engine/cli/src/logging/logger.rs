@@ -1,0 +1,100 @@
+//! Where do log lines go?
+//!
+//! To standard output in one write each, in Consul's form, to a file where there is to be one, and to whoever
+//! reads along ([`monitor`]). No place that is slow keeps the server waiting (`log_thread`).
+
+use std::{
+    io,
+    io::Write,
+    time::{Duration, SystemTime},
+};
+
+use curia_config::{AgentConfig, options::LogFileOptions};
+use curia_runtime::{monitor, monitor::Form};
+use log::{Level, Log, Metadata, Record};
+
+use super::{file::LogFile, writer::LogThread};
+
+/// How long the end of a server waits for lines that are not written yet, in each place.
+const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Opens the file where there is to be one.
+///
+/// # Errors
+/// When it cannot be written.
+pub fn open_file(config: &AgentConfig) -> Result<Option<LogFile>, String> {
+    let open = |options: &LogFileOptions| {
+        let file = LogFile::open(options, SystemTime::now());
+        file.map_err(|error| format!("-log-file: {}: {error}", options.path.display()))
+    };
+    config.log_file.as_ref().map(open).transpose()
+}
+
+/// Starts logging as `config` says, also to `file`. Later calls only change the level.
+///
+/// # Errors
+/// When the threads that write cannot be started.
+pub fn start(config: &AgentConfig, file: Option<LogFile>) -> Result<(), String> {
+    let form = match config.log_json {
+        true => Form::Json,
+        false => Form::Text,
+    };
+    let cannot = |error: io::Error| format!("cannot start a thread for the log: {error}");
+    let output = LogThread::start("log-output", form, |line| {
+        // Nobody is left to tell when standard output is gone.
+        let _ = io::stdout().write_all(line.as_bytes());
+    });
+    let output = output.map_err(cannot)?;
+    let write = |mut file: LogFile| {
+        LogThread::start("log-file", form, move |line| {
+            // Standard output has the lines that cannot be written here.
+            let _ = file.write(line, SystemTime::now());
+        })
+    };
+    let file = file.map(write).transpose().map_err(cannot)?;
+    let logger = Logger { form, output, file };
+    // For as long as the process lives. An error means that a logger is there already, which is this one.
+    let _ = log::set_logger(Box::leak(Box::new(logger)));
+    monitor::set_level(config.log_level);
+    Ok(())
+}
+
+struct Logger {
+    form: Form,
+    output: LogThread,
+    file: Option<LogThread>,
+}
+
+impl Log for Logger {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.level() <= log::max_level() && !is_chatter(metadata)
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        if !self.enabled(record.metadata()) {
+            return;
+        }
+        let now = SystemTime::now();
+        if monitor::is_own(record.level()) {
+            let line = monitor::line(self.form, record, now);
+            self.output.push(&line);
+            if let Some(file) = &self.file {
+                file.push(&line);
+            }
+        }
+        monitor::tell(record, now);
+    }
+
+    fn flush(&self) {
+        self.output.flush(FLUSH_PATIENCE);
+        if let Some(file) = &self.file {
+            file.flush(FLUSH_PATIENCE);
+        }
+    }
+}
+
+/// Libraries' own words below warnings.
+fn is_chatter(metadata: &Metadata<'_>) -> bool {
+    let ours = metadata.target().starts_with("agent") || metadata.target().starts_with("curia_");
+    !ours && metadata.level() > Level::Warn
+}

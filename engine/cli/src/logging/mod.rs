@@ -1,0 +1,5 @@
+//! The server's logger, its writer thread and its log file.
+
+mod file;
+pub mod logger;
+mod writer;

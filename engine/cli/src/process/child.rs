@@ -1,0 +1,224 @@
+//! How does a command run another one, pass signals on to it, and learn that it has ended?
+//!
+//! `curia lock` and `curia watch` sleep on one channel of [`Event`]s; plain threads feed it. A child
+//! is waited for without being reaped, so that its process id stays its own until the main thread,
+//! which alone sends signals, has heard of the end.
+
+use std::{
+    env, io,
+    os::unix::process::CommandExt,
+    process,
+    process::{Command, ExitStatus},
+    sync::mpsc::Sender,
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    io::Errno,
+    process::{
+        Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group,
+        set_parent_process_death_signal, test_kill_process_group, waitid,
+    },
+};
+use signal_hook::{
+    consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH},
+    iterator::Signals,
+};
+
+use crate::error::CliError;
+
+/// Between two looks at whether a group is gone, of which nobody tells.
+const GROUP_POLL: Duration = Duration::from_millis(20);
+
+/// What happens while a command runs; `T` is the command's own.
+#[derive(Debug)]
+pub(crate) enum Event<T> {
+    /// This process was sent a signal.
+    Signal(i32),
+    /// The child has ended, and waits to be reaped.
+    ChildEnded,
+    /// The command's own news.
+    News(T),
+}
+
+/// Whether a signal asks this process to end.
+pub(crate) fn ends(signal: i32) -> bool {
+    [SIGINT, SIGTERM, SIGQUIT, SIGHUP].contains(&signal)
+}
+
+/// Whether whoever started this process wanted a signal to be ignored.
+fn is_ignored(signal: i32) -> bool {
+    let mut action = std::mem::MaybeUninit::<libc::sigaction>::uninit();
+    // SAFETY: without a new action the call only writes the present one into the local.
+    unsafe {
+        libc::sigaction(signal, std::ptr::null(), action.as_mut_ptr()) == 0
+            && action.assume_init().sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Takes the signals that children are to hear of, from now on.
+pub(crate) fn take_signals<T: Send + 'static>(events: Sender<Event<T>>) -> Result<(), CliError> {
+    let taken = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH];
+    // Under nohup the end of the terminal is not to be heard of.
+    let taken = taken
+        .into_iter()
+        .filter(|signal| *signal != SIGHUP || !is_ignored(SIGHUP));
+    let mut signals = Signals::new(taken)
+        .map_err(|error| CliError(format!("Error: cannot take signals: {error}")))?;
+    thread::spawn(move || {
+        for signal in signals.forever() {
+            if events.send(Event::Signal(signal)).is_err() {
+                break;
+            }
+        }
+    });
+    Ok(())
+}
+
+/// The command line of a child: through `$SHELL -c` as Consul runs it, or as it stands.
+pub(crate) fn command(args: &[String], shell: bool) -> Command {
+    let shell_path = || {
+        let chosen = env::var_os("SHELL").filter(|shell| !shell.is_empty());
+        chosen.unwrap_or_else(|| "/bin/sh".into())
+    };
+    match args {
+        [program, rest @ ..] if !shell => {
+            let mut command = Command::new(program);
+            command.args(rest);
+            command
+        }
+        _ => {
+            let mut command = Command::new(shell_path());
+            command.arg("-c").arg(args.join(" "));
+            command
+        }
+    }
+}
+
+/// How a child ended, in Go's words.
+pub(crate) fn told(status: ExitStatus) -> String {
+    match status.code() {
+        Some(code) => format!("exit status {code}"),
+        None => status.to_string(),
+    }
+}
+
+/// A running child.
+pub(crate) struct Child {
+    process: process::Child,
+    pid: Pid,
+    group: bool,
+}
+
+impl Child {
+    /// Starts `command`; its end becomes an event. With `group` the child leads a process group of
+    /// its own, and signals reach what it has started too. Called on the main thread: should this
+    /// process be killed, the kernel sends SIGTERM to the child when the thread that started it ends.
+    pub(crate) fn start<T: Send + 'static>(
+        mut command: Command,
+        group: bool,
+        events: Sender<Event<T>>,
+    ) -> io::Result<Self> {
+        if group {
+            command.process_group(0);
+        }
+        // SAFETY: between fork and exec, one system call that allocates nothing and takes no lock.
+        unsafe {
+            command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?));
+        }
+        let child = Self::start_to_outlive(command, events)?;
+        Ok(Self { group, ..child })
+    }
+
+    /// Starts `command`, which runs on should this process end before it; its end becomes an event.
+    pub(crate) fn start_to_outlive<T: Send + 'static>(
+        mut command: Command,
+        events: Sender<Event<T>>,
+    ) -> io::Result<Self> {
+        let process = command.spawn()?;
+        let pid = Pid::from_child(&process);
+        thread::spawn(move || {
+            let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            while matches!(waitid(WaitId::Pid(pid), options), Err(Errno::INTR)) {}
+            let _ = events.send(Event::ChildEnded);
+        });
+        Ok(Self {
+            process,
+            pid,
+            group: false,
+        })
+    }
+
+    /// The child's standard input, if it was piped and is taken for the first time.
+    pub(crate) fn take_stdin(&mut self) -> Option<process::ChildStdin> {
+        self.process.stdin.take()
+    }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// Sends a signal to the child, or to its group.
+    pub(crate) fn signal(&self, signal: i32) -> io::Result<()> {
+        let Some(signal) = Signal::from_named_raw(signal) else {
+            return Err(io::ErrorKind::InvalidInput.into());
+        };
+        match self.group {
+            true => kill_process_group(self.pid, signal)?,
+            false => kill_process(self.pid, signal)?,
+        }
+        Ok(())
+    }
+
+    /// Sees the rest of the child's group off, once [`Event::ChildEnded`] has told of the child's own
+    /// end: what a shell had started may still be tidying up. What is there at `until` is killed.
+    pub(crate) fn reap_group(mut self, until: Instant) -> io::Result<()> {
+        self.process.wait()?;
+        while self.group && test_kill_process_group(self.pid).is_ok() {
+            if Instant::now() >= until {
+                return Ok(kill_process_group(self.pid, Signal::KILL)?);
+            }
+            thread::sleep(GROUP_POLL);
+        }
+        Ok(())
+    }
+
+    /// How the child ended, once [`Event::ChildEnded`] has told that it did.
+    pub(crate) fn reap(mut self) -> io::Result<ExitStatus> {
+        self.process.wait()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_signal_reaches_the_grandchildren_of_a_group() {
+        let (events, news) = mpsc::channel::<Event<()>>();
+        let line = ["sleep 600 & wait".to_string()];
+        let child = Child::start(command(&line, true), true, events).unwrap();
+        let group = child.pid;
+        child.signal(SIGTERM).unwrap();
+        assert!(matches!(news.recv(), Ok(Event::ChildEnded)));
+        assert!(!child.reap().unwrap().success());
+        // The group is gone when its last member is; killed, they are at most zombies of init's.
+        let mut tries = 0;
+        while test_kill_process_group(group).is_ok() {
+            tries += 1;
+            assert!(tries < 2000, "the sleeper lives on");
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    #[test]
+    fn without_a_shell_arguments_stay_apart() {
+        let args = ["printf".to_string(), "%s.".into(), "a b".into()];
+        assert_eq!(command(&args, false).output().unwrap().stdout, b"a b.");
+        let args = ["echo".to_string(), "a;".into(), "echo b".into()];
+        assert_eq!(command(&args, true).output().unwrap().stdout, b"a\nb\n");
+    }
+}

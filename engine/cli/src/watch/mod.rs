@@ -1,0 +1,213 @@
+//! `curia watch`: waits for changes with blocking queries, and hands them to a command.
+//!
+//! One thread asks; it asks again only when the handler has ended, so that handlers run one after
+//! the other and always see the newest state rather than each one in between.
+
+pub(crate) mod handler;
+pub(crate) mod plan;
+pub(crate) mod source;
+
+use std::{
+    io,
+    io::Write,
+    process::{ExitCode, Stdio},
+    sync::mpsc::{Receiver, Sender},
+    thread,
+};
+
+use clap::{ArgAction, Args};
+use signal_hook::consts::SIGTERM;
+
+use self::{
+    plan::{Answer, Mark, Plan},
+    source::Source,
+};
+use crate::{
+    client::{Client, flags::ClientFlags},
+    error::CliError,
+    process::{
+        child,
+        child::{Child, Event},
+    },
+};
+
+/// Waits for changes, and runs a command for each.
+///
+///   curia watch -type=key -key=app/colour 'cat > colour.json'
+///   curia watch -type=keyprefix -prefix=app/ ./reload.sh
+///   curia watch -type=service -service=web -passingonly=true -shell=false ./balance --now
+///   curia watch -type=nodes                   (prints the nodes once, and ends)
+///
+/// Types: key (-key), keyprefix (-prefix), services, nodes, service (-service, -tag,
+/// -passingonly), checks (-service or -state), event (-name), agent_service (-service, an id).
+///
+/// The command gets the present state on its standard input as JSON, once at the start and
+/// then after every change; what does not exist is null. CONSUL_INDEX holds the index. Changes
+/// that come while the command runs are handed over together when it has ended.
+///
+/// A server that does not answer is asked again after 5s, 20s, 45s and so on up to 3m.
+///
+/// Exit code: 0 when it is told to end, 1 when the command fails, which ends the watch.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct WatchFlags {
+    /// What to watch
+    #[arg(
+        long = "type",
+        value_name = "TYPE",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) kind: String,
+    /// The key, with -type=key
+    #[arg(
+        long,
+        value_name = "KEY",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) key: String,
+    /// What keys start with, with -type=keyprefix
+    #[arg(
+        long,
+        value_name = "PREFIX",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) prefix: String,
+    /// Name of the service, with -type=service or checks; its id with -type=agent_service
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) service: String,
+    /// Tag that the service has, with -type=service. Repeatable.
+    #[arg(long, value_name = "TAG", action = ArgAction::Append)]
+    pub(crate) tag: Vec<String>,
+    /// Whether to leave out what is not passing, with -type=service: true or false
+    #[arg(long, value_name = "BOOL")]
+    pub(crate) passingonly: Option<String>,
+    /// State of the checks, with -type=checks: any, passing, warning or critical
+    #[arg(
+        long,
+        value_name = "STATE",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) state: String,
+    /// Name of the event, with -type=event [default: all]
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) name: String,
+    /// Filter expression, with types that list catalog or health
+    #[arg(
+        long,
+        value_name = "EXPRESSION",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) filter: String,
+    /// Runs the command in a shell: $SHELL, or /bin/sh
+    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true", hide_possible_values = true, value_name = "BOOL")]
+    pub(crate) shell: bool,
+    /// The command
+    #[arg(value_name = "COMMAND", allow_hyphen_values = true)]
+    pub(crate) args: Vec<String>,
+    /// Process id of the server that has started this; what to watch stands on standard input
+    #[arg(long, value_name = "PID", hide = true)]
+    pub(crate) agent: Option<i32>,
+    #[command(flatten)]
+    pub(crate) client: ClientFlags,
+}
+
+/// Whether there is such a watch, and if not, why.
+pub(crate) fn check(flags: &WatchFlags) -> Result<(), CliError> {
+    Source::new(flags).map(drop)
+}
+
+/// Asks without end; each piece of news is told, and the next question waits for `wanted`. `first` was
+/// answered before.
+pub(crate) fn follow(
+    source: &Source,
+    client: &Client,
+    first: Option<Answer>,
+    tell: &Sender<Event<Answer>>,
+    wanted: &Receiver<()>,
+) {
+    let mut plan = Plan::default();
+    let mut next = first.map_or_else(|| source.ask(client, None), Ok);
+    loop {
+        match next {
+            Ok(answer) => {
+                let news = plan.answered(&answer);
+                if news && (tell.send(Event::News(answer)).is_err() || wanted.recv().is_err()) {
+                    return;
+                }
+            }
+            Err(CliError(why)) => {
+                let retry = plan.failed();
+                eprintln!("Watch errored: {why}; next try in {} s", retry.as_secs());
+                thread::sleep(retry);
+            }
+        }
+        next = source.ask(client, plan.mark());
+    }
+}
+
+/// Runs the handler; the exit code with which the watch ends, if it does.
+pub(crate) fn handle(
+    flags: &WatchFlags,
+    answer: &Answer,
+    events: &Sender<Event<Answer>>,
+    news: &Receiver<Event<Answer>>,
+) -> Result<Option<ExitCode>, CliError> {
+    let mut command = child::command(&flags.args, flags.shell);
+    if let Mark::Index(index) | Mark::Event(index) = answer.mark {
+        command.env("CONSUL_INDEX", index.to_string());
+    }
+    command.stdin(Stdio::piped());
+    if flags.agent.is_some() {
+        // A server tells by it what the handler says from what the watch does.
+        command.stderr(io::stdout());
+    }
+    let started = match flags.agent {
+        None => Child::start(command, false, events.clone()),
+        // As with Consul, whose handlers run to their end whatever becomes of the watch or the server.
+        Some(_) => Child::start_to_outlive(command, events.clone()),
+    };
+    let mut child =
+        started.map_err(|error| CliError(format!("Error executing handler: {error}")))?;
+    if let Some(mut input) = child.take_stdin() {
+        let text = format!("{}\n", answer.text);
+        // On a thread of its own: a handler may leave its input unread, and still be signalled.
+        thread::spawn(move || input.write_all(text.as_bytes()));
+    }
+    let mut stopping = false;
+    loop {
+        match news.recv().unwrap_or(Event::Signal(SIGTERM)) {
+            Event::ChildEnded => break,
+            Event::Signal(signal) => {
+                stopping |= child::ends(signal);
+                if flags.agent.is_none() {
+                    let _ = child.signal(signal);
+                }
+            }
+            Event::News(_) => {}
+        }
+    }
+    match child.reap() {
+        _ if stopping => Ok(Some(ExitCode::SUCCESS)),
+        Ok(status) if status.success() => Ok(None),
+        Ok(status) => {
+            let status = child::told(status);
+            Err(CliError(format!("Error executing handler: {status}")))
+        }
+        Err(error) => Err(CliError(format!("Error executing handler: {error}"))),
+    }
+}

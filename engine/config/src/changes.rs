@@ -1,0 +1,206 @@
+//! What of a configuration that was read again can change while the server runs?
+//!
+//! As in Consul: the log level, limits, compaction, metadata and tokens, services and checks,
+//! watches, config entries, telemetry filters. The rest is fixed at the start, and a change of it is named until
+//! there is a restart. Both lists are made by one exhaustive pattern, so that a new field has to
+//! choose.
+
+use crate::{
+    AgentConfig, RaftOptions, acl::AclTokens, http_limits::HttpLimits, options::TelemetryOptions,
+};
+
+/// Keys of a new configuration that differ from the one in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// Those that take effect at once.
+    pub applied: Vec<&'static str>,
+    /// Those that wait for a restart.
+    pub restart: Vec<&'static str>,
+}
+
+impl Changes {
+    /// Nothing differs.
+    pub fn is_empty(&self) -> bool {
+        self.applied.is_empty() && self.restart.is_empty()
+    }
+
+    fn applied(&mut self, keys: &'static str, differ: bool) {
+        self.applied.extend(differ.then_some(keys));
+    }
+
+    fn restart(&mut self, keys: &'static str, differ: bool) {
+        self.restart.extend(differ.then_some(keys));
+    }
+}
+
+impl AgentConfig {
+    /// Takes over from `new` what can change while the server runs, and says what differed.
+    pub fn reload(&mut self, new: Self) -> Changes {
+        let mut changes = Changes::default();
+        // No `..`: whoever adds a field decides here.
+        let Self {
+            dev,
+            bootstrap,
+            retry_join,
+            retry_interval,
+            node_name,
+            node_id,
+            node_meta,
+            datacenter,
+            primary_datacenter,
+            server_bind,
+            gossip_port,
+            server_advertise,
+            wan_advertise,
+            tagged_addresses,
+            http_addresses,
+            unix_sockets,
+            data_dir,
+            executors,
+            executors_chosen: _,
+            shards,
+            log,
+            raft,
+            rpc_hold_timeout,
+            watch_history_bytes,
+            http,
+            http_rules,
+            services,
+            checks,
+            outputs,
+            watches,
+            config_entries,
+            acl,
+            autopilot,
+            telemetry,
+            pid_file,
+            log_level,
+            log_json,
+            log_file,
+            warnings: _,
+        } = new;
+        changes.restart("-dev", self.dev != dev);
+        changes.restart("bootstrap, bootstrap_expect", self.bootstrap != bootstrap);
+        changes.restart("retry_join", self.retry_join != retry_join);
+        changes.restart("retry_interval", self.retry_interval != retry_interval);
+        changes.restart("node_name", self.node_name != node_name);
+        changes.restart("node_id", self.node_id != node_id);
+        changes.restart("datacenter", self.datacenter != datacenter);
+        changes.restart(
+            "primary_datacenter",
+            self.primary_datacenter != primary_datacenter,
+        );
+        changes.restart("bind_addr, ports.server", self.server_bind != server_bind);
+        changes.restart("ports.serf_lan", self.gossip_port != gossip_port);
+        changes.restart("advertise_addr", self.server_advertise != server_advertise);
+        changes.restart("advertise_addr_wan", self.wan_advertise != wan_advertise);
+        changes.restart(
+            "tagged_addresses",
+            self.tagged_addresses != tagged_addresses,
+        );
+        changes.restart(
+            "client_addr, addresses.http, ports.http",
+            self.http_addresses != http_addresses,
+        );
+        changes.restart("unix_sockets", self.unix_sockets != unix_sockets);
+        changes.restart("data_dir", self.data_dir != data_dir);
+        changes.restart("executors", self.executors != executors);
+        changes.restart("shards", self.shards != shards);
+        changes.restart("log", self.log != log);
+        changes.restart(
+            "performance.raft_multiplier",
+            self.raft.multiplier != raft.multiplier,
+        );
+        changes.restart(
+            "performance.rpc_hold_timeout",
+            self.rpc_hold_timeout != rpc_hold_timeout,
+        );
+        changes.restart(
+            "limits.watch_history_bytes",
+            self.watch_history_bytes != watch_history_bytes,
+        );
+        changes.restart("autopilot", self.autopilot != autopilot);
+        changes.restart("pid_file", self.pid_file != pid_file);
+        changes.restart("log_json", self.log_json != log_json);
+        changes.restart("log_file, log_rotate_*", self.log_file != log_file);
+
+        let compaction = RaftOptions {
+            multiplier: self.raft.multiplier,
+            ..raft
+        };
+        changes.applied(
+            "raft_snapshot_threshold, raft_snapshot_interval, raft_trailing_logs",
+            self.raft != compaction,
+        );
+        self.raft = compaction;
+        changes.applied("log_level", self.log_level != log_level);
+        // Those that are no keys of `limits`.
+        let old = self.http;
+        let others = HttpLimits {
+            session_ttl_min: old.session_ttl_min,
+            wait_ms_default: old.wait_ms_default,
+            wait_ms_max: old.wait_ms_max,
+            ..http
+        };
+        changes.applied("limits", old != others);
+        changes.applied(
+            "session_ttl_min",
+            old.session_ttl_min != http.session_ttl_min,
+        );
+        changes.applied(
+            "default_query_time",
+            old.wait_ms_default != http.wait_ms_default,
+        );
+        changes.applied("max_query_time", old.wait_ms_max != http.wait_ms_max);
+        changes.applied("http_config", self.http_rules != http_rules);
+        (self.log_level, self.http, self.http_rules) = (log_level, http, http_rules);
+
+        changes.applied("node_meta", self.node_meta != node_meta);
+        changes.applied("services", self.services != services);
+        changes.applied("checks", self.checks != checks);
+        (self.node_meta, self.services, self.checks) = (node_meta, services, checks);
+        changes.applied(
+            "check_update_interval, check_output_max_size, discard_check_output",
+            self.outputs != outputs,
+        );
+        self.outputs = outputs;
+        changes.applied("watches", self.watches != watches);
+        self.watches = watches;
+        changes.applied("config_entries", self.config_entries != config_entries);
+        self.config_entries = config_entries;
+
+        let tokens = AclTokens {
+            // It is made once, when a leader finds none.
+            initial_management: self.acl.tokens.initial_management.clone(),
+            ..acl.tokens.clone()
+        };
+        changes.applied("acl.tokens", self.acl.tokens != tokens);
+        self.acl.tokens = tokens;
+        changes.restart("acl", self.acl != acl);
+
+        let filters = TelemetryOptions {
+            filter_default: telemetry.filter_default,
+            prefix_filter: telemetry.prefix_filter.clone(),
+            ..self.telemetry.clone()
+        };
+        changes.applied(
+            "telemetry.filter_default, telemetry.prefix_filter",
+            self.telemetry != filters,
+        );
+        self.telemetry = filters;
+        changes.restart("telemetry", self.telemetry != telemetry);
+        changes
+    }
+}
+
+/// Reads the command line's files again. The error is for the operator.
+pub type Source = Box<dyn Fn() -> Result<AgentConfig, String> + Send + Sync>;
+
+/// A configuration that is in force until a later one is.
+#[derive(Clone, Debug)]
+pub struct InForce {
+    /// How many were in force before.
+    pub generation: u64,
+    /// What it says.
+    pub config: AgentConfig,
+}

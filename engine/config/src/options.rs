@@ -1,0 +1,103 @@
+//! What does a configuration say of autopilot, telemetry, the outputs of checks and the log's file?
+
+use std::{path::PathBuf, time::Duration};
+
+use crate::acl::Secret;
+
+/// `autopilot`: what a new cluster begins with; later the operator's API decides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AutopilotOptions {
+    /// `cleanup_dead_servers`.
+    pub cleanup_dead_servers: bool,
+    /// `last_contact_threshold`: without the leader for longer, a server is not healthy.
+    pub last_contact_threshold: Duration,
+    /// `max_trailing_logs`: further behind, a server is not healthy.
+    pub max_trailing_logs: u64,
+    /// `min_quorum`: servers below which none is removed; 0 for no such bound.
+    pub min_quorum: u32,
+    /// `server_stabilization_time`: healthy for so long before a new server votes.
+    pub server_stabilization_time: Duration,
+}
+
+impl Default for AutopilotOptions {
+    fn default() -> Self {
+        Self {
+            cleanup_dead_servers: true,
+            last_contact_threshold: Duration::from_millis(200),
+            max_trailing_logs: 250,
+            min_quorum: 0,
+            server_stabilization_time: Duration::from_secs(10),
+        }
+    }
+}
+
+/// What becomes of the outputs of this agent's checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutputOptions {
+    /// `check_update_interval`: an output that changed alone is told the catalog after so long; 0 for at
+    /// once.
+    pub told_after: Duration,
+    /// `check_output_max_size`: what is kept of each, bytes, from 1; `None` where it was not given.
+    pub bytes_max: Option<usize>,
+    /// `discard_check_output`: nothing is kept.
+    pub discard: bool,
+}
+
+impl Default for OutputOptions {
+    fn default() -> Self {
+        Self {
+            told_after: Duration::from_secs(5 * 60),
+            bytes_max: None,
+            discard: false,
+        }
+    }
+}
+
+/// `log_file` and `log_rotate_*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogFileOptions {
+    /// Where the log is written, beside standard output.
+    pub path: PathBuf,
+    /// `log_rotate_bytes`: a file of so many is followed by another.
+    pub bytes_max: Option<u64>,
+    /// `log_rotate_duration`: one that was begun so long ago, too.
+    pub age_max: Duration,
+    /// `log_rotate_max_files`: how many older ones are kept; `None` for all.
+    pub older_max: Option<usize>,
+}
+
+/// `telemetry`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TelemetryOptions {
+    /// `prometheus_retention_time`; 0: `/v1/agent/metrics?format=prometheus` answers 415.
+    pub prometheus_retention_time: Duration,
+    /// `disable_hostname`: gauges do not carry the node's name.
+    pub disable_hostname: bool,
+    /// `metrics_prefix`: not empty.
+    pub metrics_prefix: String,
+    /// `filter_default`: whether metrics that no filter speaks of are shown.
+    pub filter_default: bool,
+    /// `prefix_filter`: prefixes and whether metrics with them are shown; the longest one decides.
+    pub prefix_filter: Vec<(String, bool)>,
+}
+
+impl Default for TelemetryOptions {
+    fn default() -> Self {
+        Self {
+            prometheus_retention_time: Duration::ZERO,
+            disable_hostname: false,
+            metrics_prefix: "consul".into(),
+            filter_default: true,
+            prefix_filter: Vec::new(),
+        }
+    }
+}
+
+/// A watch of a configuration (`watches`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchDefinition {
+    /// What the log calls it: `key app/colour`.
+    pub name: String,
+    /// The watch as it was written, checked, in JSON. There may be tokens in it.
+    pub text: Secret,
+}

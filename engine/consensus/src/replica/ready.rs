@@ -1,0 +1,240 @@
+//! What does raft-rs have ready, and what must be durable before it may leave?
+//!
+//! Bytes go into the log's open batch; a leader's messages leave at once (Raft thesis §10.2.1), all others wait.
+//!
+//! Invariant: each message names the batch that holds what it promises, and is held until that is durable.
+
+use curia_fault::mutant;
+use curia_wal::{EntryRef, HardState, Log};
+use raft::eraftpb::{Entry, Message, MessageType};
+use wire::{Index, Lsn, RaftEnvelope, ServerId, Term};
+
+use super::{Outgoing, Output, Replica, RoleChange, Unpersisted, hard_state};
+use crate::split::split_append;
+
+impl Replica {
+    /// Takes everything raft-rs has ready: bytes into the open batch of `log`, messages and
+    /// committed entries into `out`.
+    pub fn drain(&mut self, now_ns: u64, log: &mut Log, out: &mut Output) {
+        loop {
+            // Readies that had nothing to persist count as persisted with those before them.
+            self.on_durable(match mutant!(LeaderCountsUnflushed) {
+                true => log.open_lsn(),
+                false => log.durable_lsn(),
+            });
+            if !self.node.has_ready() {
+                break;
+            }
+            let mut ready = self.node.ready();
+            self.note_role(now_ns, out);
+            let shard = self.config.shard;
+            let state = ready.hs().map(hard_state);
+            if let Some(state) = state {
+                let commit = log.hard_state(shard).commit;
+                log.put_hard_state(shard, HardState { commit, ..state }, ready.must_sync());
+            }
+            if !ready.snapshot().is_empty() {
+                let meta = ready.snapshot().get_metadata();
+                let (index, term) = (Index(meta.index), Term(meta.term));
+                let conf_state = meta.get_conf_state().clone();
+                self.node.mut_store().install(index, term, conf_state);
+                out.install = true;
+            }
+            let entries = ready.take_entries();
+            for entry in &entries {
+                log.append(shard, entry_ref(entry));
+            }
+            // Never before the entries that it speaks of: they may need more than one batch, and after a
+            // power cut between two it would speak of those that they replace. That of a snapshot comes
+            // with its checkpoint.
+            if let Some(state) = state.filter(|_| ready.snapshot().is_empty()) {
+                log.put_hard_state(shard, state, false);
+            }
+            self.node.mut_store().append(&entries);
+            self.route(now_ns, &mut ready, !entries.is_empty(), log, out);
+            out.committed.extend(ready.take_committed_entries());
+            self.node.advance_append_async(ready);
+            if out.install || !out.committed.is_empty() {
+                // What follows a snapshot is taken once the state is replaced; what follows a
+                // committed run once that is applied, so that runs keep to their bound.
+                break;
+            }
+        }
+        self.release(log.durable_lsn(), out);
+    }
+
+    /// Decides for one ready what its messages wait for.
+    fn route(
+        &mut self,
+        now_ns: u64,
+        ready: &mut raft::Ready,
+        entries: bool,
+        log: &Log,
+        out: &mut Output,
+    ) {
+        let open = log.open_lsn();
+        if ready.must_sync() {
+            if entries {
+                self.entries_lsn = open;
+            }
+            // A ready with entries says "must sync" whatever its hard state is: only a new term or
+            // vote is what other messages promise.
+            let promised = ready.hs().map(|state| (state.term, state.vote));
+            if promised.is_some_and(|promised| promised != self.promised) {
+                self.promised = promised.unwrap_or_default();
+                if !mutant!(VoteBeforeFlush) {
+                    self.hard_state_lsn = open;
+                }
+            }
+            if !ready.snapshot().is_empty() && !mutant!(InstallAckedEarly) {
+                self.entries_lsn = open;
+                self.hard_state_lsn = open;
+            }
+        }
+        let lsn = self.entries_lsn.max(self.hard_state_lsn);
+        self.unpersisted.push_back(Unpersisted {
+            lsn,
+            number: ready.number(),
+        });
+        let at_once = ready.take_messages();
+        let mut kept = std::mem::take(&mut self.echoes);
+        let mut echoes = kept.drain(..);
+        for mut message in at_once {
+            let echo = echoes.next().unwrap_or_default();
+            if !self.set_append_right(&mut message) {
+                continue;
+            }
+            for message in split_append(message) {
+                out.send
+                    .push(self.outgoing(now_ns, message, echo, self.hard_state_lsn));
+            }
+        }
+        for message in ready.take_persisted_messages() {
+            let echo = echoes.next().unwrap_or_default();
+            // Left over by a leader that was deposed in this turn, and neither put right nor split.
+            if message.get_msg_type() == MessageType::MsgAppend {
+                continue;
+            }
+            let requires = match message.get_msg_type() {
+                MessageType::MsgAppendResponse if !mutant!(FollowerAcksBeforeFlush) => lsn,
+                _ => self.hard_state_lsn,
+            };
+            let outgoing = self.outgoing(now_ns, message, echo, requires);
+            self.held.push(outgoing);
+        }
+        drop(echoes);
+        self.echoes = kept;
+    }
+
+    /// raft-rs's `batch_append` adds entries to an empty append that is already queued for the same
+    /// peer, even when that one was for another index (it was made before a rejection moved the
+    /// peer back). Sent as it is, the follower would acknowledge entries it does not have. The
+    /// entries are right, so the message is made to fit them; false to drop it, which raft takes
+    /// as loss.
+    fn set_append_right(&self, message: &mut Message) -> bool {
+        if message.get_msg_type() != MessageType::MsgAppend || mutant!(AppendToWrongPlace) {
+            return true;
+        }
+        if let Some(first) = message.entries.first().map(|entry| entry.index)
+            && first != message.index + 1
+        {
+            let Some(term) = self.node.store().term_of(first - 1) else {
+                return false;
+            };
+            message.index = first - 1;
+            message.log_term = term;
+        }
+        message.log_term != 0
+    }
+
+    fn outgoing(&self, now_ns: u64, message: Message, echo: u64, requires: Lsn) -> Outgoing {
+        let sent_at = match message.get_msg_type() {
+            MessageType::MsgAppend | MessageType::MsgHeartbeat => now_ns,
+            // No time, but which process asks.
+            MessageType::MsgRequestVote => self.config.seed,
+            _ => 0,
+        };
+        Outgoing {
+            to: ServerId(message.to),
+            envelope: RaftEnvelope {
+                sent_at,
+                echo,
+                message,
+            },
+            requires,
+        }
+    }
+
+    fn note_role(&mut self, now_ns: u64, out: &mut Output) {
+        let leads = self.is_leader();
+        if leads && !self.was_leader {
+            self.elections += 1;
+            if !mutant!(LeaseKeptAcrossTerms) {
+                self.clock.reset();
+            }
+            self.term_start = self.last_index();
+            self.confirmed_ns = now_ns;
+            out.roles.push(RoleChange::Elected(self.term()));
+        }
+        if let Some(stamp) = self.quorum_stamp_ns(now_ns) {
+            self.confirmed_ns = stamp.max(self.confirmed_ns);
+        }
+        if !leads && self.was_leader {
+            self.term_start = Index(u64::MAX);
+            if self.leader().is_none() {
+                // Others may have written since a quorum last answered it.
+                self.last_contact_ns = self.confirmed_ns;
+                self.last_leader = self.config.id;
+            }
+            out.roles.push(RoleChange::Deposed);
+        }
+        self.was_leader = leads;
+    }
+
+    /// Everything up to `durable` is on disk: raft may count it, and held messages may leave.
+    /// Call [`Self::drain`] after it.
+    pub fn on_durable(&mut self, durable: Lsn) {
+        let mut number = None;
+        while self
+            .unpersisted
+            .front()
+            .is_some_and(|ready| ready.lsn <= durable)
+        {
+            number = self.unpersisted.pop_front().map(|ready| ready.number);
+        }
+        if let Some(number) = number {
+            self.node.on_persist_ready(number);
+            self.after_input(0);
+            if let Some(index) = self.installed.take() {
+                self.applied(index);
+            }
+        }
+    }
+
+    fn release(&mut self, durable: Lsn, out: &mut Output) {
+        let may_leave = |outgoing: &mut Outgoing| outgoing.requires <= durable;
+        out.send.extend(self.held.extract_if(.., may_leave));
+    }
+
+    /// What the last ready promises is durable only with this batch (a checkpoint that goes with
+    /// an installed snapshot).
+    pub fn also_requires(&mut self, lsn: Lsn) {
+        self.entries_lsn = self.entries_lsn.max(lsn);
+        self.hard_state_lsn = self.hard_state_lsn.max(lsn);
+        if let Some(last) = self.unpersisted.back_mut() {
+            last.lsn = last.lsn.max(lsn);
+        }
+        for held in &mut self.held {
+            held.requires = held.requires.max(lsn);
+        }
+    }
+}
+
+fn entry_ref(entry: &Entry) -> EntryRef<'_> {
+    EntryRef {
+        index: Index(entry.index),
+        term: Term(entry.term),
+        kind: entry.get_entry_type() as u8,
+        data: &entry.data,
+    }
+}

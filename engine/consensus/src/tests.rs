@@ -1,0 +1,456 @@
+//! One replica, spoken to by hand.
+
+use bytes::Bytes;
+use curia_io::mem::MemDisk;
+use curia_wal::{Checkpoint, HardState, Log, LogConfig, LogIdentity};
+use raft::eraftpb::{ConfState, Entry, HardState as RaftHardState, Message, MessageType};
+use wire::{Index, Member, RaftEnvelope, ServerId, ShardId, Term, Uuid, limits};
+
+use super::{
+    Configuration, EntryStore, LEASE_TICK_NS_MAX, Output, ProposeError, Replica, ReplicaConfig,
+};
+
+const SHARD: ShardId = ShardId(0);
+/// What this start of the server is known by.
+const SEED: u64 = 7;
+const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+
+struct Rig {
+    replica: Replica,
+    log: Log,
+    disk: MemDisk,
+    now: u64,
+}
+
+impl Rig {
+    /// Server 1 of `voters`, after its first start.
+    fn new(voters: u64) -> Self {
+        Self::with_ticks(voters, 1_000_000)
+    }
+
+    /// The same, with ticks of this length.
+    fn with_ticks(voters: u64, tick_ns: u64) -> Self {
+        let member = |id| Member {
+            raft_id: ServerId(id),
+            voter: true,
+            ..Member::default()
+        };
+        let members = (1..=voters).map(member).collect();
+        let configuration = Configuration::new(Uuid([1; 16]), 1, members);
+        let disk = MemDisk::new();
+        let identity = LogIdentity { log_id: 1, salt: 2 };
+        let mut log = Log::create(&disk, LogConfig::default(), identity).unwrap();
+        let hard_state = HardState {
+            term: Term(1),
+            vote: 0,
+            commit: Index(1),
+        };
+        let checkpoint = Checkpoint {
+            hard_state,
+            snapshot_index: Index(1),
+            snapshot_term: Term(1),
+            configuration: configuration.encode(),
+        };
+        log.put_checkpoint(SHARD, checkpoint);
+        log.flush_blocking(&disk, 0).unwrap();
+        let mut state = RaftHardState::default();
+        (state.term, state.commit) = (1, 1);
+        let conf: ConfState = configuration.conf_state();
+        let store = EntryStore::new(state, conf, Index(1), Term(1), 1 << 20, 100);
+        let config = ReplicaConfig {
+            id: ServerId(1),
+            shard: SHARD,
+            tick_ns,
+            heartbeat_ticks: 2,
+            election_ticks: 10,
+            seed: SEED,
+            uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX as u64,
+            restarted: false,
+        };
+        let replica = Replica::new(config, configuration, store, Index(1), 0);
+        Self {
+            replica,
+            log,
+            disk,
+            now: 1,
+        }
+    }
+
+    /// Drains with a disk that is always done at once; applies what is committed.
+    fn drain(&mut self) -> Output {
+        let mut all = Output::default();
+        loop {
+            self.now += 1;
+            self.log.flush_blocking(&self.disk, self.now).unwrap();
+            let mut out = Output::default();
+            self.replica.drain(self.now, &mut self.log, &mut out);
+            if let Some(last) = out.committed.last() {
+                self.replica.applied(Index(last.index));
+            }
+            all.send.append(&mut out.send);
+            all.committed.append(&mut out.committed);
+            self.log.flush_blocking(&self.disk, self.now).unwrap();
+            self.replica.on_durable(self.log.durable_lsn());
+            if !self.replica.has_ready() {
+                return all;
+            }
+        }
+    }
+
+    /// Server 2 votes for the process that is known by this.
+    fn vote_for(&mut self, seed: u64) {
+        let mut message = Message::default();
+        message.set_msg_type(MessageType::MsgRequestVoteResponse);
+        (message.from, message.to, message.term) = (2, 1, 2);
+        let envelope = RaftEnvelope {
+            message,
+            sent_at: 0,
+            echo: seed,
+        };
+        self.replica.step(self.now, ServerId(2), envelope);
+        self.drain();
+    }
+
+    fn hear(&mut self, kind: MessageType, term: u64, index: u64) {
+        let mut message = Message::default();
+        message.set_msg_type(kind);
+        (message.from, message.to, message.term, message.index) = (2, 1, term, index);
+        let envelope = RaftEnvelope {
+            message,
+            sent_at: 0,
+            echo: 0,
+        };
+        self.replica.step(self.now, ServerId(2), envelope);
+    }
+
+    /// Elected by server 2, which then acknowledges the first entry of the term.
+    fn lead(&mut self) {
+        while !self
+            .drain()
+            .send
+            .iter()
+            .any(|out| out.envelope.message.get_msg_type() == MessageType::MsgRequestPreVote)
+        {
+            self.replica.tick(false);
+        }
+        self.hear(MessageType::MsgRequestPreVoteResponse, 2, 0);
+        self.drain();
+        // A vote that an earlier process asked for was counted, and elected a server that had
+        // forgotten its candidacy, beside the one that the voter chose when it had forgotten too.
+        self.vote_for(SEED + 1);
+        assert!(!self.replica.is_leader());
+        self.vote_for(SEED);
+        self.drain();
+        assert!(self.replica.is_leader());
+        let first = self.replica.last_index().0;
+        self.hear(MessageType::MsgAppendResponse, 2, first);
+        self.drain();
+    }
+}
+
+#[test]
+fn a_leader_has_at_most_appends_in_flight_max_under_way() {
+    let mut rig = Rig::new(2);
+    rig.lead();
+    let mut appends = 0;
+    for _ in 0..limits::APPENDS_IN_FLIGHT_MAX + 50 {
+        rig.replica
+            .propose(&mut vec![Bytes::from_static(b"command")])
+            .unwrap();
+        let sent = rig.drain().send;
+        appends += sent
+            .iter()
+            .filter(|out| !out.envelope.message.entries.is_empty())
+            .count();
+    }
+    assert_eq!(appends, limits::APPENDS_IN_FLIGHT_MAX);
+}
+
+#[test]
+fn proposals_beyond_uncommitted_bytes_max_are_refused_until_some_are_committed() {
+    let mut rig = Rig::new(2);
+    rig.lead();
+    let command = Bytes::from(vec![0; 256 << 10]);
+    let mut all = vec![command.clone(); UNCOMMITTED_BYTES_MAX / command.len()];
+    let proposed = rig.replica.propose(&mut all).unwrap();
+    let mut one = vec![command];
+    assert_eq!(rig.replica.propose(&mut one), Err(ProposeError::Backlog));
+    assert_eq!(
+        (one.len(), rig.replica.last_index().0),
+        (1, proposed.end - 1)
+    );
+    rig.drain();
+    rig.hear(MessageType::MsgAppendResponse, 2, proposed.start);
+    rig.drain();
+    assert_eq!(
+        rig.replica.propose(&mut one),
+        Ok(proposed.end..proposed.end + 1)
+    );
+}
+
+#[test]
+fn a_committed_run_holds_at_most_apply_bytes_max() {
+    let mut rig = Rig::new(1);
+    rig.drain();
+    let entry = Bytes::from(vec![0; 256 << 10]);
+    let mut commands = vec![entry; 3 * limits::APPLY_BYTES_MAX / (256 << 10)];
+    let entries = commands.len();
+    rig.replica.propose(&mut commands).unwrap();
+    let (mut runs, mut committed) = (0, 0);
+    while committed < entries {
+        rig.now += 1;
+        let mut out = Output::default();
+        rig.replica.drain(rig.now, &mut rig.log, &mut out);
+        let bytes: usize = out.committed.iter().map(|entry| entry.data.len()).sum();
+        assert!(bytes <= limits::APPLY_BYTES_MAX, "a run of {bytes} bytes");
+        if let Some(last) = out.committed.last() {
+            runs += 1;
+            committed += out.committed.len();
+            rig.replica.applied(Index(last.index));
+        }
+        rig.log.flush_blocking(&rig.disk, rig.now).unwrap();
+        rig.replica.on_durable(rig.log.durable_lsn());
+    }
+    assert!(runs >= 3);
+}
+
+/// A follower that lost what it had acknowledged, or a message that was never ours: raft-rs aborts
+/// on a heartbeat whose commit index is beyond the log, and believes an answer about entries that
+/// the leader does not have.
+#[test]
+fn what_raft_rs_would_abort_on_or_believe_is_left_out() {
+    let mut rig = Rig::new(2);
+    rig.lead();
+    let last = rig.replica.last_index();
+    rig.hear(MessageType::MsgAppendResponse, 2, last.0 + 5);
+    rig.drain();
+    assert_eq!(rig.replica.commit(), last);
+    let mut follower = Rig::new(2);
+    let mut message = Message::default();
+    message.set_msg_type(MessageType::MsgHeartbeat);
+    (message.from, message.to, message.term, message.commit) = (2, 1, 3, 99);
+    let envelope = RaftEnvelope {
+        message,
+        sent_at: 0,
+        echo: 0,
+    };
+    follower.replica.step(1, ServerId(2), envelope);
+    follower.drain();
+    assert_eq!(follower.replica.commit(), Index(1));
+}
+
+/// A message of its own for every commit cost each follower a wake-up and the leader another for
+/// the answer; without any, a follower would apply the last write only with the next heartbeat.
+#[test]
+fn followers_are_told_what_is_committed_once_and_when_the_leader_rests() {
+    let mut rig = Rig::new(2);
+    rig.lead();
+    rig.replica.tell_commit();
+    rig.drain();
+    rig.replica
+        .propose(&mut vec![Bytes::from_static(b"command")])
+        .unwrap();
+    rig.drain();
+    assert!(!rig.replica.has_commit_to_tell());
+    let last = rig.replica.last_index();
+    rig.hear(MessageType::MsgAppendResponse, 2, last.0);
+    assert!(rig.drain().send.is_empty(), "nothing for the commit itself");
+    assert!(rig.replica.has_commit_to_tell());
+    for messages in [1, 0] {
+        rig.replica.tell_commit();
+        let sent = rig.drain().send;
+        assert_eq!(sent.len(), messages);
+        assert!(sent.iter().all(|out| out.envelope.message.commit == last.0));
+        assert!(!rig.replica.has_commit_to_tell());
+    }
+}
+
+/// Found by the simulator, once it looked at the appends that leave: what a leader had queued when it was
+/// deposed left as raft-rs had made it, for another place than its entries were of, and longer than a
+/// message may be.
+#[test]
+fn a_deposed_leader_sends_no_appends() {
+    let mut rig = Rig::new(2);
+    rig.lead();
+    let entry = Bytes::from(vec![0; limits::APPEND_BYTES_MAX / 2]);
+    rig.replica.propose(&mut vec![entry; 4]).unwrap();
+    rig.hear(MessageType::MsgHeartbeat, 3, 0);
+    // Answers in a new term wait for the disk.
+    let mut sent = rig.drain().send;
+    sent.append(&mut rig.drain().send);
+    assert!(!rig.replica.is_leader() && !sent.is_empty());
+    let kinds = sent.iter().map(|out| out.envelope.message.get_msg_type());
+    assert!(kinds.into_iter().all(|kind| kind != MessageType::MsgAppend));
+}
+
+impl Rig {
+    /// A message from any server, of which nothing has come yet.
+    fn take(&mut self, from: u64, mut message: Message) {
+        (message.from, message.to) = (from, 1);
+        let envelope = RaftEnvelope {
+            message,
+            sent_at: 1,
+            echo: 0,
+        };
+        self.replica.step(self.now, ServerId(from), envelope);
+    }
+
+    /// The same; returns what is answered at once.
+    fn told_by(&mut self, from: u64, message: Message) -> Vec<MessageType> {
+        self.take(from, message);
+        let sent = self.drain().send.into_iter();
+        sent.map(|out| out.envelope.message.get_msg_type())
+            .collect()
+    }
+}
+
+fn of_kind(kind: MessageType, term: u64, index: u64, log_term: u64) -> Message {
+    let mut message = Message::default();
+    message.set_msg_type(kind);
+    (message.term, message.index, message.log_term) = (term, index, log_term);
+    message
+}
+
+fn entry(index: u64, term: u64, bytes: usize) -> Entry {
+    let mut entry = Entry::default();
+    (entry.index, entry.term) = (index, term);
+    entry.data = vec![7; bytes].into();
+    entry
+}
+
+/// Found by reading. A follower that had just answered its leader, and so promised not to vote for a
+/// while, heard a candidate refuse a pre-vote at a later term. raft-rs then forgot whom it followed, and
+/// the promise with it: another leader could be elected while the first still answered reads.
+#[test]
+fn a_promise_not_to_vote_outlives_the_word_of_a_later_term() {
+    let mut rig = Rig::new(3);
+    rig.told_by(2, of_kind(MessageType::MsgHeartbeat, 5, 0, 0));
+    let mut refusal = of_kind(MessageType::MsgRequestPreVoteResponse, 6, 0, 0);
+    refusal.reject = true;
+    rig.told_by(3, refusal);
+    assert_eq!(rig.replica.term(), Term(6));
+    let asked = of_kind(MessageType::MsgRequestPreVote, 7, 1, 1);
+    assert_eq!(rig.told_by(3, asked.clone()), []);
+    // Election timeouts are ten ticks of a millisecond here.
+    rig.now += 9_000_000;
+    let granted = [MessageType::MsgRequestPreVoteResponse];
+    assert_eq!(rig.told_by(3, asked), granted);
+}
+
+/// Found by reading. The commit index was written before the entries that it speaks of. Where those did
+/// not fit into the same batch, a power cut between the two left a log that took other, older entries for
+/// committed, and applied them.
+#[test]
+fn a_commit_index_is_never_on_disk_before_its_entries() {
+    let mut rig = Rig::new(3);
+    let mut old = of_kind(MessageType::MsgAppend, 2, 1, 1);
+    old.set_entries(vec![entry(2, 2, 10)].into());
+    rig.told_by(2, old);
+    // Another shard has filled most of the batch.
+    let other = vec![0; 600 << 10];
+    rig.log.append(
+        ShardId(1),
+        curia_wal::EntryRef {
+            index: Index(1),
+            term: Term(1),
+            kind: 0,
+            data: &other,
+        },
+    );
+    let mut new = of_kind(MessageType::MsgAppend, 3, 1, 1);
+    new.commit = 2;
+    new.set_entries(vec![entry(2, 3, 600 << 10)].into());
+    rig.take(3, new);
+    rig.replica
+        .drain(rig.now, &mut rig.log, &mut Output::default());
+    let mut ops = Vec::new();
+    rig.log.take_ops(rig.now, &mut ops);
+    let is_write = |op: &curia_io::LogOp| matches!(op, curia_io::LogOp::Write { .. });
+    let first = ops.into_iter().find(is_write).expect("a batch is full");
+    rig.disk.execute(first);
+    let identity = LogIdentity { log_id: 1, salt: 2 };
+    let (log, _) = Log::recover(&rig.disk, LogConfig::default(), identity, false).unwrap();
+    let (term, commit) = (log.term(SHARD, Index(2)), log.hard_state(SHARD).commit);
+    assert_eq!((term, commit), (Some(Term(2)), Index(1)));
+}
+
+/// Found by reading. A leader's snapshot and the first entry of the next leader could come in one turn; the
+/// entry was written first, and the server stopped itself.
+#[test]
+fn an_append_in_the_turn_of_an_image_waits() {
+    let mut rig = Rig::new(3);
+    let mut offer = of_kind(MessageType::MsgSnapshot, 2, 0, 0);
+    let meta = offer.mut_snapshot().mut_metadata();
+    (meta.index, meta.term) = (5, 2);
+    *meta.mut_conf_state() = rig.replica.configuration().conf_state();
+    let mut next = of_kind(MessageType::MsgAppend, 3, 5, 2);
+    next.set_entries(vec![entry(6, 3, 10)].into());
+    rig.take(2, offer);
+    rig.take(3, next);
+    let mut out = Output::default();
+    rig.replica.drain(rig.now, &mut rig.log, &mut out);
+    assert!(out.install);
+    assert_eq!(rig.replica.last_index(), Index(5));
+}
+
+/// Found by reading: with a `raft_multiplier` of 3 or more heartbeats were further apart than servers may be silent
+/// to autopilot, and a healthy cluster that rested was told to be ill for part of the time.
+#[test]
+fn nobody_is_silent_for_want_of_heartbeats() {
+    for multiplier in [1, 3, 5, 10] {
+        let tick_ns = multiplier * LEASE_TICK_NS_MAX;
+        let mut rig = Rig::with_ticks(2, tick_ns);
+        rig.lead();
+        let (other, sent_at) = (ServerId(2), rig.now);
+        assert_eq!(rig.replica.silent_ns(other, sent_at), None);
+        let mut message = of_kind(MessageType::MsgHeartbeatResponse, 2, 0, 0);
+        (message.from, message.to) = (2, 1);
+        let envelope = RaftEnvelope {
+            message,
+            sent_at: 0,
+            echo: sent_at,
+        };
+        rig.replica.step(sent_at, other, envelope);
+        // When the next heartbeat is due, and if that is not answered.
+        let silent_ms = |after_ns: u64| {
+            let silent_ns = rig.replica.silent_ns(other, sent_at + after_ns);
+            silent_ns.map(|ns| ns / 1_000_000)
+        };
+        assert_eq!(silent_ms(0), Some(0));
+        assert_eq!(silent_ms(2 * tick_ns), Some(100));
+        assert_eq!(silent_ms(2 * tick_ns + 1_000_000_000), Some(1100));
+    }
+}
+
+/// Found by the simulator. A follower whose disk had lost its last writes threw away each heartbeat that named
+/// them, so that its leader never sent it anything again.
+#[test]
+fn a_heartbeat_beyond_the_log_is_answered() {
+    let mut heartbeat = of_kind(MessageType::MsgHeartbeat, 1, 0, 0);
+    heartbeat.commit = 99;
+    let answers = Rig::new(3).told_by(2, heartbeat);
+    assert_eq!(answers, [MessageType::MsgHeartbeatResponse]);
+}
+
+/// Found by the simulator. The election timer of a follower ran out while the checkpoint of its new snapshot waited
+/// for the disk: raft-rs looked for entries that the snapshot had replaced, and stopped the server.
+#[test]
+fn nobody_stands_for_election_before_an_image_is_durable() {
+    let mut rig = Rig::new(3);
+    let mut offer = of_kind(MessageType::MsgSnapshot, 2, 0, 0);
+    let image = offer.mut_snapshot().mut_metadata();
+    (image.index, image.term) = (9, 2);
+    image.mut_conf_state().voters = vec![1, 2, 3];
+    rig.take(2, offer);
+    let mut out = Output::default();
+    rig.replica.drain(rig.now, &mut rig.log, &mut out);
+    assert!(out.install);
+    rig.replica.applied(Index(9));
+    let mut stands = || {
+        (0..30).for_each(|_| rig.replica.tick(false));
+        let mut sent = rig.drain().send.into_iter();
+        sent.any(|out| out.envelope.message.get_msg_type() == MessageType::MsgRequestPreVote)
+    };
+    assert!(!stands());
+    assert!(stands(), "it is durable now");
+}

@@ -1,0 +1,246 @@
+//! How does an archive become the state?
+//!
+//! Through the log, like every change: no server takes it from anywhere else, the log has no hole, and
+//! who belongs to the cluster stays as it is. A server that was given an archive has checked all of it and
+//! made rows of ours of it (`documents/archive`). They come in pieces, which lie in a table of their own,
+//! so that snapshots and digests know them, until one command puts them in their places:
+//!
+//! ```text
+//!   Begin ──► Stage 1 ──► … ──► Stage n ──► Commit {n, digest}        or Abort
+//!
+//!   +-----------+------------+---------------------+-----
+//!   | table u16 | length u32 | canonical row       | …        little-endian, cut into pieces anywhere;
+//!   +-----------+------------+---------------------+-----     keys last, in their order
+//! ```
+//!
+//! A restore is a write of everything that differs. What is the same stays as it is, with its indexes; what
+//! differs was written now, whatever index the archive gives it; what the archive does not have is deleted
+//! now. So no index ever falls, none is of the future, a cas with an index from before a change fails as it
+//! should, and a watch is told each change of a key. (Consul takes the archive's indexes, and whoever waits
+//! with a greater one sleeps through the restore.) Clients of the cluster that the archive is of have such greater
+//! indexes, so it is kept how great they may be ([`restored_index`]).
+//!
+//! Not of the archive are the lease clock, which goes on, and the deletions that are remembered. Sessions that
+//! come with it and that only Consul's gossip would end are ended at once.
+
+mod keys;
+mod records;
+mod staged;
+#[cfg(test)]
+mod tests;
+
+use curia_state::{
+    Store, Tables, Txn,
+    records::{RestorePiece, SystemMetadata},
+    schema::{Change, Indexes, Kvs, RestorePieces, RowChange, SystemMetadatas},
+    table::TableDef,
+};
+use records::Records;
+use serde::{Deserialize, Serialize};
+use staged::Staged;
+pub use staged::stage;
+use wire::{Index, limits};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{acl, sessions, usage};
+
+/// Bytes of rows in one piece: with the names around them well within a command.
+pub const PIECE_BYTES: usize = 512 * 1024;
+/// Fact about the cluster: the restore that was carried out last.
+const LAST_RESTORE: &str = "last-restore";
+/// Its primary key.
+const LAST_RESTORE_KEY: &[u8] = b"last-restore\0";
+/// Fact about the cluster: the greatest index of any archive that was restored.
+const RESTORED_INDEX: &str = "restored-index";
+/// Its primary key.
+const RESTORED_INDEX_KEY: &[u8] = b"restored-index\0";
+
+/// A step of a restore, which has a name of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
+pub enum RestoreStep {
+    /// Pieces of this restore are taken from now on. What another one has staged is dropped.
+    Begin {
+        /// Its name.
+        id: String,
+    },
+    /// Takes a piece.
+    Stage {
+        /// The restore.
+        id: String,
+        /// Its place, from 1 on.
+        number: u64,
+        /// Rows, cut anywhere.
+        #[serde(with = "serde_bytes")]
+        bytes: Vec<u8>,
+    },
+    /// Puts everything in its place. Refused, without a change, if anything is missing; once it is done, to
+    /// say it again changes nothing.
+    Commit {
+        /// The restore.
+        id: String,
+        /// How many pieces it has.
+        pieces: u64,
+        /// XXH3-64 of their bytes, one after the other.
+        digest: u64,
+        /// Node ids of this cluster's servers.
+        servers: Vec<String>,
+        /// Index of the last change that the archive knows.
+        #[serde(default)]
+        last_index: u64,
+    },
+    /// Drops what was staged, if it is of this restore.
+    Abort {
+        /// The restore.
+        id: String,
+    },
+}
+
+/// Whether a change says that a restore was carried out: whoever waits for anything is to look again.
+pub fn is_done(change: &Change) -> bool {
+    match change {
+        Change::SystemMetadatas(RowChange::Put { new, .. }) => new.key == LAST_RESTORE,
+        _ => false,
+    }
+}
+
+/// The greatest index that an archive had which was restored. Who waits with one up to it that this cluster has not
+/// reached has it from another, and would wait in vain.
+pub fn restored_index(tables: &Tables) -> Index {
+    let fact = tables.system_metadata.get(RESTORED_INDEX_KEY);
+    Index(fact.map_or(0, |fact| fact.value.parse().unwrap_or(0)))
+}
+
+/// Whether rows that are to be staged, without the keys, go together: two of one name would be refused by the
+/// commit only. Said of them alone, for nothing of what is there stays beside them.
+///
+/// # Errors
+/// Why not, with the name of the record.
+pub fn try_out(rows: &[u8]) -> Result<(), String> {
+    let mut store = Store::new();
+    let mut txn = store.begin();
+    let mut pieces = 0;
+    // As `Begin` and `Stage` do.
+    keep(&mut txn, "", 0, Vec::new())?;
+    for bytes in rows.chunks(PIECE_BYTES) {
+        pieces += 1;
+        keep(&mut txn, "", pieces, bytes.to_vec())?;
+    }
+    let commit = RestoreStep::Commit {
+        id: String::new(),
+        pieces,
+        digest: xxh3_64(rows),
+        servers: Vec::new(),
+        last_index: 0,
+    };
+    apply(&mut txn, Index(1), &commit)?;
+    txn.commit();
+    Ok(())
+}
+
+/// Carries out a step at `index`, in a transaction that is settled. On an error the caller undoes what was
+/// done.
+pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Result<bool, String> {
+    match step {
+        RestoreStep::Begin { id } => {
+            txn.remove_prefix::<RestorePieces>(b"");
+            keep(txn, id, 0, Vec::new())?;
+        }
+        RestoreStep::Stage { id, number, bytes } => {
+            if !is_under_way(txn.tables(), id) || *number == 0 {
+                return Err(format!("restore {id} is not under way: another has begun"));
+            }
+            keep(txn, id, *number, bytes.clone())?;
+        }
+        // Whoever did not hear that it was done says it again.
+        RestoreStep::Commit { id, .. } if was_last(txn.tables(), id) => {}
+        RestoreStep::Commit {
+            id,
+            pieces,
+            digest,
+            servers,
+            last_index,
+        } => {
+            let mut staged = Staged::new(txn.tables(), id, *pieces, *digest)?;
+            txn.remove_prefix::<RestorePieces>(b"");
+            if Index(*last_index) > restored_index(txn.tables()) {
+                note(txn, index, RESTORED_INDEX, last_index.to_string())?;
+            }
+            commit(txn, index, id, servers, &mut staged)?;
+        }
+        RestoreStep::Abort { id } => {
+            if is_under_way(txn.tables(), id) {
+                txn.remove_prefix::<RestorePieces>(b"");
+            }
+        }
+    }
+    Ok(true)
+}
+
+fn is_under_way(tables: &Tables, id: &str) -> bool {
+    let first = tables.restore_pieces.get(&0u64.to_be_bytes());
+    first.is_some_and(|first| first.restore == id)
+}
+
+fn was_last(tables: &Tables, id: &str) -> bool {
+    let last = tables.system_metadata.get(LAST_RESTORE_KEY);
+    last.is_some_and(|last| last.value == id)
+}
+
+fn keep(txn: &mut Txn<'_>, id: &str, number: u64, bytes: Vec<u8>) -> Result<(), String> {
+    let piece = RestorePiece {
+        restore: id.to_owned(),
+        number,
+        bytes,
+    };
+    txn.put_record::<RestorePieces, _>(piece)
+        .map_err(|error| error.to_string())
+}
+
+/// Keeps a fact about the cluster.
+fn note(txn: &mut Txn<'_>, index: Index, key: &str, value: String) -> Result<(), String> {
+    let fact = SystemMetadata {
+        key: key.to_owned(),
+        value,
+        create_index: index.0,
+        modify_index: index.0,
+    };
+    txn.put_record::<SystemMetadatas, _>(fact)
+        .map_err(|error| error.to_string())
+}
+
+fn commit(
+    txn: &mut Txn<'_>,
+    index: Index,
+    id: &str,
+    servers: &[String],
+    staged: &mut Staged,
+) -> Result<(), String> {
+    note(txn, index, LAST_RESTORE, id.to_owned())?;
+    let mut records = Records::default();
+    let mut bootstrapped = false;
+    while staged.next()? {
+        match staged.table {
+            Kvs::ID => break,
+            Indexes::ID => bootstrapped = true,
+            _ => records.take(staged.table, &staged.row)?,
+        }
+    }
+    records.replace(txn, index, servers)?;
+    sessions::bind_all(txn, index)?;
+    keys::replace(txn, index, staged)?;
+    records::end_endless(txn, index, servers);
+    usage::recount(txn, index);
+    records::raise_names(txn, index)?;
+    match (acl::bootstrapped_index(txn.tables()).0 > 0, bootstrapped) {
+        (false, true) => txn.touch_named(acl::BOOTSTRAPPED, index),
+        (true, false) => txn.forget_named(acl::BOOTSTRAPPED),
+        _ => {}
+    }
+    // The next command may be in the same run, and must see it.
+    txn.settle();
+    Ok(())
+}
+
+// A piece travels in one command, and lies in one row.
+const _: () = assert!(PIECE_BYTES + 1024 <= limits::RECORD_BYTES_MAX);

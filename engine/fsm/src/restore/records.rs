@@ -1,0 +1,312 @@
+//! How do the records of an archive take the place of those that are there?
+//!
+//! Table by table: what is the same stays, all else goes, and then comes what the archive has, for it may have
+//! the names of what went. What follows from the records is made anew afterwards.
+
+use std::collections::BTreeMap;
+
+use curia_state::{
+    RecordRow, Tables, Txn,
+    records::{
+        AclPolicy, AclRole, AclToken, AutopilotConfig, Check, ConfigEntry, Coordinate, Node,
+        PreparedQuery, Record, Service, Session,
+    },
+    row::Row,
+    schema::{
+        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
+        InSchema, Nodes, PreparedQueries, Services, Sessions,
+    },
+    table::TableDef,
+    tree::Keyed,
+};
+use wire::{Index, limits};
+
+use crate::{
+    catalog::{nodes, rows},
+    sessions,
+};
+
+/// Rows of one table by their primary keys.
+type Wanted<D> = BTreeMap<Vec<u8>, <D as TableDef>::Row>;
+
+macro_rules! records {
+    ($($field:ident: $Def:ident,)*) => {
+        /// The records of an archive.
+        #[derive(Default)]
+        pub(super) struct Records { $($field: Wanted<$Def>,)* }
+
+        impl Records {
+            pub(super) fn take(&mut self, table: u16, bytes: &[u8]) -> Result<(), String> {
+                match table {
+                    $($Def::ID => take::<$Def>(&mut self.$field, bytes),)*
+                    other => Err(format!("table {other} is not restored")),
+                }
+            }
+
+            /// Makes the tables those of the archive.
+            pub(super) fn replace(
+                mut self,
+                txn: &mut Txn<'_>,
+                index: Index,
+                servers: &[String],
+            ) -> Result<(), String> {
+                end_others(txn, index, &self.sessions);
+                keep_servers(txn.tables(), servers, &mut self.nodes)?;
+                $(replace::<$Def, _>(txn, index, self.$field)?;)*
+                Ok(())
+            }
+        }
+    };
+}
+
+records! {
+    nodes: Nodes,
+    services: Services,
+    checks: Checks,
+    coordinates: Coordinates,
+    sessions: Sessions,
+    config_entries: ConfigEntries,
+    prepared_queries: PreparedQueries,
+    autopilot_config: AutopilotConfigs,
+    acl_tokens: AclTokens,
+    acl_policies: AclPolicies,
+    acl_roles: AclRoles,
+}
+
+fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), String> {
+    let row = D::Row::decode(bytes).map_err(|error| error.to_string())?;
+    let fits = D::primary().keys_of(&row, &mut Default::default());
+    fits.map_err(|error| error.to_string())?;
+    wanted.insert(row.key().to_vec(), row);
+    Ok(())
+}
+
+/// A record that an archive holds.
+trait Restored: Record {
+    /// Sets its indexes, where it has any.
+    fn set_indexes(&mut self, create: u64, modify: u64);
+    /// Its create index; 0 without one.
+    fn create_index(&self) -> u64;
+    /// What a reader knows it by. No secret.
+    fn shown(&self) -> &str;
+    /// What others than clients have put into it.
+    fn forget_ours(&mut self) {}
+}
+
+macro_rules! restored {
+    ($($Record:ident: $shown:expr,)*) => {$(
+        impl Restored for $Record {
+            fn set_indexes(&mut self, create: u64, modify: u64) {
+                (self.create_index, self.modify_index) = (create, modify);
+            }
+            fn create_index(&self) -> u64 {
+                self.create_index
+            }
+            fn shown(&self) -> &str {
+                let shown: fn(&Self) -> &str = $shown;
+                shown(self)
+            }
+        }
+    )*};
+}
+
+restored! {
+    Node: |node| &node.node,
+    Service: |service| &service.id,
+    Check: |check| &check.check_id,
+    ConfigEntry: |entry| &entry.name,
+    PreparedQuery: |query| &query.name,
+    AutopilotConfig: |_| "",
+    AclToken: |token| &token.accessor_id,
+    AclPolicy: |policy| &policy.name,
+    AclRole: |role| &role.name,
+}
+
+impl Restored for Session {
+    fn set_indexes(&mut self, create: u64, modify: u64) {
+        (self.create_index, self.modify_index) = (create, modify);
+    }
+    fn create_index(&self) -> u64 {
+        self.create_index
+    }
+    fn shown(&self) -> &str {
+        &self.id
+    }
+    fn forget_ours(&mut self) {
+        self.renewed_at_ms = 0;
+    }
+}
+
+impl Restored for Coordinate {
+    fn set_indexes(&mut self, _: u64, _: u64) {}
+    fn create_index(&self) -> u64 {
+        0
+    }
+    fn shown(&self) -> &str {
+        &self.node
+    }
+}
+
+/// Whether two say the same to a client.
+fn is_same<T: Restored>(a: &T, b: &T) -> bool {
+    let plain = |record: &T| {
+        let mut record = record.clone();
+        record.set_indexes(0, 0);
+        record.forget_ours();
+        record
+    };
+    plain(a) == plain(b)
+}
+
+/// Makes a table that of an archive. All that goes or changes goes first, for what comes may have its
+/// names.
+fn replace<D, T>(txn: &mut Txn<'_>, index: Index, mut wanted: Wanted<D>) -> Result<(), String>
+where
+    D: InSchema<Row = RecordRow<T>>,
+    T: Restored,
+{
+    let mut gone: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
+    let mut held = D::of(txn.tables()).view().cursor();
+    while held.scan(|old| {
+        let new = wanted.get(old.key());
+        match new.is_some_and(|new| is_same::<T>(new, old)) {
+            true => drop(wanted.remove(old.key())),
+            false => drop(gone.insert(old.key().to_vec(), old.create_index())),
+        }
+        true
+    }) {}
+    for key in gone.keys() {
+        txn.remove::<D>(key);
+    }
+    for (key, row) in wanted {
+        let mut record = T::clone(&row);
+        let created = gone.get(&key).copied().unwrap_or(index.0);
+        record.set_indexes(created, index.0);
+        txn.put_record::<D, _>(record)
+            .map_err(|error| format!("{:?} of table '{}': {error}", row.shown(), D::NAME))?;
+    }
+    txn.touch::<D>(index);
+    Ok(())
+}
+
+/// Ends the sessions that the archive does not have. Their holders do not know it yet, so nobody may lock
+/// their keys for a while, as ever.
+fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted<Sessions>) {
+    let mut ended = Vec::new();
+    let mut held = txn.tables().sessions.view().cursor();
+    while held.scan(|session| {
+        if !wanted.contains_key(session.key()) {
+            ended.push(session.clone());
+        }
+        true
+    }) {}
+    for session in ended {
+        sessions::end(txn, index, &session);
+    }
+}
+
+/// Leaves the servers of this cluster who they are, where the archive knows others of their names: a machine
+/// that ran Consul before, as a rule. Their names would be taken for as long as those seem alive.
+fn keep_servers(
+    tables: &Tables,
+    servers: &[String],
+    wanted: &mut Wanted<Nodes>,
+) -> Result<(), String> {
+    for server in servers.iter().filter_map(|id| nodes::by_id(tables, id)) {
+        let has_its_id = |node: &Node| node.id.eq_ignore_ascii_case(&server.id);
+        let Some(other) = wanted.get(server.key()).filter(|row| !has_its_id(row)) else {
+            continue;
+        };
+        let node = Node {
+            id: server.id.clone(),
+            address: server.address.clone(),
+            tagged_addresses: server.tagged_addresses.clone(),
+            ..Node::clone(other)
+        };
+        // The archive may know it by a name that it had before, and two cannot have one id.
+        for row in wanted.values_mut().filter(|row| has_its_id(row)) {
+            let former = Node {
+                id: String::new(),
+                ..Node::clone(row)
+            };
+            *row = RecordRow::new(former).map_err(|error| error.to_string())?;
+        }
+        let row = RecordRow::new(node).map_err(|error| error.to_string())?;
+        wanted.insert(row.key().to_vec(), row);
+    }
+    Ok(())
+}
+
+/// Ends the sessions that came with the archive and that nobody would ever end, with their lock-delays: those
+/// that live for as long as a machine is alive which is no server of this cluster. Consul's gossip would tell
+/// when it is not.
+pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
+    let tables = txn.tables();
+    let is_server = |name: &str| {
+        let node = nodes::get(tables, name);
+        node.is_some_and(|node| servers.iter().any(|id| id.eq_ignore_ascii_case(&node.id)))
+    };
+    let mut endless = Vec::new();
+    let mut held = tables.sessions.view().cursor();
+    while held.scan(|session| {
+        let mut checks = session.node_checks.iter();
+        let by_gossip = !session.node_checks.is_empty()
+            && session.service_checks.is_empty()
+            && checks.all(|id| id == curia_state::records::catalog::SERF_HEALTH);
+        // One that was here before was made here, by somebody who looks after that check.
+        let is_new = session.create_index == index.0;
+        if is_new && by_gossip && session.ttl_ms == 0 && !is_server(&session.node) {
+            endless.push(session.clone());
+        }
+        true
+    }) {}
+    for session in endless {
+        sessions::end(txn, index, &session);
+    }
+}
+
+/// Raises the rows of the index table that stand for nodes and services, and forgets those of what is gone.
+pub(super) fn raise_names(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
+    let tables = txn.tables();
+    // Whether there is such a thing, by the name of its row.
+    let mut named: BTreeMap<String, bool> = BTreeMap::new();
+    let mut held = tables.indexes.view().cursor();
+    while held.scan(|row| {
+        let name = String::from_utf8_lossy(row.key()).into_owned();
+        if name.starts_with("service_kind.") {
+            named.insert(name, true);
+        } else if name.starts_with("service.") || name.starts_with("node.") {
+            named.insert(name, false);
+        }
+        true
+    }) {}
+    let mut nodes = tables.nodes.view().cursor();
+    while nodes.scan(|node| {
+        named.insert(rows::node_row(&node.node), true);
+        true
+    }) {}
+    let mut services = tables.services.view().cursor();
+    while services.scan(|service| {
+        named.insert(rows::service_row(&service.service), true);
+        named.insert(rows::kind_row(&service.kind), true);
+        true
+    }) {}
+    for (name, is_there) in named {
+        if name.len() > limits::KEY_BYTES_MAX {
+            return Err("a node or service has too long a name".to_owned());
+        }
+        if is_there {
+            txn.touch_named(name, index);
+            continue;
+        }
+        txn.touch_named(
+            match name.starts_with("node.") {
+                true => rows::NODE_LAST_EXTINCTION,
+                false => rows::SERVICE_LAST_EXTINCTION,
+            },
+            index,
+        );
+        txn.forget_named(name);
+    }
+    Ok(())
+}

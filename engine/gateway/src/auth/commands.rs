@@ -1,0 +1,347 @@
+//! May what a command on records asks for be done?
+//!
+//! Judged is the command itself, as it goes into the log, whichever door it came in by: what its
+//! handler reads and what it is judged by cannot be two things.
+//!
+//! Where a command names something by id (a service to deregister), the name is looked up where the
+//! state is. As in Consul, the look and the change are not one step. Of a transaction each operation
+//! is judged by itself: those that may not be done are named in the answer, and nothing is done. A
+//! service that the same transaction puts in counts as what it will be.
+
+use std::collections::BTreeMap;
+
+use curia_acl::{Access, Resource};
+use curia_fsm::{
+    catalog::{CatalogVerb, RegisterRequest},
+    queries::{QueryRequest, QueryVerb},
+    records::RecordOp,
+    sessions::{SessionRequest, SessionVerb},
+    txn_catalog::{KvOp, MixedOp},
+};
+use curia_query::{
+    AclQuery, CatalogQuery, RecordQuery,
+    catalog::{About, Narrow},
+};
+use curia_state::records::{Check, Service};
+use serde::Deserialize;
+use wire::{Failure, FailureKind, ReadMode, TxnError};
+
+use super::{
+    config_entries::config_entry,
+    keys::check_key,
+    resolver::{Principal, ask, forbidden},
+};
+use crate::Gateway;
+
+/// Refuses a command that its sender may not have carried out. Of a transaction the first operation
+/// that may not be done decides; [`wrong_ops`] names all.
+pub async fn check_command<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    op: &RecordOp,
+) -> Result<(), Failure> {
+    if principal.is_anyone() {
+        return Ok(());
+    }
+    let write = |resource, name: &str| principal.must(resource, name.as_bytes(), Access::Write);
+    match op {
+        RecordOp::Register(request) => register(gateway, principal, request).await,
+        RecordOp::Deregister(request) => {
+            let (service, check) = (&request.service_id, &request.check_id);
+            owner(gateway, principal, &request.node, service, check).await
+        }
+        RecordOp::Coordinates(request) => {
+            let mut updates = request.updates.iter();
+            updates.try_for_each(|update| write(Resource::Node, &update.node))
+        }
+        RecordOp::Session(request) => session(gateway, principal, request).await,
+        RecordOp::ConfigEntry(request) => {
+            let entry = &request.entry;
+            match config_entry(&entry.kind, &entry.name, Access::Write) {
+                Some((resource, name)) => write(resource, name),
+                None => write(Resource::Operator, ""),
+            }
+        }
+        RecordOp::PreparedQuery(request) => query(gateway, principal, request).await,
+        // The first works once, for anyone. To do it again takes a file in the data directory, which
+        // is looked for where it is asked for over HTTP.
+        RecordOp::AclBootstrap(request) if request.reset_index == 0 => Ok(()),
+        RecordOp::AclTokenDelete(request) => {
+            write(Resource::Acl, "")?;
+            principal.must_not_be(&request.ids)
+        }
+        RecordOp::AclBootstrap(_)
+        | RecordOp::AclTokenSet(_)
+        | RecordOp::AclPolicySet(_)
+        | RecordOp::AclPolicyDelete(_)
+        | RecordOp::AclRoleSet(_)
+        | RecordOp::AclRoleDelete(_)
+        | RecordOp::Restore(_) => write(Resource::Acl, ""),
+        RecordOp::Txn(txn) => match wrong_ops(gateway, principal, &txn.ops).await?.first() {
+            None => Ok(()),
+            Some(wrong) => Err(forbidden(&*wrong.what)),
+        },
+        RecordOp::Autopilot(_) | RecordOp::Tombstone(_) | RecordOp::LeaseClock(_) => {
+            write(Resource::Operator, "")
+        }
+    }
+}
+
+async fn session<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    request: &SessionRequest,
+) -> Result<(), Failure> {
+    let node = match request.op {
+        SessionVerb::Create => Some(request.session.node.clone()),
+        SessionVerb::Destroy | SessionVerb::Renew => {
+            let id = request.session.id.clone();
+            let question = RecordQuery::from(AclQuery::SessionNode { id });
+            ask(gateway, ReadMode::Default, &question).await?
+        }
+    };
+    match node {
+        Some(node) => principal.must(Resource::Session, node.as_bytes(), Access::Write),
+        // There is nothing to change.
+        None => Ok(()),
+    }
+}
+
+/// It takes the right to the name that a query has, and to the one that it gets. Without a name it is
+/// for those who know its id, unless it is a template for all names.
+async fn query<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    request: &QueryRequest,
+) -> Result<(), Failure> {
+    let query = &request.query;
+    let write = |name: &str| principal.must(Resource::Query, name.as_bytes(), Access::Write);
+    if request.op != QueryVerb::Create {
+        let id = query.id.clone();
+        let question = RecordQuery::from(AclQuery::QueryName { id });
+        let held: Option<String> = ask(gateway, ReadMode::Default, &question).await?;
+        held.map_or(Ok(()), |name| write(&name))?;
+    }
+    match request.op {
+        QueryVerb::Delete => Ok(()),
+        _ if query.name.is_empty() && !query.is_template() => Ok(()),
+        _ => write(&query.name),
+    }
+}
+
+/// Its id, which is its name where none is given.
+fn id_of(service: &Service) -> &str {
+    match &*service.id {
+        "" => &service.service,
+        id => id,
+    }
+}
+
+/// A node, and with it a service and checks.
+async fn register<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    request: &RegisterRequest,
+) -> Result<(), Failure> {
+    let node = &request.node;
+    let write = |resource, name: &str| principal.must(resource, name.as_bytes(), Access::Write);
+    let service = request.service.as_ref();
+    if let Some(service) = service {
+        write(Resource::Service, &service.service)?;
+        // One that takes the place of another takes it from that other's owner.
+        if let Some(held) = service_of(gateway, node, id_of(service), "").await? {
+            write(Resource::Service, &held)?;
+        }
+    }
+    let mut checks = request.check.iter().chain(&request.checks).peekable();
+    // One that is of nothing else is of the node.
+    let mut of_node = service.is_none() && checks.peek().is_none();
+    for check in checks {
+        // One that takes the place of another, too.
+        match held_check(gateway, node, check).await? {
+            None => {}
+            Some(service) if service.is_empty() => of_node = true,
+            Some(service) => write(Resource::Service, &service)?,
+        }
+        match &*check.service_id {
+            "" => of_node = true,
+            id if service.is_some_and(|service| id_of(service) == id) => {}
+            id => owner(gateway, principal, node, id, "").await?,
+        }
+    }
+    if principal.may(Resource::Node, node.as_bytes(), Access::Write)
+        || !of_node && !changes_node(gateway, request).await?
+    {
+        return Ok(());
+    }
+    write(Resource::Node, node)
+}
+
+/// A node as the catalog has it.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Held {
+    #[serde(rename = "ID")]
+    id: String,
+    address: String,
+    datacenter: String,
+    tagged_addresses: Option<BTreeMap<String, String>>,
+    meta: Option<BTreeMap<String, String>>,
+}
+
+/// Whether a registration would make or change its node. Whoever registers a service repeats what
+/// is known of the node, and needs no right to it, as in Consul; but one that is not there is made
+/// even by a registration that is to leave it as it is.
+async fn changes_node<G: Gateway>(gateway: &G, request: &RegisterRequest) -> Result<bool, Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Found {
+        node: Held,
+    }
+    let question = RecordQuery::Catalog(CatalogQuery {
+        about: About::Node {
+            node: request.node.clone(),
+        },
+        narrow: Narrow::default(),
+    });
+    let found: Option<Found> = ask(gateway, ReadMode::Default, &question).await?;
+    let Some(Found { node: held }) = found else {
+        return Ok(true);
+    };
+    if request.skip_node_update {
+        return Ok(false);
+    }
+    Ok(request.id != held.id
+        || request.address != held.address
+        || request.datacenter != held.datacenter
+        || request.tagged_addresses != held.tagged_addresses.unwrap_or_default()
+        || request.node_meta != held.meta.unwrap_or_default())
+}
+
+/// Whoever may change the node, or the service that this is or is about.
+async fn owner<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    node: &str,
+    service_id: &str,
+    check_id: &str,
+) -> Result<(), Failure> {
+    if principal.may(Resource::Node, node.as_bytes(), Access::Write) {
+        return Ok(());
+    }
+    let named = !service_id.is_empty() || !check_id.is_empty();
+    let service = match named {
+        true => service_of(gateway, node, service_id, check_id).await?,
+        false => None,
+    };
+    match service.filter(|name| !name.is_empty()) {
+        Some(name) => principal.must(Resource::Service, name.as_bytes(), Access::Write),
+        None => principal.must(Resource::Node, node.as_bytes(), Access::Write),
+    }
+}
+
+async fn service_of<G: Gateway>(
+    gateway: &G,
+    node: &str,
+    service_id: &str,
+    check_id: &str,
+) -> Result<Option<String>, Failure> {
+    let question = RecordQuery::from(AclQuery::ServiceOf {
+        node: node.to_owned(),
+        service_id: service_id.to_owned(),
+        check_id: check_id.to_owned(),
+    });
+    ask(gateway, ReadMode::Default, &question).await
+}
+
+/// What is wrong with each operation of a transaction that its sender may not do. `Err`: it cannot be
+/// found out.
+pub async fn wrong_ops<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    ops: &[MixedOp],
+) -> Result<Vec<TxnError>, Failure> {
+    let mut wrong = Vec::new();
+    if principal.is_anyone() {
+        return Ok(wrong);
+    }
+    let mut put = BTreeMap::new();
+    for (op, at) in ops.iter().zip(0..) {
+        match check_op(gateway, principal, op, &mut put).await {
+            Ok(()) => {}
+            Err(failure) if failure.kind == FailureKind::Forbidden => wrong.push(TxnError {
+                op: at,
+                what: failure.message,
+            }),
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(wrong)
+}
+
+/// Of which service the check is whose place this one would take; empty for one of the node.
+async fn held_check<G: Gateway>(
+    gateway: &G,
+    node: &str,
+    check: &Check,
+) -> Result<Option<String>, Failure> {
+    let id = match &*check.check_id {
+        "" => &*check.name,
+        id => id,
+    };
+    match id {
+        "" => Ok(None),
+        id => service_of(gateway, node, "", id).await,
+    }
+}
+
+/// Names of the services that a transaction puts in, by node and id.
+type Put = BTreeMap<(String, String), String>;
+
+async fn check_op<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    op: &MixedOp,
+    put: &mut Put,
+) -> Result<(), Failure> {
+    let write = |name: &str| principal.must(Resource::Service, name.as_bytes(), Access::Write);
+    let puts = |verb: &CatalogVerb| matches!(verb, CatalogVerb::Set | CatalogVerb::Cas);
+    match op {
+        MixedOp::Kv(KvOp { verb, key, .. }) => check_key(principal, *verb, key).map_err(forbidden),
+        MixedOp::Node { verb, .. }
+        | MixedOp::Service { verb, .. }
+        | MixedOp::Check { verb, .. }
+            if *verb == CatalogVerb::Get =>
+        {
+            Ok(())
+        }
+        MixedOp::Node { node, .. } => {
+            principal.must(Resource::Node, node.node.as_bytes(), Access::Write)
+        }
+        MixedOp::Service { verb, service } => {
+            let id = id_of(service);
+            let place = (service.node.to_lowercase(), id.to_lowercase());
+            let held = service_of(gateway, &service.node, id, "").await?;
+            let given = puts(verb).then(|| service.service.clone());
+            put.extend(given.clone().map(|name| (place, name)));
+            let mut names = given.into_iter().chain(held);
+            names.try_for_each(|name| write(&name))
+        }
+        MixedOp::Check { verb, check } => {
+            let node = &check.node;
+            let place = (node.to_lowercase(), check.service_id.to_lowercase());
+            if !puts(verb) {
+                return owner(gateway, principal, node, "", &check.check_id).await;
+            }
+            match held_check(gateway, node, check).await? {
+                Some(service) if !service.is_empty() => write(&service)?,
+                Some(_) => principal.must(Resource::Node, node.as_bytes(), Access::Write)?,
+                None => {}
+            }
+            match put.get(&place) {
+                Some(name) => write(name),
+                None => owner(gateway, principal, node, &check.service_id, "").await,
+            }
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! May a key be read, changed, listed or watched?
+//!
+//! One key is given or refused. Of many, those that may not be seen are left out, unless
+//! `acl.enable_key_list_policy` makes the listing itself a right.
+
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_state::name_end;
+use wire::{ChangeOp, Failure, KvChange, KvVerb, QueryBody, TxnError, TxnOps, TxnResult, TxnVerb};
+
+use super::resolver::{AclResolver, Principal, forbidden, internal};
+use crate::{Answer, AnswerBody};
+
+/// Refuses a read as a whole; `many` for all that begin with `key`.
+pub fn must_read(
+    acl_resolver: &AclResolver,
+    principal: &Principal,
+    key: &[u8],
+    many: bool,
+) -> Result<(), Failure> {
+    match many {
+        false => principal.must(Resource::Key, key, Access::Read),
+        true if acl_resolver.lists_need_list() => principal.must(Resource::Key, key, Access::List),
+        true => Ok(()),
+    }
+}
+
+/// Has a listing of which something may be hidden answered to its end: only with the hidden ones gone it is
+/// known where a page ends. Whether that was not so already.
+pub fn list_all(body: &mut QueryBody) -> bool {
+    match body {
+        QueryBody::KvList { limit, .. } | QueryBody::KvKeys { limit, .. } => {
+            !matches!(std::mem::take(limit), 0 | QueryBody::ALL_NAMES)
+        }
+        _ => false,
+    }
+}
+
+/// What may be seen of a name in a listing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sees {
+    /// The key; of a folder all keys in it.
+    All,
+    /// A key in the folder, and maybe not all.
+    Part,
+    /// No key.
+    Nothing,
+}
+
+/// Which names of a listing are folders: those that end behind the first separator past the prefix. As in
+/// Consul a folder is shown if there is a key in it that may be seen, whoever may read what.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Folders {
+    prefix_length: usize,
+    separator: Bytes,
+}
+
+/// Keys of a folder that are asked for at a time.
+const KEYS_PER_LOOK: u64 = 512;
+
+impl Folders {
+    /// For the listing of a prefix of this length.
+    pub fn new(prefix_length: usize, separator: &[u8]) -> Self {
+        Self {
+            prefix_length,
+            separator: Bytes::copy_from_slice(separator),
+        }
+    }
+
+    /// What of a name may be seen. Most often the rules say so; for a folder of which they hide a part, `read`
+    /// is asked for its keys until there is one that may be.
+    pub async fn sees<R, F>(
+        &self,
+        principal: &Principal,
+        name: &Bytes,
+        read: impl Fn(QueryBody) -> F,
+    ) -> Result<Sees, Failure>
+    where
+        F: Future<Output = Result<Answer<R>, Failure>>,
+    {
+        let may = |key: &Bytes| principal.may(Resource::Key, key, Access::Read);
+        let is_folder = name_end(name, self.prefix_length, &self.separator).is_some();
+        match is_folder {
+            false if may(name) => return Ok(Sees::All),
+            true if principal.may_read_prefix(name) => return Ok(Sees::All),
+            true if principal.may_read_some(name) => {}
+            _ => return Ok(Sees::Nothing),
+        }
+        let mut start_after = Bytes::new();
+        loop {
+            let answer = read(QueryBody::KvKeys {
+                prefix: name.clone(),
+                separator: Bytes::new(),
+                start_after,
+                limit: KEYS_PER_LOOK,
+            });
+            let AnswerBody::Keys(mut keys) = answer.await?.body else {
+                return Err(internal("internal error: no keys of a folder"));
+            };
+            let mut last = None;
+            while let Some(some) = keys.next().await {
+                if some.iter().any(may) {
+                    return Ok(Sees::Part);
+                }
+                last = some.last().cloned();
+            }
+            match last {
+                Some(last) => start_after = last,
+                None => return Ok(Sees::Nothing),
+            }
+        }
+    }
+}
+
+/// Refuses an operation on a key that its sender may not do, in Consul's words. What is only read is
+/// not refused but left out of the answer.
+pub fn check_key(principal: &Principal, verb: TxnVerb, key: &[u8]) -> Result<(), String> {
+    let wanted = match verb {
+        TxnVerb::Get | TxnVerb::GetOrEmpty | TxnVerb::GetTree => return Ok(()),
+        TxnVerb::CheckIndex | TxnVerb::CheckSession => Access::Read,
+        // It only looks, but Consul asks for the right to write.
+        TxnVerb::CheckNotExists | TxnVerb::Kv(_) => Access::Write,
+    };
+    let may = match verb {
+        TxnVerb::Kv(KvVerb::DeleteTree) => principal.may_write_prefix(key),
+        _ => principal.may(Resource::Key, key, wanted),
+    };
+    match may {
+        true => Ok(()),
+        false => Err(principal.lacks(Resource::Key, key, wanted)),
+    }
+}
+
+/// Refuses a change of a key, or of all that begin with it.
+pub fn must_change(principal: &Principal, verb: KvVerb, key: &[u8]) -> Result<(), Failure> {
+    check_key(principal, TxnVerb::Kv(verb), key).map_err(forbidden)
+}
+
+/// What is wrong with each operation on a key that its sender may not do.
+pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
+    let checked = ops.iter().map(|op| check_key(principal, op.verb, op.key));
+    let wrong = checked.zip(0..).filter_map(|(checked, op)| {
+        let what = checked.err()?;
+        Some(TxnError { op, what })
+    });
+    wrong.collect()
+}
+
+/// Leaves out the rows of a transaction that may not be seen; returns whether there were any.
+pub fn see_rows(principal: &Principal, result: &mut TxnResult) -> bool {
+    if principal.is_anyone() {
+        return false;
+    }
+    let all = result.rows.len();
+    let may = |row: &wire::KvRow| principal.may(Resource::Key, &row.key, Access::Read);
+    result.rows.retain(may);
+    result.rows.len() < all
+}
+
+/// Whether a change may be told. A recursive delete is, if any key under its prefix may be seen.
+pub fn may_hear(principal: &Principal, change: &KvChange) -> bool {
+    match change.op {
+        ChangeOp::DeleteTree => principal.may_read_some(&change.row.key),
+        _ => principal.may(Resource::Key, &change.row.key, Access::Read),
+    }
+}

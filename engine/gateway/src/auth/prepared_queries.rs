@@ -1,0 +1,150 @@
+//! What of prepared queries may be seen, and whom may an execution show?
+//!
+//! | asked | right |
+//! |---|---|
+//! | for one by its id | `query:read` on its name; without a name, knowing the id |
+//! | for all | shows what `query:read` allows; those without a name with `acl:write` |
+//! | for what a name stands for | `query:read` on the name of what is found; without one `acl:write` |
+//! | to execute one | none; shows the instances that the query's own token may see, or else its asker's |
+//!
+//! A template without a name is of the name that all names begin with. Whoever may change ACLs sees every
+//! query; who may not sees `<hidden>` for a query's token.
+
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_query::prepared::{Explained, Outcome};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use wire::Failure;
+
+use super::{
+    filter::{AclFilter, Filtered},
+    resolver::{AclResolver, Principal, internal},
+};
+use crate::Gateway;
+
+/// What decides who may see a query.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Named {
+    name: String,
+    template: Kind,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Kind {
+    #[serde(rename = "Type")]
+    kind: String,
+}
+
+/// The name that rules are asked about, if there is one.
+fn name_of(query: &RawValue) -> Result<Option<String>, Failure> {
+    let Named { name, template } = read(query.get().as_bytes())?;
+    Ok((!name.is_empty() || !template.kind.is_empty()).then_some(name))
+}
+
+fn read<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Failure> {
+    serde_json::from_slice(document).map_err(|error| internal(format!("internal error: {error}")))
+}
+
+/// Whether whoever asks sees no secrets.
+pub fn hides_secrets(principal: &Principal) -> bool {
+    !principal.may(Resource::Acl, b"", Access::Write)
+}
+
+/// Refuses a query that was asked for by its id; the document is a list with it, or `null`.
+pub fn must_see(principal: &Principal, document: &[u8]) -> Result<(), Failure> {
+    let found: Option<[&RawValue; 1]> = read(document)?;
+    let Some([query]) = found else {
+        return Ok(());
+    };
+    match name_of(query)? {
+        Some(name) if hides_secrets(principal) => {
+            principal.must(Resource::Query, name.as_bytes(), Access::Read)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// What was found for a name, if anything was. `Err`: it cannot be rendered for it.
+pub fn found(document: &[u8]) -> Result<Option<&RawValue>, Failure> {
+    let explained: Option<Explained<'_>> = read(document)?;
+    let Some(Explained { failed, query }) = explained else {
+        return Ok(None);
+    };
+    match failed.is_empty() {
+        true => Ok(query),
+        false => Err(internal(failed)),
+    }
+}
+
+/// Refuses to show a query that was found for a name.
+pub fn must_explain(principal: &Principal, query: &RawValue) -> Result<(), Failure> {
+    match name_of(query)? {
+        Some(name) if hides_secrets(principal) => {
+            principal.must(Resource::Query, name.as_bytes(), Access::Read)
+        }
+        _ => principal.must(Resource::Acl, b"", Access::Write),
+    }
+}
+
+/// What an execution found, as far as the query's token may see it, or else whoever asks; at most
+/// `limit` instances, all for 0.
+pub async fn executed<G: Gateway>(
+    acl_resolver: Option<&AclResolver>,
+    gateway: &G,
+    principal: &Principal,
+    outcome: &RawValue,
+    limit: u64,
+) -> Result<Filtered, Failure> {
+    let outcome: Outcome<'_> = read(outcome.get().as_bytes())?;
+    let executed = Bytes::copy_from_slice(outcome.executed.get().as_bytes());
+    let Some(acl_resolver) = acl_resolver else {
+        let filtered = false;
+        return Ok(Filtered {
+            json: executed,
+            filtered,
+        });
+    };
+    let own;
+    let principal = match &*outcome.token {
+        "" => principal,
+        secret => {
+            own = acl_resolver.bearer_of(gateway, secret).await?;
+            &own
+        }
+    };
+    let Filtered { json, filtered } = AclFilter::Executed.apply_acls(principal, executed)?;
+    Ok(Filtered {
+        json: cut(&json, limit)?,
+        filtered: filtered && principal.is_told_of_filters(),
+    })
+}
+
+/// At most `limit` instances of a result; all for 0.
+fn cut(executed: &Bytes, limit: u64) -> Result<Bytes, Failure> {
+    #[derive(Deserialize, Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Parts<'a> {
+        #[serde(borrow)]
+        service: &'a RawValue,
+        #[serde(borrow)]
+        nodes: Vec<&'a RawValue>,
+        #[serde(borrow, rename = "DNS")]
+        dns: &'a RawValue,
+        #[serde(borrow)]
+        datacenter: &'a RawValue,
+        #[serde(borrow)]
+        peer_name: &'a RawValue,
+        failovers: u64,
+    }
+    if limit == 0 {
+        return Ok(executed.clone());
+    }
+    let mut parts: Parts<'_> = read(executed)?;
+    parts
+        .nodes
+        .truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+    Ok(curia_query::json(&parts).into())
+}

@@ -1,0 +1,294 @@
+//! What may be asked, and what of the answer is shown?
+//!
+//! For who asks in the form that a shard answers: the native protocol. (Over HTTP a route says what
+//! is needed, in `http::acl::needs`; both tables lead to the same rights, which
+//! `engine/tests/native_acl.rs` compares.) A question is given the form in which its asker may ask it,
+//! such as with secrets hidden. What a server asks for its own use only is the operator's alone, and so
+//! is what a later version adds until it has its line here.
+
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_query::{
+    AclQuery, CatalogQuery, ConfigQuery, CoordinatesQuery, PreparedQueryRead, RecordQuery,
+    acl::View, catalog::About,
+};
+use serde_json::value::RawValue;
+use wire::{Failure, QueryBody};
+
+use super::{
+    config_entries::config_entry,
+    filter::{AclFilter, Filtered, sees_all},
+    keys::{Folders, list_all, must_read},
+    prepared_queries::{executed, found, hides_secrets, must_explain, must_see},
+    resolver::{AclResolver, Principal, internal},
+};
+use crate::{Gateway, json_stream::JsonStream};
+
+/// A read as its asker may ask it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AuthorizedRead {
+    /// What is read.
+    pub body: QueryBody,
+    /// What of it is shown.
+    pub shown: Shown,
+}
+
+/// What of an answer is shown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shown {
+    /// All of it.
+    Whole,
+    /// Keys that may be read, and of them at most so many; 0 for all.
+    Keys(u64),
+    /// The names of such keys and of folders with such keys, likewise.
+    Names(u64, Folders),
+    /// What a document's sieve lets through, and whether that is [all](sees_all).
+    Filtered(AclFilter, bool),
+    /// The same, of rows that a filter has selected among hidden ones too. That something was left out is always
+    /// said: whether it was would tell of them.
+    Selected(AclFilter),
+    /// A prepared query or nothing.
+    Query,
+    /// The prepared query that a name stands for, or nothing.
+    Explained,
+    /// What a prepared query finds, and of that at most so many instances; 0 for all.
+    Executed(u64),
+}
+
+impl AuthorizedRead {
+    /// Refuses what may not be asked. `now_ns`: the time, ns since 1970. The operations of a
+    /// transaction are judged one by one, by [`wrong_keys`](super::wrong_keys) and
+    /// [`wrong_ops`](super::wrong_ops).
+    pub fn judge(
+        acl_resolver: &AclResolver,
+        principal: &Principal,
+        body: &QueryBody,
+        now_ns: u64,
+    ) -> Result<Self, Failure> {
+        let mut body = body.clone();
+        let shown = match &mut body {
+            QueryBody::KvGet { key } => {
+                must_read(acl_resolver, principal, key, false)?;
+                Shown::Whole
+            }
+            QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {
+                must_read(acl_resolver, principal, prefix, true)?;
+                match principal.may_read_prefix(prefix) {
+                    true => Shown::Whole,
+                    false => {
+                        let shown = listed(&body);
+                        list_all(&mut body);
+                        shown
+                    }
+                }
+            }
+            QueryBody::KvWatch { prefix, .. } => {
+                must_read(acl_resolver, principal, prefix, true)?;
+                match principal.may_read_prefix(prefix) {
+                    true => Shown::Whole,
+                    false => Shown::Keys(0),
+                }
+            }
+            // As `/v1/status/leader` and `/v1/status/peers`.
+            QueryBody::Status => Shown::Whole,
+            QueryBody::Txn(_) => Shown::Keys(0),
+            QueryBody::Record(question) => {
+                let mut asked = RecordQuery::decode(question)
+                    .map_err(|error| super::invalid(error.to_string()))?;
+                let shown = judge_question(principal, &mut asked, now_ns)?;
+                *question = asked.encode();
+                shown
+            }
+        };
+        Ok(Self { body, shown })
+    }
+}
+
+/// What is shown of a listing by whom something may be hidden from.
+fn listed(body: &QueryBody) -> Shown {
+    match body {
+        QueryBody::KvKeys {
+            prefix,
+            separator,
+            limit,
+            ..
+        } => Shown::Names(*limit, Folders::new(prefix.len(), separator)),
+        QueryBody::KvList { limit, .. } => Shown::Keys(*limit),
+        _ => Shown::Keys(0),
+    }
+}
+
+fn judge_question(
+    principal: &Principal,
+    question: &mut RecordQuery,
+    now_ns: u64,
+) -> Result<Shown, Failure> {
+    let must = |resource, name: &str, access| principal.must(resource, name.as_bytes(), access);
+    let sees_all = sees_all(principal, question);
+    let acl_filtered = |acl_filter| Shown::Filtered(acl_filter, sees_all);
+    Ok(match question {
+        RecordQuery::Acl(question) => {
+            judge_acl(principal, question, now_ns)?;
+            Shown::Whole
+        }
+        RecordQuery::Agent(_) => {
+            must(Resource::Operator, "", Access::Write)?;
+            Shown::Whole
+        }
+        RecordQuery::Catalog(question) => {
+            let acl_filter = match question.about {
+                About::Nodes => AclFilter::Nodes,
+                About::Services => AclFilter::ServiceNames,
+                About::Service(_) => AclFilter::ServiceRows,
+                About::Node { .. } => AclFilter::NodeServices,
+                About::NodeServices { .. } => AclFilter::NodeServiceList,
+                About::Health(_) => AclFilter::CheckedServices,
+                About::ChecksOfNode { .. }
+                | About::ChecksOfService { .. }
+                | About::ChecksInState { .. } => AclFilter::Checks,
+            };
+            match selects_among_hidden(principal, question) {
+                false => acl_filtered(acl_filter),
+                true => Shown::Selected(acl_filter),
+            }
+        }
+        RecordQuery::Txn(_) => acl_filtered(AclFilter::Results),
+        RecordQuery::Config(ConfigQuery::Get { kind, name }) => {
+            if let Some((resource, name)) = config_entry(kind, name, Access::Read) {
+                must(resource, name, Access::Read)?;
+            }
+            Shown::Whole
+        }
+        RecordQuery::Config(ConfigQuery::List { .. }) => acl_filtered(AclFilter::ConfigEntries),
+        RecordQuery::Coordinates(CoordinatesQuery::Nodes { .. }) => acl_filtered(AclFilter::Nodes),
+        RecordQuery::Coordinates(CoordinatesQuery::Node { node, .. }) => {
+            must(Resource::Node, node, Access::Read)?;
+            Shown::Whole
+        }
+        RecordQuery::Queries(question) => match question {
+            PreparedQueryRead::Get { hide_tokens, .. } => {
+                *hide_tokens = hides_secrets(principal);
+                Shown::Query
+            }
+            PreparedQueryRead::List { hide_tokens } => {
+                *hide_tokens = hides_secrets(principal);
+                acl_filtered(AclFilter::Queries)
+            }
+            PreparedQueryRead::Explain { hide_tokens, .. } => {
+                *hide_tokens = hides_secrets(principal);
+                Shown::Explained
+            }
+            // What may not be seen does not count.
+            PreparedQueryRead::Execute(how) => Shown::Executed(std::mem::take(&mut how.limit)),
+        },
+        RecordQuery::Session(_) => acl_filtered(AclFilter::Sessions),
+        // All secrets are in it.
+        RecordQuery::Archive => {
+            must(Resource::Acl, "", Access::Write)?;
+            Shown::Whole
+        }
+        RecordQuery::Autopilot | RecordQuery::Usage(_) => {
+            must(Resource::Operator, "", Access::Read)?;
+            Shown::Whole
+        }
+    })
+}
+
+/// Whether a question has a filter, and its asker may not see all that it could select.
+pub fn selects_among_hidden(principal: &Principal, question: &CatalogQuery) -> bool {
+    let sees_all =
+        principal.may_read_all(Resource::Node) && principal.may_read_all(Resource::Service);
+    !question.narrow.filter.is_empty() && !sees_all
+}
+
+fn judge_acl(principal: &Principal, question: &mut AclQuery, now_ns: u64) -> Result<(), Failure> {
+    match question {
+        // To know its secret is the right.
+        AclQuery::TokenSelf { view, .. } => {
+            let hide_secrets = false;
+            *view = View {
+                now_ns,
+                hide_secrets,
+            };
+            return Ok(());
+        }
+        AclQuery::Token { view, .. } | AclQuery::Tokens { view, .. } => {
+            let hide_secrets = hides_secrets(principal);
+            *view = View {
+                now_ns,
+                hide_secrets,
+            };
+        }
+        AclQuery::Policy { .. }
+        | AclQuery::PolicyByName { .. }
+        | AclQuery::Policies
+        | AclQuery::Role { .. }
+        | AclQuery::RoleByName { .. }
+        | AclQuery::Roles { .. } => {}
+        AclQuery::Resolve { .. }
+        | AclQuery::Duties { .. }
+        | AclQuery::ServiceOf { .. }
+        | AclQuery::SessionNode { .. }
+        | AclQuery::QueryName { .. } => {
+            return principal.must(Resource::Operator, b"", Access::Write);
+        }
+    }
+    principal.must(Resource::Acl, b"", Access::Read)
+}
+
+impl Shown {
+    /// What of a document is shown, and whether anything was left out.
+    pub async fn document<G: Gateway>(
+        self,
+        acl_resolver: &AclResolver,
+        gateway: &G,
+        principal: &Principal,
+        text: JsonStream,
+    ) -> Result<(JsonStream, bool), Failure> {
+        match self {
+            Self::Filtered(acl_filter, sees_all) => {
+                acl_filter
+                    .apply_acls_to_stream(principal, text, sees_all)
+                    .await
+            }
+            Self::Selected(acl_filter) => Ok((
+                acl_filter
+                    .apply_acls_to_stream(principal, text, false)
+                    .await?
+                    .0,
+                true,
+            )),
+            Self::Query => {
+                let json = text.whole().await?;
+                must_see(principal, &json)?;
+                Ok((json.into(), false))
+            }
+            Self::Explained => {
+                let json = text.whole().await?;
+                if let Some(query) = found(&json)? {
+                    must_explain(principal, query)?;
+                }
+                Ok((json.into(), false))
+            }
+            Self::Executed(limit) => {
+                let json = text.whole().await?;
+                let Some(outcome) = found(&json)? else {
+                    return Ok((json.into(), false));
+                };
+                let Filtered { json, filtered } =
+                    executed(Some(acl_resolver), gateway, principal, outcome, limit).await?;
+                Ok((without_token(&json)?.into(), filtered))
+            }
+            Self::Whole => Ok((text, false)),
+            Self::Keys(_) | Self::Names(..) => Err(internal("internal error: a document for keys")),
+        }
+    }
+}
+
+/// The answer to an execution without the secret that it was made with.
+fn without_token(executed: &[u8]) -> Result<Bytes, Failure> {
+    let executed: &RawValue = serde_json::from_slice(executed)
+        .map_err(|error| internal(format!("internal error: {error}")))?;
+    let answer = format!("{{\"Query\":{{\"Token\":\"\",\"Executed\":{executed}}}}}");
+    Ok(answer.into())
+}

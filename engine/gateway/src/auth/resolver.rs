@@ -1,0 +1,463 @@
+//! Who asks?
+//!
+//! A request's token is looked up in this server's own copy of the state, which may be a little
+//! behind; one that is not there is asked of the leader once, so that a token works everywhere as
+//! soon as it was answered. What it may do is compiled once per executor and kept until any token,
+//! policy or role changes here ([`Gateway::acl_index`]), or its time to live is over.
+//!
+//! The index is read before the look-up: what is compiled from a newer state is at worst compiled
+//! again. Secrets are compared in constant time; the map that finds them hashes with a random key.
+
+use std::{
+    borrow::Cow,
+    cell::RefCell,
+    rc::Rc,
+    sync::Arc,
+    time::{Instant, SystemTime},
+};
+
+use ahash::{AHashMap, RandomState};
+use curia_acl::{
+    ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, Access, Authorizer, Fallback, Resource, Rule, Rules,
+    Scope, node_identity, service_identity,
+};
+use curia_config::acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy};
+use curia_query::{AclQuery, RecordQuery, acl::Resolved};
+use curia_registry::tokens::{Tokens, View};
+use subtle::ConstantTimeEq;
+use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
+
+use crate::{AnswerBody, Gateway};
+
+/// Most tokens that an executor keeps compiled; beyond, it begins anew.
+pub(super) const TOKENS_CACHED_MAX: usize = 4096;
+
+/// A token, compiled.
+struct Bearer {
+    accessor: String,
+    secret: String,
+    /// ns since 1970; 0 for never.
+    expiration_time: u64,
+    authorizer: Authorizer,
+    /// [`Gateway::acl_index`] when it was looked up.
+    index: u64,
+    /// Whether this server's own state had it then.
+    here: bool,
+    made: Instant,
+}
+
+/// Who asks. Without ACLs anyone, who may do anything.
+#[derive(Clone)]
+pub struct Principal(Option<Rc<Bearer>>);
+
+impl Principal {
+    /// Whoever asks a server without ACLs.
+    pub const ANYONE: Self = Self(None);
+
+    /// Whether ACLs are off.
+    pub fn is_anyone(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Whether it may.
+    pub fn may(&self, resource: Resource, name: &[u8], wanted: Access) -> bool {
+        match &self.0 {
+            None => true,
+            Some(bearer) => bearer.authorizer.allows(resource, name, wanted),
+        }
+    }
+
+    /// Refuses what it may not.
+    pub fn must(&self, resource: Resource, name: &[u8], wanted: Access) -> Result<(), Failure> {
+        match self.may(resource, name, wanted) {
+            true => Ok(()),
+            false => Err(forbidden(self.lacks(resource, name, wanted))),
+        }
+    }
+
+    /// Whether no name of a resource is hidden from it.
+    pub fn may_read_all(&self, resource: Resource) -> bool {
+        match &self.0 {
+            None => true,
+            Some(bearer) => bearer.authorizer.may_read_all(resource),
+        }
+    }
+
+    /// Whether everything under a prefix may be changed.
+    pub fn may_write_prefix(&self, prefix: &[u8]) -> bool {
+        match &self.0 {
+            None => true,
+            Some(bearer) => bearer.authorizer.may_write_prefix(prefix),
+        }
+    }
+
+    /// Whether no key under a prefix is hidden from it.
+    pub fn may_read_prefix(&self, prefix: &[u8]) -> bool {
+        match &self.0 {
+            None => true,
+            Some(bearer) => bearer.authorizer.may_read_prefix(prefix),
+        }
+    }
+
+    /// Whether any key under a prefix may be seen.
+    pub fn may_read_some(&self, prefix: &[u8]) -> bool {
+        match &self.0 {
+            None => true,
+            Some(bearer) => bearer.authorizer.may_read_some(prefix),
+        }
+    }
+
+    /// Whether its rights are those of a token that it brought: only then it is told that
+    /// something was left out, as in Consul.
+    pub fn is_told_of_filters(&self) -> bool {
+        let named = |bearer: &Rc<Bearer>| bearer.accessor != ANONYMOUS_ACCESSOR;
+        self.0.as_ref().is_some_and(named)
+    }
+
+    /// Refuses to delete the token that the request itself was made with.
+    pub fn must_not_be(&self, accessors: &[String]) -> Result<(), Failure> {
+        let own = self.0.as_ref().map_or("", |bearer| &bearer.accessor);
+        match accessors.iter().any(|id| id.eq_ignore_ascii_case(own)) {
+            false => Ok(()),
+            true => Err(internal(
+                "Deletion of the request's authorization token is not permitted",
+            )),
+        }
+    }
+
+    /// Consul's sentence about what is missing.
+    pub fn lacks(&self, resource: Resource, name: &[u8], wanted: Access) -> String {
+        let accessor = self.0.as_ref().map_or("", |bearer| &bearer.accessor);
+        let is_anonymous = accessor == ANONYMOUS_ACCESSOR;
+        let principal = match is_anonymous {
+            true => "anonymous token".to_owned(),
+            false => format!("token with AccessorID '{accessor}'"),
+        };
+        let on = match resource.is_named() && !name.is_empty() {
+            true => format!(" on \"{}\"", String::from_utf8_lossy(name)),
+            false => String::new(),
+        };
+        let hint = match is_anonymous {
+            true => {
+                ". The anonymous token is used implicitly when a request does not specify a token."
+            }
+            false => "",
+        };
+        let (resource, wanted) = (resource.word(), wanted.word());
+        format!("Permission denied: {principal} lacks permission '{resource}:{wanted}'{on}{hint}")
+    }
+}
+
+/// A refusal for want of rights.
+pub fn forbidden(text: impl Into<String>) -> Failure {
+    Failure::new(FailureKind::Forbidden, text)
+}
+
+pub(super) fn internal(text: impl Into<String>) -> Failure {
+    Failure::new(FailureKind::Internal, text)
+}
+
+/// The time, ns since 1970.
+pub fn unix_time_ns() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    since.map_or(0, |since| since.as_nanos() as u64)
+}
+
+/// What became of looking up a token.
+enum Found {
+    /// This server's state has it.
+    Here(Resolved),
+    /// The leader was asked, and had it or not.
+    Elsewhere(Option<Resolved>),
+    /// This server's state does not have it, and the leader cannot be asked.
+    Nowhere(Failure),
+    /// Nobody can be asked.
+    Unknown(Failure),
+}
+
+/// One executor's door where ACLs are on.
+pub struct AclResolver {
+    options: AclOptions,
+    /// The server's own, which may change while it runs.
+    tokens: View,
+    datacenter: String,
+    node: String,
+    hasher: RandomState,
+    cache: RefCell<AHashMap<u64, Rc<Bearer>>>,
+}
+
+impl AclResolver {
+    /// The guard of a server with these options; `None` with ACLs off.
+    pub fn new(options: &AclOptions, datacenter: &str, node: &str) -> Option<Rc<Self>> {
+        let tokens = Tokens::of(options.tokens.clone());
+        Self::with_tokens(options, tokens, datacenter, node)
+    }
+
+    /// The guard of a server whose own tokens may change.
+    pub fn with_tokens(
+        options: &AclOptions,
+        tokens: Arc<Tokens>,
+        datacenter: &str,
+        node: &str,
+    ) -> Option<Rc<Self>> {
+        options.enabled.then(|| {
+            Rc::new(Self {
+                options: options.clone(),
+                tokens: View::new(tokens),
+                datacenter: datacenter.to_owned(),
+                node: node.to_owned(),
+                hasher: RandomState::new(),
+                cache: RefCell::default(),
+            })
+        })
+    }
+
+    /// `X-Consul-Default-Acl-Policy`.
+    pub fn default_policy(&self) -> &'static str {
+        match self.options.default_policy {
+            DefaultPolicy::Allow => "allow",
+            DefaultPolicy::Deny => "deny",
+        }
+    }
+
+    /// Whether listing keys needs `list`.
+    pub fn lists_need_list(&self) -> bool {
+        self.options.enable_key_list_policy
+    }
+
+    /// Whoever bears this token, now: what goes on for long asks again and again.
+    pub async fn bearer_of<G: Gateway>(
+        &self,
+        gateway: &G,
+        secret: &str,
+    ) -> Result<Principal, Failure> {
+        let index = gateway.acl_index();
+        if let Some(known) = self.known(index, secret) {
+            return known;
+        }
+        let slot = self.hasher.hash_one(secret);
+        let cached = self.cached_at(slot, secret);
+        let bearer = match self.look_up(gateway, secret).await {
+            Found::Here(resolved) => Rc::new(self.compile(secret, Some(resolved), index, true)?),
+            Found::Elsewhere(resolved) => Rc::new(self.compile(secret, resolved, index, false)?),
+            Found::Nowhere(why) => {
+                // One that was here is deleted; one of the leader's may still be on its way.
+                let cached = cached.filter(|bearer| !bearer.here);
+                return self.while_down(secret, cached, why);
+            }
+            Found::Unknown(why) => return self.while_down(secret, cached, why),
+        };
+        let mut cache = self.cache.borrow_mut();
+        if cache.len() >= TOKENS_CACHED_MAX {
+            cache.clear();
+        }
+        cache.insert(slot, Rc::clone(&bearer));
+        alive(&bearer)
+    }
+
+    /// Whoever bears this token, where that need not be looked up; `index` is [`Gateway::acl_index`].
+    pub fn known(&self, index: u64, secret: &str) -> Option<Result<Principal, Failure>> {
+        if let Some(recovery) = &self.tokens.now().agent_recovery
+            && same(secret, recovery.expose())
+        {
+            return Some(Ok(self.recovery(secret)));
+        }
+        let bearer = self.cached_at(self.hasher.hash_one(secret), secret)?;
+        let is_fresh = bearer.index == index && bearer.made.elapsed() < self.options.token_ttl;
+        is_fresh.then(|| alive(&bearer))
+    }
+
+    fn cached_at(&self, slot: u64, secret: &str) -> Option<Rc<Bearer>> {
+        let cached = self.cache.borrow().get(&slot).cloned();
+        cached.filter(|bearer| same(&bearer.secret, secret))
+    }
+
+    /// The server's own tokens, now.
+    pub(super) fn own_tokens(&self) -> Rc<AclTokens> {
+        self.tokens.now()
+    }
+
+    /// The token that a request brought, else the agent's for such requests, else the anonymous one.
+    pub fn token_of<'a>(&self, brought: Option<&'a str>) -> Cow<'a, str> {
+        match (brought, &self.tokens.now().default) {
+            (Some(brought), _) => Cow::Borrowed(brought),
+            (None, Some(own)) => Cow::Owned(own.expose().to_owned()),
+            (None, None) => Cow::Borrowed(ANONYMOUS_SECRET),
+        }
+    }
+
+    async fn look_up<G: Gateway>(&self, gateway: &G, secret: &str) -> Found {
+        let question = RecordQuery::from(AclQuery::Resolve {
+            secret: secret.to_owned(),
+            datacenter: self.datacenter.clone(),
+        });
+        match ask(gateway, ReadMode::Stale, &question).await {
+            Err(why) => Found::Unknown(why),
+            Ok(Some(resolved)) => Found::Here(resolved),
+            Ok(None) if secret == ANONYMOUS_SECRET => Found::Elsewhere(None),
+            Ok(None) => match ask(gateway, ReadMode::Default, &question).await {
+                Ok(resolved) => Found::Elsewhere(resolved),
+                Err(why) => Found::Nowhere(why),
+            },
+        }
+    }
+
+    fn compile(
+        &self,
+        secret: &str,
+        resolved: Option<Resolved>,
+        index: u64,
+        here: bool,
+    ) -> Result<Bearer, Failure> {
+        let resolved = match resolved {
+            Some(resolved) => resolved,
+            // Before a leader has made it, it has no rights of its own.
+            None if secret == ANONYMOUS_SECRET => Resolved {
+                accessor: ANONYMOUS_ACCESSOR.to_owned(),
+                secret: ANONYMOUS_SECRET.to_owned(),
+                ..Resolved::default()
+            },
+            None => return Err(forbidden("ACL not found")),
+        };
+        let parsed = resolved.rules.iter().map(|text| Rules::parse(text));
+        let mut rules = parsed
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| internal(error.to_string()))?;
+        rules.extend(resolved.services.iter().map(|name| service_identity(name)));
+        rules.extend(resolved.nodes.iter().map(|name| node_identity(name)));
+        Ok(Bearer {
+            accessor: resolved.accessor,
+            secret: resolved.secret,
+            expiration_time: resolved.expiration_time,
+            authorizer: Authorizer::new(&rules, self.fallback()),
+            index,
+            here,
+            made: Instant::now(),
+        })
+    }
+
+    /// How many tokens are kept compiled.
+    #[cfg(test)]
+    pub(super) fn cached(&self) -> usize {
+        self.cache.borrow().len()
+    }
+
+    /// Keeps as many as there is room for.
+    #[cfg(test)]
+    pub(super) fn fill(&self) {
+        let mut cache = self.cache.borrow_mut();
+        let any = cache.values().next().cloned().expect("one is kept");
+        for slot in 0.. {
+            if cache.len() >= TOKENS_CACHED_MAX {
+                break;
+            }
+            cache.insert(slot, Rc::clone(&any));
+        }
+    }
+
+    fn fallback(&self) -> Fallback {
+        match self.options.default_policy {
+            DefaultPolicy::Allow => Fallback::Allow,
+            DefaultPolicy::Deny => Fallback::Deny,
+        }
+    }
+
+    /// The token for an agent whose cluster is not there: this agent, and to see nodes.
+    fn recovery(&self, secret: &str) -> Principal {
+        let rules = Rules::of(vec![
+            Rule {
+                resource: Resource::Agent,
+                scope: Scope::Exact(self.node.clone()),
+                access: Access::Write,
+            },
+            Rule {
+                resource: Resource::Node,
+                scope: Scope::Prefix(String::new()),
+                access: Access::Read,
+            },
+        ]);
+        Principal(Some(Rc::new(Bearer {
+            accessor: "agent-recovery".to_owned(),
+            secret: secret.to_owned(),
+            expiration_time: 0,
+            authorizer: Authorizer::new([&rules], self.fallback()),
+            index: 0,
+            here: false,
+            made: Instant::now(),
+        })))
+    }
+
+    /// `acl.down_policy`: tokens cannot be looked up.
+    fn while_down(
+        &self,
+        secret: &str,
+        cached: Option<Rc<Bearer>>,
+        why: Failure,
+    ) -> Result<Principal, Failure> {
+        match (self.options.down_policy, cached) {
+            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(bearer)) => alive(&bearer),
+            (DownPolicy::Allow, _) => Ok(Principal(Some(Rc::new(Bearer {
+                accessor: String::new(),
+                secret: secret.to_owned(),
+                expiration_time: 0,
+                authorizer: Authorizer::new([], Fallback::Allow),
+                index: 0,
+                here: false,
+                made: Instant::now(),
+            })))),
+            _ => Err(why),
+        }
+    }
+}
+
+/// The rights of whoever asks for something that goes on for long: judged anew each time.
+pub struct Rights<G>(Option<(Rc<AclResolver>, G, String)>);
+
+impl<G: Gateway> Rights<G> {
+    /// The rights of whoever sent a request that brought this token.
+    pub fn new(acl_resolver: Option<&Rc<AclResolver>>, gateway: &G, brought: Option<&str>) -> Self {
+        Self(acl_resolver.map(|acl_resolver| {
+            let secret = acl_resolver.token_of(brought).into_owned();
+            (Rc::clone(acl_resolver), gateway.clone(), secret)
+        }))
+    }
+
+    /// Who it is, with the rights of this moment.
+    pub async fn now(&self) -> Result<Principal, Failure> {
+        match &self.0 {
+            None => Ok(Principal::ANYONE),
+            Some((acl_resolver, gateway, secret)) => acl_resolver.bearer_of(gateway, secret).await,
+        }
+    }
+}
+
+/// Whoever bears it, unless its time is over.
+fn alive(bearer: &Rc<Bearer>) -> Result<Principal, Failure> {
+    if bearer.expiration_time > 0 && bearer.expiration_time <= unix_time_ns() {
+        return Err(forbidden("ACL not found"));
+    }
+    Ok(Principal(Some(Rc::clone(bearer))))
+}
+
+fn same(a: &str, b: &str) -> bool {
+    a.as_bytes().ct_eq(b.as_bytes()).into()
+}
+
+/// Asks a question for this server's own use.
+pub async fn ask<G: Gateway, T: serde::de::DeserializeOwned>(
+    gateway: &G,
+    mode: ReadMode,
+    question: &RecordQuery,
+) -> Result<T, Failure> {
+    let query = Query {
+        mode,
+        min_index: Index(0),
+        wait: Wait::default(),
+        body: QueryBody::Record(question.encode()),
+    };
+    match gateway.read(query).await?.body {
+        AnswerBody::Document(text) => serde_json::from_slice(&text.whole().await?)
+            .map_err(|error| internal(format!("internal error: {error}"))),
+        _ => Err(internal("internal error: no document for a question")),
+    }
+}

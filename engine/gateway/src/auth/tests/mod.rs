@@ -1,0 +1,456 @@
+//! When is a token looked up, how long does what was found count, and what of an answer is left?
+//!
+//! The guard stands before a gateway that answers from a state of its own (`here`) or of a leader
+//! (`there`), and counts how often it was asked. Sifted answers are compared with a model that
+//! builds them anew from the elements that may be seen.
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
+
+use bytes::Bytes;
+use curia_acl::{Access, GLOBAL_MANAGEMENT, Resource, builtin_policy};
+use curia_config::acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy, Secret};
+use curia_fsm::{
+    Fsm,
+    acl::{PolicySet, TokenDelete, TokenSet, decisions_index},
+    catalog::{CatalogVerb, RegisterRequest},
+    records::RecordOp,
+    txn_catalog::MixedOp,
+};
+use curia_query::{
+    CatalogQuery, ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery,
+    catalog::{About, Instances, Narrow},
+};
+use curia_registry::request::{AgentReply, AgentRequest};
+use curia_state::{
+    Store,
+    records::{AclPolicy, AclToken, Check, Node, PolicyLink, RecordRow, Service},
+    schema::Nodes,
+};
+use futures_lite::future::block_on;
+use glommio::{LocalExecutorBuilder, Placement};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use wire::{
+    ClusterStatus, Failure, FailureKind, Index, KvRow, Query, QueryBody, ReadMode, ShardId, Term,
+    TxnResult, TxnVerb,
+};
+
+use super::{resolver::unix_time_ns, *};
+use crate::{Answer, AnswerBody, Gateway, RowStream, ServerInfo, Written, json_stream::JsonStream};
+
+mod filters;
+
+/// A state that is changed by commands.
+#[derive(Default)]
+struct State {
+    fsm: Fsm,
+    index: u64,
+}
+
+impl State {
+    fn apply(&mut self, op: &RecordOp) {
+        self.index += 1;
+        let entry = (Index(self.index), Term(1), op.encode());
+        let mut outcomes = Vec::new();
+        self.fsm
+            .apply_run(&[entry], &mut outcomes)
+            .expect("a command that can be read");
+        assert!(
+            matches!(outcomes[..], [curia_fsm::Outcome::Done { ok: true }]),
+            "{outcomes:?}"
+        );
+    }
+
+    fn policy(&mut self, number: u8, rules: &str, create: bool) {
+        let policy = AclPolicy {
+            id: uuid(number),
+            name: format!("p{number}"),
+            rules: rules.to_owned(),
+            ..AclPolicy::default()
+        };
+        let policies = vec![policy];
+        self.apply(&RecordOp::AclPolicySet(PolicySet { policies, create }));
+    }
+
+    /// A token with a policy, if one is given; its secret is `uuid(number + 100)`.
+    fn token(&mut self, number: u8, policy: Option<u8>, expiration_time: u64) {
+        let link = |policy| PolicyLink {
+            id: uuid(policy),
+            name: String::new(),
+        };
+        let token = AclToken {
+            accessor_id: uuid(number),
+            secret_id: uuid(number + 100),
+            policies: policy.into_iter().map(link).collect(),
+            expiration_time,
+            ..AclToken::default()
+        };
+        self.apply(&RecordOp::AclTokenSet(TokenSet {
+            tokens: vec![token],
+            create: true,
+            cas: false,
+            now_ns: 0,
+        }));
+    }
+}
+
+fn uuid(number: u8) -> String {
+    format!("a0000000-0000-4000-8000-0000000000{number:02x}")
+}
+
+#[derive(Clone, Default)]
+struct Fake(Rc<RefCell<Inside>>);
+
+#[derive(Default)]
+struct Inside {
+    here: State,
+    /// The leader's; as here if there is none.
+    there: Option<State>,
+    /// What `here` becomes for who waits for a change.
+    next: Vec<State>,
+    asked: BTreeMap<&'static str, usize>,
+    down: bool,
+}
+
+struct NoRows;
+
+impl RowStream for NoRows {
+    type Batch = Vec<KvRow>;
+    async fn next_batch(&mut self) -> Option<Result<Vec<KvRow>, Failure>> {
+        None
+    }
+}
+
+impl Gateway for Fake {
+    type Rows = NoRows;
+    async fn write(&self, _: ShardId, _: Bytes) -> Result<Written, Failure> {
+        unimplemented!("nothing is written")
+    }
+    async fn record(&self, _: Bytes) -> Result<Written, Failure> {
+        unimplemented!("nothing is written")
+    }
+    async fn record_with_answer(&self, _: Bytes) -> Result<(Index, Bytes), Failure> {
+        unimplemented!("nothing is written")
+    }
+    async fn txn(&self, _: Bytes) -> Result<(Index, TxnResult), Failure> {
+        unimplemented!("nothing is written")
+    }
+    async fn read(&self, query: Query) -> Result<Answer<NoRows>, Failure> {
+        let mut inside = self.0.borrow_mut();
+        if inside.down {
+            return Err(Failure {
+                kind: FailureKind::NoLeader,
+                message: String::new(),
+                leader: String::new(),
+                retry_after_ms: 0,
+            });
+        }
+        if query.wait.ms > 0
+            && let Some(next) = inside.next.pop()
+        {
+            inside.here = next;
+        }
+        let stale = query.mode == ReadMode::Stale;
+        *inside
+            .asked
+            .entry(if stale { "here" } else { "there" })
+            .or_default() += 1;
+        let QueryBody::Record(question) = query.body else {
+            panic!("only records are asked for")
+        };
+        let state = match (&inside.there, stale) {
+            (Some(there), false) => there,
+            _ => &inside.here,
+        };
+        let tables = state.fsm.store().tables();
+        let json = RecordQuery::decode(&question)
+            .expect("a question")
+            .answer(tables);
+        Ok(Answer {
+            index: Index(1),
+            known_leader: true,
+            last_contact_ms: 0,
+            body: AnswerBody::Document(Bytes::from(json.expect("short")).into()),
+        })
+    }
+    async fn agent(&self, _: AgentRequest) -> AgentReply {
+        unimplemented!("there is no agent")
+    }
+    fn shard_of(&self, _: &[u8]) -> ShardId {
+        ShardId(0)
+    }
+    fn status(&self) -> ClusterStatus {
+        ClusterStatus::default()
+    }
+    fn info(&self) -> ServerInfo {
+        ServerInfo::default()
+    }
+    fn acl_index(&self) -> u64 {
+        decisions_index(self.0.borrow().here.fsm.store().tables()).0
+    }
+    fn metrics(&self) -> BTreeMap<String, f64> {
+        BTreeMap::new()
+    }
+    async fn reload(&self) -> Result<(), String> {
+        unimplemented!("nothing is reloaded")
+    }
+}
+
+impl Fake {
+    fn asked(&self) -> (usize, usize) {
+        let inside = self.0.borrow();
+        let of = |place| inside.asked.get(place).copied().unwrap_or_default();
+        (of("here"), of("there"))
+    }
+
+    fn principal(&self, acl_resolver: &AclResolver, secret: &str) -> Result<Principal, Failure> {
+        block_on(acl_resolver.bearer_of(
+            self,
+            &acl_resolver.token_of(Some(secret).filter(|s| !s.is_empty())),
+        ))
+    }
+}
+
+fn options() -> AclOptions {
+    AclOptions {
+        enabled: true,
+        default_policy: DefaultPolicy::Deny,
+        ..AclOptions::default()
+    }
+}
+
+fn acl_resolver(options: &AclOptions) -> Rc<AclResolver> {
+    AclResolver::new(options, "dc1", "n1").expect("ACLs are on")
+}
+
+fn reads_a(principal: &Principal) -> bool {
+    principal.may(Resource::Key, b"a", Access::Read)
+}
+
+const READS_A: &str = "key \"a\" { policy = \"read\" }";
+
+#[test]
+fn without_acls_there_is_no_guard() {
+    assert!(AclResolver::new(&AclOptions::default(), "dc1", "n1").is_none());
+    assert!(Principal::ANYONE.may(Resource::Acl, b"", Access::Write));
+    assert!(Principal::ANYONE.may_write_prefix(b"") && Principal::ANYONE.may_read_prefix(b""));
+}
+
+/// Bootstrap in the first moments of a cluster was answered 500, because the policy that its token
+/// is linked to was still to be made.
+#[test]
+fn bootstrap_waits_for_the_policies_that_every_cluster_has() {
+    let fake = Fake::default();
+    let wait = |hold| block_on(ready::wait(&fake, hold)).map_err(|failure| failure.message);
+    let why = wait(std::time::Duration::ZERO).unwrap_err();
+    assert!(
+        why.starts_with("the built-in policies are not there yet"),
+        "{why}"
+    );
+    assert_eq!(fake.asked(), (0, 1), "it does not wait longer than it may");
+    let mut made = State::default();
+    let builtin = builtin_policy(GLOBAL_MANAGEMENT.id).expect("built in");
+    let policies = vec![AclPolicy {
+        id: builtin.id.to_owned(),
+        name: builtin.name.to_owned(),
+        ..AclPolicy::default()
+    }];
+    made.apply(&RecordOp::AclPolicySet(PolicySet {
+        policies,
+        create: true,
+    }));
+    let mut other = State::default();
+    other.policy(1, "", true);
+    fake.0.borrow_mut().next = vec![made, other];
+    let hold = std::time::Duration::from_secs(3600);
+    assert_eq!(wait(hold), Ok(()));
+    assert_eq!(
+        fake.asked(),
+        (0, 4),
+        "woken by another policy, and by this one"
+    );
+    assert_eq!(wait(hold), Ok(()));
+    assert_eq!(fake.asked(), (0, 5));
+}
+
+#[test]
+fn a_token_is_looked_up_once_until_anything_changes() {
+    let fake = Fake::default();
+    let acl_resolver = acl_resolver(&options());
+    fake.0.borrow_mut().here.policy(1, READS_A, true);
+    fake.0.borrow_mut().here.token(2, Some(1), 0);
+    let secret = uuid(102);
+    for _ in 0..3 {
+        assert!(reads_a(&fake.principal(&acl_resolver, &secret).unwrap()));
+    }
+    assert_eq!(fake.asked(), (1, 0));
+    fake.0.borrow_mut().here.policy(1, "", false);
+    assert!(!reads_a(&fake.principal(&acl_resolver, &secret).unwrap()));
+    assert_eq!(fake.asked(), (2, 0));
+    let ids = vec![uuid(2)];
+    fake.0
+        .borrow_mut()
+        .here
+        .apply(&RecordOp::AclTokenDelete(TokenDelete { ids }));
+    let refusal = fake
+        .principal(&acl_resolver, &secret)
+        .err()
+        .expect("it is gone");
+    assert_eq!(
+        (refusal.kind, &*refusal.message),
+        (FailureKind::Forbidden, "ACL not found")
+    );
+    assert_eq!(fake.asked(), (3, 1), "the leader was asked once");
+}
+
+#[test]
+fn what_was_found_counts_no_longer_than_its_time_to_live() {
+    let fake = Fake::default();
+    let acl_resolver = acl_resolver(&AclOptions {
+        token_ttl: std::time::Duration::ZERO,
+        ..options()
+    });
+    fake.0.borrow_mut().here.token(2, None, 0);
+    for times in 1..4 {
+        fake.principal(&acl_resolver, &uuid(102)).unwrap();
+        assert_eq!(fake.asked(), (times, 0));
+    }
+}
+
+#[test]
+fn a_token_that_only_the_leader_knows_works_here() {
+    let fake = Fake::default();
+    let acl_resolver = acl_resolver(&options());
+    let mut leader = State::default();
+    leader.policy(1, READS_A, true);
+    leader.token(2, Some(1), 0);
+    fake.0.borrow_mut().there = Some(leader);
+    assert!(reads_a(&fake.principal(&acl_resolver, &uuid(102)).unwrap()));
+    assert_eq!(fake.asked(), (1, 1));
+    // And is looked up anew as soon as this server hears of a change.
+    fake.0.borrow_mut().here.policy(1, "", true);
+    assert!(reads_a(&fake.principal(&acl_resolver, &uuid(102)).unwrap()));
+    assert_eq!(fake.asked(), (2, 2));
+}
+
+#[test]
+fn a_token_whose_time_is_over_is_refused_at_once() {
+    let fake = Fake::default();
+    let acl_resolver = acl_resolver(&options());
+    fake.0.borrow_mut().here.token(2, None, unix_time_ns() - 1);
+    fake.0
+        .borrow_mut()
+        .here
+        .token(3, None, unix_time_ns() + 3_600_000_000_000);
+    for _ in 0..2 {
+        let refusal = fake
+            .principal(&acl_resolver, &uuid(102))
+            .err()
+            .expect("it has ended");
+        assert_eq!(refusal.message, "ACL not found");
+        fake.principal(&acl_resolver, &uuid(103)).unwrap();
+    }
+    assert_eq!(fake.asked(), (2, 0), "also when it was looked up before");
+}
+
+#[test]
+fn while_tokens_cannot_be_looked_up_the_down_policy_counts() {
+    for (down_policy, known, unknown) in [
+        (DownPolicy::ExtendCache, Some(true), None),
+        (DownPolicy::AsyncCache, Some(true), None),
+        (DownPolicy::Allow, Some(true), Some(true)),
+        (DownPolicy::Deny, None, None),
+    ] {
+        let fake = Fake::default();
+        let acl_resolver = acl_resolver(&AclOptions {
+            down_policy,
+            token_ttl: std::time::Duration::ZERO,
+            ..options()
+        });
+        fake.0.borrow_mut().here.policy(1, READS_A, true);
+        fake.0.borrow_mut().here.token(2, Some(1), 0);
+        fake.principal(&acl_resolver, &uuid(102)).unwrap();
+        fake.0.borrow_mut().down = true;
+        let decided = |secret: &str| {
+            fake.principal(&acl_resolver, secret)
+                .ok()
+                .map(|principal| reads_a(&principal))
+        };
+        assert_eq!(decided(&uuid(102)), known, "{down_policy:?}");
+        assert_eq!(decided(&uuid(103)), unknown, "{down_policy:?}");
+    }
+}
+
+#[test]
+fn the_recovery_token_needs_no_cluster() {
+    let fake = Fake::default();
+    fake.0.borrow_mut().down = true;
+    let acl_resolver = acl_resolver(&AclOptions {
+        tokens: AclTokens {
+            agent_recovery: Some(Secret::new("rescue".into())),
+            ..AclTokens::default()
+        },
+        ..options()
+    });
+    let principal = fake.principal(&acl_resolver, "rescue").unwrap();
+    assert!(principal.may(Resource::Agent, b"n1", Access::Write));
+    assert!(!principal.may(Resource::Agent, b"n2", Access::Read));
+    assert!(principal.may(Resource::Node, b"n2", Access::Read));
+    assert!(!principal.may(Resource::Key, b"a", Access::Read));
+}
+
+#[test]
+fn a_policy_that_cannot_be_read_refuses_its_tokens() {
+    let fake = Fake::default();
+    let acl_resolver = acl_resolver(&options());
+    fake.0
+        .borrow_mut()
+        .here
+        .policy(1, "kee \"a\" { policy = \"read\" }", true);
+    fake.0.borrow_mut().here.token(2, Some(1), 0);
+    let refusal = fake
+        .principal(&acl_resolver, &uuid(102))
+        .err()
+        .expect("not understood");
+    assert!(
+        refusal
+            .message
+            .starts_with("Failed to parse ACL rules: kee"),
+        "{}",
+        refusal.message
+    );
+}
+
+#[test]
+fn no_more_than_so_many_tokens_are_kept() {
+    let fake = Fake::default();
+    let acl_resolver = acl_resolver(&options());
+    let anonymous = fake.principal(&acl_resolver, "").unwrap();
+    assert!(!anonymous.is_told_of_filters());
+    // All but the first are unknown, and nothing is kept of those.
+    for number in 0..10 {
+        assert!(fake.principal(&acl_resolver, &uuid(number)).is_err());
+    }
+    assert_eq!(acl_resolver.cached(), 1);
+    acl_resolver.fill();
+    assert!(acl_resolver.cached() >= super::resolver::TOKENS_CACHED_MAX);
+    fake.0.borrow_mut().here.token(2, None, 0);
+    fake.principal(&acl_resolver, &uuid(102)).unwrap();
+    assert_eq!(acl_resolver.cached(), 1);
+}
+
+#[test]
+fn without_a_token_the_servers_own_counts_and_else_the_anonymous_one() {
+    let with_default = AclOptions {
+        tokens: AclTokens {
+            default: Some(Secret::new("d".into())),
+            ..AclTokens::default()
+        },
+        ..options()
+    };
+    let token =
+        |options: &AclOptions, brought| acl_resolver(options).token_of(brought).into_owned();
+    assert_eq!(token(&with_default, Some("p")), "p");
+    assert_eq!(token(&with_default, None), "d");
+    assert_eq!(token(&options(), None), curia_acl::ANONYMOUS_SECRET);
+}

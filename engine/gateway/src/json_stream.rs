@@ -1,0 +1,429 @@
+//! How does the text of a document reach whoever asked for it?
+//!
+//! What is short is there at once. A long list is made by this server's state a slice at a time, or comes
+//! in pieces from where it is made; whoever takes it cannot tell, and has no more than a piece of it in
+//! memory. Between two slices others get their turn.
+//!
+//! A list is cut anywhere. Who has to look into it is given whole elements ([`JsonStream::through`]).
+
+use std::{fmt, mem, pin::Pin};
+
+use bytes::Bytes;
+use curia_query::{Document, Rest, TooLong};
+use curia_runtime::reactor::let_others_run;
+use futures_lite::{Stream, StreamExt};
+use wire::{Failure, FailureKind, Reply as WireReply, ReplyBody, limits};
+
+use crate::flow_control::ReplyStream;
+
+/// What is looked into before others get their turn, bytes.
+const SLICE_BYTES: usize = 64 * 1024;
+
+/// The text of a document, as far as it was not taken.
+pub struct JsonStream {
+    /// What is there.
+    ready: Bytes,
+    /// Where the rest comes from.
+    rest: Source,
+}
+
+enum Source {
+    /// All of it is there.
+    Over,
+    /// This server's state.
+    Here(Box<Rest>),
+    /// Where the question was sent.
+    There(ReplyStream),
+    /// Another text.
+    Parts(Box<Parts>),
+    /// Whoever makes it of something else.
+    Made(Pin<Box<dyn Stream<Item = Result<Bytes, Failure>>>>),
+}
+
+impl fmt::Debug for JsonStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Text")
+            .field("ready", &self.ready)
+            .field("is_whole", &self.is_whole())
+            .finish()
+    }
+}
+
+impl From<Bytes> for JsonStream {
+    fn from(ready: Bytes) -> Self {
+        let rest = Source::Over;
+        Self { ready, rest }
+    }
+}
+
+impl From<Document> for JsonStream {
+    fn from(document: Document) -> Self {
+        Self {
+            ready: document.text,
+            rest: document.rest.map_or(Source::Over, Source::Here),
+        }
+    }
+}
+
+impl JsonStream {
+    /// A text that goes on behind `ready`.
+    pub fn remote(ready: Bytes, rest: ReplyStream) -> Self {
+        let rest = Source::There(rest);
+        Self { ready, rest }
+    }
+
+    /// What a stream gives, whatever it is.
+    pub fn made(stream: impl Stream<Item = Result<Bytes, Failure>> + 'static) -> Self {
+        Self {
+            ready: Bytes::new(),
+            rest: Source::Made(Box::pin(stream)),
+        }
+    }
+
+    /// Whether all that was not taken is there.
+    pub fn is_whole(&self) -> bool {
+        matches!(self.rest, Source::Over)
+    }
+
+    /// What comes next, never nothing; `None` at the end. An error is final: the text is incomplete.
+    pub async fn next(&mut self) -> Option<Result<Bytes, Failure>> {
+        if !self.ready.is_empty() {
+            return Some(Ok(mem::take(&mut self.ready)));
+        }
+        loop {
+            let (piece, goes_on) = match &mut self.rest {
+                Source::Over => return None,
+                Source::Here(rest) => {
+                    let_others_run().await;
+                    let mut text = Vec::new();
+                    let goes_on = rest.next_slice(&mut text);
+                    (Ok(text.into()), goes_on)
+                }
+                Source::There(pieces) => from_reply(pieces.next().await),
+                Source::Parts(parts) => parts.next().await,
+                Source::Made(stream) => match stream.next().await {
+                    Some(piece) => (piece, true),
+                    None => (Ok(Bytes::new()), false),
+                },
+            };
+            if !goes_on {
+                self.rest = Source::Over;
+            }
+            if piece.as_ref().is_ok_and(Bytes::is_empty) {
+                continue;
+            }
+            return Some(piece);
+        }
+    }
+
+    /// Waits until there are so many bytes, or all; whether it is all.
+    pub async fn gather(&mut self, bytes: usize) -> Result<bool, Failure> {
+        if !self.is_whole() {
+            // In a box: nearly all are whole, and who waits for one keeps no room for this.
+            Box::pin(self.read_on(bytes)).await?;
+        }
+        Ok(self.is_whole())
+    }
+
+    async fn read_on(&mut self, bytes: usize) -> Result<(), Failure> {
+        if self.ready.is_empty()
+            && let Some(first) = self.next().await
+        {
+            self.ready = first?;
+        }
+        if !self.is_whole() && self.ready.len() < bytes {
+            let mut text = Vec::from(mem::take(&mut self.ready));
+            while text.len() < bytes
+                && let Some(piece) = self.next().await
+            {
+                text.extend_from_slice(&piece?);
+            }
+            self.ready = text.into();
+        }
+        Ok(())
+    }
+
+    /// All of it, for whoever needs that. `TooLarge` for what goes on behind
+    /// [`limits::DOCUMENT_BYTES_MAX`].
+    pub async fn whole(mut self) -> Result<Bytes, Failure> {
+        match self.gather(limits::DOCUMENT_BYTES_MAX + 1).await? {
+            true => Ok(self.ready),
+            false => Err(Failure::new(FailureKind::TooLarge, TooLong.to_string())),
+        }
+    }
+
+    /// What fits one reply, and whether more follows.
+    pub async fn piece(&mut self) -> Result<(Bytes, bool), Failure> {
+        let is_all = self.gather(limits::REPLY_BYTES_MAX).await?;
+        let length = self.ready.len().min(limits::REPLY_BYTES_MAX);
+        let piece = self.ready.split_to(length);
+        Ok((piece, !is_all || !self.ready.is_empty()))
+    }
+
+    /// The text of a list or an object with its elements changed. `change` is given some of them at a
+    /// time, as a document of the same form, and gives one back.
+    pub fn through(
+        self,
+        mut change: impl FnMut(Bytes) -> Result<Bytes, Failure> + 'static,
+    ) -> Result<Self, Failure> {
+        if self.is_whole() {
+            return change(self.ready).map(Self::from);
+        }
+        Ok(Self {
+            ready: Bytes::new(),
+            rest: Source::Parts(Box::new(Parts::new(self, change))),
+        })
+    }
+}
+
+/// A piece of a document, and whether more follows.
+fn from_reply(reply: Option<WireReply>) -> (Result<Bytes, Failure>, bool) {
+    match reply.map(|reply| (reply.body, reply.more)) {
+        Some((ReplyBody::Document(text), more)) => (Ok(text), more),
+        Some((ReplyBody::Failed(why), _)) => (Err(why), false),
+        _ => {
+            let why = "the connection to the leader broke while it was answering";
+            (Err(Failure::new(FailureKind::Internal, why)), false)
+        }
+    }
+}
+
+/// What makes of some elements what becomes of them.
+type Change = Box<dyn FnMut(Bytes) -> Result<Bytes, Failure>>;
+
+/// A list, or an object, that is cut between its elements and put together again.
+struct Parts {
+    from: JsonStream,
+    change: Change,
+    /// What came and was not read.
+    came: Bytes,
+    /// What was read and not given on: a bracket or a comma, and what follows it.
+    read: Vec<u8>,
+    /// The bracket that it begins with; 0 before anything was read.
+    open: u8,
+    /// How many brackets are open where the reading stands.
+    depth: usize,
+    in_string: bool,
+    is_escaped: bool,
+    /// Nothing was given on.
+    is_empty: bool,
+}
+
+impl Parts {
+    fn new(
+        from: JsonStream,
+        change: impl FnMut(Bytes) -> Result<Bytes, Failure> + 'static,
+    ) -> Self {
+        Self {
+            from,
+            change: Box::new(change),
+            came: Bytes::new(),
+            read: Vec::new(),
+            open: 0,
+            depth: 0,
+            in_string: false,
+            is_escaped: false,
+            is_empty: true,
+        }
+    }
+
+    /// The next piece, which may be empty, and whether more follows.
+    async fn next(&mut self) -> (Result<Bytes, Failure>, bool) {
+        if self.came.is_empty() {
+            // In a box, for it may come here again.
+            let next: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(self.from.next());
+            match next.await {
+                Some(Ok(piece)) => self.came = piece,
+                Some(Err(why)) => return (Err(why), false),
+                None => return (Ok(Bytes::new()), false),
+            }
+        } else {
+            let_others_run().await;
+        }
+        let slice = self.came.split_to(self.came.len().min(SLICE_BYTES));
+        let changed = self.take(&slice);
+        let goes_on = changed.is_ok();
+        (changed, goes_on)
+    }
+
+    /// Reads on; what becomes of the elements that are whole now.
+    fn take(&mut self, slice: &[u8]) -> Result<Bytes, Failure> {
+        let begun = self.read.len();
+        self.read.extend_from_slice(slice);
+        if self.open == 0 {
+            self.open = self.read.first().copied().unwrap_or_default();
+        }
+        // Where the last whole element ends.
+        let (mut end, mut is_over) = (0, false);
+        for (at, byte) in self.read.iter().copied().enumerate().skip(begun) {
+            if self.in_string {
+                self.in_string = self.is_escaped || byte != b'"';
+                self.is_escaped = !self.is_escaped && byte == b'\\';
+                continue;
+            }
+            match byte {
+                b'"' => self.in_string = true,
+                b'[' | b'{' => self.depth += 1,
+                b']' | b'}' => {
+                    self.depth = self.depth.saturating_sub(1);
+                    if self.depth == 0 {
+                        (end, is_over) = (at, true);
+                    }
+                }
+                b',' if self.depth == 1 => end = at,
+                _ => {}
+            }
+        }
+        let close = if self.open == b'{' { b'}' } else { b']' };
+        let mut out = Vec::new();
+        if end > 1 {
+            let mut some: Vec<u8> = self.read.drain(..end).collect();
+            some[0] = self.open;
+            some.push(close);
+            let changed = (self.change)(some.into())?;
+            let inner = 1..changed.len().saturating_sub(1);
+            if let Some(inner) = changed.get(inner).filter(|inner| !inner.is_empty()) {
+                out.push(if self.is_empty { self.open } else { b',' });
+                out.extend_from_slice(inner);
+                self.is_empty = false;
+            }
+        }
+        if is_over {
+            if self.is_empty {
+                out.push(self.open);
+            }
+            out.push(close);
+        } else if self.read.len() > limits::DOCUMENT_BYTES_MAX {
+            // One element.
+            return Err(Failure::new(FailureKind::TooLarge, TooLong.to_string()));
+        }
+        Ok(out.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, rc::Rc};
+
+    use curia_query::{ConfigQuery, RecordQuery};
+    use curia_state::{
+        Store,
+        records::{ConfigEntry, JsonText, RecordRow},
+        schema::ConfigEntries,
+    };
+    use glommio::{LocalExecutorBuilder, Placement};
+    use serde_json::{Value, value::RawValue};
+
+    use super::*;
+
+    const ENTRIES: usize = 64;
+    const ENTRY_BYTES: usize = 40_000;
+
+    /// A list of more than one reply.
+    fn list() -> JsonStream {
+        let mut store = Store::new();
+        let mut txn = store.begin();
+        for number in 0..ENTRIES {
+            let body = format!("{{\"A\":{number},\"B\":\"{}\"}}", "x".repeat(ENTRY_BYTES));
+            let entry = ConfigEntry {
+                kind: "service-defaults".into(),
+                name: format!("{number:04}"),
+                body: JsonText::parse(&body).unwrap(),
+                ..ConfigEntry::default()
+            };
+            txn.put::<ConfigEntries>(RecordRow::new(entry).unwrap())
+                .unwrap();
+        }
+        txn.commit();
+        let kind = "service-defaults".to_owned();
+        let question = RecordQuery::Config(ConfigQuery::List { kind });
+        question.begin(store.tables()).unwrap().into()
+    }
+
+    fn numbers(json: &[u8]) -> Vec<u64> {
+        let list: Vec<Value> = serde_json::from_slice(json).expect("a list");
+        list.iter().map(|row| row["A"].as_u64().unwrap()).collect()
+    }
+
+    /// The elements with even numbers.
+    fn even(json: Bytes) -> Result<Bytes, Failure> {
+        let list: Vec<&RawValue> = serde_json::from_slice(&json).expect("a list");
+        let is_even = |row: &&&RawValue| {
+            let row: Value = serde_json::from_str(row.get()).unwrap();
+            row["A"].as_u64().unwrap() & 1 == 0
+        };
+        let kept: Vec<&str> = list.iter().filter(is_even).map(|row| row.get()).collect();
+        Ok(format!("[{}]", kept.join(",")).into())
+    }
+
+    /// A document was made in one go: one of many rows kept an executor from its heartbeats.
+    #[test]
+    fn others_run_between_two_slices_of_a_document() {
+        let run = || async {
+            let (turns, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+            let (counted, ends) = (Rc::clone(&turns), Rc::clone(&over));
+            let other = glommio::spawn_local(async move {
+                while !ends.get() {
+                    counted.set(counted.get() + 1);
+                    let_others_run().await;
+                }
+            });
+            let whole = list().whole().await.unwrap();
+            assert!(numbers(&whole).into_iter().eq(0..ENTRIES as u64));
+            let before = turns.get();
+            assert!(before >= ENTRIES / 4, "{before} turns");
+            let kept = list().through(even).unwrap().whole().await.unwrap();
+            assert!(turns.get() - before >= ENTRIES / 4);
+            assert!(
+                numbers(&kept)
+                    .into_iter()
+                    .eq((0..ENTRIES as u64).step_by(2))
+            );
+            // As it travels.
+            let (mut text, mut all) = (list(), Vec::new());
+            loop {
+                let (piece, more) = text.piece().await.unwrap();
+                assert!(piece.len() <= limits::REPLY_BYTES_MAX);
+                all.extend_from_slice(&piece);
+                if !more {
+                    break;
+                }
+                assert_eq!(piece.len(), limits::REPLY_BYTES_MAX);
+            }
+            assert!(all == whole);
+            over.set(true);
+            other.await;
+        };
+        LocalExecutorBuilder::new(Placement::Unbound)
+            .spawn(run)
+            .unwrap()
+            .join()
+            .unwrap();
+    }
+
+    #[test]
+    fn elements_are_found_wherever_a_text_is_cut() {
+        let rows = r#"[{"A":1,"B":"],[\\\""},{"A":2,"B":[1,{}]},{"A":3},{"A":4,"C":"\\"},{"A":5}]"#;
+        let kept = r#"[{"A":2,"B":[1,{}]},{"A":4,"C":"\\"}]"#;
+        let same = |json: Bytes| -> Result<Bytes, Failure> {
+            serde_json::from_slice::<&RawValue>(&json).expect("a document");
+            Ok(json)
+        };
+        let object = r#"{"a}":["x",","],"b":[]}"#;
+        for length in 1..rows.len() + 1 {
+            let through = |text: &str, change: fn(Bytes) -> Result<Bytes, Failure>| {
+                let mut parts = Parts::new(Bytes::new().into(), change);
+                let mut out = Vec::new();
+                for slice in text.as_bytes().chunks(length) {
+                    out.extend_from_slice(&parts.take(slice).unwrap());
+                }
+                String::from_utf8(out).unwrap()
+            };
+            assert_eq!(through(rows, even), kept, "{length}");
+            assert_eq!(through(r#"[{"A":1}]"#, even), "[]");
+            for text in [rows, object, "[]", "{}", "[1]"] {
+                assert_eq!(through(text, same), text, "{length}");
+            }
+        }
+    }
+}

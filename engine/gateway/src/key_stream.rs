@@ -1,0 +1,138 @@
+//! Where do the key names of an answer come from?
+//!
+//! From a cursor over this server's state, or all at once from the server that leads. There may be
+//! millions, so they are given a slice at a time, and between two slices others get their turn:
+//! made in one go they would keep an executor from its heartbeats.
+
+use std::vec;
+
+use bytes::Bytes;
+use curia_runtime::reactor::let_others_run;
+use curia_state::KvKeys;
+
+/// Names given at a time: bounds a slice's time well under half a millisecond, and of the longest
+/// keys so many fit a frame.
+const NAMES_PER_SLICE: usize = 512;
+
+/// Key names of an answer, at one point in time.
+#[derive(Debug)]
+pub struct KeyStream {
+    /// Those that were read already.
+    ready: vec::IntoIter<Bytes>,
+    /// A cursor over those that follow.
+    rest: Option<Box<KvKeys>>,
+    has_begun: bool,
+}
+
+impl From<Vec<Bytes>> for KeyStream {
+    fn from(names: Vec<Bytes>) -> Self {
+        Self {
+            ready: names.into_iter(),
+            rest: None,
+            has_begun: false,
+        }
+    }
+}
+
+impl From<KvKeys> for KeyStream {
+    fn from(keys: KvKeys) -> Self {
+        Self {
+            ready: Vec::new().into_iter(),
+            rest: Some(Box::new(keys)),
+            has_begun: false,
+        }
+    }
+}
+
+impl KeyStream {
+    /// The next names; `None` at the end.
+    pub async fn next(&mut self) -> Option<Vec<Bytes>> {
+        if self.ready.as_slice().is_empty() && self.rest.is_none() {
+            return None;
+        }
+        if std::mem::replace(&mut self.has_begun, true) {
+            let_others_run().await;
+        }
+        let mut names: Vec<Bytes> = self.ready.by_ref().take(NAMES_PER_SLICE).collect();
+        if names.is_empty()
+            && let Some(keys) = &mut self.rest
+            && !keys.next_keys(NAMES_PER_SLICE, &mut names)
+        {
+            self.rest = None;
+        }
+        (!names.is_empty()).then_some(names)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, rc::Rc};
+
+    use curia_state::{KvRow, Store, schema::Kvs};
+    use glommio::{LocalExecutorBuilder, Placement};
+    use wire::{Index, KvRowRef};
+
+    use super::*;
+
+    const SLICES: usize = 8;
+
+    fn keys(count: usize) -> KvKeys {
+        let mut store = Store::new();
+        let mut txn = store.begin();
+        for number in 0..count {
+            let key = format!("k/{number:06}");
+            let row = KvRowRef {
+                key: key.as_bytes(),
+                value: b"",
+                flags: 0,
+                create_index: Index(1),
+                modify_index: Index(1),
+                lock_index: 0,
+                session: b"",
+            };
+            txn.put::<Kvs>(KvRow::new(row, &mut Vec::new())).unwrap();
+        }
+        txn.commit();
+        store.kv_keys(b"k/", b"", b"", 0)
+    }
+
+    /// Found by reading. `?keys` collected and wrote all names in one go: some tenths of a second for a
+    /// million, in which the executor answered nobody and sent no heartbeat.
+    #[test]
+    fn others_run_between_two_slices_of_names() {
+        let run = || async {
+            let (turns, over) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+            let (counted, ends) = (Rc::clone(&turns), Rc::clone(&over));
+            let other = glommio::spawn_local(async move {
+                while !ends.get() {
+                    counted.set(counted.get() + 1);
+                    let_others_run().await;
+                }
+            });
+            let count = SLICES * NAMES_PER_SLICE;
+            let mut read = Vec::new();
+            let mut names = KeyStream::from(keys(count));
+            while let Some(some) = names.next().await {
+                assert!(some.len() <= NAMES_PER_SLICE);
+                read.extend(some);
+            }
+            assert!(read.len() == count && read.is_sorted());
+            let before = turns.get();
+            assert!(before >= SLICES / 2, "{before} turns");
+            let mut names = KeyStream::from(read);
+            let mut again = 0;
+            while let Some(some) = names.next().await {
+                again += some.len();
+            }
+            assert_eq!(again, count);
+            assert!(turns.get() - before >= SLICES / 2);
+            over.set(true);
+            other.await;
+        };
+        LocalExecutorBuilder::new(Placement::Unbound)
+            .spawn(run)
+            .unwrap()
+            .join()
+            .unwrap();
+    }
+}

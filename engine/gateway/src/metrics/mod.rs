@@ -1,0 +1,503 @@
+//! How often and how fast does this server do what it is asked for?
+//!
+//! Times and counts under Consul's names, of the server that was asked (Consul: of the leader, to
+//! which it was forwarded). Each executor writes to a block of its own, without a lock and without
+//! sharing a cache line; whoever reads adds the blocks up. Every [`INTERVAL`], one task of the first
+//! executor closes an interval, which is what `/v1/agent/metrics` tells, as Consul's in-memory sink
+//! does; Prometheus is told the totals, and the quantiles of that interval.
+
+mod histogram;
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant, SystemTime},
+};
+
+use glommio::timer::sleep;
+use histogram::BUCKETS;
+
+use crate::route_table::TIMED_ROUTES;
+
+/// Length of an interval. Consul's: the same.
+pub const INTERVAL: Duration = Duration::from_secs(10);
+
+/// What is timed, beside requests by their routes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timed {
+    /// A key was written or deleted.
+    KvsApply,
+    /// A transaction that writes.
+    TxnApply,
+    /// A transaction that reads.
+    TxnRead,
+    /// A session was created or destroyed.
+    SessionApply,
+    /// A session was renewed.
+    SessionRenew,
+    /// A node, service or check was registered.
+    CatalogRegister,
+    /// A node, service or check was deregistered.
+    CatalogDeregister,
+    /// As the leader: an entry, from its proposal until a quorum has it.
+    Commit,
+    /// As the leader: how long ago another server was heard of.
+    LastContact,
+    /// As the leader: a durable write of the log.
+    LeaderWrite,
+    /// As a follower: the same.
+    FollowerWrite,
+    /// A snapshot was written.
+    ImageWritten,
+    /// A snapshot was taken: the same, for a view of the state takes no time.
+    ImageTaken,
+}
+
+/// [`Timed`] by its number, with Consul's names.
+pub static TIMED: [&str; 13] = [
+    "consul.kvs.apply",
+    "consul.txn.apply",
+    "consul.txn.read",
+    "consul.session.apply",
+    "consul.session.renew",
+    "consul.catalog.register",
+    "consul.catalog.deregister",
+    "consul.raft.commitTime",
+    "consul.raft.leader.lastContact",
+    "consul.raft.leader.dispatchLog",
+    "consul.raft.rpc.appendEntries.storeLogs",
+    "consul.raft.snapshot.persist",
+    "consul.raft.snapshot.takeSnapshot",
+];
+
+/// Name of the times of requests, whose labels say which.
+const REQUESTS: &str = "consul.api.http";
+
+/// What is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counted {
+    /// A request to the API.
+    Request,
+    /// One that was answered with a status from 500.
+    RequestError,
+    /// A question to the state.
+    Query,
+    /// A connection to the server port.
+    Connection,
+    /// As the leader: an entry was proposed.
+    Proposal,
+    /// This server became the leader.
+    Leader,
+    /// It became a follower.
+    Follower,
+    /// It asked to be elected.
+    Candidate,
+    /// A request came too soon after others (`limits.request_limits`).
+    RateExceeded,
+    /// As a follower: it did not hear of its leader in time.
+    LeaderSilent,
+    /// As the leader: it gave up, since it heard of no quorum in time or its disk stood still.
+    GaveUp,
+}
+
+/// [`Counted`] by its number, with Consul's names.
+pub const COUNTED: [&str; 11] = [
+    "consul.rpc.request",
+    "consul.rpc.request_error",
+    "consul.rpc.query",
+    "consul.rpc.accept_conn",
+    "consul.raft.apply",
+    "consul.raft.state.leader",
+    "consul.raft.state.follower",
+    "consul.raft.state.candidate",
+    "consul.rpc.rate_limit.exceeded",
+    "consul.raft.transition.heartbeat_timeout",
+    "consul.raft.transition.leader_lease_timeout",
+];
+
+/// Times of one kind, together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Times {
+    /// How many.
+    pub count: u64,
+    /// Their sum, µs.
+    pub sum_us: u64,
+    /// The sum of their squares, µs²; may wrap.
+    pub squares_us2: u64,
+    /// The shortest, µs; 0 without any.
+    pub min_us: u64,
+    /// The longest, µs.
+    pub max_us: u64,
+    /// How many are in each bucket; may wrap.
+    spread: [u32; BUCKETS],
+}
+
+impl Default for Times {
+    fn default() -> Self {
+        Self {
+            count: 0,
+            sum_us: 0,
+            squares_us2: 0,
+            min_us: 0,
+            max_us: 0,
+            spread: [0; BUCKETS],
+        }
+    }
+}
+
+impl Times {
+    /// Takes away what there was before. Shortest and longest are of the running interval.
+    fn less(&mut self, before: &Self) {
+        self.count -= before.count;
+        self.sum_us -= before.sum_us;
+        self.squares_us2 = self.squares_us2.wrapping_sub(before.squares_us2);
+        for (now, before) in self.spread.iter_mut().zip(&before.spread) {
+            *now = now.wrapping_sub(*before);
+        }
+    }
+
+    /// Mean, ms.
+    pub fn mean_ms(&self) -> f64 {
+        match self.count {
+            0 => 0.0,
+            count => self.sum_us as f64 / count as f64 / 1e3,
+        }
+    }
+
+    /// Standard deviation of a sample, ms.
+    pub fn deviation_ms(&self) -> f64 {
+        if self.count < 2 {
+            return 0.0;
+        }
+        let (count, sum) = (self.count as f64, self.sum_us as f64);
+        let squares = self.squares_us2 as f64 - sum * sum / count;
+        (squares.max(0.0) / (count - 1.0)).sqrt() / 1e3
+    }
+
+    /// The time that this part of them did not take longer than, ms; none without any.
+    pub fn quantile_ms(&self, part: f64) -> Option<f64> {
+        let us = histogram::quantile(&self.spread, part)?;
+        Some(us.clamp(self.min_us, self.max_us.max(self.min_us)) as f64 / 1e3)
+    }
+}
+
+/// What times are of.
+#[derive(Clone, Copy, Debug)]
+pub struct Timer {
+    /// Consul's name.
+    pub name: &'static str,
+    /// Consul's labels `method` and `path`, of a request.
+    pub route: Option<(&'static str, &'static str)>,
+}
+
+/// All timers, in the order of [`Figures::times`].
+pub fn timers() -> impl Iterator<Item = Timer> {
+    let fixed = TIMED.iter().map(|name| Timer { name, route: None });
+    let routes = TIMED_ROUTES.names.iter();
+    let routes = routes.map(|(method, path)| Timer {
+        name: REQUESTS,
+        route: Some((*method, &**path)),
+    });
+    fixed.chain(routes)
+}
+
+/// Everything that was measured in some time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Figures {
+    /// By [`timers`].
+    pub times: Vec<Times>,
+    /// By [`Counted`].
+    pub counts: [u64; COUNTED.len()],
+}
+
+impl Default for Figures {
+    fn default() -> Self {
+        Self {
+            times: timers().map(|_| Times::default()).collect(),
+            counts: [0; COUNTED.len()],
+        }
+    }
+}
+
+impl Figures {
+    fn less(&mut self, before: &Self) {
+        for (now, before) in self.times.iter_mut().zip(&before.times) {
+            now.less(before);
+        }
+        for (now, before) in self.counts.iter_mut().zip(&before.counts) {
+            *now -= before;
+        }
+    }
+}
+
+/// The last whole interval.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Interval {
+    /// When it began.
+    pub begun: SystemTime,
+    /// What was measured in it.
+    pub figures: Figures,
+}
+
+/// One executor's part.
+#[derive(Debug)]
+struct Block {
+    /// By [`timers`].
+    times: Box<[Cells]>,
+    counts: Counts,
+}
+
+impl Default for Block {
+    fn default() -> Self {
+        Self {
+            times: timers().map(|_| Cells::default()).collect(),
+            counts: Counts::default(),
+        }
+    }
+}
+
+/// On cache lines of their own.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Counts([AtomicU64; COUNTED.len()]);
+
+/// On cache lines of their own.
+#[derive(Debug)]
+#[repr(align(128))]
+struct Cells {
+    count: AtomicU64,
+    sum_us: AtomicU64,
+    squares_us2: AtomicU64,
+    /// Of this interval; `u64::MAX - min`, so that 0 stands for none.
+    min_left_us: AtomicU64,
+    max_us: AtomicU64,
+    spread: [AtomicU32; BUCKETS],
+}
+
+impl Default for Cells {
+    fn default() -> Self {
+        Self {
+            count: AtomicU64::default(),
+            sum_us: AtomicU64::default(),
+            squares_us2: AtomicU64::default(),
+            min_left_us: AtomicU64::default(),
+            max_us: AtomicU64::default(),
+            spread: [const { AtomicU32::new(0) }; BUCKETS],
+        }
+    }
+}
+
+/// A number that one thread writes: no other may come between.
+fn add(cell: &AtomicU64, more: u64) {
+    cell.store(cell.load(Relaxed).wrapping_add(more), Relaxed);
+}
+
+/// What one executor writes to. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Meter {
+    meters: Arc<Meters>,
+    executor: usize,
+}
+
+impl Default for Meter {
+    fn default() -> Self {
+        Meters::new(1).of(0)
+    }
+}
+
+impl Meter {
+    /// Something was done; it had begun at `begun`.
+    pub fn time(&self, what: Timed, begun: Instant) {
+        self.add(what as usize, begun.elapsed(), 1);
+    }
+
+    /// So many things took so long each.
+    pub fn took(&self, what: Timed, each: Duration, count: u32) {
+        self.add(what as usize, each, count);
+    }
+
+    /// A request was answered, of the route with this place among [`TIMED_ROUTES`].
+    pub fn answered(&self, route: usize, took: Duration) {
+        self.add(TIMED.len() + route, took, 1);
+    }
+
+    fn add(&self, timer: usize, took: Duration, count: u32) {
+        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let cells = &self.block().times[timer];
+        let many = u64::from(count);
+        add(&cells.count, many);
+        add(&cells.sum_us, us.wrapping_mul(many));
+        add(&cells.squares_us2, us.wrapping_mul(us).wrapping_mul(many));
+        cells.min_left_us.fetch_max(u64::MAX - us, Relaxed);
+        cells.max_us.fetch_max(us, Relaxed);
+        let bucket = &cells.spread[histogram::bucket(us)];
+        bucket.store(bucket.load(Relaxed).wrapping_add(count), Relaxed);
+    }
+
+    /// Something is done from now on until what is given back is dropped.
+    pub fn begin(&self, what: Timed) -> Doing<'_> {
+        Doing {
+            meter: self,
+            what,
+            begun: Instant::now(),
+        }
+    }
+
+    /// Something has happened.
+    pub fn count(&self, what: Counted) {
+        self.count_many(what, 1);
+    }
+
+    /// Something has happened so often.
+    pub fn count_many(&self, what: Counted, count: u64) {
+        add(&self.block().counts.0[what as usize], count);
+    }
+
+    /// Those of the whole server.
+    pub fn meters(&self) -> &Arc<Meters> {
+        &self.meters
+    }
+
+    fn block(&self) -> &Block {
+        &self.meters.blocks[self.executor]
+    }
+}
+
+/// Something that is being done.
+#[must_use]
+pub struct Doing<'m> {
+    meter: &'m Meter,
+    what: Timed,
+    begun: Instant,
+}
+
+impl Drop for Doing<'_> {
+    fn drop(&mut self) {
+        self.meter.time(self.what, self.begun);
+    }
+}
+
+/// What a server measures.
+#[derive(Debug)]
+pub struct Meters {
+    blocks: Box<[Block]>,
+    last: Mutex<Interval>,
+}
+
+impl Meters {
+    /// Of a server with so many executors.
+    pub fn new(executors: u16) -> Arc<Self> {
+        Arc::new(Self {
+            blocks: (0..executors.max(1)).map(|_| Block::default()).collect(),
+            last: Mutex::new(Interval {
+                begun: SystemTime::now(),
+                figures: Figures::default(),
+            }),
+        })
+    }
+
+    /// What this executor writes to.
+    pub fn of(self: &Arc<Self>, executor: u16) -> Meter {
+        Meter {
+            meters: Arc::clone(self),
+            executor: usize::from(executor).min(self.blocks.len() - 1),
+        }
+    }
+
+    /// Everything since the start; shortest and longest are of the running interval.
+    pub fn totals(&self) -> Figures {
+        self.sum(|cell| cell.load(Relaxed))
+    }
+
+    /// The last whole interval.
+    pub fn last(&self) -> Interval {
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.clone()
+    }
+
+    fn sum(&self, bound: impl Fn(&AtomicU64) -> u64) -> Figures {
+        let mut figures = Figures::default();
+        for block in &self.blocks {
+            for (times, cells) in figures.times.iter_mut().zip(&block.times) {
+                times.count += cells.count.load(Relaxed);
+                times.sum_us += cells.sum_us.load(Relaxed);
+                times.squares_us2 =
+                    (times.squares_us2).wrapping_add(cells.squares_us2.load(Relaxed));
+                // As the cells hold it, until all were looked at.
+                times.min_us = times.min_us.max(bound(&cells.min_left_us));
+                times.max_us = times.max_us.max(bound(&cells.max_us));
+                for (count, cell) in times.spread.iter_mut().zip(&cells.spread) {
+                    *count = count.wrapping_add(cell.load(Relaxed));
+                }
+            }
+            for (count, cell) in figures.counts.iter_mut().zip(&block.counts.0) {
+                *count += cell.load(Relaxed);
+            }
+        }
+        for times in &mut figures.times {
+            times.min_us = match times.min_us {
+                0 => 0,
+                left => u64::MAX - left,
+            };
+        }
+        figures
+    }
+
+    /// Closes the interval that began at `begun`, where there was `before`; the totals now.
+    fn close(&self, begun: SystemTime, before: &Figures) -> Figures {
+        let now = self.sum(|cell| cell.swap(0, Relaxed));
+        let mut figures = now.clone();
+        figures.less(before);
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Interval { begun, figures };
+        now
+    }
+
+    /// Closes intervals for ever.
+    pub async fn run(self: Arc<Self>) {
+        let mut before = Figures::default();
+        loop {
+            let begun = SystemTime::now();
+            sleep(INTERVAL).await;
+            before = self.close(begun, &before);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ago(us: u64) -> Instant {
+        Instant::now() - Duration::from_micros(us)
+    }
+
+    #[test]
+    fn an_interval_holds_what_came_in_it_from_all_executors() {
+        let meters = Meters::new(2);
+        let (first, second) = (meters.of(0), meters.of(1));
+        first.time(Timed::KvsApply, ago(1_000));
+        second.time(Timed::KvsApply, ago(3_000));
+        second.count(Counted::Request);
+        let epoch = SystemTime::UNIX_EPOCH;
+        let before = meters.close(epoch, &Figures::default());
+        let times = meters.last().figures.times[Timed::KvsApply as usize].clone();
+        assert_eq!(times.count, 2);
+        assert!((1_000..3_000).contains(&times.min_us), "{times:?}");
+        assert!(times.max_us >= 3_000 && times.mean_ms() >= 2.0, "{times:?}");
+        assert!(times.deviation_ms() > 0.0);
+        assert_eq!(meters.last().figures.counts[..2], [1, 0]);
+        let median = times.quantile_ms(0.5).unwrap();
+        assert!((0.9..1.5).contains(&median), "{median}");
+        assert!(times.quantile_ms(0.99).unwrap() >= 2.8);
+        first.time(Timed::KvsApply, ago(9_000));
+        let now = meters.close(epoch, &before);
+        let times = meters.last().figures.times[Timed::KvsApply as usize].clone();
+        assert_eq!(times.count, 1);
+        assert!(times.min_us >= 9_000, "the shortest of before is gone");
+        assert_eq!(now.times[Timed::KvsApply as usize].count, 3);
+        meters.close(epoch, &now);
+        assert_eq!(meters.last().figures, Figures::default());
+    }
+}

@@ -1,0 +1,130 @@
+//! May what this server's agent has be seen or changed?
+//!
+//! What becomes a command is judged as one (`server::acl::commands`). What is registered with the agent
+//! is kept by it, and judged here, as its handler has read it: it takes the right to the service, or to
+//! the node for a check that is of no service.
+
+use curia_acl::{Access, Resource};
+use curia_gateway::{Gateway, auth::Principal};
+use curia_registry::request::{AgentReply, AgentRequest};
+use serde::Deserialize;
+use wire::Failure;
+
+use super::permissions::Permission;
+
+/// Refuses what a path shows to be without right. `node` is this server's.
+pub(crate) async fn check_path<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    need: &Permission<'_>,
+    node: &str,
+) -> Result<(), Failure> {
+    match need {
+        Permission::Of(resource, name, access) => {
+            principal.must(*resource, name.as_bytes(), *access)
+        }
+        Permission::OwnService(id, access) => match service(gateway, id).await {
+            Some(name) => principal.must(Resource::Service, name.as_bytes(), *access),
+            // There is no such service, as its handler says.
+            None => Ok(()),
+        },
+        Permission::OwnCheck(id) => check(gateway, principal, node, id).await,
+        Permission::Nothing
+        | Permission::Anyone
+        | Permission::Filter(_)
+        | Permission::Command
+        | Permission::Registration => Ok(()),
+    }
+}
+
+/// Refuses to register a service that its sender may not change.
+pub(crate) async fn check_service<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    name: &str,
+    id: &str,
+) -> Result<(), Failure> {
+    if principal.is_anyone() {
+        return Ok(());
+    }
+    principal.must(Resource::Service, name.as_bytes(), Access::Write)?;
+    // One that takes the place of another takes it from that other's owner.
+    match service(gateway, id).await {
+        Some(held) => principal.must(Resource::Service, held.as_bytes(), Access::Write),
+        None => Ok(()),
+    }
+}
+
+/// Refuses to register a service with checks that take the place of others which its sender may not change.
+pub(crate) async fn check_places<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    node: &str,
+    ids: impl Iterator<Item = &String>,
+) -> Result<(), Failure> {
+    if !principal.is_anyone() {
+        for id in ids.filter(|id| !id.is_empty()) {
+            check(gateway, principal, node, id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to register a check of what its sender may not change.
+pub(crate) async fn check_check<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    node: &str,
+    id: &str,
+    service_id: &str,
+) -> Result<(), Failure> {
+    if principal.is_anyone() {
+        return Ok(());
+    }
+    check(gateway, principal, node, id).await?;
+    if service_id.is_empty() {
+        return principal.must(Resource::Node, node.as_bytes(), Access::Write);
+    }
+    match service(gateway, service_id).await {
+        Some(name) => principal.must(Resource::Service, name.as_bytes(), Access::Write),
+        // Its handler says that there is no such service.
+        None => Ok(()),
+    }
+}
+
+/// The name of a service that the agent has under an id.
+async fn service<G: Gateway>(gateway: &G, id: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Held {
+        service: String,
+    }
+    let request = AgentRequest::Service {
+        id: id.to_owned(),
+        hash: String::new(),
+        wait_ms: 0,
+    };
+    let AgentReply::Document { json, .. } = gateway.agent(request).await else {
+        return None;
+    };
+    let held: Option<Held> = serde_json::from_slice(&json).ok();
+    held.map(|held| held.service)
+}
+
+/// Refuses a change to a check that the agent has: it takes the right to change its service, or the
+/// node if it is of none. One that is not there may be changed by anyone: nothing happens.
+async fn check<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    node: &str,
+    id: &str,
+) -> Result<(), Failure> {
+    let request = AgentRequest::CheckOwner { id: id.to_owned() };
+    match gateway.agent(request).await {
+        AgentReply::Owner(None) => Ok(()),
+        AgentReply::Owner(Some(name)) if !name.is_empty() => {
+            principal.must(Resource::Service, name.as_bytes(), Access::Write)
+        }
+        _ => principal.must(Resource::Node, node.as_bytes(), Access::Write),
+    }
+}

@@ -1,0 +1,330 @@
+//! What does a request need, as far as its path tells?
+//!
+//! One line for each endpoint, after Consul's documentation of it. What is not here is the
+//! operator's: an endpoint that somebody forgets to enter is shut, not open.
+//!
+//! Asked with the parts of the parsed [`Route`] that its handler gets, never with a path: a path can
+//! be spelt in many ways (`/v%31/…`), and one that is read twice can be read as two things. Of the
+//! other routes keys and transactions are judged by their handlers, key by key and operation by
+//! operation; `/` says "curia agent" to everyone; what names nothing says so to everyone.
+//!
+//! [`Route`]: super::super::path::Route
+
+use std::borrow::Cow;
+
+use curia_acl::{Access, Resource};
+use curia_gateway::{auth, auth::AclFilter};
+use http::Method;
+
+use crate::request::path::{Endpoint, Family};
+
+/// What a request needs.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Permission<'p> {
+    /// Nothing, or its handler asks by itself.
+    Nothing,
+    /// No right, but no token either that is none.
+    Anyone,
+    /// This.
+    Of(Resource, Cow<'p, str>, Access),
+    /// Nothing, but what may not be seen is left out of the answer.
+    Filter(AclFilter),
+    /// What the command takes that it becomes: it is judged before it is proposed.
+    Command,
+    /// The right to what is registered with the agent: its handler asks once it has read it.
+    Registration,
+    /// So much of this service, by its id, on this server's node.
+    OwnService(&'p str, Access),
+    /// To change what this check of this server's node is about.
+    OwnCheck(&'p str),
+}
+
+fn of_name<'p>(resource: Resource, name: &'p str, access: Access) -> Permission<'p> {
+    Permission::Of(resource, Cow::Borrowed(name), access)
+}
+
+/// What a request to a family of endpoints needs; `rest` is what follows the family's name, decoded,
+/// `node` this server's.
+pub(crate) fn of<'p>(
+    method: &Method,
+    family: Family,
+    rest: &'p str,
+    node: &'p str,
+) -> Permission<'p> {
+    // Answered with the names of the methods, and nothing else.
+    if *method == Method::OPTIONS {
+        return Permission::Nothing;
+    }
+    match family {
+        Family::Acl => acl(method, rest),
+        Family::Agent => agent(rest, node),
+        Family::Autopilot => of_name(Resource::Operator, "", by_method(method)),
+        Family::Catalog => catalog(rest),
+        Family::Config => config(method, rest),
+        Family::Coordinate => coordinate(rest),
+        Family::Event => event(rest),
+        Family::Health => health(rest),
+        Family::Query => query(method, rest),
+        Family::Session => session(rest),
+        // Who reads it has everybody's secrets.
+        Family::Snapshot => of_name(Resource::Acl, "", Access::Write),
+        Family::Usage => of_name(Resource::Operator, "", Access::Read),
+    }
+}
+
+/// What a request to an endpoint without a variable part needs.
+pub(crate) fn of_fixed(endpoint: Endpoint, node: &str) -> Permission<'_> {
+    match endpoint {
+        Endpoint::Reload => of_name(Resource::Agent, node, Access::Write),
+        Endpoint::StatusLeader | Endpoint::StatusPeers => Permission::Nothing,
+        Endpoint::RaftConfiguration => of_name(Resource::Operator, "", Access::Read),
+        Endpoint::RaftPeer => of_name(Resource::Operator, "", Access::Write),
+    }
+}
+
+fn unlisted() -> Permission<'static> {
+    of_name(Resource::Operator, "", Access::Write)
+}
+
+fn acl(method: &Method, rest: &str) -> Permission<'static> {
+    let (what, _) = rest.split_once('/').unwrap_or((rest, ""));
+    match what {
+        // One's own: to know its secret is the right.
+        "token" if rest == "token/self" => Permission::Nothing,
+        "tokens" | "token" | "policies" | "policy" | "roles" | "role" | "auth-methods"
+        | "binding-rules" => of_name(Resource::Acl, "", by_method(method)),
+        // It works once; the others say the same to everyone, and nothing of anyone.
+        "bootstrap" | "replication" | "login" | "logout" | "auth-method" | "binding-rule" => {
+            Permission::Nothing
+        }
+        _ => unlisted(),
+    }
+}
+
+fn by_method(method: &Method) -> Access {
+    match *method {
+        Method::GET => Access::Read,
+        _ => Access::Write,
+    }
+}
+
+fn agent<'p>(rest: &'p str, node: &'p str) -> Permission<'p> {
+    let (what, argument) = rest.split_once('/').unwrap_or((rest, ""));
+    match what {
+        "self" | "version" | "metrics" | "monitor" => of_name(Resource::Agent, node, Access::Read),
+        "host" => of_name(Resource::Operator, "", Access::Read),
+        "join" | "leave" | "token" => of_name(Resource::Agent, node, Access::Write),
+        "force-leave" => of_name(Resource::Operator, "", Access::Write),
+        "maintenance" => of_name(Resource::Node, node, Access::Write),
+        "members" => Permission::Filter(AclFilter::Members),
+        "services" => Permission::Filter(AclFilter::OwnServices),
+        "checks" => Permission::Filter(AclFilter::OwnChecks),
+        "health" => match argument.split_once('/') {
+            Some(("service", rest)) => match rest.split_once('/') {
+                Some(("name", name)) => of_name(Resource::Service, name, Access::Read),
+                Some(("id", id)) => Permission::OwnService(id, Access::Read),
+                _ => unlisted(),
+            },
+            _ => unlisted(),
+        },
+        "service" => match argument.split_once('/').unwrap_or((argument, "")) {
+            ("register", "") => Permission::Registration,
+            ("deregister" | "maintenance", id) => Permission::OwnService(id, Access::Write),
+            _ => Permission::Filter(AclFilter::OwnService),
+        },
+        "check" => match argument.split_once('/').unwrap_or((argument, "")) {
+            ("register", "") => Permission::Registration,
+            ("deregister" | "pass" | "warn" | "fail" | "update", id) => Permission::OwnCheck(id),
+            _ => unlisted(),
+        },
+        _ => unlisted(),
+    }
+}
+
+fn catalog(rest: &str) -> Permission<'_> {
+    let (what, _) = rest.split_once('/').unwrap_or((rest, ""));
+    match what {
+        "datacenters" => Permission::Nothing,
+        "register" | "deregister" => Permission::Command,
+        "nodes" => Permission::Filter(AclFilter::Nodes),
+        "services" => Permission::Filter(AclFilter::ServiceNames),
+        "service" | "connect" => Permission::Filter(AclFilter::ServiceRows),
+        "node" => Permission::Filter(AclFilter::NodeServices),
+        "node-services" => Permission::Filter(AclFilter::NodeServiceList),
+        _ => unlisted(),
+    }
+}
+
+fn health(rest: &str) -> Permission<'_> {
+    let (what, _) = rest.split_once('/').unwrap_or((rest, ""));
+    match what {
+        "node" | "checks" | "state" => Permission::Filter(AclFilter::Checks),
+        "service" | "connect" | "ingress" => Permission::Filter(AclFilter::CheckedServices),
+        _ => unlisted(),
+    }
+}
+
+fn session(rest: &str) -> Permission<'_> {
+    match rest.split_once('/').unwrap_or((rest, "")) {
+        ("create" | "destroy" | "renew", _) => Permission::Command,
+        ("info" | "list" | "node", _) => Permission::Filter(AclFilter::Sessions),
+        _ => unlisted(),
+    }
+}
+
+fn coordinate(rest: &str) -> Permission<'_> {
+    match rest.split_once('/').unwrap_or((rest, "")) {
+        ("datacenters", _) => Permission::Nothing,
+        ("nodes", _) => Permission::Filter(AclFilter::Nodes),
+        ("node", name) => of_name(Resource::Node, name, Access::Read),
+        ("update", _) => Permission::Command,
+        _ => unlisted(),
+    }
+}
+
+fn event(rest: &str) -> Permission<'_> {
+    match rest.split_once('/').unwrap_or((rest, "")) {
+        ("fire", name) => of_name(Resource::Event, name, Access::Write),
+        ("list", _) => Permission::Filter(AclFilter::Events),
+        _ => unlisted(),
+    }
+}
+
+fn query(method: &Method, rest: &str) -> Permission<'static> {
+    match (method, rest) {
+        (&Method::POST, "") => Permission::Command,
+        (&Method::PUT | &Method::DELETE, id) if !id.is_empty() => Permission::Command,
+        // What may be seen depends on the query that is found.
+        (&Method::GET, _) => Permission::Nothing,
+        _ => unlisted(),
+    }
+}
+
+fn config<'p>(method: &Method, rest: &'p str) -> Permission<'p> {
+    if rest.is_empty() {
+        return Permission::Command;
+    }
+    let (kind, name) = rest.split_once('/').unwrap_or((rest, ""));
+    match (method, name) {
+        (&Method::GET, "") => Permission::Filter(AclFilter::ConfigEntries),
+        (&Method::GET, name) => config_entry(kind, name, Access::Read),
+        (_, name) => config_entry(kind, name, Access::Write),
+    }
+}
+
+fn config_entry<'p>(kind: &str, name: &'p str, access: Access) -> Permission<'p> {
+    match auth::config_entry(kind, name, access) {
+        Some((resource, name)) => of_name(resource, name, access),
+        None => Permission::Anyone,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::super::request::{path, path::Route},
+        *,
+    };
+
+    /// What this path needs, by the route that it leads to.
+    fn need(method: Method, path: &str) -> Permission<'static> {
+        match path::parse(path) {
+            Route::Family(family, rest) => of(&method, family, rest.leak(), "n1"),
+            Route::Fixed(endpoint) => of_fixed(endpoint, "n1"),
+            other => panic!("{path} is {other:?}"),
+        }
+    }
+
+    #[test]
+    fn what_nobody_has_entered_is_the_operators() {
+        for path in [
+            "/v1/acl/made-up",
+            "/v1/agent/made-up",
+            "/v1/catalog/made-up",
+            "/v1/health/made-up",
+            "/v1/session/made-up",
+            "/v1/coordinate/made-up",
+            "/v1/event/made-up",
+            "/v1/agent/health/made-up",
+            "/v1/agent/check/made-up",
+        ] {
+            assert_eq!(need(Method::GET, path), unlisted(), "{path}");
+        }
+    }
+
+    #[test]
+    fn the_table_says_what_consul_documents() {
+        for (method, path, expected) in [
+            (Method::GET, "/v1/status/leader", Permission::Nothing),
+            (Method::GET, "/v1/acl/token/self", Permission::Nothing),
+            (
+                Method::GET,
+                "/v1/acl/token/x",
+                of_name(Resource::Acl, "", Access::Read),
+            ),
+            (
+                Method::PUT,
+                "/v1/acl/token",
+                of_name(Resource::Acl, "", Access::Write),
+            ),
+            (
+                Method::GET,
+                "/v1/agent/self",
+                of_name(Resource::Agent, "n1", Access::Read),
+            ),
+            (
+                Method::PUT,
+                "/v1/agent/reload",
+                of_name(Resource::Agent, "n1", Access::Write),
+            ),
+            (
+                Method::GET,
+                "/v1/agent/health/service/name/web",
+                of_name(Resource::Service, "web", Access::Read),
+            ),
+            (
+                Method::PUT,
+                "/v1/agent/service/deregister/web/1",
+                Permission::OwnService("web/1", Access::Write),
+            ),
+            (
+                Method::PUT,
+                "/v1/agent/check/pass/service:web",
+                Permission::OwnCheck("service:web"),
+            ),
+            (Method::PUT, "/v1/session/destroy/x", Permission::Command),
+            (
+                Method::GET,
+                "/v1/coordinate/node/n2",
+                of_name(Resource::Node, "n2", Access::Read),
+            ),
+            (
+                Method::PUT,
+                "/v1/event/fire/deploy",
+                of_name(Resource::Event, "deploy", Access::Write),
+            ),
+            (
+                Method::GET,
+                "/v1/operator/raft/configuration",
+                of_name(Resource::Operator, "", Access::Read),
+            ),
+            (
+                Method::DELETE,
+                "/v1/config/service-defaults/web",
+                of_name(Resource::Service, "web", Access::Write),
+            ),
+            (
+                Method::GET,
+                "/v1/config/proxy-defaults/global",
+                Permission::Anyone,
+            ),
+            (
+                Method::DELETE,
+                "/v1/config/proxy-defaults/global",
+                of_name(Resource::Mesh, "", Access::Write),
+            ),
+        ] {
+            assert_eq!(need(method, path), expected, "{path}");
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Which token did a request bring?
+
+use http::{HeaderMap, header};
+
+/// The token that a request brought: `?token=`, else `X-Consul-Token`, else a bearer's.
+pub(crate) fn brought<'a>(headers: &'a HeaderMap, param: Option<&'a str>) -> Option<&'a str> {
+    let given = |token: &&str| !token.is_empty();
+    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let bearer = || {
+        let value = header(header::AUTHORIZATION.as_str())?;
+        let (scheme, token) = value.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    };
+    param
+        .filter(given)
+        .or_else(|| header("x-consul-token").filter(given))
+        .or_else(|| bearer().filter(given))
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn tokens_are_taken_in_consuls_order() {
+        let headers = |pairs: &[(&'static str, &'static str)]| {
+            let pairs = pairs.iter().map(|(name, value)| {
+                let name = name.parse::<http::HeaderName>().unwrap();
+                (name, HeaderValue::from_static(value))
+            });
+            pairs.collect::<HeaderMap>()
+        };
+        let all = headers(&[("x-consul-token", "h"), ("authorization", "Bearer b")]);
+        let bearer = headers(&[("x-consul-token", ""), ("authorization", "BEARER  b ")]);
+        let basic = headers(&[("authorization", "Basic b")]);
+        for (headers, param, token) in [
+            (&all, Some("p"), Some("p")),
+            (&all, Some(""), Some("h")),
+            (&all, None, Some("h")),
+            (&bearer, None, Some("b")),
+            (&basic, None, None),
+        ] {
+            assert_eq!(brought(headers, param), token);
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! What does the log say of a request?
+//!
+//! One line when its answer has left, at debug level, as Consul's, with the status behind it. Tokens
+//! are hidden, wherever a client may have put them. Nothing is made while nobody reads that level.
+
+use std::time::Instant;
+
+use curia_syntax::durations::print_duration;
+use http::{Method, StatusCode, Uri, request::Parts};
+use percent_encoding::percent_decode_str;
+
+use super::socket::Connection;
+
+const TARGET: &str = "agent.http";
+const HIDDEN: &str = "<hidden>";
+
+/// Endpoints of Consul's first ACLs, whose paths end in a secret.
+const BEFORE_SECRETS: [&str; 5] = [
+    "/v1/acl/create/",
+    "/v1/acl/update/",
+    "/v1/acl/destroy/",
+    "/v1/acl/info/",
+    "/v1/acl/clone/",
+];
+
+/// The line of a request, written when it is dropped.
+pub(crate) struct AccessLogLine {
+    method: Method,
+    url: String,
+    from: String,
+    begun: Instant,
+    status: StatusCode,
+}
+
+impl AccessLogLine {
+    /// The line of a request that is answered with this status, if anybody reads it.
+    pub(crate) fn new(
+        parts: &Parts,
+        link: &Connection,
+        begun: Instant,
+        status: StatusCode,
+    ) -> Option<Box<Self>> {
+        log::log_enabled!(target: TARGET, log::Level::Debug).then(|| {
+            Box::new(Self {
+                method: parts.method.clone(),
+                url: shown(&parts.uri),
+                from: link.client(),
+                begun,
+                status,
+            })
+        })
+    }
+}
+
+impl Drop for AccessLogLine {
+    fn drop(&mut self) {
+        let Self {
+            method,
+            url,
+            from,
+            begun,
+            status,
+        } = self;
+        let micros = i64::try_from(begun.elapsed().as_micros()).unwrap_or(i64::MAX / 1000);
+        let latency = print_duration(micros * 1000);
+        let status = status.as_u16();
+        log::debug!(
+            target: TARGET,
+            "Request finished: method={method} url={url} from={from} latency={latency} status={status}"
+        );
+    }
+}
+
+/// A URL without the tokens in it.
+fn shown(uri: &Uri) -> String {
+    let path = percent_decode_str(uri.path()).decode_utf8_lossy();
+    let before = BEFORE_SECRETS
+        .iter()
+        .find(|before| path.starts_with(**before));
+    let mut shown = match before {
+        Some(before) => format!("{before}{HIDDEN}"),
+        None => uri.path().to_owned(),
+    };
+    let Some(query) = uri.query() else {
+        return shown;
+    };
+    for (at, pair) in query.split('&').enumerate() {
+        shown.push(if at == 0 { '?' } else { '&' });
+        let name = pair.split('=').next().unwrap_or_default();
+        match &*percent_decode_str(name).decode_utf8_lossy() {
+            "token" => shown.extend([name, "=", HIDDEN]),
+            _ => shown.push_str(pair),
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_are_hidden_wherever_they_are() {
+        for (url, expected) in [
+            ("/v1/kv/a", "/v1/kv/a"),
+            ("/v1/kv/a?", "/v1/kv/a?"),
+            ("/v1/kv/a?raw&flags=7", "/v1/kv/a?raw&flags=7"),
+            ("/v1/kv/a?token=s3cret&raw", "/v1/kv/a?token=<hidden>&raw"),
+            ("/v1/kv/a?x=1&token", "/v1/kv/a?x=1&token=<hidden>"),
+            ("/v1/kv/a?%74oken=s3cret", "/v1/kv/a?%74oken=<hidden>"),
+            ("/v1/acl/info/s3cret?dc=a", "/v1/acl/info/<hidden>?dc=a"),
+            ("/v1/acl/%69nfo/s3cret", "/v1/acl/info/<hidden>"),
+            ("/v1/acl/token/accessor", "/v1/acl/token/accessor"),
+        ] {
+            assert_eq!(shown(&url.parse().unwrap()), expected);
+        }
+    }
+}

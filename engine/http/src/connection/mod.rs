@@ -1,0 +1,9 @@
+//! Client connections: listeners, sockets, timeouts, admission and the access log.
+
+pub(crate) mod access_log;
+pub(crate) mod admission;
+pub(crate) mod listen;
+mod request_target;
+pub(crate) mod socket;
+pub(crate) mod timeouts;
+pub(crate) mod unix;

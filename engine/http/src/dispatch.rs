@@ -1,0 +1,126 @@
+//! Dispatches a request about records to the module of its endpoint family.
+
+use std::{cell::Cell, rc::Rc};
+
+use curia_gateway::{Gateway, route_table::ROUTES};
+use http::request::Parts;
+
+use crate::{
+    auth,
+    auth::{AclFilter, Filtered, Permission},
+    connection::{admission::Admitted, socket::Connection},
+    endpoints::{
+        agent, autopilot, catalog, config, coordinates, queries, sessions, snapshot, usage,
+    },
+    error::HttpError,
+    handler::{
+        call::{Call, Outcome, unknown},
+        context::Context,
+    },
+    request::{
+        body::Upload,
+        params,
+        params::{Decisive, Params},
+        path::Family,
+    },
+    response::reply::{Content, Reply, not_allowed},
+};
+
+/// Answers a request to a family of endpoints. `route`: what follows the family's name, and its place
+/// in [`ROUTES`].
+pub(crate) async fn answer<G: Gateway>(
+    context: &Context<G>,
+    link: &Rc<Connection>,
+    parts: &Parts,
+    body: &mut Upload,
+    admitted: &mut Option<Admitted>,
+    route: (Family, &str, Option<usize>),
+) -> Outcome<G> {
+    let (family, rest, served) = route;
+    let Some(served) = served else {
+        return Err(unknown());
+    };
+    if let Some(reply) = not_allowed(&parts.method, ROUTES[served].methods) {
+        return Ok(reply);
+    }
+    let acl_filtered = Cell::new(None);
+    let need = auth::need_of(&parts.method, family, rest, &context.info.node_name);
+    let mut call = Call {
+        need: need.clone(),
+        principal: None,
+        acl_filtered: &acl_filtered,
+        context,
+        parts,
+        params: asked_for(parts, family, rest, &context.info.datacenter)?.within(&context.limits()),
+        link,
+        body,
+        admitted,
+    };
+    call.check_path().await?;
+    // Each in a box of its own: a connection keeps room for its largest answer as long as it
+    // lives, and a waiter of one family should not pay for the needs of another.
+    let reply = match family {
+        Family::Acl => Box::pin(crate::endpoints::acl::answer(call, rest)).await,
+        Family::Agent => Box::pin(agent::answer(call, rest)).await,
+        Family::Autopilot => Box::pin(autopilot::answer(call, rest)).await,
+        Family::Catalog => Box::pin(catalog::answer(call, rest)).await,
+        Family::Coordinate => Box::pin(coordinates::answer(call, rest)).await,
+        Family::Event => Box::pin(agent::event(call, rest)).await,
+        Family::Health => Box::pin(catalog::health(call, rest)).await,
+        Family::Config => Box::pin(config::answer(call, rest)).await,
+        Family::Query => Box::pin(queries::answer(call, rest)).await,
+        Family::Session => Box::pin(sessions::answer(call, rest)).await,
+        Family::Snapshot => Box::pin(snapshot::answer(call)).await,
+        Family::Usage => Box::pin(usage::answer(call)).await,
+    };
+    match (acl_filtered.get(), need) {
+        (None, Permission::Filter(acl_filter)) if context.acl_resolver.is_some() => {
+            apply_acls_to_reply(context, parts, acl_filter, reply?).await
+        }
+        (told, _) => Ok(reply?.filtered(told == Some(true))),
+    }
+}
+
+/// What the query string asks of an endpoint. What is asked of this very server is answered whatever
+/// datacenter is named: Consul's client names its own in every request.
+fn asked_for<'p>(
+    parts: &'p Parts,
+    family: Family,
+    rest: &str,
+    datacenter: &str,
+) -> Result<Params<'p>, HttpError> {
+    let is_own = match family {
+        Family::Agent => true,
+        Family::Event => rest == "list",
+        Family::Catalog => rest == "datacenters",
+        _ => false,
+    };
+    let decisive: Decisive = match family {
+        Family::Agent => params::OF_AGENTS,
+        Family::Autopilot | Family::Config => params::OF_KEYS,
+        Family::Event => params::OF_EVENTS,
+        _ => &[],
+    };
+    Params::of(parts, (!is_own).then_some(datacenter), decisive)
+}
+
+/// Leaves out what may not be seen of an answer that did not come through a question, such as
+/// what an agent knows of itself.
+async fn apply_acls_to_reply<G: Gateway>(
+    context: &Context<G>,
+    parts: &Parts,
+    acl_filter: AclFilter,
+    mut reply: Reply<G::Rows>,
+) -> Outcome<G> {
+    let Content::Whole(body) = &reply.content else {
+        return Ok(reply);
+    };
+    if !matches!(body.first(), Some(b'[' | b'{')) {
+        return Ok(reply);
+    }
+    let params = Params::parse(parts.uri.query())?;
+    let principal = context.principal(parts, &params).await?;
+    let Filtered { json, filtered } = acl_filter.apply_acls(&principal, body.clone())?;
+    reply.content = Content::Whole(json);
+    Ok(reply.filtered(filtered && principal.is_told_of_filters()))
+}

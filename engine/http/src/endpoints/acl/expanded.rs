@@ -1,0 +1,82 @@
+//! `?expanded=true`: what does a token come to, with all its policies and roles written out?
+//!
+//! Consul's answer for whoever wonders why something is denied. Looked up one by one, as they are now:
+//! it is asked for by people. What service and node identities stand for is not written out.
+
+use curia_config::acl::DownPolicy;
+use curia_gateway::Gateway;
+use curia_query::AclQuery;
+use serde_json::{Map, Value};
+
+use crate::{error::HttpError, handler::call::Call, request::reads::ReadOptions};
+
+/// The token's document with what it links to.
+pub(crate) async fn token<G: Gateway>(
+    call: &mut Call<'_, G>,
+    asked: ReadOptions,
+    token: &[u8],
+) -> Result<Vec<u8>, HttpError> {
+    let asked = asked.at_once();
+    let mut token: Map<String, Value> = serde_json::from_slice(token).expect("it was just written");
+    let mut policies = linked(&token, "Policies");
+    let mut roles = Vec::new();
+    for id in linked(&token, "Roles") {
+        if let Some(role) = ask(call, asked, AclQuery::Role { id }).await? {
+            policies.extend(linked(&role, "Policies"));
+            roles.push(Value::Object(role));
+        }
+    }
+    policies.sort();
+    policies.dedup();
+    let mut expanded = Vec::new();
+    for id in policies {
+        expanded.extend(
+            ask(call, asked, AclQuery::Policy { id })
+                .await?
+                .map(Value::Object),
+        );
+    }
+    let info = &call.context.info;
+    let default = call
+        .context
+        .acl_resolver
+        .as_ref()
+        .map(|acl_resolver| acl_resolver.default_policy());
+    let down = match info.acl.down_policy {
+        DownPolicy::Allow => "allow",
+        DownPolicy::Deny => "deny",
+        DownPolicy::ExtendCache => "extend-cache",
+        DownPolicy::AsyncCache => "async-cache",
+    };
+    for (name, value) in [
+        ("ExpandedPolicies", Value::Array(expanded)),
+        ("ExpandedRoles", Value::Array(roles)),
+        ("NamespaceDefaultPolicyIDs", Value::Null),
+        ("NamespaceDefaultRoleIDs", Value::Null),
+        ("AgentACLDefaultPolicy", default.into()),
+        ("AgentACLDownPolicy", down.into()),
+        ("ResolvedByAgent", info.node_name.as_str().into()),
+    ] {
+        token.insert(name.to_owned(), value);
+    }
+    Ok(Value::Object(token).to_string().into_bytes())
+}
+
+/// Ids of what a document links to.
+fn linked(document: &Map<String, Value>, links: &str) -> Vec<String> {
+    let links = document.get(links).and_then(Value::as_array);
+    let ids = links
+        .into_iter()
+        .flatten()
+        .filter_map(|link| link["ID"].as_str());
+    ids.map(str::to_owned).collect()
+}
+
+async fn ask<G: Gateway>(
+    call: &mut Call<'_, G>,
+    asked: ReadOptions,
+    question: AclQuery,
+) -> Result<Option<Map<String, Value>>, HttpError> {
+    let (_, document) = call.ask(asked, question.into()).await?;
+    Ok(serde_json::from_slice(&document).unwrap_or_default())
+}

@@ -1,0 +1,520 @@
+//! `/v1/agent/metrics`: what is counted here, in Consul's shapes and under the operator's names.
+//!
+//! ```text
+//! gauges     as they are now               board, this executor's HTTP service, the process
+//! counters   of the last whole interval    meters       (Prometheus: totals)
+//! samples    the same, in ms               (Prometheus: totals, and quantiles of that interval)
+//!
+//! consul.<name>    telemetry.metrics_prefix in place of `consul`; gauges with the host's name behind
+//!                  it where Consul has it: with a sink (Prometheus's) and without disable_hostname
+//! curia.<name>     ours, always by this name
+//! ```
+//!
+//! `prefix_filter` is asked for the name without the host's: the longest prefix decides, and
+//! `filter_default` where none fits. `/v1/agent/metrics/stream` tells the same document as a line of
+//! JSON at once and then every interval, for as long as the client listens.
+//!
+//! Names of Consul's that mean nothing here (goroutines, garbage collection, gossip, BoltDB), or that
+//! nobody measures, are left out: a figure that is made up is worse than a gap in a dashboard.
+
+use std::{collections::BTreeMap, fmt::Write, fs, sync::Arc};
+
+use bytes::Bytes;
+use curia_config::options::TelemetryOptions;
+use curia_gateway::{
+    Gateway,
+    metrics::{COUNTED, Figures, INTERVAL, Interval, Meters, Timer, Times, timers},
+};
+use futures_lite::stream;
+use glommio::timer::sleep;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use serde::Serialize;
+
+use super::info;
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome},
+    response::{
+        json::Style,
+        reply::{Content, Reply},
+        sse::EventsBody,
+    },
+};
+
+const CONSUL: &str = "consul.";
+
+/// What is told of the spread of times, as Consul's sink for Prometheus.
+const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Gauge {
+    name: String,
+    value: f64,
+    labels: BTreeMap<String, String>,
+}
+
+/// A counter or a sample. Consul: `SampledValue`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Sampled {
+    name: String,
+    count: u64,
+    rate: f64,
+    sum: f64,
+    min: f64,
+    max: f64,
+    mean: f64,
+    stddev: f64,
+    labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Document {
+    timestamp: String,
+    gauges: Vec<Gauge>,
+    points: [(); 0],
+    counters: Vec<Sampled>,
+    samples: Vec<Sampled>,
+}
+
+/// Under which names what is shown.
+struct Names<'t> {
+    telemetry: &'t TelemetryOptions,
+    /// Empty for none.
+    host: String,
+}
+
+impl<'t> Names<'t> {
+    fn new(telemetry: &'t TelemetryOptions) -> Self {
+        let with_host =
+            !telemetry.prometheus_retention_time.is_zero() && !telemetry.disable_hostname;
+        let host = match with_host {
+            true => fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default(),
+            false => String::new(),
+        };
+        Self {
+            telemetry,
+            host: host.trim().to_owned(),
+        }
+    }
+
+    /// The name of something that is `name` in this code; `None` for what is not to be shown.
+    fn shown(&self, name: &str, is_gauge: bool) -> Option<String> {
+        let prefix = &self.telemetry.metrics_prefix;
+        let Some(rest) = name.strip_prefix(CONSUL) else {
+            return self.passes(name).then(|| name.to_owned());
+        };
+        let full = format!("{prefix}.{rest}");
+        if !self.passes(&full) {
+            return None;
+        }
+        Some(match (is_gauge, &*self.host) {
+            (false, _) | (_, "") => full,
+            (true, host) => format!("{prefix}.{host}.{rest}"),
+        })
+    }
+
+    fn passes(&self, name: &str) -> bool {
+        let fits = self.telemetry.prefix_filter.iter();
+        let fits = fits.filter(|(prefix, _)| name.starts_with(&**prefix));
+        let longest = fits.max_by_key(|(prefix, _)| prefix.len());
+        longest.map_or(self.telemetry.filter_default, |(_, shown)| *shown)
+    }
+
+    fn gauges(&self, gauges: &BTreeMap<String, f64>) -> Vec<Gauge> {
+        let shown = gauges.iter().filter_map(|(name, value)| {
+            // A gauge's label, if it has one, stands behind its name: `name;label=value`.
+            let (name, label) = name.split_once(';').unwrap_or((name, ""));
+            let label = label.split_once('=');
+            Some(Gauge {
+                name: self.shown(name, true)?,
+                value: *value,
+                labels: label
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .into_iter()
+                    .collect(),
+            })
+        });
+        shown.collect()
+    }
+
+    fn document(&self, gauges: &BTreeMap<String, f64>, last: &Interval) -> Document {
+        let begun = humantime::format_rfc3339_seconds(last.begun).to_string();
+        let counters = COUNTED.iter().zip(last.figures.counts);
+        let samples = timers().zip(&last.figures.times);
+        Document {
+            timestamp: begun.replace('T', " ").replace('Z', " +0000 UTC"),
+            gauges: self.gauges(gauges),
+            points: [],
+            counters: counters
+                .filter(|(_, count)| *count > 0)
+                .filter_map(|(name, count)| Some(counter(self.shown(name, false)?, count)))
+                .collect(),
+            samples: samples
+                .filter(|(_, times)| times.count > 0)
+                .filter_map(|(timer, times)| {
+                    let name = self.shown(timer.name, false)?;
+                    Some(sample(name, &timer, times))
+                })
+                .collect(),
+        }
+    }
+
+    /// Everything as Prometheus's text, version 0.0.4.
+    fn prometheus(
+        &self,
+        gauges: &BTreeMap<String, f64>,
+        totals: &Figures,
+        last: &Figures,
+    ) -> String {
+        let mut text = String::with_capacity(gauges.len() * 96);
+        // Writing into memory does not fail.
+        let mut before = String::new();
+        let mut say = |name: &str, kind: &str, lines: &[(&str, String)]| {
+            let name = underscored(name);
+            if name != before {
+                let _ = writeln!(text, "# HELP {name} {name}\n# TYPE {name} {kind}");
+            }
+            for (suffix, value) in lines {
+                let _ = writeln!(text, "{name}{suffix} {value}");
+            }
+            before = name;
+        };
+        for gauge in self.gauges(gauges) {
+            let labels = gauge.labels.iter();
+            let labels: String = labels
+                .map(|(name, of)| format!("{{{name}=\"{of}\"}}"))
+                .collect();
+            say(&gauge.name, "gauge", &[(&labels, gauge.value.to_string())]);
+        }
+        for (name, count) in COUNTED.iter().zip(totals.counts) {
+            if let Some(name) = self.shown(name, false) {
+                say(&name, "counter", &[("", count.to_string())]);
+            }
+        }
+        for (timer, (times, last)) in timers().zip(totals.times.iter().zip(&last.times)) {
+            // A route is there once somebody has asked for it.
+            let is_there = timer.route.is_none() || times.count > 0;
+            if let Some(name) = self.shown(timer.name, false).filter(|_| is_there) {
+                let lines = summary(&timer, times, last);
+                let lines = lines
+                    .iter()
+                    .map(|(suffix, value)| (&**suffix, value.clone()));
+                say(&name, "summary", &lines.collect::<Vec<_>>());
+            }
+        }
+        text
+    }
+}
+
+/// What follows a summary's name on each of its lines, and its values.
+fn summary(timer: &Timer, times: &Times, last: &Times) -> Vec<(String, String)> {
+    let route = timer
+        .route
+        .map(|(method, path)| format!("method=\"{method}\",path=\"{path}\""));
+    let (labels, before) = match &route {
+        Some(route) => (format!("{{{route}}}"), format!("{route},")),
+        None => (String::new(), String::new()),
+    };
+    let mut lines: Vec<_> = QUANTILES
+        .iter()
+        .map(|part| {
+            // Of nothing there is no quantile, which Prometheus knows as a number that is none.
+            let ms = last.quantile_ms(*part).unwrap_or(f64::NAN);
+            (format!("{{{before}quantile=\"{part}\"}}"), ms.to_string())
+        })
+        .collect();
+    let sum_ms = times.sum_us as f64 / 1e3;
+    lines.push((format!("_sum{labels}"), sum_ms.to_string()));
+    lines.push((format!("_count{labels}"), times.count.to_string()));
+    lines
+}
+
+fn counter(name: String, count: u64) -> Sampled {
+    Sampled {
+        name,
+        count,
+        rate: count as f64 / INTERVAL.as_secs_f64(),
+        sum: count as f64,
+        min: 1.0,
+        max: 1.0,
+        mean: 1.0,
+        stddev: 0.0,
+        labels: BTreeMap::new(),
+    }
+}
+
+fn sample(name: String, timer: &Timer, times: &Times) -> Sampled {
+    let sum_ms = times.sum_us as f64 / 1e3;
+    Sampled {
+        name,
+        count: times.count,
+        rate: sum_ms / INTERVAL.as_secs_f64(),
+        sum: sum_ms,
+        min: times.min_us as f64 / 1e3,
+        max: times.max_us as f64 / 1e3,
+        mean: times.mean_ms(),
+        stddev: times.deviation_ms(),
+        labels: match timer.route {
+            None => BTreeMap::new(),
+            Some((method, path)) => [("method", method), ("path", path)]
+                .map(|(label, value)| (label.to_owned(), value.to_owned()))
+                .into(),
+        },
+    }
+}
+
+fn underscored(name: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    name.chars().map(plain).collect()
+}
+
+/// What the kernel says of this process's memory, bytes: what it allocated and uses, and all of it.
+fn memory() -> [(&'static str, f64); 2] {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let bytes = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name));
+        let kib = line.and_then(|line| line.split_whitespace().next());
+        kib.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) as f64 * 1024.0
+    };
+    [
+        ("consul.runtime.alloc_bytes", bytes("RssAnon:")),
+        ("consul.runtime.sys_bytes", bytes("VmRSS:")),
+    ]
+}
+
+/// What Prometheus's client libraries say of every process, by the names that they give it.
+fn process() -> String {
+    // Clock ticks of the kernel's accounting, which are these on every Linux.
+    const TICKS_PER_S: f64 = 100.0;
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let stat = read("/proc/self/stat");
+    // The name in brackets may hold anything; its fields follow the last one.
+    let fields = stat.rsplit(')').next().unwrap_or_default();
+    let fields: Vec<f64> = fields
+        .split_whitespace()
+        .map(|n| n.parse().unwrap_or(0.0))
+        .collect();
+    // Counted from the third field, as proc(5) numbers them.
+    let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0.0);
+    let booted_s = read("/proc/stat")
+        .lines()
+        .find_map(|line| line.strip_prefix("btime "))
+        .and_then(|seconds| seconds.trim().parse::<f64>().ok())
+        .unwrap_or(0.0);
+    let descriptors = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as f64;
+    let cpu_s = (field(14) + field(15)) / TICKS_PER_S;
+    let mut text = String::new();
+    for (name, kind, value) in [
+        ("process_cpu_seconds_total", "counter", cpu_s),
+        ("process_open_fds", "gauge", descriptors),
+        ("process_resident_memory_bytes", "gauge", memory()[1].1),
+        (
+            "process_start_time_seconds",
+            "gauge",
+            booted_s + field(22) / TICKS_PER_S,
+        ),
+        ("process_virtual_memory_bytes", "gauge", field(23)),
+    ] {
+        // Writing into memory does not fail.
+        let _ = writeln!(
+            text,
+            "# HELP {name} {name}\n# TYPE {name} {kind}\n{name} {value}"
+        );
+    }
+    text
+}
+
+/// Whether `Accept` names a format of Prometheus; the version is Consul's misprint.
+fn wants_open_metrics(headers: &HeaderMap) -> bool {
+    let accept = headers.get(header::ACCEPT);
+    let accept = accept.and_then(|value| value.to_str().ok()).unwrap_or("");
+    accept.split(',').any(|kind| {
+        let mut parts = kind.split(';').map(str::trim);
+        let name = parts.next().unwrap_or("").to_lowercase();
+        name == "application/openmetrics-text"
+            || name == "text/plain" && parts.next() == Some("version=0.4.0")
+    })
+}
+
+/// `/v1/agent/metrics`.
+pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
+    let context = call.context;
+    let source = Source::of(call);
+    let names = Names::new(&source.telemetry);
+    if call.params.get("format") != Some("prometheus") && !wants_open_metrics(&call.parts.headers) {
+        let document = names.document(&source.gauges(context.metrics()), &source.meters.last());
+        let document = info::document(&document, context.style(call.params.pretty));
+        return Ok(Reply::json(Content::Whole(document)));
+    }
+    if source.telemetry.prometheus_retention_time.is_zero() {
+        return Err(HttpError::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "Prometheus is not enabled since its retention time is not positive",
+        ));
+    }
+    let (totals, last) = (source.meters.totals(), source.meters.last());
+    let gauges = source.gauges(context.metrics());
+    let text = names.prometheus(&gauges, &totals, &last.figures) + &process();
+    let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    let reply = Reply::new(StatusCode::OK, Content::Whole(text.into()));
+    Ok(reply.header(header::CONTENT_TYPE, kind))
+}
+
+/// `/v1/agent/metrics/stream`.
+pub(crate) fn streamed<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    call.admit_watch()?;
+    let source = Source::of(&call);
+    let told = (source, call.lifeline(), false);
+    let body = stream::unfold(told, |(source, life, begun)| async move {
+        if begun {
+            life.until(sleep(INTERVAL)).await?;
+        }
+        let line = source.line();
+        Some((Ok(line), (source, life, true)))
+    });
+    let body = Content::Events(EventsBody::of(body));
+    let no_store = HeaderValue::from_static("no-store");
+    Ok(Reply::json(body).header(header::CACHE_CONTROL, no_store))
+}
+
+/// Where figures come from.
+struct Source<G> {
+    gateway: G,
+    telemetry: TelemetryOptions,
+    meters: Arc<Meters>,
+}
+
+impl<G: Gateway> Source<G> {
+    fn of(call: &Call<'_, G>) -> Self {
+        let context = call.context;
+        Self {
+            gateway: context.gateway.clone(),
+            telemetry: context.telemetry.borrow().clone(),
+            meters: Arc::clone(context.meter.meters()),
+        }
+    }
+
+    fn gauges(&self, own: Vec<(&'static str, f64)>) -> BTreeMap<String, f64> {
+        let mut gauges = self.gateway.metrics();
+        for (name, value) in own.into_iter().chain(memory()) {
+            gauges.entry(name.to_string()).or_insert(value);
+        }
+        gauges
+    }
+
+    /// One line of a stream.
+    fn line(&self) -> Bytes {
+        let names = Names::new(&self.telemetry);
+        let document = names.document(&self.gauges(Vec::new()), &self.meters.last());
+        let mut line = info::document(&document, Style::Compact).to_vec();
+        line.push(b'\n');
+        line.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use curia_gateway::metrics::{Meter, Timed};
+
+    use super::*;
+
+    fn names(telemetry: &TelemetryOptions) -> Names<'_> {
+        Names {
+            telemetry,
+            host: "h1".to_owned(),
+        }
+    }
+
+    #[test]
+    fn names_are_the_operators() {
+        let telemetry = TelemetryOptions {
+            metrics_prefix: "acme".into(),
+            ..TelemetryOptions::default()
+        };
+        let shown = |name, is_gauge| names(&telemetry).shown(name, is_gauge).unwrap();
+        assert_eq!(
+            shown("consul.server.isLeader", true),
+            "acme.h1.server.isLeader"
+        );
+        assert_eq!(shown("consul.kvs.apply", false), "acme.kvs.apply");
+        assert_eq!(shown("curia.log.batches", true), "curia.log.batches");
+    }
+
+    #[test]
+    fn the_hosts_name_is_there_with_a_sink_only() {
+        let mut telemetry = TelemetryOptions::default();
+        assert_eq!(Names::new(&telemetry).host, "");
+        telemetry.prometheus_retention_time = Duration::from_secs(60);
+        assert_ne!(Names::new(&telemetry).host, "");
+        telemetry.disable_hostname = true;
+        assert_eq!(Names::new(&telemetry).host, "");
+    }
+
+    #[test]
+    fn the_longest_prefix_decides() {
+        let telemetry = TelemetryOptions {
+            filter_default: false,
+            prefix_filter: vec![
+                ("consul.raft".into(), true),
+                ("consul.raft.wal".into(), false),
+            ],
+            ..TelemetryOptions::default()
+        };
+        let shown = |name| names(&telemetry).shown(name, false).is_some();
+        assert!(shown("consul.raft.last_index"));
+        assert!(!shown("consul.raft.wal.log_appends"));
+        assert!(!shown("consul.kvs.apply") && !shown("curia.log.batches"));
+    }
+
+    #[test]
+    fn figures_have_consuls_shapes() {
+        let telemetry = TelemetryOptions::default();
+        let meter = Meter::default();
+        for ms in [1, 3] {
+            meter.took(Timed::KvsApply, Duration::from_millis(ms), 1);
+            meter.answered(0, Duration::from_millis(ms));
+        }
+        let mut figures = meter.meters().totals();
+        figures.counts[0] = 5;
+        let last = Interval {
+            begun: SystemTime::UNIX_EPOCH,
+            figures: figures.clone(),
+        };
+        let gauges = [("consul.server.isLeader".to_owned(), 1.0)].into();
+        let document = names(&telemetry).document(&gauges, &last);
+        let document = serde_json::to_value(&document).unwrap();
+        assert_eq!(document["Timestamp"], "1970-01-01 00:00:00 +0000 UTC");
+        assert_eq!(
+            document["Samples"][0],
+            serde_json::json!({
+                "Name": "consul.kvs.apply", "Count": 2, "Rate": 0.4, "Sum": 4.0, "Min": 1.0,
+                "Max": 3.0, "Mean": 2.0, "Stddev": 2f64.sqrt(), "Labels": {},
+            })
+        );
+        let request = &document["Samples"][1];
+        assert_eq!(request["Name"], "consul.api.http");
+        assert_eq!(
+            request["Labels"],
+            serde_json::json!({"method": "GET", "path": ""})
+        );
+        assert_eq!(document["Counters"][0]["Name"], "consul.rpc.request");
+        assert_eq!(document["Counters"][0]["Rate"], 0.5);
+        let text = names(&telemetry).prometheus(&gauges, &figures, &figures);
+        for line in [
+            "# TYPE consul_h1_server_isLeader gauge\nconsul_h1_server_isLeader 1\n",
+            "# TYPE consul_rpc_request counter\nconsul_rpc_request 5\n",
+            "# TYPE consul_kvs_apply summary\nconsul_kvs_apply{quantile=\"0.5\"} 1",
+            "consul_kvs_apply{quantile=\"0.99\"} 2.944\nconsul_kvs_apply_sum 4\nconsul_kvs_apply_count 2\n",
+            "consul_txn_apply{quantile=\"0.9\"} NaN\n",
+            "consul_api_http{method=\"GET\",path=\"\",quantile=\"0.99\"} 2.944\n",
+            "consul_api_http_count{method=\"GET\",path=\"\"} 2\n",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
+    }
+}

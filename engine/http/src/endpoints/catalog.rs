@@ -1,0 +1,541 @@
+//! `/v1/catalog/…` and `/v1/health/…`: how is the catalog written, and how is it asked?
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use curia_fsm::{
+    catalog,
+    catalog::{DeregisterRequest, RegisterRequest},
+    records::RecordOp,
+};
+use curia_gateway::Gateway;
+use curia_query::{
+    CatalogQuery, RecordQuery,
+    catalog::{About, Instances, Narrow},
+    service_fields,
+};
+use curia_state::records::{Check, JsonText, Service, ServiceAddress, Weights};
+use curia_syntax::go_compat::quote;
+use http::Method;
+use serde::{
+    Deserialize, Deserializer,
+    de::{Error as _, IgnoredAny},
+};
+use serde_json::Value;
+
+use crate::{
+    auth,
+    error::HttpError,
+    handler::{
+        cached,
+        cached::Cache,
+        call::{Call, Outcome},
+    },
+    request::{lenient_json, lenient_json::LenientObject, reads::ReadOptions},
+    response::reply::{Content, Reply},
+};
+
+/// `/v1/catalog/<rest>`.
+pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
+    let allowed = match (name, argument) {
+        ("register" | "deregister", "") => Method::PUT,
+        ("datacenters" | "nodes" | "services", "")
+        | ("service" | "connect" | "node" | "node-services", _) => Method::GET,
+        _ => return call.unknown(),
+    };
+    if let Some(reply) = call.unless(&[allowed]) {
+        return Ok(reply);
+    }
+    let about = match name {
+        "register" => return register(call).await,
+        "deregister" => return deregister(call).await,
+        "datacenters" => return datacenters(&call),
+        "nodes" => About::Nodes,
+        "services" => About::Services,
+        "node" => About::Node {
+            node: named(argument, "Missing node name")?,
+        },
+        "node-services" => About::NodeServices {
+            node: named(argument, "Missing node name")?,
+        },
+        _ => About::Service(Instances {
+            service: named(argument, "Missing service name")?,
+            connect: name == "connect",
+            tags: tags(&call),
+            passing: false,
+        }),
+    };
+    ask(call, about).await
+}
+
+/// `/v1/health/<rest>`.
+pub(crate) async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
+    if !["node", "checks", "state", "service", "connect"].contains(&name) {
+        return call.unknown();
+    }
+    if let Some(reply) = call.unless(&[Method::GET]) {
+        return Ok(reply);
+    }
+    let about = match name {
+        "node" => About::ChecksOfNode {
+            node: named(argument, "Missing node name")?,
+        },
+        "checks" => About::ChecksOfService {
+            service: named(argument, "Missing service name")?,
+        },
+        "state" => About::ChecksInState {
+            status: named(argument, "Missing check state")?,
+        },
+        _ => About::Health(Instances {
+            service: named(argument, "Missing service name")?,
+            connect: name == "connect",
+            tags: tags(&call),
+            passing: passing(&call)?,
+        }),
+    };
+    ask(call, about).await
+}
+
+fn named(argument: &str, missing: &'static str) -> Result<String, HttpError> {
+    match argument {
+        "" => Err(HttpError::bad(missing)),
+        given => Ok(given.to_owned()),
+    }
+}
+
+fn tags<G: Gateway>(call: &Call<'_, G>) -> Vec<String> {
+    call.params.all("tag").map(str::to_owned).collect()
+}
+
+/// `?passing`, which may have a value that Go takes for true or false.
+fn passing<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
+    match call.params.get("passing") {
+        None | Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
+        Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
+        Some(_) => Err(HttpError::bad("Invalid value for ?passing")),
+    }
+}
+
+async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
+    let params = &call.params;
+    let near = match params.get("near").unwrap_or_default() {
+        "_agent" => &call.context.info.node_name,
+        node => node,
+    };
+    let pairs = params.all("node-meta").map(|pair| {
+        let (key, value) = pair.split_once(':').unwrap_or((pair, ""));
+        (key.to_owned(), value.to_owned())
+    });
+    let narrow = Narrow {
+        filter: params.get("filter").unwrap_or_default().to_owned(),
+        node_meta: pairs.collect(),
+        near: near.to_owned(),
+    };
+    let question = CatalogQuery { about, narrow };
+    question
+        .check()
+        .map_err(|error| HttpError::internal(error.to_string()))?;
+    let principal = call.principal().await?;
+    // Whether something was left out would tell of hidden rows that the filter selects.
+    let told = auth::selects_among_hidden(&principal, &question) && principal.is_told_of_filters();
+    // No other cluster is known here, so there is nothing of it.
+    let is_of_another = !call.params.get("peer").unwrap_or_default().is_empty();
+    let nothing = match &question.about {
+        About::Services => "{}",
+        About::Node { .. } => "null",
+        About::NodeServices { .. } => r#"{"Node":null,"Services":[]}"#,
+        _ => "[]",
+    };
+    let asked = ReadOptions::parse(&call.params)?;
+    let is_cached = call.params.cached && has_cache(&question.about);
+    let question = RecordQuery::Catalog(question);
+    let (meta, mut text, asked, cache) = match is_cached {
+        true => Box::pin(cached::ask(&mut call, asked, question)).await?,
+        false => {
+            let (meta, text) = call.ask_list(asked, question).await?;
+            (meta, text, asked, Cache::Unasked)
+        }
+    };
+    if is_of_another {
+        text = Bytes::from(nothing).into();
+    }
+    let reply = Reply::json(call.content(text).await?);
+    let reply = reply.meta(meta).level(asked.mode()).filtered(told);
+    Ok(cache.told(reply))
+}
+
+/// Whether Consul's agents keep the answer to a question.
+fn has_cache(about: &About) -> bool {
+    matches!(
+        about,
+        About::Services | About::Service(_) | About::Health(_)
+    )
+}
+
+fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
+    let document = serde_json::json!([call.context.info.datacenter]).to_string();
+    let document = call.styled(Bytes::from(document));
+    let cache = match call.params.cached {
+        true => Cache::Hit { age_ms: 0 },
+        false => Cache::Unasked,
+    };
+    Ok(cache.told(Reply::json(Content::Whole(document))))
+}
+
+async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let LenientObject(body) = call.json::<LenientObject<RegisterBody>>().await?;
+    let mut request = body.request();
+    datacenter(&call, &mut request.datacenter)?;
+    catalog::check(&request).map_err(HttpError::internal)?;
+    commit(call, RecordOp::Register(request)).await
+}
+
+async fn deregister<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let LenientObject(mut body) = call.json::<LenientObject<DeregisterBody>>().await?;
+    datacenter(&call, &mut body.datacenter)?;
+    if body.node.is_empty() {
+        return Err(HttpError::internal("Must provide node"));
+    }
+    if !body.peername.is_empty() {
+        let peer = quote(&body.peername);
+        return Err(HttpError::bad(format!("There is no peer {peer}")));
+    }
+    let request = DeregisterRequest {
+        node: body.node,
+        service_id: body.serviceid,
+        check_id: body.checkid,
+    };
+    commit(call, RecordOp::Deregister(request)).await
+}
+
+async fn commit<G: Gateway>(mut call: Call<'_, G>, op: RecordOp) -> Outcome<G> {
+    let written = call.write(&op, "").await?;
+    let style = call.context.style(call.params.pretty);
+    Ok(Reply::written(written.ok, written.index.0, style))
+}
+
+/// The datacenter that a body names must be ours, and is if it names none.
+fn datacenter<G: Gateway>(call: &Call<'_, G>, named: &mut String) -> Result<(), HttpError> {
+    let ours = &call.context.info.datacenter;
+    if named.is_empty() {
+        named.clone_from(ours);
+    }
+    match named == ours {
+        true => Ok(()),
+        false => Err(HttpError::internal("No path to datacenter")),
+    }
+}
+
+/// What is not known is refused, as in Consul: without a service or a check the whole node goes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default, deny_unknown_fields)]
+pub(crate) struct DeregisterBody {
+    datacenter: String,
+    pub(crate) node: String,
+    pub(crate) serviceid: String,
+    pub(crate) checkid: String,
+    peername: String,
+    // What clients also say, and what decides nothing here.
+    #[serde(rename = "address")]
+    _address: IgnoredAny,
+    #[serde(rename = "namespace")]
+    _namespace: IgnoredAny,
+    #[serde(rename = "partition")]
+    _partition: IgnoredAny,
+    #[serde(rename = "token")]
+    _token: IgnoredAny,
+    #[serde(rename = "writerequest")]
+    _write_request: IgnoredAny,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+pub(crate) struct RegisterBody {
+    datacenter: String,
+    id: String,
+    node: String,
+    address: String,
+    #[serde(deserialize_with = "lenient_json::map")]
+    taggedaddresses: BTreeMap<String, String>,
+    #[serde(deserialize_with = "lenient_json::map")]
+    nodemeta: BTreeMap<String, String>,
+    service: Option<LenientObject<ServiceBody>>,
+    check: Option<LenientObject<CheckBody>>,
+    checks: Vec<LenientObject<CheckBody>>,
+    skipnodeupdate: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+pub(crate) struct ServiceBody {
+    id: String,
+    service: String,
+    kind: String,
+    #[serde(deserialize_with = "lenient_json::list")]
+    tags: Vec<String>,
+    address: String,
+    #[serde(deserialize_with = "lenient_json::map")]
+    taggedaddresses: BTreeMap<String, LenientObject<AddressBody>>,
+    #[serde(deserialize_with = "lenient_json::map")]
+    meta: BTreeMap<String, String>,
+    port: u32,
+    socketpath: String,
+    weights: Option<LenientObject<WeightsBody>>,
+    enabletagoverride: bool,
+    #[serde(deserialize_with = "proxy")]
+    proxy: Option<Value>,
+    #[serde(deserialize_with = "connect")]
+    connect: Option<Value>,
+    /// What a cas expects.
+    modifyindex: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct AddressBody {
+    address: String,
+    port: u32,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct WeightsBody {
+    passing: u64,
+    warning: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+pub(crate) struct CheckBody {
+    node: String,
+    checkid: String,
+    name: String,
+    status: String,
+    notes: String,
+    output: String,
+    serviceid: String,
+    #[serde(rename = "type")]
+    kind: String,
+    interval: String,
+    timeout: String,
+    exposedport: u32,
+    #[serde(deserialize_with = "definition")]
+    definition: Option<Value>,
+    /// What a cas expects.
+    modifyindex: u64,
+}
+
+fn proxy<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
+    part(deserializer, service_fields::proxy)
+}
+
+fn connect<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
+    part(deserializer, service_fields::connect)
+}
+
+fn definition<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
+    part(deserializer, service_fields::definition)
+}
+
+/// A part that is kept as JSON; `None` for one that says nothing.
+fn part<'de, D: Deserializer<'de>>(
+    deserializer: D,
+    read: fn(&Value) -> Result<Value, String>,
+) -> Result<Option<Value>, D::Error> {
+    let given = Option::<Value>::deserialize(deserializer)?;
+    let part = given.as_ref().map(read).transpose();
+    let part = part.map_err(D::Error::custom)?;
+    Ok(part.filter(|part| part.as_object().is_some_and(|fields| !fields.is_empty())))
+}
+
+/// What was read as JSON is JSON.
+fn text(json: &Option<Value>) -> JsonText {
+    let text = json.as_ref().map(Value::to_string);
+    text.map_or(JsonText::NONE, |text| {
+        JsonText::parse(&text).expect("it was JSON")
+    })
+}
+
+impl RegisterBody {
+    pub(crate) fn request(self) -> RegisterRequest {
+        RegisterRequest {
+            datacenter: self.datacenter,
+            id: self.id,
+            node: self.node,
+            address: self.address,
+            tagged_addresses: self.taggedaddresses,
+            node_meta: self.nodemeta,
+            service: self.service.map(|LenientObject(service)| service.record()),
+            check: self.check.map(|LenientObject(check)| check.record()),
+            checks: self
+                .checks
+                .into_iter()
+                .map(|LenientObject(check)| check.record())
+                .collect(),
+            skip_node_update: self.skipnodeupdate,
+        }
+    }
+}
+
+/// Largest weight of a service, as in DNS.
+const WEIGHT_MAX: u64 = 65_535;
+
+impl ServiceBody {
+    pub(crate) fn record(self) -> Service {
+        let address = |LenientObject(given): LenientObject<AddressBody>| ServiceAddress {
+            address: given.address,
+            port: given.port.into(),
+        };
+        Service {
+            node: String::new(),
+            id: self.id,
+            service: self.service,
+            kind: self.kind,
+            tags: self.tags,
+            address: self.address,
+            tagged_addresses: self
+                .taggedaddresses
+                .into_iter()
+                .map(|(tag, given)| (tag, address(given)))
+                .collect(),
+            meta: self.meta,
+            port: self.port.into(),
+            socket_path: self.socketpath,
+            // Go's client always sends some, 0 and 0 where nobody gave any.
+            weights: match self.weights {
+                Some(LenientObject(given))
+                    if (1..=WEIGHT_MAX).contains(&given.passing) && given.warning <= WEIGHT_MAX =>
+                {
+                    Weights {
+                        passing: given.passing,
+                        warning: given.warning,
+                    }
+                }
+                _ => Weights::default(),
+            },
+            enable_tag_override: self.enabletagoverride,
+            proxy: text(&self.proxy),
+            connect: text(&self.connect),
+            create_index: 0,
+            modify_index: self.modifyindex,
+        }
+    }
+}
+
+impl CheckBody {
+    pub(crate) fn record(self) -> Check {
+        Check {
+            node: self.node,
+            check_id: self.checkid,
+            name: self.name,
+            status: self.status,
+            notes: self.notes,
+            output: self.output,
+            service_id: self.serviceid,
+            kind: match self.kind {
+                kind if kind.is_empty() => kind_of(&self.definition).to_owned(),
+                kind => kind,
+            },
+            interval: self.interval,
+            timeout: self.timeout,
+            exposed_port: self.exposedport.into(),
+            definition: text(&self.definition),
+            modify_index: self.modifyindex,
+            ..Check::default()
+        }
+    }
+}
+
+/// The kind of a check whose definition says what is looked at, as Consul derives it.
+fn kind_of(definition: &Option<Value>) -> &'static str {
+    let fields = definition.as_ref().and_then(Value::as_object);
+    let given = |wanted: &str| {
+        fields.is_some_and(|fields| {
+            fields.iter().any(|(name, value)| {
+                name.eq_ignore_ascii_case(wanted)
+                    && !value.is_null()
+                    && value.as_str() != Some("")
+                    && value.as_u64() != Some(0)
+            })
+        })
+    };
+    let kinds = ["grpc", "http", "ttl", "tcp", "udp"];
+    kinds.into_iter().find(|kind| given(kind)).unwrap_or("")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bodies_are_read_as_consul_reads_them() {
+        let text = r#"{
+            "node": "n", "ADDRESS": "1.1.1.1", "NodeMeta": {"Rack": "7"}, "TaggedAddresses": null,
+            "Service": {"Service": "web", "Tags": null, "Port": 80, "Weights": {"Passing": 3},
+                        "TaggedAddresses": {"lan": {"address": "10.0.0.1", "Port": 8080}},
+                        "Proxy": {"DestinationServiceName": "db"}},
+            "Check": {"Name": "alive", "Definition": {"HTTP": "http://x", "TCP": ""}},
+            "Checks": [{"CheckID": "c", "Status": "passing", "Type": "ttl"}],
+            "Unknown": 1
+        }"#;
+        let LenientObject(body) =
+            serde_json::from_str::<LenientObject<RegisterBody>>(text).expect("fits");
+        let request = body.request();
+        assert_eq!((&*request.node, &*request.address), ("n", "1.1.1.1"));
+        assert_eq!(request.node_meta["Rack"], "7");
+        let service = request.service.expect("given");
+        assert_eq!((service.weights.passing, service.weights.warning), (3, 0));
+        assert_eq!(service.tagged_addresses["lan"].port, 8080);
+        assert_eq!(service.proxy.as_str(), r#"{"DestinationServiceName":"db"}"#);
+        assert!(service.connect.is_empty());
+        let check = request.check.expect("given");
+        assert_eq!((&*check.name, &*check.kind), ("alive", "http"));
+        assert_eq!(
+            (&*request.checks[0].check_id, &*request.checks[0].kind),
+            ("c", "ttl")
+        );
+    }
+
+    /// Found beside Consul 1.8.7: `service_id`, which it refuses, was passed over, and with nothing else
+    /// named the whole node was taken out.
+    #[test]
+    fn a_deregistration_with_a_slip_is_refused() {
+        let read = serde_json::from_str::<LenientObject<DeregisterBody>>;
+        let error = read(r#"{"Node": "n", "service_id": "web"}"#).unwrap_err();
+        assert!(error.to_string().contains("`service_id`"), "{error}");
+        let fine = r#"{"Node": "n", "serviceID": "web", "Address": "10.0.0.1", "Namespace": "default",
+            "Partition": null, "Token": ""}"#;
+        assert_eq!(read(fine).expect("known").0.serviceid, "web");
+    }
+
+    /// Found beside Consul 1.8.7: a `null` among the tags or in the meta had a registration refused.
+    #[test]
+    fn a_null_within_is_as_good_as_an_empty_text() {
+        let text = r#"{"NodeMeta": {"a": null}, "Service": {"Service": "web", "Tags": ["x", null],
+            "Meta": {"b": null}, "TaggedAddresses": {"lan": null}, "Proxy": null, "Connect": {}}}"#;
+        let LenientObject(body) =
+            serde_json::from_str::<LenientObject<RegisterBody>>(text).expect("fits");
+        let request = body.request();
+        assert_eq!(request.node_meta["a"], "");
+        let service = request.service.expect("given");
+        assert_eq!((&*service.tags[1], &*service.meta["b"]), ("", ""));
+        assert_eq!(service.tagged_addresses["lan"].port, 0);
+        assert!(service.proxy.is_empty() && service.connect.is_empty());
+    }
+
+    /// What it says for each part is tested with `typed`.
+    #[test]
+    fn parts_that_no_client_could_read_are_refused() {
+        for bad in [
+            r#"{"Service": {"Service": "web", "Proxy": "x"}}"#,
+            r#"{"Service": {"Service": "web", "Connect": 1}}"#,
+            r#"{"Check": {"Name": "c", "Definition": {"Interval": "soon"}}}"#,
+            r#"{"Service": {"Service": "web", "Port": 18446744073709551615}}"#,
+        ] {
+            let read = serde_json::from_str::<LenientObject<RegisterBody>>(bad);
+            assert!(read.is_err(), "{bad}");
+        }
+    }
+}

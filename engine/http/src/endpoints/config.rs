@@ -1,0 +1,223 @@
+//! `/v1/config/…`: config entries. What one may be is decided in [`config_entry`].
+
+use bytes::Bytes;
+use curia_fsm::{
+    config::{ConfigRequest, ConfigVerb},
+    records::RecordOp,
+};
+use curia_gateway::Gateway;
+use curia_query::{ConfigQuery, config_entry, config_entry::EntryError};
+use curia_state::records::ConfigEntry;
+use curia_syntax::{
+    filter::{Filter, shapes},
+    go_compat::{parse_uint, quote},
+};
+use http::{Method, StatusCode};
+use serde_json::{Value, value::RawValue};
+
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome},
+    request::reads::ReadOptions,
+    response::reply::{Content, Reply},
+};
+
+pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    let allowed: &[Method] = match rest {
+        "" => &[Method::PUT],
+        _ => &[Method::GET, Method::DELETE],
+    };
+    if let Some(reply) = call.unless(allowed) {
+        return Ok(reply);
+    }
+    let (kind, name) = rest.split_once('/').unwrap_or((rest, ""));
+    match call.parts.method {
+        Method::PUT => put(call).await,
+        Method::DELETE => delete(call, kind, name).await,
+        _ => get(call, kind, name).await,
+    }
+}
+
+async fn get<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Outcome<G> {
+    known(kind)?;
+    let (kind, name) = (kind.to_owned(), name.to_owned());
+    let asked = ReadOptions::parse(&call.params)?;
+    if name.is_empty() {
+        let filter = call.params.get("filter").unwrap_or_default();
+        let filter = Filter::parse(filter, &shapes::CONFIG_ENTRY)
+            .map_err(|error| HttpError::internal(error.to_string()))?;
+        let question = ConfigQuery::List { kind };
+        let (meta, mut text) = call.ask_list(asked, question.into()).await?;
+        if !filter.is_empty() {
+            text = text.through(move |list| Ok(filtered(list, &filter)))?;
+        }
+        let reply = Reply::json(call.content(text).await?).meta(meta);
+        return Ok(reply.level(asked.mode()));
+    }
+    let missing = format!(
+        "Config entry not found for {} / {}",
+        quote(&kind),
+        quote(&name)
+    );
+    let question = ConfigQuery::Get { kind, name };
+    let (meta, document) = call.ask(asked, question.into()).await?;
+    if document == "null" {
+        let refusal = HttpError::new(StatusCode::NOT_FOUND, missing);
+        return Ok(Reply::refusal(refusal).meta(meta));
+    }
+    Ok(Reply::json(Content::Whole(call.styled(document))).meta(meta))
+}
+
+/// The entries of a list that pass.
+fn filtered(list: Bytes, filter: &Filter) -> Bytes {
+    // Each by itself: one may be nested as deeply as can be read, and not once more.
+    let entries: Vec<&RawValue> = serde_json::from_slice(&list).expect("it was just written");
+    let entries = entries.into_iter().map(RawValue::get);
+    let passes = |entry: &&str| {
+        let entry = serde_json::from_str::<Value>(entry);
+        entry.is_ok_and(|entry| filter.matches(&entry))
+    };
+    let kept: Vec<&str> = entries.filter(passes).collect();
+    format!("[{}]", kept.join(",")).into()
+}
+
+async fn put<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let cas = cas(&call)?;
+    let body = call.body().await?;
+    let mut entry = parse(&body)?;
+    entry.modify_index = cas.unwrap_or(0);
+    let op = match cas {
+        Some(_) => ConfigVerb::UpsertCas,
+        None => ConfigVerb::Upsert,
+    };
+    let written = write(&mut call, op, entry).await?;
+    let style = call.context.style(call.params.pretty);
+    Ok(Reply::written(written.ok, written.index.0, style))
+}
+
+async fn delete<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Outcome<G> {
+    known(kind)?;
+    if name.is_empty() {
+        return Err(HttpError::new(
+            StatusCode::NOT_FOUND,
+            "Must provide both a kind and name to delete",
+        ));
+    }
+    let cas = cas(&call)?;
+    let entry = ConfigEntry {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        modify_index: cas.unwrap_or(0),
+        ..ConfigEntry::default()
+    };
+    let Some(_) = cas else {
+        let written = write(&mut call, ConfigVerb::Delete, entry).await?;
+        let document = call.styled("{}".into());
+        return Ok(Reply::json(Content::Whole(document)).index(written.index.0));
+    };
+    let written = write(&mut call, ConfigVerb::DeleteCas, entry).await?;
+    let style = call.context.style(call.params.pretty);
+    Ok(Reply::written(written.ok, written.index.0, style))
+}
+
+async fn write<G: Gateway>(
+    call: &mut Call<'_, G>,
+    op: ConfigVerb,
+    entry: ConfigEntry,
+) -> Result<curia_gateway::Written, HttpError> {
+    let op = RecordOp::ConfigEntry(ConfigRequest { op, entry });
+    call.write(&op, "").await
+}
+
+fn cas<G: Gateway>(call: &Call<'_, G>) -> Result<Option<u64>, HttpError> {
+    let cas = call.params.cas.as_deref();
+    cas.map(|text| {
+        parse_uint(text)
+            .map_err(|error| HttpError::bad(format!("Error parsing cas value: {error}")))
+    })
+    .transpose()
+}
+
+fn known(kind: &str) -> Result<(), HttpError> {
+    config_entry::kind(kind).map_err(HttpError::bad)?;
+    Ok(())
+}
+
+/// An entry as clients write it.
+pub(crate) fn parse(body: &[u8]) -> Result<ConfigEntry, HttpError> {
+    let failed = |why: &str| HttpError::bad(format!("Request decoding failed: {why}"));
+    let given = serde_json::from_slice(body).map_err(|error| failed(&error.to_string()))?;
+    config_entry::read(given).map_err(|error| match error {
+        EntryError::Unreadable(why) => failed(&why),
+        EntryError::Invalid(why) => HttpError::internal(why),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Found by reading. An entry may be nested as deeply as JSON is read here; in a list it was one level
+    /// deeper, and whoever filtered the list stopped their server.
+    #[test]
+    fn an_entry_of_any_depth_can_be_in_a_list_that_is_filtered() {
+        let deep = |levels: usize| {
+            let (open, close) = ("[".repeat(levels), "]".repeat(levels));
+            format!(r#"{{"Kind":"proxy-defaults","Config":{{"A":{open}{close}}}}}"#)
+        };
+        let most = (1..200).take_while(|levels| parse(deep(*levels).as_bytes()).is_ok());
+        let entry = parse(deep(most.last().unwrap()).as_bytes()).unwrap();
+        let list: Bytes = format!("[{}]", entry.body.as_str()).into();
+        let filter = |text| Filter::parse(text, &shapes::CONFIG_ENTRY).unwrap();
+        assert_eq!(filtered(list.clone(), &filter("Kind != x")), list);
+        assert_eq!(filtered(list, &filter("Kind == x")), "[]");
+    }
+
+    #[test]
+    fn bad_entries_are_refused_in_words() {
+        for (body, status, text) in [
+            ("[]", 400, "Request decoding failed: "),
+            (
+                "{}",
+                400,
+                "Request decoding failed: Payload does not contain a kind",
+            ),
+            (
+                r#"{"Kind":1}"#,
+                400,
+                "Request decoding failed: Kind value in payload is not a string",
+            ),
+            (
+                r#"{"Kind":"service-default","Name":"a"}"#,
+                400,
+                "Request decoding failed: invalid config entry kind: service-default (did you mean \"service-defaults\"?)",
+            ),
+            (
+                r#"{"Kind":"service-defaults","Name":"web","Foo":1}"#,
+                400,
+                "Request decoding failed: 1 error occurred:\n\t* invalid config key \"Foo\"",
+            ),
+            (r#"{"Kind":"service-defaults"}"#, 500, "Name is required"),
+            (
+                r#"{"Kind":"mesh","Name":"x"}"#,
+                500,
+                "invalid name (\"x\"), only \"mesh\" is supported",
+            ),
+            // Found by reading: Consul has these under one name only, and here they could have any.
+            (
+                r#"{"Kind":"exported-services","Name":"web"}"#,
+                500,
+                "exported-services Name must be \"default\"",
+            ),
+            (
+                r#"{"Kind":"exported-services"}"#,
+                500,
+                "exported-services Name must be \"default\"",
+            ),
+        ] {
+            let refusal = parse(body.as_bytes()).unwrap_err();
+            assert_eq!(refusal.status.as_u16(), status, "{body}");
+            assert!(refusal.text.starts_with(text), "{body}: {}", refusal.text);
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! `/v1/coordinate/…`: where are nodes, by the round trips to them?
+
+use curia_fsm::{catalog::CoordinatesRequest, records::RecordOp};
+use curia_gateway::Gateway;
+use curia_query::{CoordinatesQuery, RecordQuery};
+use curia_state::records::{Coord, Coordinate};
+use http::{Method, StatusCode};
+use serde::Deserialize;
+
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome, decode},
+    request::{lenient_json::LenientObject, reads::ReadOptions},
+    response::reply::{Content, Reply},
+};
+
+pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
+    let allowed = match (name, argument) {
+        ("datacenters" | "nodes", "") | ("node", _) => Method::GET,
+        ("update", "") => Method::PUT,
+        _ => return call.unknown(),
+    };
+    if let Some(reply) = call.unless(&[allowed]) {
+        return Ok(reply);
+    }
+    let segment = call.params.get("segment").map(str::to_owned);
+    match name {
+        "update" => update(call).await,
+        "datacenters" => {
+            call.admit(false)?;
+            // Servers of one datacenter: there is no distance between datacenters to show.
+            let datacenter = &call.context.info.datacenter;
+            let document = serde_json::json!([
+                {"Datacenter": datacenter, "AreaID": "wan", "Coordinates": []}
+            ]);
+            let document = document.to_string().into();
+            Ok(Reply::json(Content::Whole(call.styled(document))))
+        }
+        "nodes" => {
+            let question = CoordinatesQuery::Nodes { segment };
+            call.read(RecordQuery::Coordinates(question)).await
+        }
+        _ => {
+            if argument.is_empty() {
+                return Err(HttpError::bad("Missing node name"));
+            }
+            let node = argument.to_owned();
+            let question = CoordinatesQuery::Node { node, segment };
+            let asked = ReadOptions::parse(&call.params)?;
+            let (meta, document) = call.ask(asked, RecordQuery::Coordinates(question)).await?;
+            Ok(match &document[..] {
+                b"[]" => Reply::new(StatusCode::NOT_FOUND, Content::Empty).meta(meta),
+                _ => Reply::json(Content::Whole(call.styled(document))).meta(meta),
+            })
+        }
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct UpdateBody {
+    node: String,
+    segment: String,
+    coord: LenientObject<CoordBody>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct CoordBody {
+    vec: Vec<f64>,
+    error: f64,
+    adjustment: f64,
+    height: f64,
+}
+
+async fn update<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let request = wanted(&call.body().await?)?;
+    call.write(&RecordOp::Coordinates(request), "").await?;
+    Ok(Reply::new(StatusCode::OK, Content::Empty))
+}
+
+/// Reads the body of an update.
+pub(crate) fn wanted(body: &[u8]) -> Result<CoordinatesRequest, HttpError> {
+    let LenientObject(given): LenientObject<UpdateBody> = decode(body)?;
+    if given.node.is_empty() {
+        return Err(HttpError::bad("Must provide node"));
+    }
+    let LenientObject(coord) = given.coord;
+    let update = Coordinate {
+        node: given.node,
+        segment: given.segment,
+        coord: Coord {
+            vec: coord.vec,
+            error: coord.error,
+            adjustment: coord.adjustment,
+            height: coord.height,
+        },
+    };
+    let updates = vec![update];
+    Ok(CoordinatesRequest { updates })
+}

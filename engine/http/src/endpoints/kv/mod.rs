@@ -1,0 +1,486 @@
+//! `/v1/kv/<key>`: what do GET, PUT and DELETE of a key mean?
+//!
+//! Parameters become one wire query or command here, and their answer becomes Consul's shapes.
+//! What is decided by the state (does the key exist, does the index match) is not decided here.
+
+pub(crate) mod pages;
+pub(crate) mod watch;
+
+use std::{borrow::Cow, rc::Rc};
+
+use bytes::Bytes;
+use curia_gateway::{
+    Answer, AnswerBody, Gateway, RowBatch, RowStream, key_stream::KeyStream, metrics::Timed,
+};
+use curia_syntax::go_compat::{parse_uint, quote};
+use http::{Method, StatusCode, request::Parts};
+use pages::Page;
+use watch::Begin;
+use wire::{
+    Command, Index, KvCommand, KvVerb, Query, QueryBody, ReadMode, Wait,
+    limits::{KEY_BYTES_MAX, SESSION_BYTES_MAX},
+};
+
+use crate::{
+    auth,
+    auth::{Folders, Principal, Sees},
+    connection::{
+        admission::Admitted,
+        socket::{Connection, Phase},
+    },
+    error::HttpError,
+    handler::context::Context,
+    request::{body::Upload, params, params::Params, reads, reads::ReadOptions},
+    response::{
+        json,
+        reply::{Content, Meta, Reply},
+        rows::{Listing, RowsBody, Seen},
+    },
+};
+
+type Outcome<G> = Result<Reply<<G as Gateway>::Rows>, HttpError>;
+
+fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
+    if key.is_empty() && !may_be_empty {
+        return Err(HttpError::bad("Missing key name"));
+    }
+    if key.len() > KEY_BYTES_MAX {
+        let text = format!(
+            "Key of {} bytes is too long, max size: {KEY_BYTES_MAX} bytes",
+            key.len()
+        );
+        return Err(HttpError::new(StatusCode::URI_TOO_LONG, text));
+    }
+    Ok(())
+}
+
+fn owned(key: Cow<'_, [u8]>) -> Bytes {
+    match key {
+        Cow::Borrowed(key) => Bytes::copy_from_slice(key),
+        Cow::Owned(key) => key.into(),
+    }
+}
+
+/// Answers one request about a key, whose method is GET, PUT or DELETE.
+pub(crate) async fn answer<G: Gateway>(
+    context: &Context<G>,
+    link: &Rc<Connection>,
+    parts: &Parts,
+    body: &mut Upload,
+    admitted: &mut Option<Admitted>,
+    key: Cow<'_, [u8]>,
+) -> Outcome<G> {
+    let params = Params::of(parts, Some(&context.info.datacenter), params::OF_KEYS)?
+        .within(&context.limits());
+    match parts.method {
+        Method::PUT => {
+            let put = Put::parse(&key, &params)?;
+            let max = context.limits().value_bytes_max;
+            let announced = body.announced(max)?;
+            *admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
+            let principal = context.principal(parts, &params).await?;
+            auth::must_change(&principal, KvVerb::Set, &key)?;
+            link.enter(Phase::Body);
+            let value = body.read(link, max).await?;
+            link.enter(Phase::Serving);
+            write_value(context, &key, &params, put, &value).await
+        }
+        Method::DELETE => {
+            *admitted = Some(Admitted::new(&context.load, &context.limits(), 0)?);
+            let principal = context.principal(parts, &params).await?;
+            delete(context, &principal, &key, &params).await
+        }
+        _ if params.watch => {
+            let begin = Begin::parse(&params, &parts.headers)?;
+            *admitted = Some(Admitted::watching(&context.load, &context.limits())?);
+            Box::pin(watch(context, link, parts, key, &params, begin)).await
+        }
+        _ => {
+            let asked = ReadOptions::parse(&params)?;
+            *admitted = Some(match asked.waits() {
+                true => Admitted::waiting(&context.load, &context.limits())?,
+                false => Admitted::new(&context.load, &context.limits(), 0)?,
+            });
+            get(context, link, parts, key, &params, asked).await
+        }
+    }
+}
+
+async fn get<G: Gateway>(
+    context: &Context<G>,
+    link: &Connection,
+    parts: &Parts,
+    key: Cow<'_, [u8]>,
+    params: &Params<'_>,
+    asked: ReadOptions,
+) -> Outcome<G> {
+    let many = params.keys || params.recurse;
+    check_key(&key, many)?;
+    let page = Page::parse(params, &key)?;
+    let mut principal = context.principal(parts, params).await?;
+    must_read(context, &principal, &key, many)?;
+    let mut hides = many && !principal.may_read_prefix(&key);
+    let prefix_length = key.len();
+    let key = owned(key);
+    let mut body = if params.keys {
+        let separator = params.separator.as_deref().unwrap_or_default();
+        let separator = Bytes::copy_from_slice(separator.as_bytes());
+        QueryBody::KvKeys {
+            prefix: key,
+            separator,
+            start_after: page.start_after.clone(),
+            limit: match page.wanted() {
+                0 if !hides => QueryBody::ALL_NAMES,
+                limit => limit,
+            },
+        }
+    } else if params.recurse {
+        QueryBody::KvList {
+            prefix: key,
+            start_after: page.start_after.clone(),
+            limit: page.wanted(),
+        }
+    } else {
+        QueryBody::KvGet { key }
+    };
+    if hides {
+        auth::list_all(&mut body);
+    }
+    // Only whoever may be refused afterwards pays for remembering what was asked.
+    let named = context.acl_resolver.is_some().then(|| body.clone());
+    let mut answer = reads::read(&context.gateway, link, asked, body).await?;
+    if let Some(mut named) = named
+        && asked.waits()
+    {
+        // Rights may have changed while it waited.
+        principal = context.principal(parts, params).await?;
+        must_read(context, &principal, named_key(&named), many)?;
+        hides = many && !principal.may_read_prefix(named_key(&named));
+        if hides && auth::list_all(&mut named) {
+            let all = reads::fresh(&context.gateway, params.freshness()?, named);
+            answer = Box::pin(all).await?;
+        }
+    }
+    let meta = Meta::of(&answer);
+    let reply = match answer.body {
+        AnswerBody::Keys(found) => {
+            let hides_from = hides.then_some(&principal);
+            Box::pin(names(
+                context,
+                params,
+                &page,
+                found,
+                hides_from,
+                prefix_length,
+            ))
+            .await?
+        }
+        AnswerBody::Rows(stream) => rows(context, params, &page, stream, &principal, hides).await?,
+        AnswerBody::Status(_)
+        | AnswerBody::Txn(_)
+        | AnswerBody::Document(_)
+        | AnswerBody::Changes(_) => {
+            return Err(HttpError::internal("internal error: no rows for a key"));
+        }
+    };
+    Ok(reply.meta(meta))
+}
+
+/// Key names, without those that may not be seen by whom some may be hidden from.
+async fn names<G: Gateway>(
+    context: &Context<G>,
+    params: &Params<'_>,
+    page: &Page,
+    mut found: KeyStream,
+    hides_from: Option<&Principal>,
+    prefix_length: usize,
+) -> Outcome<G> {
+    let separator = params.separator.as_deref().unwrap_or_default();
+    let folders = Folders::new(prefix_length, separator.as_bytes());
+    let freshness = params.freshness()?;
+    let read = |body| {
+        context.gateway.read(Query {
+            // What was too old for `max_stale` was read from the leader.
+            mode: match freshness.max_stale_ms {
+                None => freshness.mode,
+                Some(_) => ReadMode::Default,
+            },
+            min_index: Index(0),
+            wait: Wait::default(),
+            body,
+        })
+    };
+    let style = context.style(params.pretty);
+    let mut out = Vec::from(*b"[");
+    let (mut count, mut last) = (0, Bytes::new());
+    let (mut more, mut hidden) = (false, false);
+    'page: while let Some(some) = found.next().await {
+        for name in some {
+            if let Some(principal) = hides_from {
+                let sees = folders.sees(principal, &name, &read).await?;
+                hidden |= sees != Sees::All;
+                if sees == Sees::Nothing {
+                    continue;
+                }
+            }
+            if page.is_full(count) {
+                more = true;
+                break 'page;
+            }
+            json::string_element(&mut out, style, &name, count == 0);
+            count += 1;
+            if page.is_full(count) {
+                last = name;
+            }
+        }
+    }
+    style.end_array(&mut out, count == 0);
+    let reply = match count == 0 && prefix_length > 0 && !page.goes_on() {
+        true => Reply::new(StatusCode::NOT_FOUND, Content::Empty),
+        false => Reply::json(Content::Whole(out.into())),
+    };
+    let reply = reply.filtered(hidden && hides_from.is_some_and(Principal::is_told_of_filters));
+    Ok(match more {
+        true => pages::with_next(reply, &last),
+        false => reply,
+    })
+}
+
+/// Rows, without those that may not be seen. `hides`: there may be such.
+async fn rows<G: Gateway>(
+    context: &Context<G>,
+    params: &Params<'_>,
+    page: &Page,
+    mut stream: G::Rows,
+    principal: &Principal,
+    hides: bool,
+) -> Outcome<G> {
+    let seen = Seen::new(principal, hides);
+    let style = context.style(params.pretty);
+    let Some((first, at)) = next_with_rows(&mut stream, &seen).await? else {
+        let nothing = match page.goes_on() {
+            true => {
+                let mut out = Vec::from(*b"[");
+                style.end_array(&mut out, true);
+                Reply::json(Content::Whole(out.into()))
+            }
+            false => Reply::new(StatusCode::NOT_FOUND, Content::Empty),
+        };
+        return Ok(nothing.filtered(seen.is_told()));
+    };
+    if page.is_bounded() {
+        let reply = page.rows(stream, first, style, &seen).await?;
+        return Ok(reply.filtered(seen.is_told()));
+    }
+    if !params.recurse {
+        let row = first.row(at);
+        return Ok(match params.raw {
+            true => Reply::raw(Bytes::copy_from_slice(row.value)),
+            false => {
+                let mut out = Vec::with_capacity(json::row_size_hint(&row));
+                out.push(b'[');
+                json::row(&mut out, style, &row, true);
+                style.end_array(&mut out, false);
+                Reply::json(Content::Whole(out.into()))
+            }
+        });
+    }
+    let mut listing = Listing::new(stream, first, style, seen.clone());
+    let content = match listing.gather().await? {
+        true => Content::Whole(listing.take_piece()),
+        // What follows is not known yet: that something may be left out is said in advance.
+        false => {
+            seen.say_in_advance();
+            Content::Rows(RowsBody::new(listing))
+        }
+    };
+    Ok(Reply::json(content).filtered(seen.is_told()))
+}
+
+/// Watches the keys with a prefix.
+async fn watch<G: Gateway>(
+    context: &Context<G>,
+    link: &Rc<Connection>,
+    parts: &Parts,
+    prefix: Cow<'_, [u8]>,
+    params: &Params<'_>,
+    begin: Begin,
+) -> Outcome<G> {
+    check_key(&prefix, true)?;
+    let principal = context.principal(parts, params).await?;
+    must_read(context, &principal, &prefix, true)?;
+    let rights = context.rights(parts, params);
+    watch::watch(context, link, rights, owned(prefix), params, begin).await
+}
+
+/// The next batch that has rows to be seen, and where the first of them is.
+async fn next_with_rows<R: RowStream>(
+    stream: &mut R,
+    seen: &Seen,
+) -> Result<Option<(R::Batch, usize)>, HttpError> {
+    while let Some(batch) = stream.next_batch().await {
+        let batch = batch?;
+        if let Some(at) = seen.next(&batch, 0) {
+            return Ok(Some((batch, at)));
+        }
+    }
+    Ok(None)
+}
+
+/// Refuses a read as a whole. Of many keys, those that may not be seen are left out instead.
+fn must_read<G: Gateway>(
+    context: &Context<G>,
+    principal: &Principal,
+    key: &[u8],
+    many: bool,
+) -> Result<(), HttpError> {
+    match &context.acl_resolver {
+        None => Ok(()),
+        Some(acl_resolver) => Ok(auth::must_read(acl_resolver, principal, key, many)?),
+    }
+}
+
+/// The key or prefix that a query is about.
+fn named_key(query: &QueryBody) -> &[u8] {
+    match query {
+        QueryBody::KvGet { key } => key,
+        QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => prefix,
+        _ => b"",
+    }
+}
+
+/// What a PUT does, decided from its parameters before its body is read.
+struct Put {
+    verb: KvVerb,
+    flags: u64,
+    index: u64,
+    session: Vec<u8>,
+}
+
+impl Put {
+    fn parse(key: &[u8], params: &Params<'_>) -> Result<Self, HttpError> {
+        check_key(key, false)?;
+        Page::refuse(params)?;
+        params.exclusive(&[
+            params.cas.is_some(),
+            params.acquire.is_some(),
+            params.release.is_some(),
+        ])?;
+        let number = |text: &Option<Cow<'_, str>>| match text {
+            Some(text) => parse_uint(text).map_err(HttpError::internal),
+            None => Ok(0),
+        };
+        let flags = number(&params.flags)?;
+        let index = number(&params.cas)?;
+        let (verb, session) = match (&params.cas, &params.acquire, &params.release) {
+            (Some(_), _, _) => (KvVerb::Cas, ""),
+            (_, Some(session), _) => (KvVerb::Lock, &**session),
+            (_, _, Some(session)) => (KvVerb::Unlock, &**session),
+            _ => (KvVerb::Set, ""),
+        };
+        // No session has such an id, and no command can carry it.
+        if session.len() > SESSION_BYTES_MAX {
+            let text = format!("raft apply failed: invalid session {}", quote(session));
+            return Err(HttpError::internal(text));
+        }
+        Ok(Self {
+            verb,
+            flags,
+            index,
+            session: session.as_bytes().to_vec(),
+        })
+    }
+}
+
+async fn write_value<G: Gateway>(
+    context: &Context<G>,
+    key: &[u8],
+    params: &Params<'_>,
+    put: Put,
+    value: &[u8],
+) -> Outcome<G> {
+    let Put {
+        verb,
+        flags,
+        index,
+        session,
+    } = put;
+    let command = KvCommand {
+        verb,
+        key,
+        value,
+        flags,
+        index,
+        session: &session,
+    };
+    write(context, params, command).await
+}
+
+async fn delete<G: Gateway>(
+    context: &Context<G>,
+    principal: &Principal,
+    key: &[u8],
+    params: &Params<'_>,
+) -> Outcome<G> {
+    // Whoever says `recurse=false` (rs-consul always does) means one key. In Consul it deletes all there is
+    // under it.
+    let recurse = params.recurse && !params.denies("recurse");
+    check_key(key, recurse)?;
+    Page::refuse(params)?;
+    params.exclusive(&[recurse, params.cas.is_some()])?;
+    let index = match &params.cas {
+        Some(text) => parse_uint(text).map_err(HttpError::internal)?,
+        None => 0,
+    };
+    let verb = match (recurse, &params.cas) {
+        (true, _) => KvVerb::DeleteTree,
+        (_, Some(_)) => KvVerb::DeleteCas,
+        _ => KvVerb::Delete,
+    };
+    auth::must_change(principal, verb, key)?;
+    if verb == KvVerb::DeleteTree {
+        context.within_one_shard(key)?;
+    }
+    write(
+        context,
+        params,
+        KvCommand {
+            verb,
+            key,
+            value: b"",
+            flags: 0,
+            index,
+            session: b"",
+        },
+    )
+    .await
+}
+
+async fn write<G: Gateway>(
+    context: &Context<G>,
+    params: &Params<'_>,
+    command: KvCommand<'_>,
+) -> Outcome<G> {
+    let _doing = context.meter.begin(Timed::KvsApply);
+    let shard = context.gateway.shard_of(command.key);
+    let written = context
+        .gateway
+        .write(shard, Command::Kv(command).encode())
+        .await?;
+    Ok(Reply::written(
+        written.ok,
+        written.index.0,
+        context.style(params.pretty),
+    ))
+}
+
+impl Meta {
+    pub(crate) fn of<S>(answer: &Answer<S>) -> Self {
+        let Index(index) = answer.index;
+        Self {
+            index,
+            known_leader: answer.known_leader,
+            last_contact_ms: answer.last_contact_ms,
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! `GET /v1/kv/<prefix>?watch`: each change once, in order, as it is applied.
+//!
+//! A watch is a loop of questions to this server's own state: what came behind this cursor? One
+//! that is asked for too late is told so, and nothing waits for who does not ask; so a client that
+//! reads slowly costs one answer of bounded size, and no write waits for it.
+//!
+//! ```text
+//! where does it begin?                    how fresh is that?
+//!   nothing given   rows, `synced`          default, consistent   the leader says its index, and this
+//!   ?index=N        behind N                                      server has applied it before it says
+//!   Last-Event-ID   behind that event                             anything
+//!                                           stale                 as this server has it
+//! ```
+//!
+//! The changes are those of committed entries, which every server applies in the same order, so
+//! they come from this server whatever the mode: a watch outlives the leader, and a client goes on
+//! at any other server where it stopped. Invariant: `next` is behind everything that was said and
+//! before everything that was not.
+
+use std::{rc::Rc, time::Instant};
+
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_config::http_limits::ANSWER_PIECE_BYTES;
+use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream};
+use curia_runtime::reactor::let_others_run;
+use curia_syntax::go_compat::{parse_uint, quote};
+use futures_lite::{FutureExt, stream};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use wire::{
+    Cursor, Failure, FailureKind, Index, KvChanges, Query, QueryBody, ReadMode, Wait, WatchFrom,
+    limits,
+};
+
+use crate::{
+    auth,
+    auth::{AclResolver, Principal, Rights},
+    connection::socket::Connection,
+    error::HttpError,
+    handler::context::Context,
+    request::{params::Params, reads},
+    response::{
+        reply::{Content, Meta, Reply},
+        rows::Incomplete,
+        sse,
+        sse::{EventsBody, Place},
+    },
+};
+
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// Where a client wants to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Begin {
+    /// With the rows as they are.
+    Rows,
+    /// Behind this index.
+    Index(Index),
+    /// Behind this event.
+    Place(Place),
+}
+
+impl Begin {
+    pub(crate) fn parse(params: &Params<'_>, headers: &HeaderMap) -> Result<Self, HttpError> {
+        for (given, name) in [
+            (params.keys, "keys"),
+            (params.raw, "raw"),
+            (params.separator.is_some(), "separator"),
+            (params.limit.is_some(), "limit"),
+            (params.start_after.is_some(), "start-after"),
+        ] {
+            if given {
+                let text = format!("?watch cannot be combined with ?{name}");
+                return Err(HttpError::bad(text));
+            }
+        }
+        params.wait()?;
+        // A client that comes back sends the URL that it came with at first.
+        if let Some(id) = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty()) {
+            let place = id.to_str().ok().and_then(Place::parse);
+            let bad = || {
+                let text = quote(&String::from_utf8_lossy(id.as_bytes()));
+                HttpError::bad(format!(
+                    "Invalid Last-Event-ID {text}: send the id of an event of a watch, or none to start over"
+                ))
+            };
+            return place.map(Self::Place).ok_or_else(bad);
+        }
+        match params.index_text().map(parse_uint) {
+            Some(Err(_)) => Err(HttpError::bad("Invalid index")),
+            None | Some(Ok(0)) => Ok(Self::Rows),
+            Some(Ok(index)) => Ok(Self::Index(Index(index.min(limits::INDEX_MAX)))),
+        }
+    }
+}
+
+/// Answers with the first words of a watch, or says why there is none.
+pub(crate) async fn watch<G: Gateway>(
+    context: &Context<G>,
+    link: &Rc<Connection>,
+    rights: Rights<G>,
+    prefix: Bytes,
+    params: &Params<'_>,
+    begin: Begin,
+) -> Result<Reply<G::Rows>, HttpError> {
+    let freshness = params.freshness()?;
+    let now = QueryBody::KvWatch {
+        prefix: prefix.clone(),
+        from: WatchFrom::Now,
+    };
+    let now = reads::fresh(&context.gateway, freshness, now).await?;
+    let mut meta = Meta::of(&now);
+    let now = changes(now)?;
+    let mut feed = Feed {
+        gateway: context.gateway.clone(),
+        link: Rc::clone(link),
+        principal: rights.now().await?,
+        rights,
+        acl_resolver: context.acl_resolver.clone(),
+        prefix,
+        origin: now.origin,
+        next: now.next,
+        patience_ms: context.limits().watch_progress.as_millis() as u32,
+        batch: None,
+        rows: None,
+        first: Vec::new(),
+        over: false,
+    };
+    // The leader said so, too, where a stale answer was older than the client bears.
+    feed.catch_up().await?;
+    let confirmed = freshness.mode != ReadMode::Stale;
+    let behind = match begin {
+        Begin::Rows => None,
+        Begin::Index(index) => Some(Cursor::behind(index)),
+        Begin::Place(place) if place.origin != now.origin => {
+            feed.reset(OTHER_HISTORY);
+            None
+        }
+        Begin::Place(place) => Some(place.cursor),
+    };
+    match behind {
+        _ if feed.over => {}
+        Some(cursor) if confirmed && cursor.index > now.next.index => feed.reset(AHEAD),
+        Some(cursor) => {
+            feed.next = cursor;
+            meta.index = feed.resume().await?.0;
+            // Where its prefix is quieter than the cluster, a listing's index is older than the
+            // history, and the next listing would have the same one.
+            if feed.over && matches!(begin, Begin::Index(_)) {
+                feed.over = false;
+                meta.index = feed.start().await?.0;
+            }
+        }
+        None => meta.index = feed.start().await?.0,
+    }
+    let body = EventsBody::of(stream::unfold(feed, Feed::next));
+    let event_stream = HeaderValue::from_static("text/event-stream");
+    let no_store = HeaderValue::from_static("no-store");
+    Ok(Reply::new(StatusCode::OK, Content::Events(body))
+        .header(header::CONTENT_TYPE, event_stream)
+        .header(header::CACHE_CONTROL, no_store)
+        .meta(meta))
+}
+
+const OTHER_HISTORY: &str = "this id is of another cluster or of another shard: start over";
+const AHEAD: &str =
+    "this index is ahead of the cluster's, which was restored or is another one: start over";
+const GONE: &str = "the history of this server begins later: start over";
+
+type Batch<G> = <<G as Gateway>::Rows as RowStream>::Batch;
+
+/// A watch under way.
+struct Feed<G: Gateway> {
+    gateway: G,
+    link: Rc<Connection>,
+    /// Who is told, as it was looked at last.
+    principal: Principal,
+    rights: Rights<G>,
+    /// Not there with ACLs off.
+    acl_resolver: Option<Rc<AclResolver>>,
+    prefix: Bytes,
+    origin: u64,
+    /// Behind everything that was said.
+    next: Cursor,
+    /// Without a change for so long, progress is told, ms.
+    patience_ms: u32,
+    /// Rows of the beginning that were not said yet: those read, and those to be read.
+    batch: Option<(Batch<G>, usize)>,
+    rows: Option<G::Rows>,
+    /// What is said with the headers.
+    first: Vec<u8>,
+    /// Nothing more is said.
+    over: bool,
+}
+
+impl<G: Gateway> Feed<G> {
+    /// Waits until this server has applied what it is to begin with.
+    async fn catch_up(&mut self) -> Result<(), HttpError> {
+        let query = Query {
+            min_index: self.next.index,
+            ..self.question(WatchFrom::Now, limits::WAIT_MS_MAX)
+        };
+        let link = Rc::clone(&self.link);
+        let gone = async {
+            link.ended().await;
+            Err(Failure::new(FailureKind::Internal, "the client left"))
+        };
+        self.gateway.read(query).or(gone).await?;
+        Ok(())
+    }
+
+    /// Begins with the rows as they are, behind what is to be said first; at which index.
+    async fn start(&mut self) -> Result<Index, HttpError> {
+        let answer = self.gateway.read(self.question(WatchFrom::Rows, 0)).await?;
+        let AnswerBody::Rows(rows) = answer.body else {
+            return Err(HttpError::internal("internal error: no rows for a watch"));
+        };
+        self.next = Cursor::behind(answer.index);
+        self.rows = Some(rows);
+        let mut first = std::mem::take(&mut self.first);
+        self.say_rows(&mut first).await?;
+        self.first = first;
+        Ok(answer.index)
+    }
+
+    /// Goes on behind `next`; at which index this server is.
+    async fn resume(&mut self) -> Result<Index, HttpError> {
+        let answer = self.ask(0).await?;
+        let mut first = Vec::new();
+        let index = answer.changes.next.index;
+        self.tell(&mut first, &answer, true);
+        self.first = first;
+        Ok(index)
+    }
+
+    fn question(&self, from: WatchFrom, wait_ms: u32) -> Query {
+        let index = Index(u64::from(wait_ms > 0));
+        Query {
+            mode: ReadMode::Stale,
+            min_index: Index(0),
+            wait: Wait { index, ms: wait_ms },
+            body: QueryBody::KvWatch {
+                prefix: self.prefix.clone(),
+                from,
+            },
+        }
+    }
+
+    /// What came behind `next`; waits for it at most `wait_ms`.
+    async fn ask(&self, wait_ms: u32) -> Result<Heard, Failure> {
+        let question = self.question(WatchFrom::Cursor(self.next), wait_ms);
+        let answer = self.gateway.read(question).await?;
+        let (known_leader, last_contact_ms) = (answer.known_leader, answer.last_contact_ms);
+        Ok(Heard {
+            changes: changes(answer)?,
+            known_leader,
+            last_contact_ms,
+        })
+    }
+
+    /// Writes what was heard, and goes on behind it. `idle`: it is worth a word that there was
+    /// nothing.
+    ///
+    /// This is the one place where a change becomes words for a client, and [`Self::say_rows`] the
+    /// one where a row of the beginning does. Each is decided by its key and by the rights of this
+    /// moment; what may not be seen is left out, and the cursor goes on behind it. A recursive delete
+    /// is told if any key under its prefix may be seen.
+    fn tell(&mut self, out: &mut Vec<u8>, heard: &Heard, idle: bool) {
+        let changes = &heard.changes;
+        if changes.gone {
+            sse::reset(out, GONE);
+            self.over = true;
+            return;
+        }
+        let mut told = false;
+        for change in changes
+            .changes
+            .iter()
+            .filter(|change| auth::may_hear(&self.principal, change))
+        {
+            sse::change(out, self.origin, change);
+            told = true;
+        }
+        self.next = changes.next;
+        if idle && !told && changes.caught_up {
+            let place = self.place();
+            sse::progress(out, place, heard.known_leader, heard.last_contact_ms);
+        }
+    }
+
+    /// Looks at the rights anew. Whoever has none any longer is told so, and nothing more.
+    async fn is_still_allowed(&mut self, out: &mut Vec<u8>) -> bool {
+        let principal = self.rights.now().await;
+        let principal = principal.and_then(|principal| match &self.acl_resolver {
+            None => Ok(principal),
+            Some(acl_resolver) => {
+                auth::must_read(acl_resolver, &principal, &self.prefix, true).map(|()| principal)
+            }
+        });
+        match principal {
+            Ok(principal) => self.principal = principal,
+            Err(refusal) => {
+                sse::reset(out, &refusal.message);
+                self.over = true;
+            }
+        }
+        !self.over
+    }
+
+    fn place(&self) -> Place {
+        Place {
+            origin: self.origin,
+            cursor: self.next,
+        }
+    }
+
+    fn reset(&mut self, reason: &str) {
+        sse::reset(&mut self.first, reason);
+        self.over = true;
+    }
+
+    /// Writes rows of the beginning until a piece is full or all are written.
+    async fn say_rows(&mut self, out: &mut Vec<u8>) -> Result<(), Failure> {
+        while out.len() < ANSWER_PIECE_BYTES {
+            if let Some((batch, at)) = self.batch.as_mut().filter(|(batch, at)| *at < batch.len()) {
+                let row = batch.row(*at);
+                if self.principal.may(Resource::Key, row.key, Access::Read) {
+                    sse::row(out, &row);
+                }
+                *at += 1;
+                continue;
+            }
+            let Some(rows) = &mut self.rows else { break };
+            self.batch = rows.next_batch().await.transpose()?.map(|batch| (batch, 0));
+            if self.batch.is_none() {
+                self.rows = None;
+                sse::synced(out, self.place());
+            }
+        }
+        Ok(())
+    }
+
+    /// The next words; none when the watch is over.
+    async fn piece(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+        let mut out = std::mem::take(&mut self.first);
+        if !out.is_empty() {
+            return Ok(Some(out));
+        }
+        if self.over {
+            return Ok(None);
+        }
+        // Others get their turn between two pieces.
+        let_others_run().await;
+        if !self.is_still_allowed(&mut out).await {
+            return Ok(Some(out));
+        }
+        if self.rows.is_some() {
+            self.say_rows(&mut out).await?;
+            return Ok(Some(out));
+        }
+        // A change that may not be seen ends a question early. It is passed over in silence: progress
+        // at that moment would tell of it.
+        let begun = Instant::now();
+        while out.is_empty() {
+            let passed_ms = begun.elapsed().as_millis() as u32;
+            let left_ms = self.patience_ms.saturating_sub(passed_ms);
+            let heard = match self.ask(left_ms.max(1)).await {
+                Ok(heard) => heard,
+                // The client goes on elsewhere, with the id that it has.
+                Err(failure) if failure.kind == FailureKind::ShuttingDown => return Ok(None),
+                Err(failure) => return Err(failure),
+            };
+            if self.is_still_allowed(&mut out).await {
+                let idle = begun.elapsed().as_millis() >= u128::from(self.patience_ms);
+                self.tell(&mut out, &heard, idle);
+            }
+        }
+        Ok(Some(out))
+    }
+
+    /// The next words, unless the client leaves before them.
+    async fn next(mut self) -> Option<(Result<Bytes, Incomplete>, Self)> {
+        let link = Rc::clone(&self.link);
+        let gone = async {
+            link.ended().await;
+            Ok(None)
+        };
+        match self.piece().or(gone).await {
+            Ok(Some(piece)) => Some((Ok(piece.into()), self)),
+            Ok(None) => None,
+            Err(failure) => {
+                self.over = true;
+                Some((Err(Incomplete(failure.message)), self))
+            }
+        }
+    }
+}
+
+/// An answer to a watch's question.
+struct Heard {
+    changes: KvChanges,
+    known_leader: bool,
+    last_contact_ms: u64,
+}
+
+fn changes<S>(answer: Answer<S>) -> Result<KvChanges, Failure> {
+    match answer.body {
+        AnswerBody::Changes(changes) => Ok(changes),
+        _ => {
+            let why = "internal error: no changes for a watch";
+            Err(Failure::new(FailureKind::Internal, why))
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The endpoints, one module per family below `/v1/`.
+
+pub(crate) mod acl;
+pub(crate) mod agent;
+pub(crate) mod autopilot;
+pub(crate) mod catalog;
+pub(crate) mod config;
+pub(crate) mod coordinates;
+pub(crate) mod kv;
+pub(crate) mod queries;
+pub(crate) mod sessions;
+pub(crate) mod snapshot;
+pub(crate) mod txn;
+pub(crate) mod usage;

@@ -1,0 +1,309 @@
+//! `/v1/query…`: how are prepared queries kept, explained and executed?
+//!
+//! What can be wrong with a query whatever the state is said here, before the log ([`request`]): a
+//! query that was let in can be executed. Whether its name is free and its session lives is decided
+//! when the command is applied.
+//!
+//! Who may see what of them is said in `server::acl::queries`, and who may change them in
+//! `server::acl::commands`.
+
+mod request;
+
+use bytes::Bytes;
+use curia_fsm::{
+    queries::{QueryRequest, QueryVerb},
+    records::RecordOp,
+};
+use curia_gateway::Gateway;
+use curia_query::{
+    PreparedQueryRead,
+    prepared::{Definition, Execution},
+};
+use curia_syntax::go_compat::parse_int;
+use http::{Method, StatusCode};
+pub(crate) use request::{check, query as wanted_query};
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::{sessions::random_uuid, txn::Level};
+use crate::{
+    auth::{
+        AclFilter, Filtered, Principal, executed, found, hides_secrets, must_explain, must_see,
+    },
+    error::HttpError,
+    handler::{
+        cached,
+        cached::Cache,
+        call::{Call, Outcome},
+    },
+    request::reads::ReadOptions,
+    response::reply::{Content, Meta, Reply},
+};
+
+/// Stands before what the state machine has against a command.
+const APPLY_FAILED: &str = "raft apply failed: ";
+
+pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    let asked = [("/execute", true), ("/explain", false)]
+        .into_iter()
+        .find_map(|(end, executes)| Some((rest.strip_suffix(end)?, executes)));
+    let allowed: &[Method] = match (asked, rest) {
+        (Some(_), _) => &[Method::GET],
+        (None, "") => &[Method::GET, Method::POST],
+        (None, _) => &[Method::GET, Method::PUT, Method::DELETE],
+    };
+    if let Some(reply) = call.unless(allowed) {
+        return Ok(reply);
+    }
+    match (asked, &call.parts.method) {
+        (Some((asked, true)), _) => execute(call, asked).await,
+        (Some((asked, false)), _) => explain(call, asked).await,
+        (None, &Method::POST) => create(call).await,
+        (None, &Method::PUT) => update(call, rest).await,
+        (None, &Method::DELETE) => delete(call, rest).await,
+        (None, _) if rest.is_empty() => list(call).await,
+        (None, _) => get(call, rest).await,
+    }
+}
+
+fn not_found() -> HttpError {
+    HttpError::new(StatusCode::NOT_FOUND, "Query not found")
+}
+
+// ---------------------------------------------------------------------------------- commands
+
+async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let body = call.body().await?;
+    let mut query = wanted_query(&body)?;
+    if !query.id.is_empty() {
+        return Err(HttpError::internal(
+            "ID must be empty when creating a new prepared query",
+        ));
+    }
+    request::check(&query)?;
+    query.id = random_uuid()?;
+    let index = write(&mut call, QueryVerb::Create, &query).await?;
+    let document = serde_json::json!({ "ID": query.id }).to_string();
+    let reply = Reply::json(Content::Whole(call.styled(document.into())));
+    Ok(reply.index(index))
+}
+
+async fn update<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+    let body = call.body().await?;
+    let mut query = match body.is_empty() {
+        true => Definition::default(),
+        false => wanted_query(&body)?,
+    };
+    // The one of the path counts, as in Consul.
+    id.clone_into(&mut query.id);
+    request::check(&query)?;
+    let index = write(&mut call, QueryVerb::Update, &query).await?;
+    Ok(Reply::new(StatusCode::OK, Content::Empty).index(index))
+}
+
+async fn delete<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+    let query = Definition {
+        id: id.to_owned(),
+        ..Definition::default()
+    };
+    let index = write(&mut call, QueryVerb::Delete, &query).await?;
+    Ok(Reply::new(StatusCode::OK, Content::Empty).index(index))
+}
+
+/// Has a command carried out; its index.
+async fn write<G: Gateway>(
+    call: &mut Call<'_, G>,
+    op: QueryVerb,
+    query: &Definition,
+) -> Result<u64, HttpError> {
+    let query = query.record();
+    let op = RecordOp::PreparedQuery(QueryRequest { op, query });
+    match call.write(&op, APPLY_FAILED).await {
+        Ok(written) => Ok(written.index.0),
+        // Consul finds that out before the log.
+        Err(refusal) => Err(match refusal.text.strip_prefix(APPLY_FAILED) {
+            Some(why) if why.starts_with("Cannot modify") => HttpError::internal(why.to_owned()),
+            _ => refusal,
+        }),
+    }
+}
+
+// --------------------------------------------------------------------------------- questions
+
+/// Asks about queries; whoever asks, by the rights of the moment when the answer leaves.
+async fn ask<G: Gateway>(
+    call: &mut Call<'_, G>,
+    asked: ReadOptions,
+    question: impl Fn(bool) -> PreparedQueryRead,
+) -> Result<(Meta, Bytes, Principal), HttpError> {
+    let hidden = hides_secrets(&call.principal().await?);
+    let (meta, document) = call.ask(asked, question(hidden).into()).await?;
+    let principal = call.principal_now().await?;
+    if hidden || !hides_secrets(&principal) {
+        return Ok((meta, document, principal));
+    }
+    // It may no longer see the secrets that it was to see when it began to wait.
+    let (meta, document) = call.ask(asked.at_once(), question(true).into()).await?;
+    Ok((meta, document, principal))
+}
+
+fn reply<G: Gateway>(
+    call: &Call<'_, G>,
+    asked: ReadOptions,
+    meta: Meta,
+    document: Bytes,
+) -> Outcome<G> {
+    let reply = Reply::json(Content::Whole(call.styled(document)));
+    Ok(reply.meta(meta).level(asked.mode()))
+}
+
+async fn list<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let asked = ReadOptions::parse(&call.params)?;
+    let question = |hide_tokens| PreparedQueryRead::List { hide_tokens };
+    let (meta, document, principal) = ask(&mut call, asked, question).await?;
+    let (document, told) = apply_acls(AclFilter::Queries, &principal, document)?;
+    Ok(reply(&call, asked, meta, document)?.filtered(told))
+}
+
+async fn get<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+    let mut asked = ReadOptions::parse(&call.params)?;
+    // One that is not there is not waited for, since ids are never given anew, nor one that may
+    // not be seen.
+    if asked.waits() && one(&mut call, asked.at_once(), id).await?.1.is_none() {
+        asked = asked.at_once();
+    }
+    match one(&mut call, asked, id).await? {
+        (meta, Some(document)) => reply(&call, asked, meta, document),
+        (meta, None) => Ok(Reply::refusal(not_found()).meta(meta)),
+    }
+}
+
+/// A query that may be seen, in a list; `None` if there is none of this id.
+async fn one<G: Gateway>(
+    call: &mut Call<'_, G>,
+    asked: ReadOptions,
+    id: &str,
+) -> Result<(Meta, Option<Bytes>), HttpError> {
+    let question = |hide_tokens| PreparedQueryRead::Get {
+        id: id.to_owned(),
+        hide_tokens,
+    };
+    let (meta, document, principal) = ask(call, asked, question).await?;
+    must_see(&principal, &document)?;
+    Ok((meta, (document != "null").then_some(document)))
+}
+
+async fn explain<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
+    let asked = ReadOptions::parse(&call.params)?.at_once();
+    limit(&call)?;
+    let question = |hide_tokens| PreparedQueryRead::Explain {
+        asked: name.to_owned(),
+        hide_tokens,
+    };
+    let (meta, document, principal) = ask(&mut call, asked, question).await?;
+    let Some(query) = found(&document)? else {
+        return Ok(Reply::refusal(not_found()).meta(meta));
+    };
+    must_explain(&principal, query)?;
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Shown<'a> {
+        query: &'a RawValue,
+    }
+    let shown = curia_query::json(&Shown { query });
+    let document = Level::new(&meta, asked.mode()).told(false).after(&shown);
+    reply(&call, asked, meta, document)
+}
+
+async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
+    let asked = ReadOptions::parse(&call.params)?.at_once();
+    let limit = limit(&call)?;
+    let guarded = call.context.acl_resolver.is_some();
+    let how = Execution {
+        asked: name.to_owned(),
+        connect: connect(&call)?,
+        near: near(&call),
+        agent: call.context.info.node_name.clone(),
+        ip: source_ip(&call),
+        // What may not be seen does not count, and is known only here.
+        limit: if guarded { 0 } else { limit },
+        // Without a random number the order is the same each time, which is no reason to refuse.
+        seed: getrandom::u64().unwrap_or(0),
+        datacenter: call.context.info.datacenter.clone(),
+    };
+    let question = PreparedQueryRead::Execute(how).into();
+    let (meta, document, asked, cache) = match call.params.cached {
+        true => {
+            let asking = Box::pin(cached::ask(&mut call, asked, question));
+            let (meta, text, asked, cache) = asking.await?;
+            (meta, text.whole().await?, asked, cache)
+        }
+        false => {
+            let (meta, document) = call.ask(asked, question).await?;
+            (meta, document, asked, Cache::Unasked)
+        }
+    };
+    let Some(outcome) = found(&document)? else {
+        return Ok(Reply::refusal(not_found()).meta(meta));
+    };
+    let principal = call.principal().await?;
+    let (acl_resolver, gateway) = (call.context.acl_resolver.as_deref(), &call.context.gateway);
+    let Filtered { json, filtered } =
+        executed(acl_resolver, gateway, &principal, outcome, limit).await?;
+    let level = Level::new(&meta, asked.mode()).told(filtered);
+    let document = level.after(&json);
+    let reply = reply(&call, asked, meta, document)?.filtered(filtered);
+    Ok(cache.told(reply))
+}
+
+/// What of a document may be seen, and whether its asker is told that there was more.
+fn apply_acls(
+    acl_filter: AclFilter,
+    principal: &Principal,
+    document: Bytes,
+) -> Result<(Bytes, bool), HttpError> {
+    if principal.is_anyone() {
+        return Ok((document, false));
+    }
+    let Filtered { json, filtered } = acl_filter.apply_acls(principal, document)?;
+    Ok((json, filtered && principal.is_told_of_filters()))
+}
+
+// -------------------------------------------------------------------------------- parameters
+
+/// `?limit=`; 0 for none. What is negative is none, as in Consul.
+fn limit<G: Gateway>(call: &Call<'_, G>) -> Result<u64, HttpError> {
+    let given = call.params.limit.as_deref().filter(|text| !text.is_empty());
+    let Some(text) = given else {
+        return Ok(0);
+    };
+    let limit = parse_int(text).map_err(|why| HttpError::bad(format!("Bad limit: {why}")))?;
+    Ok(u64::try_from(limit).unwrap_or(0))
+}
+
+fn connect<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
+    match call.params.get("connect").unwrap_or_default() {
+        "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
+        other => Err(HttpError::bad(format!(
+            "Error parsing 'connect' value: strconv.ParseBool: parsing {}: invalid syntax",
+            curia_syntax::go_compat::quote(other)
+        ))),
+    }
+}
+
+fn near<G: Gateway>(call: &Call<'_, G>) -> String {
+    match call.params.get("near").unwrap_or_default() {
+        "_agent" => call.context.info.node_name.clone(),
+        node => node.to_owned(),
+    }
+}
+
+/// Whom the request is for: the first that it was forwarded for, else who sent it.
+fn source_ip<G: Gateway>(call: &Call<'_, G>) -> String {
+    let forwarded = call.parts.headers.get("x-forwarded-for");
+    let forwarded = forwarded.and_then(|value| value.to_str().ok());
+    let first = forwarded.and_then(|list| list.split(',').next()?.trim().parse().ok());
+    let ip = first.or_else(|| call.link.client_ip());
+    ip.map_or_else(String::new, |ip| ip.to_string())
+}

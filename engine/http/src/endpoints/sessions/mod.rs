@@ -1,0 +1,404 @@
+//! `/v1/session/…`: how is a session asked for, and when is it refused?
+//!
+//! What depends on the clock or on chance is decided here, before the log: the id, and whether
+//! TTL and lock-delay are within their ranges. What depends on the state (is the node there, do its
+//! checks pass) is decided when the command is applied.
+
+mod node_health;
+
+use std::time::Duration;
+
+use curia_fsm::{
+    records::RecordOp,
+    sessions::{SessionRequest, SessionVerb},
+};
+use curia_gateway::Gateway;
+use curia_query::{RecordQuery, SessionQuery};
+use curia_state::records::{ServiceCheck, Session, catalog::SERF_HEALTH};
+use curia_syntax::{
+    durations::{parse_duration, print_duration},
+    go_compat::duration_error,
+};
+use http::{Method, StatusCode};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome},
+    request::{lenient_json::LenientObject, reads::ReadOptions},
+    response::reply::{Content, Reply},
+};
+
+/// Longest TTL, ns: a day.
+pub const TTL_NS_MAX: i64 = 24 * 3600 * 1_000_000_000;
+/// Lock-delays given as numbers below this one are seconds (Consul's quirk).
+const LOCK_DELAY_SECONDS_BELOW: f64 = 1000.0;
+/// Lock-delay of a session that asks for none, ns: 15 s.
+const LOCK_DELAY_NS_DEFAULT: u64 = 15 * 1_000_000_000;
+
+pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
+    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
+    let allowed = match name {
+        "create" | "destroy" | "renew" => Method::PUT,
+        "info" | "list" | "node" => Method::GET,
+        _ => return call.unknown(),
+    };
+    if let Some(reply) = call.unless(&[allowed]) {
+        return Ok(reply);
+    }
+    let missing = |what: &'static str| match argument {
+        "" => Err(HttpError::bad(what)),
+        given => Ok(given.to_owned()),
+    };
+    match name {
+        "create" => create(call).await,
+        "destroy" => {
+            let id = missing("Missing session")?;
+            let written = write(&mut call, SessionVerb::Destroy, named(id)).await?;
+            let style = call.context.style(call.params.pretty);
+            Ok(Reply::written(true, written.index.0, style))
+        }
+        "renew" => renew(call, missing("Missing session")?).await,
+        "info" => {
+            let id = missing("Missing session")?;
+            call.read(SessionQuery::Info { id }.into()).await
+        }
+        "node" => {
+            let node = missing("Missing node name")?;
+            call.read(SessionQuery::Node { node }.into()).await
+        }
+        _ => call.read(SessionQuery::List.into()).await,
+    }
+}
+
+fn named(id: String) -> Session {
+    Session {
+        id,
+        ..Session::default()
+    }
+}
+
+async fn write<G: Gateway>(
+    call: &mut Call<'_, G>,
+    op: SessionVerb,
+    session: Session,
+) -> Result<curia_gateway::Written, HttpError> {
+    let op = RecordOp::Session(SessionRequest { op, session });
+    call.write(&op, SAID).await
+}
+
+/// What stands before the state machine's reason not to do something.
+const SAID: &str = "apply failed: ";
+
+/// Whether the state machine has refused: nothing happened, and what it said may be otherwise later.
+fn is_decided(refusal: &HttpError) -> bool {
+    refusal.text.starts_with(SAID)
+}
+
+async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let body = call.body().await?;
+    let mut session = parse(&body)?;
+    if session.node.is_empty() {
+        session.node = call.context.info.node_name.clone();
+    }
+    validate(&mut session, call.context.limits().session_ttl_min)?;
+    let id = random_uuid()?;
+    session.id = id.clone();
+    let own = session
+        .node
+        .eq_ignore_ascii_case(&call.context.info.node_name);
+    let mut written = write(&mut call, SessionVerb::Create, session.clone()).await;
+    if own && written.as_ref().is_err_and(is_decided) {
+        // Whoever asks right after the start asks too early for a check that this server has not
+        // got yet.
+        let (gateway, info) = (&call.context.gateway, &call.context.info);
+        if node_health::wait(gateway, &info.node_name, info.hold).await? {
+            written = write(&mut call, SessionVerb::Create, session).await;
+        }
+    }
+    let written = written?;
+    let document = serde_json::json!({ "ID": id }).to_string();
+    let reply = Reply::json(Content::Whole(call.styled(document.into())));
+    Ok(reply.index(written.index.0))
+}
+
+async fn renew<G: Gateway>(mut call: Call<'_, G>, id: String) -> Outcome<G> {
+    let not_found = format!("Session id '{id}' not found");
+    let gone = || HttpError::new(StatusCode::NOT_FOUND, not_found.clone());
+    let written = write(&mut call, SessionVerb::Renew, named(id.clone())).await?;
+    if !written.ok {
+        return Err(gone());
+    }
+    let question = RecordQuery::Session(SessionQuery::Info { id });
+    let (_, document) = call.ask(ReadOptions::default(), question).await?;
+    // It may have ended since.
+    match &document[..] {
+        b"[]" => Err(gone()),
+        _ => Ok(Reply::json(Content::Whole(call.styled(document)))),
+    }
+}
+
+/// The body of `create`, as far as clients may give it. Names in any case, as Go reads them.
+#[derive(Deserialize)]
+#[serde(default)]
+#[derive(Default)]
+struct Wanted {
+    node: String,
+    name: String,
+    behavior: String,
+    ttl: String,
+    lockdelay: Option<Value>,
+    checks: Option<Vec<String>>,
+    nodechecks: Option<Vec<String>>,
+    servicechecks: Vec<LenientObject<WantedCheck>>,
+}
+
+/// A check of a service, likewise.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct WantedCheck {
+    id: String,
+    namespace: String,
+}
+
+pub(crate) fn parse(body: &[u8]) -> Result<Session, HttpError> {
+    let failed = |why: String| HttpError::bad(format!("Request decode failed: {why}"));
+    let wanted: Wanted = match body.iter().all(u8::is_ascii_whitespace) {
+        true => Wanted::default(),
+        false => {
+            let object: Option<serde_json::Map<String, Value>> =
+                serde_json::from_slice(body).map_err(|error| failed(error.to_string()))?;
+            // To Go `null` is a list with nothing in it, and otherwise as good as nothing.
+            let given = |(name, value): (String, Value)| {
+                let name = name.to_lowercase();
+                match value {
+                    Value::Null if name == "checks" || name == "nodechecks" => {
+                        Some((name, Value::Array(Vec::new())))
+                    }
+                    Value::Null => None,
+                    value => Some((name, value)),
+                }
+            };
+            let lowered = object.unwrap_or_default().into_iter();
+            let lowered = lowered.filter_map(given).collect();
+            serde_json::from_value(Value::Object(lowered))
+                .map_err(|error| failed(error.to_string()))?
+        }
+    };
+    let node_checks = node_checks(wanted.nodechecks, wanted.checks);
+    let service_checks = wanted.servicechecks.into_iter();
+    let service_checks = service_checks.map(|LenientObject(check)| ServiceCheck {
+        id: check.id,
+        namespace: check.namespace,
+    });
+    Ok(Session {
+        node: wanted.node,
+        name: wanted.name,
+        behavior: wanted.behavior,
+        ttl: wanted.ttl,
+        lock_delay: wanted
+            .lockdelay
+            .map_or(Ok(LOCK_DELAY_NS_DEFAULT), |given| {
+                lock_delay_ns(&given).map_err(failed)
+            })?,
+        node_checks,
+        service_checks: service_checks.collect(),
+        ..Session::default()
+    })
+}
+
+/// The checks of its node that a session is bound to. `Checks` is what they were called before Consul
+/// 1.7: an empty one still unbinds the session, what it names comes beside `NodeChecks`, and `serfHealth`
+/// there says nothing.
+fn node_checks(node_checks: Option<Vec<String>>, checks: Option<Vec<String>>) -> Vec<String> {
+    let serf_health = || vec![SERF_HEALTH.to_owned()];
+    let mut bound = node_checks.unwrap_or_else(serf_health);
+    match checks {
+        Some(checks) if checks.is_empty() => Vec::new(),
+        Some(checks) if checks != serf_health() && !bound.is_empty() => {
+            let more: Vec<String> = checks.into_iter().filter(|c| !bound.contains(c)).collect();
+            bound.extend(more);
+            bound
+        }
+        _ => bound,
+    }
+}
+
+/// A lock-delay: a duration as text, or nanoseconds, or, below 1000, seconds.
+fn lock_delay_ns(given: &Value) -> Result<u64, String> {
+    let ns = match given {
+        Value::String(text) => {
+            let ns = parse_duration(text).ok_or_else(|| duration_error(text))?;
+            ns as f64
+        }
+        Value::Number(number) => number.as_f64().unwrap_or(f64::NAN),
+        other => return Err(format!("LockDelay: {other} is not a duration")),
+    };
+    if !(0.0..=i64::MAX as f64).contains(&ns) {
+        return Err(format!("LockDelay: {given} is out of range"));
+    }
+    Ok(match ns < LOCK_DELAY_SECONDS_BELOW {
+        true => (ns * 1e9) as u64,
+        false => ns as u64,
+    })
+}
+
+pub(crate) fn validate(session: &mut Session, ttl_min: Duration) -> Result<(), HttpError> {
+    match &*session.behavior {
+        "" => session.behavior = "release".to_owned(),
+        "release" | "delete" => {}
+        other => {
+            return Err(HttpError::internal(format!(
+                "Invalid Behavior setting '{other}'"
+            )));
+        }
+    }
+    if session.ttl.is_empty() {
+        return Ok(());
+    }
+    let ttl = &session.ttl;
+    let ns = parse_duration(ttl).ok_or_else(|| {
+        HttpError::internal(format!(
+            "Session TTL '{ttl}' invalid: {}",
+            duration_error(ttl)
+        ))
+    })?;
+    let least = ttl_min.as_nanos() as i64;
+    if ns != 0 && !(least..=TTL_NS_MAX).contains(&ns) {
+        return Err(HttpError::internal(format!(
+            "Invalid Session TTL '{ns}', must be between [{}={}]",
+            print_duration(least),
+            print_duration(TTL_NS_MAX)
+        )));
+    }
+    session.ttl_ms = (ns as u64).div_ceil(1_000_000);
+    Ok(())
+}
+
+/// A random UUID, version 4, as text.
+pub(crate) fn random_uuid() -> Result<String, HttpError> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| HttpError::internal(format!("no random number for an id: {error}")))?;
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    Ok(wire::Uuid(bytes).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_delays_are_texts_nanoseconds_or_small_numbers_of_seconds() {
+        let delay = |text: &str| lock_delay_ns(&serde_json::from_str(text).unwrap());
+        assert_eq!(delay("\"15s\""), Ok(15_000_000_000));
+        assert_eq!(delay("15000000000"), Ok(15_000_000_000));
+        assert_eq!(delay("15"), Ok(15_000_000_000));
+        assert_eq!(delay("999"), Ok(999_000_000_000));
+        assert_eq!(delay("1000"), Ok(1000));
+        assert_eq!(delay("0"), Ok(0));
+        assert_eq!(delay("\"0s\""), Ok(0));
+        for bad in ["\"x\"", "-1", "\"-5s\"", "true", "1e300"] {
+            assert!(delay(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn names_are_read_in_any_case_and_have_consuls_defaults() {
+        let session = parse(b"").unwrap();
+        assert_eq!(session.node_checks, ["serfHealth"]);
+        assert_eq!(session.lock_delay, LOCK_DELAY_NS_DEFAULT);
+        let session = parse(br#"{"name":"a","LOCKDELAY":"5s","checks":[],"Unknown":1}"#).unwrap();
+        assert_eq!((&*session.name, session.lock_delay), ("a", 5_000_000_000));
+        assert!(session.node_checks.is_empty());
+        let session = parse(br#"{"NodeChecks":["a"],"TTL":null}"#).unwrap();
+        assert_eq!(session.node_checks, ["a"]);
+        for bad in [&b"["[..], b"[]", br#"{"Name":1}"#, br#"{"LockDelay":"x"}"#] {
+            assert!(
+                parse(bad)
+                    .unwrap_err()
+                    .text
+                    .starts_with("Request decode failed: ")
+            );
+        }
+    }
+
+    /// A session whose checks were named under the old name was not bound to `serfHealth`, and
+    /// outlived its node.
+    #[test]
+    fn checks_under_their_old_name_come_beside_the_others() {
+        let bound = |body: &str| parse(body.as_bytes()).unwrap().node_checks;
+        assert_eq!(bound(r#"{"Checks":["a"]}"#), ["serfHealth", "a"]);
+        assert_eq!(
+            bound(r#"{"Checks":["a","serfHealth"]}"#),
+            ["serfHealth", "a"]
+        );
+        assert_eq!(bound(r#"{"Checks":["serfHealth"]}"#), ["serfHealth"]);
+        assert_eq!(bound(r#"{"Checks":["a"],"NodeChecks":["b"]}"#), ["b", "a"]);
+        assert_eq!(
+            bound(r#"{"Checks":["serfHealth"],"NodeChecks":["b"]}"#),
+            ["b"]
+        );
+        let none: [&str; 0] = [];
+        assert_eq!(bound(r#"{"Checks":[]}"#), none);
+        assert_eq!(bound(r#"{"Checks":[],"NodeChecks":["b"]}"#), none);
+        assert_eq!(bound(r#"{"Checks":["a"],"NodeChecks":[]}"#), none);
+    }
+
+    /// Found beside Consul 1.8.7: there a list that is `null` binds a session to no check, and there are clients
+    /// that always send one. Here it was bound to `serfHealth`, and its locks went with its node.
+    #[test]
+    fn checks_that_are_null_are_none() {
+        for body in [
+            r#"{"Checks":null,"Name":null}"#,
+            r#"{"NodeChecks":null}"#,
+            r#"{"checks":null,"NodeChecks":null}"#,
+        ] {
+            let session = parse(body.as_bytes()).unwrap();
+            assert!(session.node_checks.is_empty(), "{body}");
+        }
+    }
+
+    /// Found beside Consul 1.8.7: `id` was an unknown field in here alone.
+    #[test]
+    fn checks_of_services_are_read_in_any_case() {
+        let session = parse(br#"{"ServiceChecks":[{"id":"a"},{"ID":"b","X":1}]}"#).unwrap();
+        let ids: Vec<&str> = session.service_checks.iter().map(|c| &*c.id).collect();
+        assert_eq!(ids, ["a", "b"]);
+    }
+
+    #[test]
+    fn ttls_and_behaviors_have_consuls_ranges_and_texts() {
+        let text = |ttl: &str, behavior: &str| {
+            let mut session = Session {
+                ttl: ttl.into(),
+                behavior: behavior.into(),
+                ..Session::default()
+            };
+            match validate(&mut session, Duration::from_secs(10)) {
+                Ok(()) => session.ttl_ms.to_string(),
+                Err(refusal) => refusal.text.into_owned(),
+            }
+        };
+        assert_eq!(text("", ""), "0");
+        assert_eq!(text("0s", "delete"), "0");
+        assert_eq!(text("10s", "release"), "10000");
+        assert_eq!(text("24h", "release"), "86400000");
+        let range = "must be between [10s=24h0m0s]";
+        assert_eq!(
+            text("5s", ""),
+            format!("Invalid Session TTL '5000000000', {range}")
+        );
+        assert_eq!(
+            text("24h1s", ""),
+            format!("Invalid Session TTL '86401000000000', {range}")
+        );
+        assert_eq!(
+            text("abc", ""),
+            "Session TTL 'abc' invalid: time: invalid duration \"abc\""
+        );
+        assert_eq!(text("", "x"), "Invalid Behavior setting 'x'");
+    }
+}

@@ -1,0 +1,74 @@
+//! When does the catalog show this server?
+//!
+//! The leader puts each server into the catalog as soon as it hears of it
+//! (`shard::reconcile`), which is moments after a cluster has formed, a leader was elected or a server
+//! has come back. Sessions hang on that by default. Who makes one in between waits, as for a leader
+//! and at most as long, instead of hearing of a check that is missing.
+
+use std::time::{Duration, Instant};
+
+use curia_gateway::{AnswerBody, Gateway};
+use curia_query::{
+    CatalogQuery, RecordQuery,
+    catalog::{About, Narrow},
+};
+use curia_state::records::catalog::SERF_HEALTH;
+use serde::Deserialize;
+use wire::{Index, Query, QueryBody, ReadMode, Wait};
+
+use crate::error::HttpError;
+
+/// What counts of a check.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Check {
+    #[serde(rename = "CheckID")]
+    check_id: String,
+    status: String,
+}
+
+/// Waits until `node` is shown as alive, at most `hold`. Whether it is.
+pub(crate) async fn wait<G: Gateway>(
+    gateway: &G,
+    node: &str,
+    hold: Duration,
+) -> Result<bool, HttpError> {
+    let begun = Instant::now();
+    let mut wait = Wait::default();
+    loop {
+        let (index, is_alive) = look(gateway, node, wait).await?;
+        let left = hold.saturating_sub(begun.elapsed());
+        let ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+        if is_alive || ms == 0 {
+            return Ok(is_alive);
+        }
+        wait = Wait { index, ms };
+    }
+}
+
+/// The index of a node's checks, and whether they show it as alive.
+async fn look<G: Gateway>(gateway: &G, node: &str, wait: Wait) -> Result<(Index, bool), HttpError> {
+    let question = RecordQuery::Catalog(CatalogQuery {
+        about: About::ChecksOfNode {
+            node: node.to_owned(),
+        },
+        narrow: Narrow::default(),
+    });
+    let answer = gateway
+        .read(Query {
+            mode: ReadMode::Default,
+            min_index: Index(0),
+            wait,
+            body: QueryBody::Record(question.encode()),
+        })
+        .await?;
+    let checks: Option<Vec<Check>> = match answer.body {
+        AnswerBody::Document(text) => serde_json::from_slice(&text.whole().await?).ok(),
+        _ => None,
+    };
+    let checks =
+        checks.ok_or_else(|| HttpError::internal("internal error: no document for a question"))?;
+    let mut checks = checks.iter();
+    let is_alive = checks.any(|check| check.check_id == SERF_HEALTH && check.status == "passing");
+    Ok((answer.index, is_alive))
+}

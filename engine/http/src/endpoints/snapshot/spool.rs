@@ -1,0 +1,392 @@
+//! Where does an archive lie while it is made, or taken in?
+//!
+//! In files without names in the data directory, as in Consul: its parts have their lengths and sums in front
+//! of them or behind them, and nobody has memory for all of it. What is done with such a file takes long, and
+//! is done on a thread of its own, with a low priority; the executor hands over a piece at a time and
+//! serves others while it waits.
+//!
+//! The log lies on the same disk, and without room for its next segment no write is taken. So an archive fails
+//! while there still is some.
+//!
+//! ```text
+//!   save      rows ──► Spool::take ──► Spool::pack ──► a file to be sent
+//!   restore   body ──► Spool::take ──► Spool::unpack ──► Staged: pieces for the log
+//! ```
+
+use std::{
+    fs,
+    fs::{File, OpenOptions},
+    io,
+    io::{BufReader, BufWriter, Read, Seek, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::PathBuf,
+    rc::Rc,
+};
+
+use bytes::Bytes;
+use curia_fsm::restore::PIECE_BYTES;
+use curia_query::archive::{ConvertError, Records, container, container::Meta, convert};
+use curia_runtime::{affinity, worker_thread::WorkerThread};
+use rustix::thread::{CpuSet, sched_setaffinity};
+use xxhash_rust::xxh3::Xxh3;
+
+/// Bytes of a file that are read or written at a time.
+pub const FILE_PIECE_BYTES: usize = 256 * 1024;
+/// What is left of a disk for the log, bytes, or on a small one a twentieth.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+const FREE_DIVISOR: u64 = 20;
+/// Most that is written to a file before it is asked again how much room there is, bytes.
+const UNASKED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// How much lower than the server's its priority is.
+const NICE: i32 = 10;
+
+/// Does one thing after the other to a file, elsewhere.
+pub struct ArchiveWorker(Rc<WorkerThread>);
+
+impl ArchiveWorker {
+    /// One with a thread of its own, which ends with it.
+    ///
+    /// # Errors
+    /// When there is no thread to be had.
+    pub async fn open() -> io::Result<Self> {
+        let workshop = Self(WorkerThread::new("curia-archive"));
+        // Who cannot go elsewhere, or be nice, works all the same.
+        let stand_back = || (unpin(), rustix::process::nice(NICE));
+        let _ = workshop.run(stand_back).await?;
+        Ok(workshop)
+    }
+
+    /// What `job` returns.
+    ///
+    /// # Errors
+    /// When the thread has ended.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.0.run(job).await
+    }
+
+    /// Does something to what it is given, and gives it back.
+    ///
+    /// # Errors
+    /// Those of `job`, and when the thread has ended.
+    pub async fn with<S: Send + 'static, T: Send + 'static>(
+        &self,
+        mut state: S,
+        job: impl FnOnce(&mut S) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<(S, T)> {
+        let done = self.run(move || {
+            let done = job(&mut state);
+            (state, done)
+        });
+        let (state, done) = done.await?;
+        Ok((state, done?))
+    }
+}
+
+/// Lets this thread run wherever the process may. What a pinned executor starts is pinned beside it.
+fn unpin() -> rustix::io::Result<()> {
+    let mut all = CpuSet::new();
+    let given = affinity::given().iter().copied();
+    given
+        .filter(|processor| *processor < CpuSet::MAX_CPU)
+        .for_each(|processor| all.set(processor));
+    sched_setaffinity(None, &all)
+}
+
+/// How long a disk is, and how much of it is free, bytes.
+#[derive(Clone, Copy, Debug)]
+struct Room {
+    total: u64,
+    free: u64,
+}
+
+impl Room {
+    /// That of the disk with this file.
+    fn of(file: &File) -> io::Result<Self> {
+        let found = rustix::fs::fstatvfs(file)?;
+        Ok(Self {
+            total: found.f_blocks.saturating_mul(found.f_frsize),
+            free: found.f_bavail.saturating_mul(found.f_frsize),
+        })
+    }
+
+    /// Whether the log has enough once so much more is written.
+    fn has(self, bytes: u64) -> bool {
+        self.free.saturating_sub(bytes) >= FREE_BYTES_MIN.min(self.total / FREE_DIVISOR)
+    }
+}
+
+/// Where the files are made, and who says how much room there is.
+#[derive(Clone)]
+struct Place {
+    folder: PathBuf,
+    room: fn(&File) -> io::Result<Room>,
+}
+
+impl Place {
+    /// A file that is gone as soon as nobody has it open, also after a crash.
+    fn nameless(&self) -> io::Result<BufWriter<Nameless>> {
+        let name = format!("archive-{:016x}.tmp", getrandom::u64().unwrap_or_default());
+        let path = self.folder.join(name);
+        let mut open = OpenOptions::new();
+        open.read(true).write(true).create_new(true).mode(0o600);
+        let file = open.open(&path)?;
+        fs::remove_file(path)?;
+        let nameless = Nameless {
+            file,
+            room: self.room,
+            unasked_bytes: 0,
+        };
+        Ok(BufWriter::with_capacity(FILE_PIECE_BYTES, nameless))
+    }
+}
+
+/// A file that grows only while there is room.
+struct Nameless {
+    file: File,
+    room: fn(&File) -> io::Result<Room>,
+    unasked_bytes: u64,
+}
+
+impl Write for Nameless {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.unasked_bytes += bytes.len() as u64;
+        if self.unasked_bytes > UNASKED_BYTES_MAX {
+            let room = (self.room)(&self.file)?;
+            if !room.has(UNASKED_BYTES_MAX) {
+                let why = format!(
+                    "the log needs what is free of the disk: {} of {} bytes",
+                    room.free, room.total
+                );
+                return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+            }
+            self.unasked_bytes = bytes.len() as u64;
+        }
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+/// What was written, from its beginning.
+fn rewound(file: BufWriter<Nameless>) -> io::Result<File> {
+    let written = file.into_inner().map_err(|error| error.into_error())?;
+    let mut file = written.file;
+    file.rewind()?;
+    Ok(file)
+}
+
+/// What comes, in a file.
+pub struct Spool {
+    place: Place,
+    file: BufWriter<Nameless>,
+    bytes: u64,
+}
+
+impl Spool {
+    /// An empty one in this folder.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn new(folder: PathBuf) -> io::Result<Self> {
+        let room = Room::of;
+        Self::at(Place { folder, room })
+    }
+
+    fn at(place: Place) -> io::Result<Self> {
+        let file = place.nameless()?;
+        let bytes = 0;
+        Ok(Self { place, file, bytes })
+    }
+
+    /// Adds a piece.
+    ///
+    /// # Errors
+    /// Those of the file system, and when the log needs the room.
+    pub fn take(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.bytes += piece.len() as u64;
+        self.file.write_all(piece)
+    }
+
+    /// Makes an archive of rows. `made_s`: the time, s since 1970.
+    ///
+    /// # Errors
+    /// Those of the file system, and when the log needs the room.
+    pub fn pack(self, mut meta: Meta, made_s: u64) -> io::Result<File> {
+        meta.size = self.bytes;
+        let packed = self.place.nameless()?;
+        let state = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(self.file)?);
+        rewound(container::pack(&meta, made_s, state, packed)?)
+    }
+
+    /// Reads an archive to its end, and makes of it what the log is to be told. `unpacked_bytes_max`: of its rows.
+    /// `records_bytes_max`: of what is staged beside the keys, which lies in memory.
+    ///
+    /// # Errors
+    /// When it is no archive that can be restored, or too long, and those of the file system.
+    pub fn unpack(
+        self,
+        unpacked_bytes_max: u64,
+        records_bytes_max: u64,
+    ) -> Result<Staged, ConvertError> {
+        let packed = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(self.file)?);
+        let mut state = Bounded {
+            spool: Self::at(self.place.clone())?,
+            bytes_max: unpacked_bytes_max,
+        };
+        let meta = container::unpack(packed, &mut state)?;
+        let state = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(state.spool.file)?);
+        let mut keys = self.place.nameless()?;
+        let Records { staged, notes } = convert(state, &mut keys, records_bytes_max)?;
+        let keys = rewound(keys)?;
+        Ok(Staged {
+            meta,
+            notes,
+            bytes: staged.len() as u64 + keys.metadata()?.len(),
+            rows: Box::new(io::Cursor::new(staged).chain(keys)),
+            sum: Xxh3::new(),
+            pieces: 0,
+        })
+    }
+}
+
+/// What an archive unpacks to, as far as there is room for it: a few bytes may stand for very many.
+struct Bounded {
+    spool: Spool,
+    bytes_max: u64,
+}
+
+impl Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.spool.bytes + bytes.len() as u64 > self.bytes_max {
+            let why = format!(
+                "its rows are too long (limit: {} bytes): see limits.snapshot_max_size",
+                self.bytes_max
+            );
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+        }
+        self.spool.take(bytes)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// An archive that was found to be whole, on its way into the log.
+pub struct Staged {
+    /// What it says of itself.
+    pub meta: Meta,
+    /// What of it has no place here, and what will not work, in words.
+    pub notes: Vec<String>,
+    /// Length of all its pieces.
+    pub bytes: u64,
+    rows: Box<dyn Read + Send>,
+    sum: Xxh3,
+    pieces: u64,
+}
+
+impl Staged {
+    /// The next piece; `None` at the end.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn next_piece(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut piece = Vec::with_capacity(PIECE_BYTES);
+        let mut rows = (&mut self.rows).take(PIECE_BYTES as u64);
+        if rows.read_to_end(&mut piece)? == 0 {
+            return Ok(None);
+        }
+        self.sum.update(&piece);
+        self.pieces += 1;
+        Ok(Some(piece))
+    }
+
+    /// How many pieces there were, and the XXH3-64 of all.
+    pub fn sum(&self) -> (u64, u64) {
+        (self.pieces, self.sum.digest())
+    }
+}
+
+/// The next bytes of a file, which may be fewer; none at the end.
+///
+/// # Errors
+/// Those of the file system.
+pub fn read_on(file: &mut File) -> io::Result<Bytes> {
+    let mut bytes = Vec::with_capacity(FILE_PIECE_BYTES);
+    file.take(FILE_PIECE_BYTES as u64).read_to_end(&mut bytes)?;
+    Ok(bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use glommio::{LocalExecutorBuilder, Placement};
+
+    use super::*;
+
+    /// Found by reading: an archive was made on the processor of the executor that was asked for it, at a low priority,
+    /// while other processors had nothing to do.
+    #[test]
+    fn an_archive_is_made_on_any_processor() {
+        let given = affinity::given();
+        let count = LocalExecutorBuilder::new(Placement::Fixed(given[0]))
+            .spawn(|| async {
+                let workshop = ArchiveWorker::open().await.expect("a thread");
+                let allowed = workshop.run(|| rustix::thread::sched_getaffinity(None));
+                allowed.await.expect("it runs").expect("its own").count()
+            })
+            .expect("an executor")
+            .join()
+            .expect("it ends");
+        assert_eq!(count as usize, given.len());
+    }
+
+    fn spool(folder: &tempfile::TempDir, room: fn(&File) -> io::Result<Room>) -> Spool {
+        let folder = folder.path().to_owned();
+        Spool::at(Place { folder, room }).expect("a file")
+    }
+
+    /// Found by reading: an archive took what was free of the disk with the log, and when the log had no room for
+    /// its next segment, the leader refused all writes.
+    #[test]
+    fn an_archive_leaves_the_log_its_room() {
+        const GIB: u64 = 1 << 30;
+        const SCARCE: Room = Room {
+            total: 100 * GIB,
+            free: GIB + UNASKED_BYTES_MAX - 1,
+        };
+        fn enough(_: &File) -> io::Result<Room> {
+            let free = SCARCE.free + 1;
+            Ok(Room { free, ..SCARCE })
+        }
+        let is_refused = |error: io::Error| error.kind() == io::ErrorKind::StorageFull;
+        let folder = tempfile::tempdir().expect("a folder");
+        // Of bytes that do not become fewer when they are packed.
+        let mut piece = vec![0u8; UNASKED_BYTES_MAX as usize];
+        getrandom::fill(&mut piece).expect("random bytes");
+
+        let mut rows = spool(&folder, |_| Ok(SCARCE));
+        rows.take(&piece).expect("little is always taken");
+        assert!(rows.take(&piece).is_err_and(is_refused));
+
+        let full = || {
+            let mut rows = spool(&folder, enough);
+            rows.take(&piece).expect("there is room");
+            rows.take(&piece).expect("there is room");
+            rows
+        };
+        assert!(full().pack(Meta::default(), 0).is_ok());
+        // It became scarce while the rows came.
+        let mut rows = full();
+        rows.place.room = |_| Ok(SCARCE);
+        assert!(rows.pack(Meta::default(), 0).is_err_and(is_refused));
+
+        let of_small = |free| Room { total: GIB, free }.has(0);
+        assert!(of_small(GIB / FREE_DIVISOR) && !of_small(GIB / FREE_DIVISOR - 1));
+    }
+}

@@ -1,0 +1,499 @@
+//! `PUT /v1/txn`: how does a list of operations become a transaction, and its result an answer?
+//!
+//! What is wrong with the request as a whole is a 400 or 413; what is wrong with single operations
+//! is a 409 that names each of them, and nothing is changed. A transaction that only reads does not
+//! enter the log; it honours `stale` and `consistent` and says how fresh its answer is.
+
+mod txn_catalog;
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use bytes::Bytes;
+use curia_gateway::{AnswerBody, Gateway, metrics::Timed, rate_limit::Rated};
+use http::{StatusCode, request::Parts};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+use wire::{
+    Command, KvVerb, QueryBody, ReadMode, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb,
+    limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, SESSION_BYTES_MAX},
+};
+
+use super::agent::info::document;
+use crate::{
+    auth,
+    auth::Principal,
+    connection::{
+        admission::Admitted,
+        socket::{Connection, Phase},
+    },
+    error::HttpError,
+    handler::{context::Context, rate_limit},
+    request::{body::Upload, params::Params, reads, tenant},
+    response::{
+        json,
+        json::Style,
+        reply::{Content, Meta, Reply, level},
+    },
+};
+
+/// One element of the list. Exactly one kind is given.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "PascalCase")]
+struct Item<'a> {
+    #[serde(alias = "kv", alias = "Kv", rename = "KV", borrow)]
+    kv: Option<KvItem<'a>>,
+    #[serde(alias = "node", borrow)]
+    node: Option<&'a RawValue>,
+    #[serde(alias = "service", borrow)]
+    service: Option<&'a RawValue>,
+    #[serde(alias = "check", borrow)]
+    check: Option<&'a RawValue>,
+}
+
+/// Go matches the names of fields in any case, and there are clients that spell them in lower case.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "PascalCase", default)]
+#[derive(Default)]
+pub(crate) struct KvItem<'a> {
+    #[serde(alias = "verb", borrow, deserialize_with = "text")]
+    verb: Cow<'a, str>,
+    #[serde(alias = "key", borrow, deserialize_with = "text")]
+    pub(crate) key: Cow<'a, str>,
+    #[serde(alias = "value", borrow)]
+    value: Option<Cow<'a, str>>,
+    #[serde(alias = "flags", deserialize_with = "number")]
+    pub(crate) flags: u64,
+    #[serde(alias = "index", deserialize_with = "number")]
+    pub(crate) index: u64,
+    #[serde(alias = "session", borrow, deserialize_with = "text")]
+    pub(crate) session: Cow<'a, str>,
+    /// There is one of each; clients name it all the same.
+    #[serde(alias = "namespace", borrow, deserialize_with = "text")]
+    namespace: Cow<'a, str>,
+    #[serde(alias = "partition", borrow, deserialize_with = "text")]
+    partition: Cow<'a, str>,
+}
+
+/// To Go `null` is what was not given, and there are clients that write all of it.
+fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Cow<'de, str>, D::Error> {
+    #[derive(Deserialize)]
+    struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+    let given = Option::<Text<'de>>::deserialize(from)?;
+    Ok(given.map_or_else(Cow::default, |Text(text)| text))
+}
+
+fn number<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Failed<'a> {
+    results: Option<()>,
+    errors: Vec<FailedOp<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct FailedOp<'a> {
+    op_index: u32,
+    what: &'a str,
+}
+
+/// An operation with its value decoded.
+struct Parsed<'a> {
+    verb: TxnVerb,
+    item: &'a KvItem<'a>,
+    value: Vec<u8>,
+}
+
+/// Answers one PUT of a transaction.
+pub(crate) async fn answer<G: Gateway>(
+    context: &Context<G>,
+    link: &Connection,
+    parts: &Parts,
+    body: &mut Upload,
+    admitted: &mut Option<Admitted>,
+) -> Result<Reply<G::Rows>, HttpError> {
+    let params = Params::of(parts, Some(&context.info.datacenter), &[])?;
+    let max = context.limits().txn_bytes_max;
+    let announced = body.announced(max)?;
+    *admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
+    link.enter(Phase::Body);
+    let body = body.read(link, max).await?;
+    link.enter(Phase::Serving);
+    let principal = context.principal(parts, &params).await?;
+    put(context, &principal, &params, &body).await
+}
+
+async fn put<G: Gateway>(
+    context: &Context<G>,
+    principal: &Principal,
+    params: &Params<'_>,
+    body: &[u8],
+) -> Result<Reply<G::Rows>, HttpError> {
+    let style = context.style(params.pretty);
+    let items = parse(body, context.limits().txn_ops_max)?;
+    if items.iter().any(|item| item.kv.is_none()) {
+        return mixed(context, principal, params, &items, style).await;
+    }
+    let items: Vec<_> = items.into_iter().filter_map(|item| item.kv).collect();
+    let mut errors = Vec::new();
+    let mut parsed = Vec::with_capacity(items.len());
+    for (at, item) in items.iter().enumerate() {
+        let value = decode_value(item, context.limits().value_bytes_max)?;
+        let key = item.key.as_bytes();
+        match check(item).and_then(|verb| auth::check_key(principal, verb, key).map(|()| verb)) {
+            Ok(verb) => parsed.push(Parsed { verb, item, value }),
+            Err(what) => errors.push(TxnError {
+                op: at as u32,
+                what,
+            }),
+        }
+    }
+    if !errors.is_empty() {
+        return Ok(failed(&errors, style));
+    }
+    let ops: Vec<_> = parsed.iter().map(Parsed::op).collect();
+    let ops = TxnOps::new(&ops);
+    let command = Command::Txn(ops).encode();
+    rate_limit::admit(context, Rated::of_txn(ops.reads_only()))?;
+    if ops.reads_only() {
+        let _doing = context.meter.begin(Timed::TxnRead);
+        return read(context, principal, params, command, style).await;
+    }
+    check_length(&command)?;
+    let doing = context.meter.begin(Timed::TxnApply);
+    let (index, mut result) = context.gateway.txn(command).await?;
+    drop(doing);
+    auth::see_rows(principal, &mut result);
+    Ok(match result.errors.is_empty() {
+        true => Reply::json(Content::Whole(whole(&result, None, style))).index(index.0),
+        false => failed(&result.errors, style),
+    })
+}
+
+/// Whether a transaction fits into one entry of the log; its body may be longer.
+pub(crate) fn check_length(command: &[u8]) -> Result<(), HttpError> {
+    let length = command.len();
+    match length <= COMMAND_BYTES_MAX {
+        true => Ok(()),
+        false => Err(HttpError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("Transaction is too large ({length} > {COMMAND_BYTES_MAX} bytes)"),
+        )),
+    }
+}
+
+async fn read<G: Gateway>(
+    context: &Context<G>,
+    principal: &Principal,
+    params: &Params<'_>,
+    command: Bytes,
+    style: Style,
+) -> Result<Reply<G::Rows>, HttpError> {
+    let freshness = params.freshness()?;
+    let answer = reads::fresh(&context.gateway, freshness, QueryBody::Txn(command)).await?;
+    let meta = Meta::of(&answer);
+    let AnswerBody::Txn(mut result) = answer.body else {
+        return Err(HttpError::internal(
+            "internal error: rows for a transaction",
+        ));
+    };
+    let filtered = auth::see_rows(principal, &mut result);
+    let reply = match result.errors.is_empty() {
+        true => Reply::json(Content::Whole(whole(
+            &result,
+            Some(Level::new(&meta, freshness.mode)),
+            style,
+        ))),
+        false => failed(&result.errors, style),
+    };
+    Ok(reply
+        .meta(meta)
+        .filtered(filtered && principal.is_told_of_filters()))
+}
+
+/// The list of operations, or what is wrong with the request as a whole.
+fn parse(body: &[u8], ops_max: usize) -> Result<Vec<Item<'_>>, HttpError> {
+    let items: Vec<Item<'_>> = serde_json::from_slice(body)
+        .map_err(|error| HttpError::bad(format!("Failed to parse body: {}", go_error(&error))))?;
+    check_count(items.len(), ops_max)?;
+    let kinds = |item: &Item<'_>| {
+        let records = [&item.node, &item.service, &item.check];
+        usize::from(item.kv.is_some()) + records.iter().filter(|kind| kind.is_some()).count()
+    };
+    match items.iter().all(|item| kinds(item) == 1) {
+        true => Ok(items),
+        false => Err(HttpError::bad(
+            "Failed to parse body: an operation is one of KV, Node, Service and Check",
+        )),
+    }
+}
+
+/// Whether a transaction has no more operations than it may.
+pub(crate) fn check_count(ops: usize, ops_max: usize) -> Result<(), HttpError> {
+    if ops <= ops_max {
+        return Ok(());
+    }
+    let text = format!("Transaction contains too many operations ({ops} > {ops_max})");
+    Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text))
+}
+
+/// A transaction that is about records too.
+async fn mixed<G: Gateway>(
+    context: &Context<G>,
+    principal: &Principal,
+    params: &Params<'_>,
+    items: &[Item<'_>],
+    style: Style,
+) -> Result<Reply<G::Rows>, HttpError> {
+    let (mut ops, mut errors) = (Vec::with_capacity(items.len()), Vec::new());
+    for (at, item) in items.iter().enumerate() {
+        let parsed = match item {
+            Item {
+                node: Some(node), ..
+            } => txn_catalog::node(node, &context.info.datacenter)?,
+            Item {
+                service: Some(service),
+                ..
+            } => txn_catalog::service(service)?,
+            Item {
+                check: Some(check), ..
+            } => txn_catalog::check(check)?,
+            Item { kv, .. } => {
+                let item = kv.as_ref().expect("one of the kinds is given");
+                let value = decode_value(item, context.limits().value_bytes_max)?;
+                check(item).map(|verb| txn_catalog::key(verb, item, value))
+            }
+        };
+        match parsed {
+            Ok(op) => ops.push(op),
+            Err(what) => errors.push(TxnError {
+                op: at as u32,
+                what,
+            }),
+        }
+    }
+    if errors.is_empty() {
+        errors = auth::wrong_ops(&context.gateway, principal, &ops).await?;
+    }
+    match errors.is_empty() {
+        true => txn_catalog::put(context, principal, params.freshness()?, ops, style).await,
+        false => Ok(failed(&errors, style)),
+    }
+}
+
+/// As Go says it, where clients may look for it.
+fn go_error(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    match text.strip_prefix("unknown field `") {
+        Some(rest) => {
+            let field = rest.split('`').next().unwrap_or_default();
+            format!("json: unknown field \"{field}\"")
+        }
+        None => text,
+    }
+}
+
+fn decode_value(item: &KvItem<'_>, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
+    const BREAKS: [char; 2] = ['\r', '\n'];
+    let mut text = Cow::Borrowed(item.value.as_deref().unwrap_or_default());
+    // Many encoders break lines, and Go's decoder passes over that.
+    if text.contains(BREAKS) {
+        text = Cow::Owned(text.replace(BREAKS, ""));
+    }
+    let value = base64::engine::general_purpose::STANDARD
+        .decode(&*text)
+        .map_err(|error| {
+            let key = &item.key;
+            HttpError::bad(format!(
+                "Failed to parse body: value of key {key:?}: {error}"
+            ))
+        })?;
+    check_value(item.key.as_bytes(), &value, bytes_max)?;
+    Ok(value)
+}
+
+/// Whether a value is short enough to be kept.
+pub(crate) fn check_value(key: &[u8], value: &[u8], bytes_max: usize) -> Result<(), HttpError> {
+    if value.len() <= bytes_max {
+        return Ok(());
+    }
+    let text = format!(
+        "Value for key {:?} is too large ({} > {bytes_max} bytes)",
+        String::from_utf8_lossy(key),
+        value.len()
+    );
+    Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text))
+}
+
+/// What is wrong with one operation whatever the state.
+fn check(item: &KvItem<'_>) -> Result<TxnVerb, String> {
+    let verb = match &*item.verb {
+        "set" => TxnVerb::Kv(KvVerb::Set),
+        "cas" => TxnVerb::Kv(KvVerb::Cas),
+        "lock" => TxnVerb::Kv(KvVerb::Lock),
+        "unlock" => TxnVerb::Kv(KvVerb::Unlock),
+        "delete" => TxnVerb::Kv(KvVerb::Delete),
+        "delete-tree" => TxnVerb::Kv(KvVerb::DeleteTree),
+        "delete-cas" => TxnVerb::Kv(KvVerb::DeleteCas),
+        "get" => TxnVerb::Get,
+        "get-or-empty" => TxnVerb::GetOrEmpty,
+        "get-tree" => TxnVerb::GetTree,
+        "check-index" => TxnVerb::CheckIndex,
+        "check-session" => TxnVerb::CheckSession,
+        "check-not-exists" => TxnVerb::CheckNotExists,
+        other => return Err(format!("unknown KV operation: {other}")),
+    };
+    tenant::only("ns", &item.namespace)
+        .and_then(|()| tenant::only("partition", &item.partition))
+        .map_err(|refusal| refusal.text.into_owned())?;
+    // Consul exempts no other verb, not even `get-tree`.
+    if item.key.is_empty() && verb != TxnVerb::Kv(KvVerb::DeleteTree) {
+        return Err("Must provide key".to_owned());
+    }
+    if item.key.len() > KEY_BYTES_MAX {
+        return Err(format!(
+            "key of {} bytes is over the limit of {KEY_BYTES_MAX}",
+            item.key.len()
+        ));
+    }
+    if item.session.len() > SESSION_BYTES_MAX {
+        return Err(format!("invalid session {:?}", item.session));
+    }
+    Ok(verb)
+}
+
+/// The command that a body becomes, of a server with the usual limits.
+pub(crate) fn command(body: &[u8]) -> Result<Bytes, String> {
+    use curia_fsm::{records::RecordOp, txn_catalog::MixedTxn};
+
+    let text = |refusal: HttpError| refusal.text.into_owned();
+    let items = parse(body, curia_config::http_limits::TXN_OPS_DEFAULT).map_err(text)?;
+    let mut ops = Vec::with_capacity(items.len());
+    for item in &items {
+        let parsed = match (item.node, item.service, item.check, &item.kv) {
+            (Some(node), ..) => txn_catalog::node(node, "dc1"),
+            (_, Some(service), ..) => txn_catalog::service(service),
+            (_, _, Some(check), _) => txn_catalog::check(check),
+            (.., kv) => {
+                let item = kv.as_ref().expect("one of the kinds is given");
+                decode_value(item, wire::limits::VALUE_BYTES_MAX)
+                    .map(|value| check(item).map(|verb| txn_catalog::key(verb, item, value)))
+            }
+        };
+        ops.push(parsed.map_err(text)??);
+    }
+    Ok(RecordOp::Txn(MixedTxn { ops }).encode())
+}
+
+impl Parsed<'_> {
+    fn op(&self) -> TxnOp<'_> {
+        TxnOp {
+            verb: self.verb,
+            key: self.item.key.as_bytes(),
+            value: &self.value,
+            flags: self.item.flags,
+            index: self.item.index,
+            session: self.item.session.as_bytes(),
+        }
+    }
+}
+
+fn failed<R: curia_gateway::RowStream>(errors: &[TxnError], style: Style) -> Reply<R> {
+    let errors = errors.iter().map(|error| FailedOp {
+        op_index: error.op,
+        what: &error.what,
+    });
+    let failed = Failed {
+        results: None,
+        errors: errors.collect(),
+    };
+    let mut reply = Reply::json(Content::Whole(document(&failed, style)));
+    reply.status = StatusCode::CONFLICT;
+    reply
+}
+
+/// A successful result; one that was only read also says how fresh it is.
+fn whole(result: &TxnResult, read: Option<Level>, style: Style) -> Bytes {
+    let mut rows = Vec::new();
+    for row in &result.rows {
+        let mut out = Vec::with_capacity(json::row_size_hint(&row.borrow()));
+        json::row(&mut out, Style::Compact, &row.borrow(), true);
+        let row = String::from_utf8(out).expect("JSON is text");
+        let row = RawValue::from_string(row).expect("a row is JSON");
+        rows.push(Row { kv: row });
+    }
+    let answer = Whole {
+        results: rows,
+        errors: None,
+        read,
+    };
+    // The rows are text already, which a serializer does not indent.
+    json::styled(document(&answer, Style::Compact), style)
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Whole {
+    results: Vec<Row>,
+    errors: Option<()>,
+    #[serde(flatten)]
+    read: Option<Level>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(rename = "KV")]
+    kv: Box<RawValue>,
+}
+
+/// Consul's `QueryMeta`, as far as it is shown.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Level {
+    index: u64,
+    /// Nanoseconds.
+    last_contact: u64,
+    known_leader: bool,
+    consistency_level: &'static str,
+    not_modified: bool,
+    backend: u8,
+    #[serde(
+        rename = "ResultsFilteredByACLs",
+        skip_serializing_if = "Option::is_none"
+    )]
+    results_filtered: Option<bool>,
+}
+
+impl Level {
+    pub(crate) fn new(meta: &Meta, mode: ReadMode) -> Self {
+        Self {
+            index: meta.index.max(1),
+            last_contact: meta.last_contact_ms * 1_000_000,
+            known_leader: meta.known_leader,
+            consistency_level: level(mode),
+            not_modified: false,
+            backend: 0,
+            results_filtered: None,
+        }
+    }
+
+    /// The same, which also says whether its asker is told that something was left out.
+    pub(crate) fn told(self, filtered: bool) -> Self {
+        Self {
+            results_filtered: Some(filtered),
+            ..self
+        }
+    }
+
+    /// An object, compact, with these fields after its own.
+    pub(crate) fn after(&self, object: &[u8]) -> Bytes {
+        let level = serde_json::to_vec(self).expect("plain numbers");
+        [&object[..object.len() - 1], b",", &level[1..]]
+            .concat()
+            .into()
+    }
+}

@@ -1,0 +1,317 @@
+//! `PUT /v1/txn` with operations on nodes, services or checks: how do they become a command?
+//!
+//! Consul's JSON for each kind, field names in any case. What is wrong with an operation whatever
+//! the state (a verb that there is not) fails the transaction before the log, as for keys.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use curia_fsm::{
+    catalog::CatalogVerb,
+    records::RecordOp,
+    txn_catalog::{KvOp, MixedOp, MixedTxn},
+};
+use curia_gateway::{AnswerBody, Gateway, metrics::Timed, rate_limit::Rated};
+use curia_query::{RecordQuery, txn::is_failure};
+use curia_state::records::Node;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use wire::QueryBody;
+
+use super::{KvItem, Level, check_length};
+use crate::{
+    auth::{AclFilter, Filtered, Principal},
+    endpoints::catalog::{CheckBody, ServiceBody},
+    error::HttpError,
+    handler::{context::Context, rate_limit},
+    request::{lenient_json, lenient_json::LenientObject, params::Freshness, reads, tenant},
+    response::{
+        json,
+        json::Style,
+        reply::{Content, Meta, Reply},
+    },
+};
+
+/// One operation, read or found wrong (Consul's text).
+pub(crate) type Parsed = Result<MixedOp, String>;
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct NodeItem {
+    verb: String,
+    node: LenientObject<NodeBody>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct NodeBody {
+    id: String,
+    node: String,
+    address: String,
+    datacenter: String,
+    #[serde(deserialize_with = "lenient_json::map")]
+    taggedaddresses: BTreeMap<String, String>,
+    #[serde(deserialize_with = "lenient_json::map")]
+    meta: BTreeMap<String, String>,
+    modifyindex: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct ServiceItem {
+    verb: String,
+    node: String,
+    service: LenientObject<ServiceBody>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase", default)]
+struct CheckItem {
+    verb: String,
+    check: LenientObject<CheckBody>,
+}
+
+fn read<T: serde::de::DeserializeOwned>(raw: &RawValue) -> Result<T, HttpError> {
+    tenant::only_in(raw.get().as_bytes())?;
+    let read: Result<LenientObject<T>, _> = serde_json::from_str(raw.get());
+    read.map(|LenientObject(item)| item)
+        .map_err(|error| HttpError::bad(format!("Failed to parse body: {error}")))
+}
+
+/// Consul's verbs of nodes, services and checks.
+fn verb(kind: &str, verb: &str) -> Result<CatalogVerb, String> {
+    Ok(match verb {
+        "get" => CatalogVerb::Get,
+        "set" => CatalogVerb::Set,
+        "cas" => CatalogVerb::Cas,
+        "delete" => CatalogVerb::Delete,
+        "delete-cas" => CatalogVerb::DeleteCas,
+        other => return Err(format!("unknown {kind} operation: {other}")),
+    })
+}
+
+pub(crate) fn node(raw: &RawValue, datacenter: &str) -> Result<Parsed, HttpError> {
+    let NodeItem {
+        verb: name,
+        node: LenientObject(body),
+    } = read(raw)?;
+    let node = Node {
+        id: body.id,
+        node: body.node,
+        address: body.address,
+        datacenter: match body.datacenter {
+            given if given.is_empty() => datacenter.to_owned(),
+            given => given,
+        },
+        tagged_addresses: body.taggedaddresses,
+        meta: body.meta,
+        modify_index: body.modifyindex,
+        ..Node::default()
+    };
+    Ok(verb("Node", &name).and_then(|verb| {
+        // It is got by its id too, and changed by its name alone.
+        if node.node.is_empty() && verb != CatalogVerb::Get {
+            return Err("Must provide node".to_owned());
+        }
+        let node = Box::new(node);
+        Ok(MixedOp::Node { verb, node })
+    }))
+}
+
+pub(crate) fn service(raw: &RawValue) -> Result<Parsed, HttpError> {
+    let ServiceItem {
+        verb: name,
+        node,
+        service: LenientObject(body),
+    } = read(raw)?;
+    let mut service = body.record();
+    service.node = node;
+    Ok(verb("Service", &name).map(|verb| {
+        // As a registration does, before anything is compared or deleted.
+        if service.id.is_empty() && verb != CatalogVerb::Get {
+            service.id.clone_from(&service.service);
+        }
+        MixedOp::Service {
+            verb,
+            service: Box::new(service),
+        }
+    }))
+}
+
+pub(crate) fn check(raw: &RawValue) -> Result<Parsed, HttpError> {
+    let CheckItem {
+        verb: name,
+        check: LenientObject(body),
+    } = read(raw)?;
+    let mut check = body.record();
+    Ok(verb("Check", &name).map(|verb| {
+        if check.check_id.is_empty() && verb != CatalogVerb::Get {
+            check.check_id.clone_from(&check.name);
+        }
+        MixedOp::Check {
+            verb,
+            check: Box::new(check),
+        }
+    }))
+}
+
+/// An operation on a key, once its verb and value were read.
+pub(crate) fn key(verb: wire::TxnVerb, item: &KvItem<'_>, value: Vec<u8>) -> MixedOp {
+    MixedOp::Kv(KvOp {
+        verb,
+        key: item.key.as_bytes().to_vec(),
+        value,
+        flags: item.flags,
+        index: item.index,
+        session: item.session.as_bytes().to_vec(),
+    })
+}
+
+/// Has a transaction carried out, or answered where it only reads.
+pub(crate) async fn put<G: Gateway>(
+    context: &Context<G>,
+    principal: &Principal,
+    freshness: Freshness,
+    ops: Vec<MixedOp>,
+    style: Style,
+) -> Result<Reply<G::Rows>, HttpError> {
+    let ops = MixedTxn { ops };
+    rate_limit::admit(context, Rated::of_txn(ops.reads_only()))?;
+    if ops.reads_only() {
+        let question = QueryBody::Record(RecordQuery::Txn(ops).encode());
+        let answer = reads::fresh(&context.gateway, freshness, question).await?;
+        let meta = Meta::of(&answer);
+        let AnswerBody::Document(document) = answer.body else {
+            return Err(HttpError::internal(
+                "internal error: no document for a transaction",
+            ));
+        };
+        let (document, told) = seen(principal, document.whole().await?)?;
+        let level = Level::new(&meta, freshness.mode);
+        let document = with_level(&document, &level);
+        return Ok(reply(document, style).meta(meta).filtered(told));
+    }
+    let _doing = context.meter.begin(Timed::TxnApply);
+    let command = RecordOp::Txn(ops).encode();
+    check_length(&command)?;
+    let (index, document) = context.gateway.record_with_answer(command).await?;
+    let (document, told) = seen(principal, document)?;
+    let reply = reply(document, style).filtered(told);
+    Ok(match reply.status {
+        StatusCode::OK => reply.index(index.0),
+        _ => reply,
+    })
+}
+
+/// What of a result may be seen, and whether its asker is told that there was more.
+fn seen(principal: &Principal, document: Bytes) -> Result<(Bytes, bool), HttpError> {
+    if principal.is_anyone() {
+        return Ok((document, false));
+    }
+    let Filtered { json, filtered } = AclFilter::Results.apply_acls(principal, document)?;
+    Ok((json, filtered && principal.is_told_of_filters()))
+}
+
+/// A result of a transaction that only read also says how fresh it is.
+fn with_level(document: &Bytes, level: &Level) -> Bytes {
+    if is_failure(document) {
+        return document.clone();
+    }
+    level.after(document)
+}
+
+fn reply<R: curia_gateway::RowStream>(document: Bytes, style: Style) -> Reply<R> {
+    let failed = is_failure(&document);
+    let mut reply = Reply::json(Content::Whole(json::styled(document, style)));
+    if failed {
+        reply.status = StatusCode::CONFLICT;
+    }
+    reply
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn raw(text: &str) -> Box<RawValue> {
+        RawValue::from_string(text.to_owned()).unwrap()
+    }
+
+    #[test]
+    fn operations_are_read_in_consuls_json_and_any_case() {
+        let text = r#"{"Verb":"cas","Node":{"Node":"n","address":"10.0.0.1","ModifyIndex":7,"Meta":{"K":"v"}}}"#;
+        let Ok(Ok(MixedOp::Node { verb, node: read })) = node(&raw(text), "dc1") else {
+            panic!("a node");
+        };
+        assert_eq!(
+            (verb, &*read.node, read.modify_index),
+            (CatalogVerb::Cas, "n", 7)
+        );
+        assert_eq!((&*read.datacenter, &*read.meta["K"]), ("dc1", "v"));
+        let text = r#"{"verb":"set","Node":"n","Service":{"ID":"web","Service":"web","Port":80}}"#;
+        let Ok(Ok(MixedOp::Service { service: read, .. })) = service(&raw(text)) else {
+            panic!("a service");
+        };
+        assert_eq!((&*read.node, &*read.id, read.port), ("n", "web", 80));
+        let text = r#"{"Verb":"delete-cas","Check":{"Node":"n","CheckID":"c","ModifyIndex":3}}"#;
+        let Ok(Ok(MixedOp::Check { check: read, .. })) = check(&raw(text)) else {
+            panic!("a check");
+        };
+        assert_eq!((&*read.check_id, read.modify_index), ("c", 3));
+        let bad = service(&raw(r#"{"Verb":"lock"}"#)).unwrap();
+        assert_eq!(bad, Err("unknown Service operation: lock".to_owned()));
+        let bad = check(&raw(r#"{"Verb":1}"#)).unwrap_err();
+        assert!(bad.text.starts_with("Failed to parse body: "));
+    }
+
+    /// Found beside Consul 1.8.7: to delete a node by its id was answered as done, and the node was still there.
+    #[test]
+    fn a_node_is_changed_by_its_name() {
+        let by_id = |verb: &str| {
+            let text = format!(r#"{{"Verb":"{verb}","Node":{{"ID":"x"}}}}"#);
+            node(&raw(&text), "dc1").unwrap()
+        };
+        assert!(by_id("get").is_ok());
+        for verb in ["set", "cas", "delete", "delete-cas"] {
+            assert_eq!(by_id(verb), Err("Must provide node".to_owned()), "{verb}");
+        }
+    }
+
+    /// Found by reading: the id was filled in from the name after the row had been looked up, so a `delete` by name
+    /// deleted nothing, and a `cas` compared with no row.
+    #[test]
+    fn a_service_or_check_is_known_by_its_name_where_it_has_no_id() {
+        for (verb, id) in [("cas", "web"), ("delete", "web"), ("get", "")] {
+            let text = format!(r#"{{"Verb":"{verb}","Node":"n","Service":{{"Service":"web"}}}}"#);
+            let Ok(Ok(MixedOp::Service { service: read, .. })) = service(&raw(&text)) else {
+                panic!("a service");
+            };
+            assert_eq!(read.id, id, "{verb}");
+            let text = format!(r#"{{"Verb":"{verb}","Check":{{"Node":"n","Name":"web"}}}}"#);
+            let Ok(Ok(MixedOp::Check { check: read, .. })) = check(&raw(&text)) else {
+                panic!("a check");
+            };
+            assert_eq!(read.check_id, id, "{verb}");
+        }
+    }
+
+    #[test]
+    fn a_result_that_was_read_says_how_fresh_it_is() {
+        let meta = Meta {
+            index: 9,
+            known_leader: true,
+            last_contact_ms: 0,
+        };
+        let level = Level::new(&meta, wire::ReadMode::Stale);
+        let document = Bytes::from_static(br#"{"Results":[],"Errors":null}"#);
+        let read: serde_json::Value =
+            serde_json::from_slice(&with_level(&document, &level)).unwrap();
+        assert_eq!(
+            (&read["Index"], &read["ConsistencyLevel"]),
+            (&9.into(), &"stale".into())
+        );
+        let failure = Bytes::from_static(br#"{"Results":null,"Errors":[]}"#);
+        assert_eq!(with_level(&failure, &level), failure);
+    }
+}

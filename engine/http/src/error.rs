@@ -1,0 +1,195 @@
+//! What does a client see when a request is not carried out?
+//!
+//! Consul's statuses and texts, word for word where it has them, since client libraries match on
+//! them; elsewhere the failure's own sentence. The body is plain text without a newline.
+
+use std::borrow::Cow;
+
+use http::StatusCode;
+use wire::{Failure, FailureKind};
+
+const NO_MESH: &str = "there is no service mesh";
+
+/// Endpoints of Consul's that are not here, by the beginnings of their paths, and what there is instead.
+const ABSENT: &[(&str, &str)] = &[
+    ("/v1/connect/", NO_MESH),
+    ("/v1/discovery-chain/", NO_MESH),
+    ("/v1/exported-services", NO_MESH),
+    (
+        "/v1/operator/keyring",
+        "there is no gossip, and so no key of it",
+    ),
+    ("/v1/peering", "each cluster keeps to itself"),
+];
+
+/// An answer that is not a success.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpError {
+    pub(crate) status: StatusCode,
+    pub(crate) text: Cow<'static, str>,
+    /// `Retry-After`, seconds.
+    pub(crate) retry_after_s: Option<u32>,
+    /// The rest of the request is not read: the connection ends with this answer.
+    pub(crate) close: bool,
+}
+
+impl HttpError {
+    pub(crate) fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            status,
+            text: text.into(),
+            retry_after_s: None,
+            close: false,
+        }
+    }
+
+    pub(crate) fn bad(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, text)
+    }
+
+    /// Consul answers `500` to whatever it has no better status for, bad numbers included.
+    pub(crate) fn internal(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+    }
+
+    /// Over a bound on what is in flight. Nothing happened.
+    pub(crate) fn busy(text: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            retry_after_s: Some(1),
+            ..Self::new(StatusCode::TOO_MANY_REQUESTS, text)
+        }
+    }
+
+    /// A body over the limit, in Consul's words. `found` is what was announced or already seen.
+    pub(crate) fn body_too_large(found: u64, max: usize) -> Self {
+        let text = format!(
+            "Request body({found} bytes) too large, max size: {max} bytes. See \
+             https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size."
+        );
+        Self {
+            close: true,
+            ..Self::new(StatusCode::PAYLOAD_TOO_LARGE, text)
+        }
+    }
+
+    /// A path below `/v1/` that names nothing. By Consul's sentence clients know what a server has not
+    /// learned yet; what follows it is for people whose command asked.
+    pub(crate) fn no_endpoint(path: &str) -> Self {
+        let absent = ABSENT.iter().find(|(begin, _)| path.starts_with(*begin));
+        let instead = absent.map_or("", |(_, instead)| *instead);
+        let text = format!("Invalid URL path: not a recognized HTTP API endpoint\n{instead}");
+        Self::new(StatusCode::NOT_FOUND, text)
+    }
+
+    /// A client that was too slow.
+    pub(crate) fn timeout(text: &'static str) -> Self {
+        Self {
+            close: true,
+            ..Self::new(StatusCode::REQUEST_TIMEOUT, text)
+        }
+    }
+}
+
+impl From<Failure> for HttpError {
+    fn from(failure: Failure) -> Self {
+        let said = |default: &'static str| -> Cow<'static, str> {
+            match failure.message.is_empty() {
+                true => default.into(),
+                false => failure.message.clone().into(),
+            }
+        };
+        let mut refusal = match failure.kind {
+            FailureKind::NoLeader => Self::internal("No cluster leader"),
+            FailureKind::NotLeader => Self::internal("node is not the leader"),
+            // The client must not take this for "nothing happened".
+            FailureKind::OutcomeUnknown => {
+                Self::internal("raft apply failed: leadership lost while committing log")
+            }
+            FailureKind::Busy => Self::busy(said(
+                "rate limit exceeded, try again later or against a different server",
+            )),
+            FailureKind::Invalid => Self::bad(said("Invalid request")),
+            FailureKind::TooLarge => {
+                Self::new(StatusCode::PAYLOAD_TOO_LARGE, said("Request too large"))
+            }
+            FailureKind::DiskFull => Self::new(
+                StatusCode::INSUFFICIENT_STORAGE,
+                said("no space left for the log: writes are refused until there is, reads go on"),
+            ),
+            FailureKind::NotMember => {
+                Self::internal(said("this server is not in the cluster's peer set"))
+            }
+            // Go's client tries again after this status alone: a lock that it watches would be given up
+            // at each rolling restart.
+            FailureKind::ShuttingDown => Self {
+                retry_after_s: Some(1),
+                ..Self::internal("No cluster leader")
+            },
+            FailureKind::SpansShards => Self::bad(said("the request spans shards")),
+            FailureKind::Refused => {
+                Self::internal(format!("raft apply failed: {}", said("refused")))
+            }
+            FailureKind::Internal => Self::internal(said("internal error")),
+            FailureKind::Forbidden => Self::new(StatusCode::FORBIDDEN, said("Permission denied")),
+        };
+        if failure.retry_after_ms > 0 {
+            refusal.retry_after_s = Some(failure.retry_after_ms.div_ceil(1000));
+        }
+        refusal
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Found beside Consul 1.8.7: its command line was told of each of these only that the URL is wrong, which
+    /// nobody had written.
+    #[test]
+    fn who_asks_for_what_is_not_here_hears_what_is() {
+        let unknown = "Invalid URL path: not a recognized HTTP API endpoint\n";
+        for (path, instead) in ABSENT {
+            let refusal = HttpError::no_endpoint(&format!("{path}/x"));
+            assert_eq!(refusal.status, StatusCode::NOT_FOUND);
+            assert_eq!(refusal.text, format!("{unknown}{instead}"));
+        }
+        assert_eq!(HttpError::no_endpoint("/v1/nothing").text, unknown);
+    }
+
+    #[test]
+    fn every_failure_has_its_status_and_text() {
+        use FailureKind::*;
+        for (kind, status, text) in [
+            (NoLeader, 500, "No cluster leader"),
+            (NotLeader, 500, "node is not the leader"),
+            (
+                OutcomeUnknown,
+                500,
+                "raft apply failed: leadership lost while committing log",
+            ),
+            (Busy, 429, "why"),
+            (Invalid, 400, "why"),
+            (TooLarge, 413, "why"),
+            (DiskFull, 507, "why"),
+            (NotMember, 500, "why"),
+            (ShuttingDown, 500, "No cluster leader"),
+            (SpansShards, 400, "why"),
+            (Refused, 500, "raft apply failed: why"),
+            (Internal, 500, "why"),
+            (Forbidden, 403, "why"),
+        ] {
+            let refusal = HttpError::from(Failure {
+                kind,
+                message: "why".into(),
+                leader: String::new(),
+                retry_after_ms: 1500,
+            });
+            assert_eq!(
+                (refusal.status.as_u16(), &*refusal.text),
+                (status, text),
+                "{kind:?}"
+            );
+            assert_eq!(refusal.retry_after_s, Some(2));
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! What may a fuzzer reach of the HTTP layer?
+//!
+//! Only with the feature `fuzzing`. The functions that turn a client's bytes into meaning, each in
+//! public types alone; a refusal is its text.
+
+use bytes::Bytes;
+use curia_fsm::{
+    acl::{PolicySet, RoleSet, TokenSet},
+    autopilot::AutopilotRequest,
+    catalog,
+    catalog::DeregisterRequest,
+    config::{ConfigRequest, ConfigVerb},
+    queries::{QueryRequest, QueryVerb},
+    records::RecordOp,
+    sessions::{SessionRequest, SessionVerb},
+};
+use curia_query::CatalogQuery;
+use curia_registry::local::{CheckDefinition, ServiceDefinition};
+use http::{HeaderMap, HeaderValue, Method};
+
+use crate::{
+    auth,
+    endpoints::{
+        acl, agent, autopilot,
+        catalog::{DeregisterBody, RegisterBody},
+        config, coordinates,
+        kv::{pages::Page, watch::Begin},
+        queries, sessions, txn,
+    },
+    error::HttpError,
+    handler::call::decode,
+    request::{
+        lenient_json::LenientObject, params::Params, path, path::Route, reads::ReadOptions, tenant,
+    },
+    response::{json, json::Style, sse::Place},
+};
+
+/// In the place of an id that a handler draws.
+const DRAWN_ID: &str = "11111111-2222-3333-4444-555555555555";
+
+/// What was wrong with a request.
+pub type Refused = String;
+
+fn told(refusal: HttpError) -> Refused {
+    refusal.text.into_owned()
+}
+
+/// Where a client is sent that asks for this path, if it is sent anywhere.
+pub fn moved(path: &str) -> Option<String> {
+    match path::parse(path) {
+        Route::Moved(to) => Some(to),
+        _ => None,
+    }
+}
+
+/// What a token must have for this method and path, in words; of keys and transactions their
+/// handlers know.
+pub fn need(method: &Method, path: &str) -> String {
+    match path::parse(path) {
+        Route::Family(family, rest) => format!("{:?}", auth::need_of(method, family, &rest, "n1")),
+        Route::Fixed(endpoint) => format!("{:?}", auth::need_of_fixed(endpoint, "n1")),
+        other => format!("{other:?}"),
+    }
+}
+
+/// Reads a query string in every way in which an endpoint does; what it means, in words.
+///
+/// # Errors
+/// The first refusal.
+pub fn query(query: &str, prefix: &[u8]) -> Result<String, Refused> {
+    let params = Params::parse(Some(query)).map_err(told)?;
+    let given = [params.recurse, params.keys, params.raw];
+    params.exclusive(&given).map_err(told)?;
+    let asked = ReadOptions::parse(&params).map_err(told)?;
+    let page = Page::parse(&params, prefix).map_err(told)?;
+    let writes = [&params.cas, &params.flags, &params.acquire, &params.release];
+    Ok(format!("{given:?} {asked:?} {page:?} {writes:?}"))
+}
+
+/// Where a watch begins that is asked for so, in words.
+///
+/// # Errors
+/// A refusal.
+pub fn watch_begins(query: &str, last_event_id: &[u8]) -> Result<String, Refused> {
+    let params = Params::parse(Some(query)).map_err(told)?;
+    let mut headers = HeaderMap::new();
+    if let Ok(id) = HeaderValue::from_bytes(last_event_id) {
+        headers.insert("last-event-id", id);
+    }
+    let begin = Begin::parse(&params, &headers).map_err(told)?;
+    Ok(format!("{begin:?}"))
+}
+
+/// The id of an event, as it is written, of what this text names.
+pub fn event_id(text: &str) -> Option<String> {
+    Place::parse(text).map(|place| place.to_string())
+}
+
+/// A compact document, indented.
+pub fn indented(compact: Bytes) -> Bytes {
+    json::styled(compact, Style::Pretty)
+}
+
+/// A text as it is written in a listing.
+pub fn json_text(text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    json::string(&mut out, text);
+    out
+}
+
+/// Whose body it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "named after their endpoints")]
+pub enum Endpoint {
+    CatalogRegister,
+    CatalogDeregister,
+    AgentService,
+    AgentCheck,
+    Session,
+    Config,
+    Coordinate,
+    Txn,
+    AclToken,
+    AclPolicy,
+    AclRole,
+    AclBootstrap,
+    AclClone,
+    PreparedQuery,
+    Autopilot,
+    AgentToken,
+    CheckUpdate,
+}
+
+impl Endpoint {
+    /// All of them.
+    pub const ALL: [Self; 17] = [
+        Self::CatalogRegister,
+        Self::CatalogDeregister,
+        Self::AgentService,
+        Self::AgentCheck,
+        Self::Session,
+        Self::Config,
+        Self::Coordinate,
+        Self::Txn,
+        Self::AclToken,
+        Self::AclPolicy,
+        Self::AclRole,
+        Self::AclBootstrap,
+        Self::AclClone,
+        Self::PreparedQuery,
+        Self::Autopilot,
+        Self::AgentToken,
+        Self::CheckUpdate,
+    ];
+}
+
+/// The command that a body becomes, read as its endpoint's handler does; none for what the agent keeps, or
+/// where the state has a part in it.
+///
+/// # Errors
+/// A refusal.
+pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
+    tenant::only_in(body).map_err(told)?;
+    let op = match endpoint {
+        Endpoint::CatalogRegister => {
+            let LenientObject(body) = decode::<LenientObject<RegisterBody>>(body).map_err(told)?;
+            let request = body.request();
+            catalog::check(&request)?;
+            RecordOp::Register(request)
+        }
+        Endpoint::CatalogDeregister => {
+            let LenientObject(body) =
+                decode::<LenientObject<DeregisterBody>>(body).map_err(told)?;
+            RecordOp::Deregister(DeregisterRequest {
+                node: body.node,
+                service_id: body.serviceid,
+                check_id: body.checkid,
+            })
+        }
+        Endpoint::AgentService => {
+            ServiceDefinition::from_json(body).map_err(|error| error.to_string())?;
+            return Ok(None);
+        }
+        Endpoint::AgentCheck => {
+            CheckDefinition::from_json(body).map_err(|error| error.to_string())?;
+            return Ok(None);
+        }
+        Endpoint::Session => {
+            let mut session = sessions::parse(body).map_err(told)?;
+            let ttl_min = std::time::Duration::from_secs(10);
+            sessions::validate(&mut session, ttl_min).map_err(told)?;
+            session.id = DRAWN_ID.into();
+            let op = SessionVerb::Create;
+            RecordOp::Session(SessionRequest { op, session })
+        }
+        Endpoint::Config => {
+            let entry = config::parse(body).map_err(told)?;
+            let op = ConfigVerb::Upsert;
+            RecordOp::ConfigEntry(ConfigRequest { op, entry })
+        }
+        Endpoint::Coordinate => RecordOp::Coordinates(coordinates::wanted(body).map_err(told)?),
+        Endpoint::Txn => return txn::command(body).map(Some),
+        Endpoint::AclToken => {
+            let mut token = acl::request::token(body, true, 1 << 60).map_err(told)?;
+            if token.accessor_id.is_empty() {
+                token.accessor_id = DRAWN_ID.into();
+            }
+            RecordOp::AclTokenSet(TokenSet {
+                tokens: vec![token],
+                create: true,
+                ..TokenSet::default()
+            })
+        }
+        Endpoint::AclPolicy => {
+            let policies = vec![acl::request::policy(body).map_err(told)?];
+            let create = true;
+            RecordOp::AclPolicySet(PolicySet { policies, create })
+        }
+        Endpoint::AclRole => {
+            let roles = vec![acl::request::role(body).map_err(told)?];
+            let create = true;
+            RecordOp::AclRoleSet(RoleSet { roles, create })
+        }
+        Endpoint::AclBootstrap => return no_command(acl::request::bootstrap_secret(body)),
+        Endpoint::AclClone => return no_command(acl::request::description(body)),
+        Endpoint::PreparedQuery => {
+            let mut query = queries::wanted_query(body).map_err(told)?;
+            query.id = DRAWN_ID.into();
+            queries::check(&query).map_err(told)?;
+            let (op, query) = (QueryVerb::Create, query.record());
+            RecordOp::PreparedQuery(QueryRequest { op, query })
+        }
+        Endpoint::Autopilot => {
+            let config = autopilot::wanted(body).map_err(told)?;
+            RecordOp::Autopilot(AutopilotRequest { cas: false, config })
+        }
+        Endpoint::AgentToken => {
+            return no_command(agent::secret_in(&decode(body).map_err(told)?));
+        }
+        Endpoint::CheckUpdate => {
+            return no_command(agent::status_in(&decode(body).map_err(told)?));
+        }
+    };
+    Ok(Some(op.encode()))
+}
+
+fn no_command<T>(read: Result<T, HttpError>) -> Result<Option<Bytes>, Refused> {
+    read.map(|_| None).map_err(told)
+}
+
+/// Whether a question that was asked over HTTP may be put to a shard.
+pub fn may_be_asked(question: &CatalogQuery) -> bool {
+    question.check().is_ok()
+}

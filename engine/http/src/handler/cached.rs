@@ -1,0 +1,162 @@
+//! What does a read get that may come from a cache?
+//!
+//! Consul's agents keep the answers to what is asked with `?cached`, and have most of them refreshed.
+//! A server has something better: its own state, which the leader refreshes all the time. So such a
+//! read is answered from there, as a `?stale` one, and says so as Consul does: `X-Cache: HIT`, and in
+//! `Age` for how many seconds this server has not heard its leader. Where `Cache-Control` does not bear
+//! that (`max-age`, `must-revalidate`), the answer is as fresh as any other, and a `MISS`. If there is
+//! none, `stale-if-error` says how old this server's may be. While a server that was cut off catches up, its
+//! state is older than its `Age`: who names one is then answered by the leader.
+//!
+//! That is so where Consul has a cache: elsewhere `?cached` changes nothing.
+
+use curia_gateway::{Gateway, RowStream, json_stream::JsonStream};
+use curia_query::RecordQuery;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+
+use super::call::Call;
+use crate::{
+    error::HttpError,
+    request::reads::ReadOptions,
+    response::reply::{Meta, Reply},
+};
+
+const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
+
+/// Whether an answer came from what this server has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cache {
+    /// That was not asked for.
+    Unasked,
+    /// It did not.
+    Miss,
+    /// It did, and is so old.
+    Hit { age_ms: u64 },
+}
+
+impl Cache {
+    /// Says so in the answer's headers.
+    pub(crate) fn told<R: RowStream>(self, reply: Reply<R>) -> Reply<R> {
+        match self {
+            Self::Unasked => reply,
+            Self::Miss => reply.header(X_CACHE, HeaderValue::from_static("MISS")),
+            Self::Hit { age_ms } => reply
+                .header(X_CACHE, HeaderValue::from_static("HIT"))
+                .header(header::AGE, HeaderValue::from(age_ms / 1_000)),
+        }
+    }
+}
+
+/// What was found, how it was asked for in the end, and whether it came from here.
+type Found = (Meta, JsonStream, ReadOptions, Cache);
+
+/// Asks a question of this server's own state, or the leader if the request wants it fresher.
+pub(crate) async fn ask<G: Gateway>(
+    call: &mut Call<'_, G>,
+    asked: ReadOptions,
+    question: RecordQuery,
+) -> Result<Found, HttpError> {
+    let bears = Bears::parse(&call.parts.headers)?;
+    let mut fresh = asked;
+    let mut is_young = bears.max_age_ms > 0;
+    if is_young && bears.max_age_ms < u64::MAX && asked.waits() {
+        // What is too old already would be older after the wait, which is the leader's then.
+        let now = here(call, asked.at_once(), question.clone(), bears.max_age_ms).await?;
+        is_young = now.is_some();
+    }
+    if is_young {
+        let found = here(call, asked, question.clone(), bears.max_age_ms).await?;
+        if let Some(found) = found {
+            return Ok(found);
+        }
+        // It has waited already.
+        fresh = asked.at_once();
+    }
+    match call.ask_list(fresh, question.clone()).await {
+        Ok((meta, text)) => Ok((meta, text, fresh, Cache::Miss)),
+        Err(refusal) if refusal.status.is_server_error() && bears.stale_if_error_ms > 0 => {
+            let found = here(call, asked.at_once(), question, bears.stale_if_error_ms).await?;
+            found.ok_or(refusal)
+        }
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// What this server has, unless that is older.
+async fn here<G: Gateway>(
+    call: &mut Call<'_, G>,
+    asked: ReadOptions,
+    question: RecordQuery,
+    age_ms_max: u64,
+) -> Result<Option<Found>, HttpError> {
+    let asked = asked.stale();
+    let (meta, text) = call.ask_list(asked, question).await?;
+    let age_ms = meta.last_contact_ms;
+    let is_young = age_ms <= age_ms_max && !call.context.gateway.is_behind();
+    let fits = is_young || age_ms_max == u64::MAX;
+    Ok(fits.then_some((meta, text, asked, Cache::Hit { age_ms })))
+}
+
+/// How old an answer may be: what counts of `Cache-Control`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Bears {
+    /// At most; 0 for one that has to be fresh.
+    max_age_ms: u64,
+    /// If there is no fresh one.
+    stale_if_error_ms: u64,
+}
+
+impl Bears {
+    fn parse(headers: &HeaderMap) -> Result<Self, HttpError> {
+        let mut bears = Self {
+            max_age_ms: u64::MAX,
+            stale_if_error_ms: 0,
+        };
+        let given = headers.get(header::CACHE_CONTROL);
+        let given = given.map_or_else(String::new, |given| {
+            String::from_utf8_lossy(given.as_bytes()).to_lowercase()
+        });
+        for directive in given.split(',').map(str::trim) {
+            let (name, seconds) = directive.split_once('=').unwrap_or((directive, ""));
+            let ms = || match seconds.parse::<u64>() {
+                Ok(seconds) => Ok(seconds.saturating_mul(1_000)),
+                Err(_) => Err(HttpError::bad("Invalid Cache-Control header.")),
+            };
+            match name {
+                "must-revalidate" => bears.max_age_ms = 0,
+                "max-age" => bears.max_age_ms = bears.max_age_ms.min(ms()?),
+                "stale-if-error" => bears.stale_if_error_ms = ms()?,
+                _ => {}
+            }
+        }
+        Ok(bears)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_control_says_how_old_an_answer_may_be() {
+        let bears = |given: &'static str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(given));
+            Bears::parse(&headers)
+                .map(|bears| (bears.max_age_ms, bears.stale_if_error_ms))
+                .map_err(|refusal| refusal.text)
+        };
+        for (given, ages) in [
+            ("no-store", (u64::MAX, 0)),
+            ("max-age=10, Stale-If-Error=60", (10_000, 60_000)),
+            ("max-age=0", (0, 0)),
+            ("must-revalidate,max-age=10", (0, 0)),
+        ] {
+            assert_eq!(bears(given), Ok(ages), "{given}");
+        }
+        for given in ["max-age=x", "max-age", "stale-if-error=-1"] {
+            let text = bears(given).unwrap_err();
+            assert_eq!(text, "Invalid Cache-Control header.", "{given}");
+        }
+    }
+}

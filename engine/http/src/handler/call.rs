@@ -1,0 +1,350 @@
+//! What do all endpoints about records have in common?
+//!
+//! A [`Call`] is one request to one of them: it is admitted, its body is taken in, its question is
+//! read with Consul's headers, its command is committed. What the request means is its family's:
+//! each family of endpoints (`/v1/session/…`) has a module, which gets the rest of the path.
+
+use std::{borrow::Cow, cell::Cell, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use curia_fsm::{records::RecordOp, sessions::SessionVerb};
+use curia_gateway::{
+    AnswerBody, Gateway, Written, auth::sees_all, json_stream::JsonStream, metrics::Timed,
+};
+use curia_query::RecordQuery;
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use http::{Method, StatusCode, request::Parts};
+use wire::{Failure, FailureKind, QueryBody, limits};
+
+use super::context::Context;
+use crate::{
+    auth,
+    auth::{Permission, Principal},
+    connection::{
+        admission::Admitted,
+        socket::{Connection, Phase},
+    },
+    error::HttpError,
+    request::{body::Upload, params::Params, reads, reads::ReadOptions, tenant},
+    response::{
+        json,
+        json_body::JsonBody,
+        reply::{Content, Meta, Reply, not_allowed},
+        streams::Lifeline,
+    },
+};
+
+/// Longest body of a request about records, bytes.
+pub(crate) const RECORD_BODY_BYTES_MAX: usize = 512 * 1024;
+
+/// How long a long list is still made for a client that has closed its sending side: it may wait, or be gone.
+const GONE_GRACE: Duration = Duration::from_secs(1);
+
+/// The answer to a call.
+pub(crate) type Outcome<G> = Result<Reply<<G as Gateway>::Rows>, HttpError>;
+
+/// One request about records.
+pub(crate) struct Call<'c, G: Gateway> {
+    pub(crate) context: &'c Context<G>,
+    pub(crate) parts: &'c Parts,
+    pub(crate) params: Params<'c>,
+    pub(crate) link: &'c Rc<Connection>,
+    pub(crate) body: &'c mut Upload,
+    pub(crate) admitted: &'c mut Option<Admitted>,
+    /// What the endpoint needs; nothing with ACLs off.
+    pub(crate) need: Permission<'c>,
+    /// Who asks, once that was looked at.
+    pub(crate) principal: Option<Principal>,
+    /// Once a document was sifted: something was left out, and whoever asks is to know.
+    pub(crate) acl_filtered: &'c Cell<Option<bool>>,
+}
+
+impl<G: Gateway> Call<'_, G> {
+    /// The answer to a method that the endpoint does not know.
+    pub(crate) fn unless(&self, allowed: &[Method]) -> Option<Reply<G::Rows>> {
+        not_allowed(&self.parts.method, allowed)
+    }
+
+    /// The answer to a path that names nothing in its family.
+    pub(crate) fn unknown(&self) -> Outcome<G> {
+        Err(unknown())
+    }
+
+    /// Takes in the request's body, which says what to do in JSON.
+    pub(crate) async fn body(&mut self) -> Result<Bytes, HttpError> {
+        let body = self.payload().await?;
+        tenant::only_in(&body)?;
+        Ok(body)
+    }
+
+    /// Takes in the request's body, whatever it is.
+    pub(crate) async fn payload(&mut self) -> Result<Bytes, HttpError> {
+        let context = self.context;
+        let announced = self.body.announced(RECORD_BODY_BYTES_MAX)?;
+        *self.admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
+        self.link.enter(Phase::Body);
+        let body = self.body.read(self.link, RECORD_BODY_BYTES_MAX).await?;
+        self.link.enter(Phase::Serving);
+        Ok(body)
+    }
+
+    /// Refuses a body that says that it is longer than `max` bytes.
+    pub(crate) fn announced(&self, max: usize) -> Result<(), HttpError> {
+        self.body.announced(max).map(drop)
+    }
+
+    /// The next piece of a body that is too long to be gathered; `None` at its end. Each has the time that
+    /// other bodies have as a whole.
+    pub(crate) async fn next_piece(&mut self) -> Result<Option<Bytes>, HttpError> {
+        self.link.enter(Phase::Body);
+        let piece = self.body.next_piece(self.link).await;
+        self.link.enter(Phase::Serving);
+        piece
+    }
+
+    /// Refuses what the path alone shows to be without right.
+    pub(crate) async fn check_path(&mut self) -> Result<(), HttpError> {
+        if self.context.acl_resolver.is_none() || self.need == Permission::Nothing {
+            return Ok(());
+        }
+        self.admit(false)?;
+        let principal = self.principal().await?;
+        let context = self.context;
+        let node = &context.info.node_name;
+        let checked = auth::check_path(&context.gateway, &principal, &self.need, node).await;
+        // What follows is admitted with its own size or wait.
+        *self.admitted = None;
+        Ok(checked?)
+    }
+
+    /// Who asks.
+    pub(crate) async fn principal(&mut self) -> Result<Principal, HttpError> {
+        if let Some(principal) = &self.principal {
+            return Ok(principal.clone());
+        }
+        let principal = self.context.principal(self.parts, &self.params).await?;
+        self.principal = Some(principal.clone());
+        Ok(principal)
+    }
+
+    /// Who asks, by the rights of this moment: for after a wait.
+    pub(crate) async fn principal_now(&mut self) -> Result<Principal, HttpError> {
+        self.principal = None;
+        self.principal().await
+    }
+
+    /// The token that the request brought; empty with ACLs off.
+    pub(crate) fn brought(&self) -> &str {
+        match &self.context.acl_resolver {
+            Some(_) => auth::brought(&self.parts.headers, self.params.get("token")).unwrap_or(""),
+            None => "",
+        }
+    }
+
+    /// The token that was shown, or stands for none.
+    pub(crate) fn secret(&self) -> Cow<'_, str> {
+        let brought = auth::brought(&self.parts.headers, self.params.get("token"));
+        match &self.context.acl_resolver {
+            Some(acl_resolver) => acl_resolver.token_of(brought),
+            None => Cow::Borrowed(""),
+        }
+    }
+
+    /// What of a document whoever asks may see, with the rights that they have now: those of when
+    /// a wait began may be gone, as a whole or in part. `question`: what it answers, if it may be long.
+    pub(crate) async fn acl_filtered(
+        &mut self,
+        waited: bool,
+        mut text: JsonStream,
+        question: Option<&RecordQuery>,
+    ) -> Result<JsonStream, HttpError> {
+        if self.context.acl_resolver.is_none() {
+            return Ok(text);
+        }
+        if waited && self.need != Permission::Nothing {
+            let principal = self.principal_now().await?;
+            let (gateway, node) = (&self.context.gateway, &self.context.info.node_name);
+            auth::check_path(gateway, &principal, &self.need, node).await?;
+        }
+        let Permission::Filter(acl_filter) = self.need else {
+            return Ok(text);
+        };
+        let principal = self.principal().await?;
+        let sees_all = question.is_some_and(|question| sees_all(&principal, question));
+        self.gather(&mut text).await?;
+        let (text, filtered) = acl_filter
+            .apply_acls_to_stream(&principal, text, sees_all)
+            .await?;
+        let told = filtered && principal.is_told_of_filters();
+        self.acl_filtered.set(Some(told));
+        Ok(text)
+    }
+
+    /// Takes in the request's body as JSON of this form.
+    pub(crate) async fn json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, HttpError> {
+        decode(&self.body().await?)
+    }
+
+    /// Asks a question in the mode and with the wait that the request wants.
+    pub(crate) async fn read(&mut self, question: RecordQuery) -> Outcome<G> {
+        let asked = ReadOptions::parse(&self.params)?;
+        let (meta, text) = self.ask_list(asked, question).await?;
+        Ok(Reply::json(self.content(text).await?).meta(meta))
+    }
+
+    /// Asks a question; the compact document and what surrounds it.
+    pub(crate) async fn ask(
+        &mut self,
+        asked: ReadOptions,
+        question: RecordQuery,
+    ) -> Result<(Meta, Bytes), HttpError> {
+        let (meta, text) = self.ask_list(asked, question).await?;
+        Ok((meta, text.whole().await?))
+    }
+
+    /// The same where the document may be of any length.
+    pub(crate) async fn ask_list(
+        &mut self,
+        asked: ReadOptions,
+        question: RecordQuery,
+    ) -> Result<(Meta, JsonStream), HttpError> {
+        self.admit(asked.waits())?;
+        let body = QueryBody::Record(question.encode());
+        let answer = reads::read(&self.context.gateway, self.link, asked, body).await?;
+        let meta = Meta::of(&answer);
+        match answer.body {
+            AnswerBody::Document(text) => {
+                let text = self
+                    .acl_filtered(asked.waits(), text, Some(&question))
+                    .await?;
+                Ok((meta, text))
+            }
+            _ => Err(HttpError::internal(
+                "internal error: no document for a question",
+            )),
+        }
+    }
+
+    /// Has a command committed and applied. `said` stands before the reason of a refusal, as
+    /// Consul's endpoints differ in it.
+    pub(crate) async fn write(
+        &mut self,
+        op: &RecordOp,
+        said: &'static str,
+    ) -> Result<Written, HttpError> {
+        self.admit(false)?;
+        if self.need == Permission::Command {
+            let principal = self.principal().await?;
+            auth::check_command(&self.context.gateway, &principal, op).await?;
+        }
+        let _doing = timed(op).map(|what| self.context.meter.begin(what));
+        let written = self.context.gateway.record(op.encode()).await;
+        written.map_err(|failure| refused(failure, said))
+    }
+
+    /// A document of any length in the style that was asked for. One that one reply holds leaves
+    /// whole; a longer one piece by piece.
+    pub(crate) async fn content(
+        &self,
+        mut text: JsonStream,
+    ) -> Result<Content<G::Rows>, HttpError> {
+        Ok(match self.gather(&mut text).await? {
+            true => Content::Whole(self.styled(text.whole().await?)),
+            false => Content::Text(JsonBody::new(text, self.context.style(self.params.pretty))),
+        })
+    }
+
+    /// Waits until there is as much of a document as one reply holds, or all; whether it is all. Of a list that
+    /// leaves nothing this makes every slice, so it ends when the client has gone.
+    async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
+        if text.is_whole() {
+            return Ok(true);
+        }
+        let gathered = async {
+            let all = text.gather(limits::REPLY_BYTES_MAX).await;
+            all.map_err(HttpError::from)
+        };
+        let gone = async {
+            self.link.ended().await;
+            sleep(GONE_GRACE).await;
+            Err(HttpError::internal("the client has gone"))
+        };
+        // In a box: nearly all are whole, and who waits for one keeps no room for this.
+        Box::pin(gathered.or(gone)).await
+    }
+
+    /// A document in the style that was asked for.
+    pub(crate) fn styled(&self, compact: Bytes) -> Bytes {
+        json::styled(compact, self.context.style(self.params.pretty))
+    }
+
+    /// Admits an answer that goes on until somebody leaves, among the watches.
+    pub(crate) fn admit_watch(&mut self) -> Result<(), HttpError> {
+        let (load, limits) = (&self.context.load, self.context.limits());
+        *self.admitted = None;
+        *self.admitted = Some(Admitted::watching(load, &limits)?);
+        Ok(())
+    }
+
+    /// Admits an archive to be made or restored.
+    pub(crate) fn admit_archive(&mut self) -> Result<(), HttpError> {
+        let (load, limits) = (&self.context.load, self.context.limits());
+        *self.admitted = None;
+        *self.admitted = Some(Admitted::archive(load, &limits)?);
+        Ok(())
+    }
+
+    /// What such an answer depends on.
+    pub(crate) fn lifeline(&self) -> Lifeline<G> {
+        Lifeline {
+            link: Rc::clone(self.link),
+            stopping: Rc::clone(&self.context.stopping),
+            rights: self.context.rights(self.parts, &self.params),
+            node: self.context.info.node_name.clone(),
+        }
+    }
+
+    pub(crate) fn admit(&mut self, waits: bool) -> Result<(), HttpError> {
+        let (load, limits) = (&self.context.load, self.context.limits());
+        if waits {
+            *self.admitted = Some(Admitted::waiting(load, &limits)?);
+        } else if self.admitted.is_none() {
+            *self.admitted = Some(Admitted::new(load, &limits, 0)?);
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn unknown() -> HttpError {
+    HttpError::new(
+        StatusCode::NOT_FOUND,
+        "Invalid URL path: not a recognized HTTP API endpoint\n",
+    )
+}
+
+/// What a command is timed as.
+fn timed(op: &RecordOp) -> Option<Timed> {
+    Some(match op {
+        RecordOp::Register(_) => Timed::CatalogRegister,
+        RecordOp::Deregister(_) => Timed::CatalogDeregister,
+        RecordOp::Session(request) => match request.op {
+            SessionVerb::Renew => Timed::SessionRenew,
+            _ => Timed::SessionApply,
+        },
+        _ => return None,
+    })
+}
+
+fn refused(failure: Failure, said: &'static str) -> HttpError {
+    match failure.kind {
+        FailureKind::Refused => HttpError::internal(format!("{said}{}", failure.message)),
+        _ => failure.into(),
+    }
+}
+
+/// A body as JSON of this form. Consul's words for what is not.
+pub(crate) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
+    serde_json::from_slice(body)
+        .map_err(|error| HttpError::bad(format!("Request decode failed: {error}")))
+}

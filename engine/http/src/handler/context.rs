@@ -1,0 +1,146 @@
+//! The state that all HTTP handlers of one executor share.
+
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+};
+
+use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
+use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
+use http::request::Parts;
+use wire::QueryBody;
+
+use crate::{
+    auth,
+    auth::{AclResolver, Permission, Principal, Rights},
+    connection::{admission::Load, timeouts::Connections},
+    error::HttpError,
+    request::{
+        params::{Freshness, Params},
+        path::Endpoint,
+        reads,
+    },
+    response::{gzip::Gzip, json::Style, streams::Stopping},
+};
+
+/// What the handlers of one executor share.
+pub(crate) struct Context<G: Gateway> {
+    pub(crate) gateway: G,
+    pub(crate) info: ServerInfo,
+    /// These may change while the server runs.
+    pub(crate) limits: Cell<HttpLimits>,
+    pub(crate) rules: RefCell<Rc<HttpRules>>,
+    pub(crate) telemetry: RefCell<TelemetryOptions>,
+    pub(crate) load: Rc<Load>,
+    pub(crate) meter: Meter,
+    pub(crate) links: Rc<Connections>,
+    /// Not there with ACLs off.
+    pub(crate) acl_resolver: Option<Rc<AclResolver>>,
+    pub(crate) stopping: Rc<Stopping>,
+    pub(crate) gzip: Gzip,
+}
+
+impl<G: Gateway> Context<G> {
+    /// Who sent this request. With ACLs off, anyone.
+    pub(crate) async fn principal(
+        &self,
+        parts: &Parts,
+        params: &Params<'_>,
+    ) -> Result<Principal, HttpError> {
+        match &self.acl_resolver {
+            None => Ok(Principal::ANYONE),
+            Some(acl_resolver) => {
+                let brought = auth::brought(&parts.headers, params.get("token"));
+                let secret = acl_resolver.token_of(brought);
+                Ok(Box::pin(acl_resolver.bearer_of(&self.gateway, &secret)).await?)
+            }
+        }
+    }
+
+    /// The rights of whoever sent this request, for as long as it goes on.
+    pub(crate) fn rights(&self, parts: &Parts, params: &Params<'_>) -> Rights<G> {
+        let brought = auth::brought(&parts.headers, params.get("token"));
+        Rights::new(self.acl_resolver.as_ref(), &self.gateway, brought)
+    }
+
+    /// Refuses a request to one of the fixed endpoints that its sender may not make.
+    pub(crate) async fn check(
+        &self,
+        endpoint: Endpoint,
+        parts: &Parts,
+        params: &Params<'_>,
+    ) -> Result<(), HttpError> {
+        let node = &self.info.node_name;
+        let need = auth::need_of_fixed(endpoint, node);
+        if self.acl_resolver.is_none() || need == Permission::Nothing {
+            return Ok(());
+        }
+        let principal = self.principal(parts, params).await?;
+        Ok(auth::check_path(&self.gateway, &principal, &need, node).await?)
+    }
+
+    /// Bounds in force.
+    pub(crate) fn limits(&self) -> HttpLimits {
+        self.limits.get()
+    }
+
+    /// Indented when asked for, and always with `-dev`.
+    pub(crate) fn style(&self, pretty: bool) -> Style {
+        match pretty || self.info.dev_mode {
+            true => Style::Pretty,
+            false => Style::Compact,
+        }
+    }
+
+    pub(crate) async fn status(
+        &self,
+        freshness: Freshness,
+    ) -> Result<wire::ClusterStatus, HttpError> {
+        let answer = reads::fresh(&self.gateway, freshness, QueryBody::Status).await?;
+        match answer.body {
+            AnswerBody::Status(status) => Ok(status),
+            _ => Err(HttpError::internal("internal error: rows for a status")),
+        }
+    }
+
+    /// A prefix names keys of one shard only if it contains a whole first segment.
+    pub(crate) fn within_one_shard(&self, prefix: &[u8]) -> Result<(), HttpError> {
+        let first = prefix
+            .iter()
+            .position(|b| *b != b'/')
+            .unwrap_or(prefix.len());
+        // Asked anew: when this service was made the cluster was not known.
+        let shards = self.gateway.info().shards;
+        if shards <= 1 || prefix[first..].contains(&b'/') {
+            return Ok(());
+        }
+        Err(HttpError::bad(format!(
+            "Recursive delete spans shards: with {shards} shards the prefix must contain a whole \
+             first segment, such as \"app/\""
+        )))
+    }
+
+    pub(crate) fn metrics(&self) -> Vec<(&'static str, f64)> {
+        let load = &self.load;
+        vec![
+            ("curia.http.connections", load.connections.get() as f64),
+            (
+                "curia.http.connections_refused",
+                load.connections_refused.get() as f64,
+            ),
+            ("curia.http.requests", load.requests_total.get() as f64),
+            ("curia.http.requests_in_flight", load.requests.get() as f64),
+            ("curia.http.requests_waiting", load.waiters.get() as f64),
+            ("curia.http.watches", load.watchers.get() as f64),
+            (
+                "curia.http.requests_refused",
+                load.requests_refused.get() as f64,
+            ),
+            (
+                "curia.http.body_bytes_in_flight",
+                load.body_bytes.get() as f64,
+            ),
+            ("curia.http.clients_late", load.late.get() as f64),
+        ]
+    }
+}

@@ -1,0 +1,91 @@
+//! Applies Consul's `limits.request_limits` to HTTP requests.
+
+use curia_config::http_limits::RateMode;
+use curia_gateway::{Gateway, metrics::Counted, rate_limit::Rated};
+use curia_runtime::clock::boottime_ns;
+use http::{Method, StatusCode};
+
+use super::context::Context;
+use crate::{
+    error::HttpError,
+    request::path::{Family, Route},
+};
+
+const ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";
+const LATER: &str =
+    "rate limit exceeded for operation that can only be performed by the leader, try again later";
+
+/// What a request to `route` is counted as. `None` for what is not limited, as in Consul: what the agent answers alone,
+/// status and operator's endpoints; and for a transaction, which shows only later what it is.
+pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
+    match route {
+        Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,
+        Route::Family(Family::Event, rest) if rest == "list" => return None,
+        Route::Kv(_) | Route::Family(..) => {}
+        _ => return None,
+    }
+    match *method {
+        Method::GET => Some(Rated::Read),
+        Method::PUT | Method::POST | Method::DELETE => Some(Rated::Write),
+        _ => None,
+    }
+}
+
+/// Lets a request in, unless there were too many of late.
+pub(crate) fn admit<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<(), HttpError> {
+    let limits = context.limits().requests;
+    if limits.mode == RateMode::Disabled || context.info.buckets.take(&limits, rated, boottime_ns())
+    {
+        return Ok(());
+    }
+    context.meter.count(Counted::RateExceeded);
+    let is_enforced = limits.mode == RateMode::Enforcing;
+    let limit = match rated {
+        Rated::Read => "global/read",
+        Rated::Write => "global/write",
+    };
+    log::debug!(
+        target: "agent.http",
+        "request exceeded allowed rate limit: limit_type={limit} limit_enforced={is_enforced}"
+    );
+    if !is_enforced {
+        return Ok(());
+    }
+    let refused = &context.load.requests_refused;
+    refused.set(refused.get() + 1);
+    // Another server would only send a write here.
+    let is_leader = || context.gateway.status().leader == context.info.server_address;
+    Err(match rated {
+        Rated::Write if is_leader() => HttpError {
+            retry_after_s: Some(1),
+            ..HttpError::new(StatusCode::SERVICE_UNAVAILABLE, LATER)
+        },
+        _ => HttpError::busy(ELSEWHERE),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request::path;
+
+    #[test]
+    fn requests_are_counted_as_consul_counts_them() {
+        for (method, path, rated) in [
+            (Method::GET, "/v1/kv/a", Some(Rated::Read)),
+            (Method::DELETE, "/v1/kv/a", Some(Rated::Write)),
+            (Method::GET, "/v1/health/service/web", Some(Rated::Read)),
+            (Method::PUT, "/v1/session/renew/x", Some(Rated::Write)),
+            (Method::PUT, "/v1/event/fire/x", Some(Rated::Write)),
+            (Method::GET, "/v1/event/list", None),
+            (Method::PUT, "/v1/agent/service/register", None),
+            (Method::GET, "/v1/status/leader", None),
+            (Method::GET, "/v1/operator/raft/configuration", None),
+            (Method::PUT, "/v1/operator/autopilot/configuration", None),
+            (Method::OPTIONS, "/v1/kv/a", None),
+        ] {
+            let route = path::parse(path);
+            assert_eq!(super::rated(&method, &route), rated, "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! How is a request's body taken in, whole, within its limit; and what of one that nobody wants?
+//!
+//! What was sent must be read before the next request can be. An unwanted body (of a `GET`, or of a
+//! request that was refused for its parameters) is read and thrown away, as Go's server does, up to
+//! a bound: beyond it the connection ends with the answer.
+
+use std::pin::Pin;
+
+use bytes::{Bytes, BytesMut};
+use curia_config::http_limits::UNWANTED_BYTES_MAX;
+use futures_lite::future::poll_fn;
+use http::{HeaderMap, header};
+use hyper::body::{Body, Incoming};
+
+use crate::{
+    connection::socket::{Connection, Phase},
+    error::HttpError,
+};
+
+/// A request's body, until it was read or thrown away.
+pub(crate) struct Upload {
+    incoming: Incoming,
+    /// Its client sends it only when asked for it (`Expect: 100-continue`), which reading does.
+    waits: bool,
+}
+
+impl Upload {
+    pub(crate) fn new(incoming: Incoming, headers: &HeaderMap) -> Self {
+        let waits = headers.contains_key(header::EXPECT);
+        Self { incoming, waits }
+    }
+
+    /// How many bytes it may turn out to have, for admission. One that announces more than `max` is
+    /// refused before a byte of it is read, and before `100 Continue` asks for it.
+    pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
+        match self.incoming.size_hint().exact() {
+            Some(length) if length > max as u64 => Err(HttpError::body_too_large(length, max)),
+            Some(length) => Ok(length as usize),
+            // Chunked: nobody knows, so it takes as much room as it may.
+            None => Ok(max),
+        }
+    }
+
+    /// Reads all of it. The common case, one that arrived with its header, is not copied.
+    pub(crate) async fn read(&mut self, link: &Connection, max: usize) -> Result<Bytes, HttpError> {
+        self.waits = false;
+        let body = &mut self.incoming;
+        let mut whole = match next(body, link).await? {
+            None => return Ok(Bytes::new()),
+            Some(first) if body.is_end_stream() && first.len() <= max => return Ok(first),
+            Some(first) => {
+                let length = body.size_hint().exact().unwrap_or(0) as usize;
+                let mut whole = BytesMut::with_capacity(first.len() + length);
+                whole.extend_from_slice(&first);
+                whole
+            }
+        };
+        while whole.len() <= max {
+            match next(body, link).await? {
+                Some(more) => whole.extend_from_slice(&more),
+                None => return Ok(whole.freeze()),
+            }
+        }
+        Err(HttpError::body_too_large(whole.len() as u64, max))
+    }
+
+    /// Reads on; `None` at the end.
+    pub(crate) async fn next_piece(
+        &mut self,
+        link: &Connection,
+    ) -> Result<Option<Bytes>, HttpError> {
+        self.waits = false;
+        next(&mut self.incoming, link).await
+    }
+
+    /// Whether nothing of it is left to be read.
+    pub(crate) fn is_over(&self) -> bool {
+        self.incoming.is_end_stream()
+    }
+
+    /// Reads what is left of it and throws it away. False if that is too much, or the client waits
+    /// to be asked for it: then the connection cannot go on.
+    pub(crate) async fn discard(&mut self, link: &Connection) -> bool {
+        if self.waits || self.incoming.size_hint().lower() > UNWANTED_BYTES_MAX as u64 {
+            return false;
+        }
+        link.enter(Phase::Body);
+        let mut left = UNWANTED_BYTES_MAX;
+        let is_over = loop {
+            match next(&mut self.incoming, link).await {
+                Ok(None) => break true,
+                Ok(Some(piece)) if piece.len() <= left => left -= piece.len(),
+                _ => break false,
+            }
+        };
+        link.enter(Phase::Serving);
+        is_over
+    }
+}
+
+/// The next piece; trailers are skipped.
+async fn next(body: &mut Incoming, link: &Connection) -> Result<Option<Bytes>, HttpError> {
+    loop {
+        let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
+        match frame {
+            None => return Ok(None),
+            Some(Ok(frame)) => {
+                if let Ok(data) = frame.into_data() {
+                    return Ok(Some(data));
+                }
+            }
+            Some(Err(_)) if link.late_in() == Some(Phase::Body) => {
+                return Err(HttpError::timeout("Request body was not received in time"));
+            }
+            Some(Err(error)) => {
+                let text = format!("Request body is incomplete or malformed: {error}");
+                return Err(HttpError {
+                    close: true,
+                    ..HttpError::bad(text)
+                });
+            }
+        }
+    }
+}

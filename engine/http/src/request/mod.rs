@@ -1,0 +1,10 @@
+//! Request parsing: path, route, parameters, body and read options.
+
+pub(crate) mod body;
+pub(crate) mod lenient_json;
+pub(crate) mod params;
+pub(crate) mod path;
+pub(crate) mod reads;
+pub(crate) mod routes;
+pub(crate) mod rules;
+pub(crate) mod tenant;

@@ -1,0 +1,509 @@
+//! What does a query string ask for?
+//!
+//! One pass over the pairs into named fields. Of repeated names the first counts, as with Go's
+//! `url.Values.Get`. A name that nobody here asks for changes nothing, as in Consul: clients send
+//! what other versions and editions know.
+//!
+//! There is one exception. A request that changes something is refused if a name is a slip of one
+//! that decides *what* it changes ([`Decisive`]): `DELETE …?recurce` would delete one key instead of
+//! many, `PUT …?Cas=7` would overwrite what somebody else has just written.
+
+use std::borrow::Cow;
+
+use curia_config::http_limits::HttpLimits;
+use curia_syntax::{
+    durations::parse_duration,
+    go_compat::{parse_uint, quote},
+};
+use http::{Method, request::Parts};
+use wire::{Index, ReadMode, Wait, limits};
+
+use super::tenant;
+use crate::error::HttpError;
+
+/// Names that decide what a request changes.
+pub(crate) type Decisive = &'static [&'static str];
+
+/// Of keys and config entries.
+pub(crate) const OF_KEYS: Decisive = &["acquire", "cas", "flags", "recurse", "release"];
+/// Of an event: for whom it is.
+pub(crate) const OF_EVENTS: Decisive = &["node", "service", "tag"];
+/// Of what is registered with the agent.
+pub(crate) const OF_AGENTS: Decisive = &["enable", "prune", "replace-existing-checks"];
+
+/// Headers by which clients name a tenant, and the parameter that says the same.
+const TENANTS: [(&str, &str); 2] = [
+    ("x-consul-namespace", "ns"),
+    ("x-consul-partition", "partition"),
+];
+
+/// A parsed query string. A field is `Some("")` for a name without a value.
+#[derive(Debug, Default)]
+pub(crate) struct Params<'q> {
+    query: &'q str,
+    pub(crate) raw: bool,
+    pub(crate) recurse: bool,
+    pub(crate) keys: bool,
+    pub(crate) pretty: bool,
+    pub(crate) watch: bool,
+    stale: bool,
+    consistent: bool,
+    pub(crate) cached: bool,
+    pub(crate) separator: Option<Cow<'q, str>>,
+    pub(crate) limit: Option<Cow<'q, str>>,
+    /// As it came: a key may be of any bytes.
+    pub(crate) start_after: Option<&'q str>,
+    pub(crate) cas: Option<Cow<'q, str>>,
+    pub(crate) flags: Option<Cow<'q, str>>,
+    pub(crate) acquire: Option<Cow<'q, str>>,
+    pub(crate) release: Option<Cow<'q, str>>,
+    max_stale: Option<Cow<'q, str>>,
+    index: Option<Cow<'q, str>>,
+    wait: Option<Cow<'q, str>>,
+    waits: WaitBounds,
+    dc: Option<Cow<'q, str>>,
+    /// All others, in their order: those that single endpoints ask for, and those that nobody does.
+    others: Vec<(Cow<'q, str>, Cow<'q, str>)>,
+}
+
+/// Bounds of a wait; Consul's unless configured.
+#[derive(Clone, Copy, Debug)]
+struct WaitBounds {
+    default_ms: u32,
+    max_ms: u32,
+}
+
+impl Default for WaitBounds {
+    fn default() -> Self {
+        Self {
+            default_ms: limits::WAIT_MS_DEFAULT,
+            max_ms: limits::WAIT_MS_MAX,
+        }
+    }
+}
+
+/// How fresh an answer must be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Freshness {
+    pub(crate) mode: ReadMode,
+    /// With [`ReadMode::Stale`]: ask the leader when the answer is older than this, milliseconds.
+    pub(crate) max_stale_ms: Option<u64>,
+}
+
+impl<'q> Params<'q> {
+    /// What a request asks for. `datacenter` is this server's, where the endpoint looks at it.
+    pub(crate) fn of(
+        parts: &'q Parts,
+        datacenter: Option<&str>,
+        decisive: Decisive,
+    ) -> Result<Self, HttpError> {
+        let params = Self::parse(parts.uri.query())?;
+        for (header, name) in TENANTS {
+            if let Some(tenant) = parts.headers.get(header) {
+                tenant::only(name, &String::from_utf8_lossy(tenant.as_bytes()))?;
+            }
+        }
+        if let (Some(dc), Some(datacenter)) = (params.dc.as_deref(), datacenter)
+            && !dc.is_empty()
+            && dc != datacenter
+        {
+            return Err(HttpError::internal("No path to datacenter"));
+        }
+        if parts.method != Method::GET {
+            params.refuse_slips(decisive)?;
+        }
+        Ok(params)
+    }
+
+    /// The same, with waits as they are configured.
+    pub(crate) fn within(mut self, limits: &HttpLimits) -> Self {
+        self.waits = WaitBounds {
+            default_ms: limits.wait_ms_default,
+            max_ms: limits.wait_ms_max,
+        };
+        self
+    }
+
+    /// Parses what follows the `?`.
+    pub(crate) fn parse(query: Option<&'q str>) -> Result<Self, HttpError> {
+        let mut params = Params::default();
+        let Some(query) = query.filter(|query| !query.is_empty()) else {
+            return Ok(params);
+        };
+        params.query = query;
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            params.take(leniently(name), value)?;
+        }
+        Ok(params)
+    }
+
+    fn take(&mut self, name: Cow<'q, str>, value: &'q str) -> Result<(), HttpError> {
+        let switch = match &*name {
+            "raw" => Some(&mut self.raw),
+            "recurse" => Some(&mut self.recurse),
+            "keys" => Some(&mut self.keys),
+            "pretty" => Some(&mut self.pretty),
+            "watch" => Some(&mut self.watch),
+            "stale" => Some(&mut self.stale),
+            "consistent" => Some(&mut self.consistent),
+            "cached" => Some(&mut self.cached),
+            _ => None,
+        };
+        if let Some(switch) = switch {
+            *switch = true;
+            return Ok(());
+        }
+        if name == "start-after" {
+            self.start_after.get_or_insert(value);
+            return Ok(());
+        }
+        let field = match &*name {
+            "separator" | "seperator" => &mut self.separator,
+            "limit" => &mut self.limit,
+            "cas" => &mut self.cas,
+            "flags" => &mut self.flags,
+            "acquire" => &mut self.acquire,
+            "release" => &mut self.release,
+            "max_stale" => &mut self.max_stale,
+            "index" => &mut self.index,
+            "wait" => &mut self.wait,
+            "dc" | "datacenter" => &mut self.dc,
+            "ns" | "partition" => return tenant::only(&name, &leniently(value)),
+            _ => {
+                self.others.push((name, leniently(value)));
+                return Ok(());
+            }
+        };
+        if field.is_none() {
+            *field = Some(decode(value)?);
+        }
+        Ok(())
+    }
+
+    /// Refuses names that are slips of those that decide what is changed.
+    fn refuse_slips(&self, decisive: Decisive) -> Result<(), HttpError> {
+        for (name, _) in &self.others {
+            if decisive.contains(&&**name) {
+                continue;
+            }
+            if let Some(meant) = decisive.iter().find(|meant| is_slip(name, meant)) {
+                return Err(HttpError::bad(format!(
+                    "Unknown query parameter {} (did you mean {}?)",
+                    quote(name),
+                    quote(meant)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the value of a switch says no. Consul looks at its name alone.
+    pub(crate) fn denies(&self, switch: &str) -> bool {
+        let mut pairs = self
+            .query
+            .split('&')
+            .filter_map(|pair| pair.split_once('='));
+        pairs.any(|(name, value)| {
+            leniently(name) == switch && matches!(value, "0" | "false" | "False" | "no")
+        })
+    }
+
+    /// The value of a parameter that only some endpoints know; the first of several.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.all(name).next()
+    }
+
+    /// All values of a parameter that only some endpoints know.
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        let named = self.others.iter().filter(move |(known, _)| known == name);
+        named.map(|(_, value)| &**value)
+    }
+
+    /// How long a read waits for a change. Bad values are refused; too long ones are cut, and an
+    /// index of 0 waits for nothing.
+    pub(crate) fn wait(&self) -> Result<Wait, HttpError> {
+        let ms = self.wait_ms()?;
+        let index = self.index()?;
+        Ok(match index {
+            0 => Wait::default(),
+            // None is ever greater: it waits its whole time in either case.
+            _ => Wait {
+                index: Index(index.min(limits::INDEX_MAX)),
+                ms,
+            },
+        })
+    }
+
+    /// `?index=`, if it says anything.
+    pub(crate) fn index_text(&self) -> Option<&str> {
+        self.index.as_deref().filter(|text| !text.is_empty())
+    }
+
+    /// The mode of a read.
+    pub(crate) fn freshness(&self) -> Result<Freshness, HttpError> {
+        let mut stale = self.stale;
+        let mut max_stale_ms = None;
+        if let Some(text) = self.max_stale.as_deref().filter(|text| !text.is_empty()) {
+            let bad = || HttpError::bad(format!("Invalid max_stale value {}", quote(text)));
+            let nanos = parse_duration(text).ok_or_else(bad)?;
+            if nanos > 0 {
+                stale = true;
+                max_stale_ms = Some(nanos as u64 / 1_000_000);
+            }
+        }
+        if stale && self.consistent {
+            return Err(HttpError::bad(
+                "Cannot specify ?stale with ?consistent, conflicting semantics.",
+            ));
+        }
+        if self.cached && self.consistent {
+            return Err(HttpError::bad(
+                "Cannot specify ?cached with ?consistent, conflicting semantics.",
+            ));
+        }
+        let mode = match (stale, self.consistent) {
+            (true, _) => ReadMode::Stale,
+            (_, true) => ReadMode::Consistent,
+            _ => ReadMode::Default,
+        };
+        Ok(Freshness { mode, max_stale_ms })
+    }
+
+    /// The index that was given; 0 for none.
+    pub(crate) fn index(&self) -> Result<u64, HttpError> {
+        match self.index.as_deref().filter(|text| !text.is_empty()) {
+            Some(text) => parse_uint(text).map_err(|_| HttpError::bad("Invalid index")),
+            None => Ok(0),
+        }
+    }
+
+    /// How long whoever waits would wait, ms, whatever for.
+    pub(crate) fn wait_ms(&self) -> Result<u32, HttpError> {
+        let WaitBounds { default_ms, max_ms } = self.waits;
+        let Some(text) = self.wait.as_deref().filter(|text| !text.is_empty()) else {
+            return Ok(default_ms);
+        };
+        let nanos = parse_duration(text).ok_or_else(|| HttpError::bad("Invalid wait time"))?;
+        Ok(match nanos {
+            ..=0 => default_ms,
+            nanos => (nanos as u64 / 1_000_000).clamp(1, max_ms.into()) as u32,
+        })
+    }
+
+    /// Refuses two of the things that a request can do at once.
+    pub(crate) fn exclusive(&self, given: &[bool]) -> Result<(), HttpError> {
+        if given.iter().filter(|given| **given).count() < 2 {
+            return Ok(());
+        }
+        let mut pairs: Vec<&str> = self
+            .query
+            .split('&')
+            .filter(|pair| !pair.is_empty())
+            .collect();
+        pairs.sort_by_key(|pair| pair.split_once('=').map_or(*pair, |(name, _)| name));
+        let pairs: Vec<String> = pairs
+            .iter()
+            .map(|pair| {
+                if pair.contains('=') {
+                    pair.to_string()
+                } else {
+                    format!("{pair}=")
+                }
+            })
+            .collect();
+        Err(HttpError::bad(format!(
+            "Conflicting flags: {}\n",
+            pairs.join("&")
+        )))
+    }
+}
+
+/// Whether a name is another one by a slip: in other case, with one letter wrong, missing, too many
+/// or swapped with its neighbour, or with another ending (`recursive`).
+fn is_slip(name: &str, meant: &str) -> bool {
+    /// Letters that a name shares with a word that it is another form of.
+    const STEM: usize = 5;
+    let (name, meant) = (name.to_ascii_lowercase(), meant.as_bytes());
+    let name = name.as_bytes();
+    let same = |a: &[u8], b: &[u8]| a.iter().zip(b).take_while(|(a, b)| a == b).count();
+    let front = same(name, meant);
+    if front >= STEM {
+        return true;
+    }
+    let (name, meant) = (&name[front..], &meant[front..]);
+    match (name, meant) {
+        ([a, b, rest @ ..], [c, d, others @ ..]) if (a, b) == (d, c) && rest == others => true,
+        _ => {
+            fn tail(text: &[u8]) -> &[u8] {
+                text.get(1..).unwrap_or_default()
+            }
+            name == meant || tail(name) == tail(meant) || tail(name) == meant || name == tail(meant)
+        }
+    }
+}
+
+/// As [`decode`], with a mark for what is no text.
+fn leniently(text: &str) -> Cow<'_, str> {
+    if !text.bytes().any(|b| matches!(b, b'%' | b'+')) {
+        return Cow::Borrowed(text);
+    }
+    let spaced = text.replace('+', " ");
+    let decoded = percent_encoding::percent_decode_str(&spaced).decode_utf8_lossy();
+    Cow::Owned(decoded.into_owned())
+}
+
+/// Undoes form encoding of a value.
+fn decode(text: &str) -> Result<Cow<'_, str>, HttpError> {
+    if !text.bytes().any(|b| matches!(b, b'%' | b'+')) {
+        return Ok(Cow::Borrowed(text));
+    }
+    let spaced = text.replace('+', " ");
+    let decoded = percent_encoding::percent_decode_str(&spaced).decode_utf8();
+    match decoded {
+        Ok(decoded) => Ok(Cow::Owned(decoded.into_owned())),
+        Err(_) => Err(HttpError::bad(format!(
+            "Query parameter {} is not UTF-8",
+            quote(text)
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The parts of a request with this query.
+    fn parts(method: Method, query: &str) -> Parts {
+        let request = http::Request::builder().method(method);
+        let request = request.uri(format!("/v1/kv/k?{query}"));
+        request.body(()).unwrap().into_parts().0
+    }
+
+    fn refusal(method: Method, query: &str, decisive: Decisive) -> String {
+        let parts = parts(method, query);
+        let params = Params::of(&parts, Some("dc1"), decisive);
+        let checked = params.and_then(|params| {
+            params.freshness()?;
+            params.wait()
+        });
+        checked.map_or_else(|refusal| refusal.text.into_owned(), |_| String::new())
+    }
+
+    #[test]
+    fn bad_parameters_are_named() {
+        for (query, text) in [
+            (
+                "stale&consistent",
+                "Cannot specify ?stale with ?consistent, conflicting semantics.",
+            ),
+            (
+                "max_stale=5s&consistent",
+                "Cannot specify ?stale with ?consistent, conflicting semantics.",
+            ),
+            (
+                "cached&consistent",
+                "Cannot specify ?cached with ?consistent, conflicting semantics.",
+            ),
+            ("max_stale=x", "Invalid max_stale value \"x\""),
+            ("index=-1", "Invalid index"),
+            ("wait=10", "Invalid wait time"),
+            ("ns=team1", "Namespaces are not supported: ns is \"team1\""),
+            ("dc=dc2", "No path to datacenter"),
+            ("separator=%ff", "Query parameter \"%ff\" is not UTF-8"),
+            ("dc=dc1&token=x&ns=default&index=5&wait=10s&stale", ""),
+        ] {
+            assert_eq!(refusal(Method::GET, query, OF_KEYS), text, "{query}");
+        }
+    }
+
+    /// Every unknown name was once refused: Consul's own client, which sends `merge-central-config`
+    /// to whoever it asks, was turned away for each new name that it learned.
+    #[test]
+    fn what_nobody_asks_for_changes_nothing() {
+        let others = "sg=a&peer=&partition=default&ns=*&merge-central-config&local-only=true&\
+                      relay-factor=3&leader&stale&_=1723&t=5&ts=5&made-up=%ff&%ff=1&id=7&Index=x";
+        for method in [Method::GET, Method::PUT, Method::DELETE] {
+            assert_eq!(refusal(method, others, OF_KEYS), "");
+        }
+        assert_eq!(refusal(Method::GET, "recurce&Cas=1&aquire=x", OF_KEYS), "");
+    }
+
+    #[test]
+    fn slips_of_what_decides_a_change_are_refused() {
+        for (slip, meant) in [
+            ("recurce", "recurse"),
+            ("recurs", "recurse"),
+            ("recursive=true", "recurse"),
+            ("Recurse", "recurse"),
+            ("Cas=1", "cas"),
+            ("csa=1", "cas"),
+            ("ca=1", "cas"),
+            ("cass=1", "cas"),
+            ("aquire=x", "acquire"),
+            ("acqiure=x", "acquire"),
+            ("relase=x", "release"),
+            ("flag=1", "flags"),
+        ] {
+            let name = slip.split('=').next().unwrap();
+            let text = format!("Unknown query parameter {name:?} (did you mean {meant:?}?)");
+            assert_eq!(refusal(Method::PUT, slip, OF_KEYS), text, "{slip}");
+        }
+        assert_ne!(refusal(Method::PUT, "tags=a", OF_EVENTS), "");
+        assert_eq!(refusal(Method::PUT, "tags=a&node=b", OF_AGENTS), "");
+    }
+
+    #[test]
+    fn a_tenant_in_a_header_is_as_one_in_the_query() {
+        let mut parts = parts(Method::PUT, "");
+        let mut ask = |tenant: &'static str| {
+            let tenant = http::HeaderValue::from_static(tenant);
+            parts.headers.insert("X-Consul-Namespace", tenant);
+            Params::of(&parts, None, OF_KEYS).map(drop)
+        };
+        assert_eq!(ask("default"), Ok(()));
+        assert!(ask("team1").unwrap_err().text.contains("Namespaces"));
+    }
+
+    #[test]
+    fn the_first_of_a_repeated_name_counts() {
+        let params = Params::parse(Some("cas=1&cas=2&&flags=a%2Bb+c")).unwrap();
+        assert_eq!(params.cas.as_deref(), Some("1"));
+        assert_eq!(params.flags.as_deref(), Some("a+b c"));
+    }
+
+    #[test]
+    fn max_stale_implies_stale() {
+        let params = Params::parse(Some("max_stale=1500us")).unwrap();
+        let freshness = params.freshness().unwrap();
+        assert_eq!(
+            freshness,
+            Freshness {
+                mode: ReadMode::Stale,
+                max_stale_ms: Some(1)
+            }
+        );
+    }
+
+    #[test]
+    fn a_wait_has_consuls_default_and_is_cut_at_consuls_maximum() {
+        let wait = |query: &str| {
+            let params = Params::parse(Some(query)).unwrap();
+            let wait = params.wait().unwrap();
+            (wait.index.0, wait.ms)
+        };
+        assert_eq!(wait("index=7"), (7, limits::WAIT_MS_DEFAULT));
+        assert_eq!(wait("index=7&wait=10m"), (7, limits::WAIT_MS_MAX));
+        assert_eq!(wait("index=7&wait=10m1ms"), (7, limits::WAIT_MS_MAX));
+        assert_eq!(wait("index=7&wait=1500us"), (7, 1));
+        assert_eq!(wait("index=7&wait=1ns"), (7, 1));
+        // As in Consul: what is not positive is no wish.
+        assert_eq!(wait("index=7&wait=0s"), (7, limits::WAIT_MS_DEFAULT));
+        assert_eq!(wait("index=7&wait=-5s"), (7, limits::WAIT_MS_DEFAULT));
+        for at_once in ["", "index=0", "index=0&wait=5s", "wait=5s", "index="] {
+            assert_eq!(wait(at_once), (0, 0), "{at_once}");
+        }
+        let future = format!("index={}", u64::MAX);
+        assert_eq!(wait(&future).0, limits::INDEX_MAX);
+    }
+}

@@ -1,0 +1,195 @@
+//! How is a read asked for: how fresh, and does it wait for a change?
+//!
+//! Every endpoint that reads goes through here. A blocking query (`?index=`, `?wait=`) is one
+//! query below, which waits where its rows are; what belongs to the door is here: the random
+//! addition to its time, so that clients that began together do not come back together, and the
+//! eye on a connection that may close in the meantime.
+
+use std::time::{Duration, Instant};
+
+use curia_gateway::{Answer, Gateway};
+use futures_lite::FutureExt;
+use wire::{Index, Query, QueryBody, ReadMode, Wait, limits};
+
+use super::params::{Freshness, Params};
+use crate::{connection::socket::Connection, error::HttpError};
+
+/// What a read's parameters ask for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadOptions {
+    freshness: Freshness,
+    wait: Wait,
+}
+
+impl ReadOptions {
+    pub(crate) fn parse(params: &Params<'_>) -> Result<Self, HttpError> {
+        Ok(Self {
+            freshness: params.freshness()?,
+            wait: params.wait()?,
+        })
+    }
+
+    /// The mode.
+    pub(crate) fn mode(&self) -> ReadMode {
+        self.freshness.mode
+    }
+
+    /// The same without a wait.
+    pub(crate) fn at_once(self) -> Self {
+        Self {
+            wait: Wait::default(),
+            ..self
+        }
+    }
+
+    /// The same, and the leader asks whether it still is the one.
+    pub(crate) fn confirmed(self) -> Self {
+        let mode = match self.freshness.mode {
+            ReadMode::Default => ReadMode::Consistent,
+            mode => mode,
+        };
+        let freshness = Freshness {
+            mode,
+            ..self.freshness
+        };
+        Self { freshness, ..self }
+    }
+
+    /// The same of what this server has.
+    pub(crate) fn stale(self) -> Self {
+        let freshness = Freshness {
+            mode: ReadMode::Stale,
+            ..self.freshness
+        };
+        Self { freshness, ..self }
+    }
+
+    /// Whether it may have to wait for a change.
+    pub(crate) fn waits(&self) -> bool {
+        self.wait.ms > 0
+    }
+}
+
+/// Reads; a blocking query waits for as long as its client does.
+///
+/// A client that has only closed its sending side cannot be told from one that is gone, so that
+/// it waits no longer either: it gets the answer as it is now.
+pub(crate) async fn read<G: Gateway>(
+    gateway: &G,
+    link: &Connection,
+    asked: ReadOptions,
+    body: QueryBody,
+) -> Result<Answer<G::Rows>, HttpError> {
+    match asked.waits() {
+        false => fresh(gateway, asked.freshness, body).await,
+        // In a box, so that a connection does not keep room for it that only reads.
+        true => Box::pin(parked(gateway, link, asked, body)).await,
+    }
+}
+
+async fn parked<G: Gateway>(
+    gateway: &G,
+    link: &Connection,
+    ReadOptions { freshness, wait }: ReadOptions,
+    body: QueryBody,
+) -> Result<Answer<G::Rows>, HttpError> {
+    let wait = with_jitter(wait, draw());
+    let waiting = async { Some(blocking(gateway, freshness, wait, body.clone()).await) };
+    let gone = async {
+        link.ended().await;
+        None
+    };
+    match waiting.or(gone).await {
+        Some(answer) => answer,
+        None => fresh(gateway, freshness, body).await,
+    }
+}
+
+/// Reads at once.
+pub(crate) fn fresh<G: Gateway>(
+    gateway: &G,
+    freshness: Freshness,
+    body: QueryBody,
+) -> impl Future<Output = Result<Answer<G::Rows>, HttpError>> {
+    blocking(gateway, freshness, Wait::default(), body)
+}
+
+async fn blocking<G: Gateway>(
+    gateway: &G,
+    freshness: Freshness,
+    wait: Wait,
+    body: QueryBody,
+) -> Result<Answer<G::Rows>, HttpError> {
+    match freshness.max_stale_ms {
+        None => Ok(gateway.read(query(freshness.mode, wait, body)).await?),
+        Some(most) => Box::pin(fresh_enough(gateway, freshness, most, wait, body)).await,
+    }
+}
+
+fn query(mode: ReadMode, wait: Wait, body: QueryBody) -> Query {
+    Query {
+        mode,
+        min_index: Index(0),
+        wait,
+        body,
+    }
+}
+
+/// Reads, and once more from the leader when a stale answer is older than the client bears.
+async fn fresh_enough<G: Gateway>(
+    gateway: &G,
+    freshness: Freshness,
+    max_stale_ms: u64,
+    mut wait: Wait,
+    body: QueryBody,
+) -> Result<Answer<G::Rows>, HttpError> {
+    let begun = (wait.ms > 0).then(Instant::now);
+    let answer = gateway
+        .read(query(freshness.mode, wait, body.clone()))
+        .await?;
+    if answer.last_contact_ms <= max_stale_ms {
+        return Ok(answer);
+    }
+    if let Some(begun) = begun {
+        let left = Duration::from_millis(wait.ms.into()).saturating_sub(begun.elapsed());
+        wait.ms = left.as_millis() as u32;
+    }
+    Ok(gateway.read(query(ReadMode::Default, wait, body)).await?)
+}
+
+/// Lengthens a wait by up to a sixteenth, as the drawn number says.
+fn with_jitter(wait: Wait, drawn: u32) -> Wait {
+    let most = u64::from(wait.ms / limits::WAIT_JITTER_DIVISOR);
+    let jitter = (u64::from(drawn) * (most + 1)) >> 32;
+    Wait {
+        ms: wait.ms + jitter as u32,
+        ..wait
+    }
+}
+
+fn draw() -> u32 {
+    // Without a random number the clients come back together, which is no reason to refuse them.
+    getrandom::u32().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_jitter_reaches_from_nothing_to_a_sixteenth() {
+        let jittered = |ms, drawn| {
+            let index = Index(1);
+            with_jitter(Wait { index, ms }, drawn).ms
+        };
+        let longest = limits::WAIT_MS_MAX;
+        assert_eq!(jittered(longest, 0), longest);
+        assert_eq!(
+            jittered(longest, u32::MAX),
+            longest + longest / limits::WAIT_JITTER_DIVISOR
+        );
+        assert_eq!(jittered(15, u32::MAX), 15);
+        assert_eq!(jittered(16, u32::MAX), 17);
+        assert_eq!(jittered(1600, 1 << 31), 1650);
+    }
+}

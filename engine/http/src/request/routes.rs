@@ -1,0 +1,185 @@
+//! Finds a parsed path in the route table.
+//!
+//! A request reaches an endpoint only if [`place_of`] finds its route, so nothing is served that
+//! the table does not list.
+
+use curia_gateway::route_table::{ROUTES, TIMED_ROUTES, at_pattern};
+
+use super::path::{Family, Route};
+
+/// The place in [`ROUTES`] of what a path leads to, if that is served.
+pub(crate) fn place_of(route: &Route<'_>) -> Option<usize> {
+    match route {
+        Route::Kv(_) => Some(TIMED_ROUTES.keys),
+        Route::Txn => at_pattern("/v1/txn"),
+        Route::Fixed(endpoint) => at_pattern(endpoint.path()),
+        Route::Family(family, rest) => of_family(*family, rest),
+        Route::Root => at_pattern("/"),
+        _ => None,
+    }
+}
+
+/// The route of a family that matches what follows the family's name.
+fn of_family(family: Family, rest: &str) -> Option<usize> {
+    ROUTES.iter().position(|served| {
+        let below = served.pattern.strip_prefix("/v1/");
+        let below = below.and_then(|below| below.strip_prefix(family.name()));
+        below.is_some_and(|below| match below.strip_prefix('/') {
+            Some(below) => matches(below, rest),
+            None => below.is_empty() && rest.is_empty(),
+        })
+    })
+}
+
+fn matches(pattern: &str, path: &str) -> bool {
+    let mut segments = path.split('/');
+    let mut wanted = pattern.split('/').peekable();
+    while let Some(want) = wanted.next() {
+        let varies = want.starts_with('{');
+        if varies && wanted.peek().is_none() {
+            return true;
+        }
+        match segments.next() {
+            Some(given) if varies && !given.is_empty() => {}
+            Some(given) if given == want => {}
+            _ => return false,
+        }
+    }
+    segments.next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_acl::{Access, Resource};
+    use http::Method;
+
+    use super::{
+        super::{
+            path,
+            path::{Endpoint, Route},
+        },
+        *,
+    };
+    use crate::auth::{Permission, need_of, need_of_fixed};
+
+    /// The path of a route with something in each of its places.
+    fn filled(pattern: &str) -> String {
+        let segments = pattern.split('/').map(|segment| match segment {
+            "{kind}" => "mesh",
+            varies if varies.starts_with('{') => "x",
+            other => other,
+        });
+        segments.collect::<Vec<_>>().join("/")
+    }
+
+    fn methods(family: Family, rest: &str) -> Vec<&'static str> {
+        let found = of_family(family, rest).map_or(&[][..], |at| ROUTES[at].methods);
+        found.iter().map(Method::as_str).collect()
+    }
+
+    #[test]
+    fn routes_are_found_by_what_follows_the_family() {
+        for (family, rest, found) in [
+            (Family::Acl, "token/self", &["GET"][..]),
+            (Family::Acl, "token/x/clone", &["PUT"]),
+            (Family::Acl, "token/x", &["GET", "PUT", "DELETE"]),
+            (Family::Acl, "token", &["PUT"]),
+            (Family::Acl, "token/", &["GET", "PUT", "DELETE"]),
+            (Family::Acl, "tokens/x", &[]),
+            (Family::Agent, "service/register", &["PUT"]),
+            (Family::Agent, "service/a/b", &["GET"]),
+            (Family::Agent, "service", &["GET"]),
+            (Family::Agent, "service/deregister", &["PUT"]),
+            (Family::Agent, "services/", &[]),
+            (Family::Agent, "", &[]),
+            (Family::Config, "", &["PUT"]),
+            (Family::Config, "mesh/mesh", &["GET", "DELETE"]),
+            (Family::Session, "list", &["GET"]),
+            (Family::Session, "made-up", &[]),
+        ] {
+            assert_eq!(methods(family, rest), found, "{family:?} {rest}");
+        }
+    }
+
+    /// One that is not would be answered as unknown.
+    #[test]
+    fn every_route_is_led_to_by_its_own_path() {
+        for served in ROUTES {
+            let path = filled(served.pattern);
+            let route = path::parse(&path);
+            let found = place_of(&route).map(|at| ROUTES[at].methods);
+            assert_eq!(found, Some(served.methods), "{path}");
+            match route {
+                Route::Fixed(endpoint) => {
+                    assert_eq!(served.methods, [endpoint.method()], "{path}");
+                }
+                Route::Family(..) | Route::Kv(_) | Route::Txn | Route::Root => {}
+                // What else a path may be is not served. A new kind of route goes above, and into
+                // the table.
+                other @ (Route::Unknown { .. }
+                | Route::Moved(_)
+                | Route::Unprintable
+                | Route::NotText
+                | Route::BadEscape(_)) => panic!("{path} is {other:?}"),
+            }
+        }
+        for (path, _) in Endpoint::ALL {
+            let mut all = ROUTES.iter();
+            assert!(all.any(|served| served.pattern == path), "{path}");
+        }
+    }
+
+    #[test]
+    fn the_times_of_requests_have_consuls_labels() {
+        let name = |method: Method, path: &str| {
+            let route = place_of(&path::parse(path)).expect("it is served");
+            let name = TIMED_ROUTES.name(route, &method)?;
+            let (method, path) = &TIMED_ROUTES.names[name];
+            Some(format!("{method} {path}"))
+        };
+        for (method, path, expected) in [
+            (Method::GET, "/v1/kv/a/b", "GET v1_kv_"),
+            (Method::PUT, "/v1/txn", "PUT v1_txn"),
+            (
+                Method::GET,
+                "/v1/health/service/web",
+                "GET v1_health_service_",
+            ),
+            (
+                Method::GET,
+                "/v1/agent/service/web",
+                "GET v1_agent_service_",
+            ),
+            (Method::GET, "/v1/status/leader", "GET v1_status_leader"),
+            (Method::PUT, "/v1/acl/token/x/clone", "PUT v1_acl_token_"),
+            (Method::PUT, "/v1/acl/token/x", "PUT v1_acl_token_"),
+        ] {
+            assert_eq!(name(method, path).as_deref(), Some(expected));
+        }
+        assert_eq!(name(Method::POST, "/v1/kv/a"), None);
+    }
+
+    /// A route that nobody has entered into the table of needs is the operator's alone: safe, and
+    /// useless to everyone else.
+    #[test]
+    fn no_route_was_forgotten_when_needs_were_said() {
+        let forgotten = Permission::Of(Resource::Operator, "".into(), Access::Write);
+        for served in ROUTES {
+            let path = filled(served.pattern);
+            for method in served.methods {
+                let route = path::parse(&path);
+                let need = match &route {
+                    Route::Family(family, rest) => need_of(method, *family, rest, "n"),
+                    Route::Fixed(endpoint) => need_of_fixed(*endpoint, "n"),
+                    _ => continue,
+                };
+                let operators = match served.pattern {
+                    "/v1/agent/force-leave/{node}" | "/v1/operator/raft/peer" => true,
+                    "/v1/operator/autopilot/configuration" => *method == Method::PUT,
+                    _ => false,
+                };
+                assert_eq!(need == forgotten, operators, "{method} {path}");
+            }
+        }
+    }
+}

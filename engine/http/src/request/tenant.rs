@@ -1,0 +1,97 @@
+//! Whose data does a request speak of?
+//!
+//! There is one namespace, and one partition. Clients may name them; whoever names another is refused,
+//! wherever it stands (in the query, a header or the body), since to go on would read, write or delete
+//! somebody else's.
+
+use curia_syntax::go_compat::quote;
+use serde_json::{Map, Value};
+
+use crate::error::HttpError;
+
+/// Fields of a body whose objects are themselves registered, changed or taken out.
+const CONCERNED: [&str; 5] = ["node", "service", "check", "checks", "servicechecks"];
+
+/// Refuses another tenant than the one there is.
+pub(crate) fn only(name: &str, value: &str) -> Result<(), HttpError> {
+    let what = match name.to_ascii_lowercase().as_str() {
+        "ns" | "namespace" => "Namespaces",
+        _ => "Partitions",
+    };
+    match value {
+        "" | "default" | "*" => Ok(()),
+        _ => Err(HttpError::bad(format!(
+            "{what} are not supported: {name} is {}",
+            quote(value)
+        ))),
+    }
+}
+
+/// Refuses a body that names another tenant. What is no JSON is for others to refuse.
+pub(crate) fn only_in(body: &[u8]) -> Result<(), HttpError> {
+    // Hardly any body names one, and most are read only once for that.
+    let names = |word: &[u8]| {
+        body.windows(word.len())
+            .any(|part| part.eq_ignore_ascii_case(word))
+    };
+    if !names(b"namespace") && !names(b"partition") {
+        return Ok(());
+    }
+    match serde_json::from_slice(body) {
+        Ok(Value::Object(fields)) => only_among(&fields),
+        _ => Ok(()),
+    }
+}
+
+fn only_among(fields: &Map<String, Value>) -> Result<(), HttpError> {
+    for (name, value) in fields {
+        let folded = name.replace('_', "").to_ascii_lowercase();
+        match value {
+            Value::String(tenant) if folded == "namespace" || folded == "partition" => {
+                only(name, tenant)?;
+            }
+            Value::Object(context) if CONCERNED.contains(&&*folded) => only_among(context)?,
+            Value::Array(list) if CONCERNED.contains(&&*folded) => {
+                let mut objects = list.iter().filter_map(Value::as_object);
+                objects.try_for_each(only_among)?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Bodies were not looked at: to deregister another partition's node took ours out.
+    #[test]
+    fn a_body_that_names_another_tenant_is_refused() {
+        for (body, why) in [
+            (
+                r#"{"Node":"n","Partition":"team1"}"#,
+                "Partitions are not supported: Partition is \"team1\"",
+            ),
+            (
+                r#"{"Node":"n","Service":{"Service":"web","namespace":"team1"}}"#,
+                "Namespaces are not supported: namespace is \"team1\"",
+            ),
+            (
+                r#"{"Name":"a","Checks":[{"Name":"b"},{"Name":"c","Partition":"x"}]}"#,
+                "Partitions are not supported: Partition is \"x\"",
+            ),
+        ] {
+            assert_eq!(only_in(body.as_bytes()).unwrap_err().text, why);
+        }
+        for body in [
+            r#"{"Node":"n","Partition":"default","Namespace":"*","Service":{"Namespace":""}}"#,
+            r#"{"Node":"n","NodeMeta":{"partition":"of the disk"}}"#,
+            r#"{"Kind":"service-intentions","Name":"a","Sources":[{"Name":"b","Namespace":"team1"}]}"#,
+            "namespace",
+            "{",
+        ] {
+            assert!(only_in(body.as_bytes()).is_ok(), "{body}");
+        }
+    }
+}

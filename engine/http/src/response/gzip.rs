@@ -1,0 +1,172 @@
+//! When does an answer leave compressed, and who waits for that?
+//!
+//! For clients that accept gzip, from [`GZIP_BYTES_MIN`] on, as in Consul. Only what is whole: a
+//! listing that leaves piece by piece, a watch or the log would need a compressor of their own for as
+//! long as their client takes, and there may be thousands of them.
+//!
+//! Each executor has one compressor (some 300 KiB, made when it is first needed). It works on a slice
+//! at a time and lets others run in between; what comes while it is busy with a long answer leaves as
+//! it is, and so does what does not get shorter. An idle connection costs nothing more.
+
+use std::cell::Cell;
+
+use curia_gateway::RowStream;
+use curia_runtime::reactor::let_others_run;
+use flate2::{Compress, CompressError, Compression, Crc, FlushCompress, Status};
+use http::{HeaderMap, HeaderValue, header};
+
+use super::reply::{Content, Reply};
+
+/// Shortest answer that is compressed, bytes. Consul: the same.
+pub const GZIP_BYTES_MIN: usize = 1400;
+/// What is compressed before others get their turn, bytes: some tenths of a millisecond.
+const SLICE_BYTES: usize = 32 * 1024;
+/// RFC 1952: deflate, no name, no time, fastest, made on Unix.
+const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 3];
+
+/// One executor's compressor.
+#[derive(Default)]
+pub(crate) struct Gzip {
+    idle: Cell<Option<Box<Compress>>>,
+    made: Cell<bool>,
+}
+
+/// The compressor, until it is given back.
+struct Borrowed<'g> {
+    gzip: &'g Gzip,
+    deflate: Option<Box<Compress>>,
+}
+
+impl Drop for Borrowed<'_> {
+    fn drop(&mut self) {
+        self.gzip.idle.set(self.deflate.take());
+    }
+}
+
+/// Whether an answer is to be compressed, if there is a compressor for it.
+pub(crate) fn is_wanted<R: RowStream>(reply: &Reply<R>, asked: &HeaderMap) -> bool {
+    let is_long = matches!(&reply.content, Content::Whole(body) if body.len() >= GZIP_BYTES_MIN);
+    is_long && is_accepted(asked)
+}
+
+/// Whether a client takes gzip.
+fn is_accepted(asked: &HeaderMap) -> bool {
+    let all = asked.get_all(header::ACCEPT_ENCODING).iter();
+    let mut all = all
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|list| list.split(','));
+    all.any(|coding| {
+        let mut parts = coding.split(';').map(str::trim);
+        let is_gzip = parts
+            .next()
+            .is_some_and(|name| name.eq_ignore_ascii_case("gzip"));
+        // A weight of zero is a refusal.
+        let weight = parts.find_map(|part| part.strip_prefix("q="));
+        is_gzip && weight.is_none_or(|weight| weight.parse().is_ok_and(|weight: f32| weight > 0.0))
+    })
+}
+
+impl Gzip {
+    /// Compresses an answer, unless the compressor is busy or it does not get shorter.
+    pub(crate) async fn press<R: RowStream>(&self, reply: &mut Reply<R>) {
+        let Content::Whole(body) = &reply.content else {
+            return;
+        };
+        let Some(mut borrowed) = self.borrow() else {
+            return;
+        };
+        let Some(deflate) = borrowed.deflate.as_deref_mut() else {
+            return;
+        };
+        let pressed = match pressed(deflate, body).await {
+            Ok(pressed) if pressed.len() < body.len() => pressed,
+            _ => return,
+        };
+        reply.content = Content::Whole(pressed.into());
+        let gzip = HeaderValue::from_static("gzip");
+        reply.headers.insert(header::CONTENT_ENCODING, gzip);
+    }
+
+    /// The compressor, as new; `None` while it is busy.
+    fn borrow(&self) -> Option<Borrowed<'_>> {
+        let deflate = match self.idle.take() {
+            Some(mut deflate) => {
+                deflate.reset();
+                deflate
+            }
+            None if self.made.replace(true) => return None,
+            None => Box::new(Compress::new(Compression::fast(), false)),
+        };
+        Some(Borrowed {
+            gzip: self,
+            deflate: Some(deflate),
+        })
+    }
+}
+
+async fn pressed(deflate: &mut Compress, body: &[u8]) -> Result<Vec<u8>, CompressError> {
+    let mut out = Vec::with_capacity(body.len() / 4 + HEADER.len());
+    out.extend_from_slice(&HEADER);
+    let mut crc = Crc::new();
+    let mut slices = body.chunks(SLICE_BYTES).peekable();
+    while let Some(mut slice) = slices.next() {
+        crc.update(slice);
+        let is_last = slices.peek().is_none();
+        let flush = match is_last {
+            true => FlushCompress::Finish,
+            false => FlushCompress::None,
+        };
+        loop {
+            // It writes into what is reserved and no further.
+            out.reserve(slice.len() / 2 + 64);
+            let before = deflate.total_in();
+            let status = deflate.compress_vec(slice, &mut out, flush)?;
+            slice = &slice[(deflate.total_in() - before) as usize..];
+            if status == Status::StreamEnd || (slice.is_empty() && !is_last) {
+                break;
+            }
+        }
+        if !is_last {
+            let_others_run().await;
+        }
+    }
+    out.extend_from_slice(&crc.sum().to_le_bytes());
+    out.extend_from_slice(&crc.amount().to_le_bytes());
+    Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gzip_is_taken_from_who_names_it_and_does_not_refuse_it() {
+        for (asked, accepted) in [
+            ("gzip", true),
+            ("gzip, deflate, br", true),
+            ("deflate, GZIP;q=0.5", true),
+            ("br;q=1.0, gzip;q=0.8, *;q=0.1", true),
+            ("gzip;q=0", false),
+            ("gzip; q=0.0", false),
+            ("gzip;q=x", false),
+            ("identity", false),
+            ("*", false),
+            ("", false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static(asked));
+            assert_eq!(is_accepted(&headers), accepted, "{asked}");
+        }
+        assert!(!is_accepted(&HeaderMap::new()));
+    }
+
+    #[test]
+    fn one_compressor_is_lent_once_and_comes_back_as_new() {
+        let gzip = Gzip::default();
+        let first = gzip.borrow();
+        assert!(first.is_some() && gzip.borrow().is_none());
+        drop(first);
+        assert!(gzip.borrow().is_some());
+        assert!(gzip.borrow().is_some());
+    }
+}

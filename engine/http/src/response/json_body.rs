@@ -1,0 +1,80 @@
+//! How does a document leave that is too long to be gathered?
+//!
+//! As it is made, a piece at a time: the next one is begun when the socket has taken the last. A client
+//! that goes away ends the making.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use curia_gateway::json_stream::JsonStream;
+use wire::Failure;
+
+use super::{
+    json::{Indenter, Style},
+    rows::Incomplete,
+};
+
+/// A document on its way, and the piece that came last.
+type Taking = Pin<Box<dyn Future<Output = (JsonStream, Option<Result<Bytes, Failure>>)>>>;
+
+/// A long document as an answer's body.
+pub(crate) struct JsonBody {
+    /// `None` once all of it was given.
+    taking: Option<Taking>,
+    /// Not there for a compact one.
+    indenter: Option<Indenter>,
+}
+
+impl JsonBody {
+    pub(crate) fn new(text: JsonStream, style: Style) -> Self {
+        Self {
+            taking: Some(take(text)),
+            indenter: (style == Style::Pretty).then(Indenter::default),
+        }
+    }
+
+    /// The next piece. One allocation for each, which a piece of this size pays for.
+    pub(crate) fn poll_piece(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Incomplete>>> {
+        let Some(taking) = &mut self.taking else {
+            return Poll::Ready(None);
+        };
+        let (text, piece) = ready!(taking.as_mut().poll(cx));
+        self.taking = None;
+        Poll::Ready(match piece {
+            Some(Ok(piece)) => {
+                self.taking = Some(take(text));
+                Some(Ok(self.styled(piece)))
+            }
+            Some(Err(failure)) => Some(Err(Incomplete(failure.message))),
+            None => {
+                let mut end = Vec::new();
+                if self.indenter.is_some() {
+                    Style::Pretty.end(&mut end);
+                }
+                (!end.is_empty()).then(|| Ok(end.into()))
+            }
+        })
+    }
+
+    fn styled(&mut self, piece: Bytes) -> Bytes {
+        let Some(indenter) = &mut self.indenter else {
+            return piece;
+        };
+        let mut out = Vec::with_capacity(piece.len() * 2);
+        indenter.write(&piece, &mut out);
+        out.into()
+    }
+}
+
+fn take(mut text: JsonStream) -> Taking {
+    Box::pin(async move {
+        let piece = text.next().await;
+        (text, piece)
+    })
+}

@@ -1,0 +1,9 @@
+//! Responses: headers, JSON bodies, streams and compression.
+
+pub(crate) mod gzip;
+pub(crate) mod json;
+pub(crate) mod json_body;
+pub(crate) mod reply;
+pub(crate) mod rows;
+pub(crate) mod sse;
+pub(crate) mod streams;

@@ -1,0 +1,272 @@
+//! How does an answer leave: headers, and a body that is nothing, whole, or a stream?
+//!
+//! A stream is written as it is read, [`curia_config::http_limits::ANSWER_PIECE_BYTES`] at a time, and the next piece is only
+//! made when the socket has taken the last: a client that reads slowly costs one piece of memory,
+//! not a listing. When the stream fails midway the connection is cut without the last chunk, so
+//! that the client sees an incomplete answer and not a short one.
+
+use std::{
+    borrow::Cow,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use curia_gateway::RowStream;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use hyper::body::{Body, Frame, SizeHint};
+use wire::ReadMode;
+
+use super::{
+    json::Style,
+    json_body::JsonBody,
+    rows::{Incomplete, RowsBody},
+    sse::EventsBody,
+};
+use crate::{
+    connection::{access_log::AccessLogLine, admission::Admitted, socket::Serving},
+    error::HttpError,
+};
+
+const X_CONSUL_INDEX: HeaderName = HeaderName::from_static("x-consul-index");
+const X_CONSUL_KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
+const X_CONSUL_LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
+const X_CONSUL_EFFECTIVE_CONSISTENCY: HeaderName =
+    HeaderName::from_static("x-consul-effective-consistency");
+pub(crate) const X_CONSUL_DEFAULT_ACL_POLICY: HeaderName =
+    HeaderName::from_static("x-consul-default-acl-policy");
+
+const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
+
+/// Consul's three headers of every read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Meta {
+    pub(crate) index: u64,
+    pub(crate) known_leader: bool,
+    pub(crate) last_contact_ms: u64,
+}
+
+/// Consul's word for a mode.
+pub(crate) fn level(mode: ReadMode) -> &'static str {
+    match mode {
+        ReadMode::Default => "leader",
+        ReadMode::Consistent => "consistent",
+        ReadMode::Stale => "stale",
+    }
+}
+
+/// An answer under construction.
+pub(crate) struct Reply<R: RowStream> {
+    pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
+    pub(crate) content: Content<R>,
+}
+
+/// What an answer consists of.
+pub(crate) enum Content<R: RowStream> {
+    Empty,
+    Whole(Bytes),
+    Rows(RowsBody<R>),
+    Text(JsonBody),
+    Events(EventsBody),
+}
+
+impl<R: RowStream> Reply<R> {
+    pub(crate) fn new(status: StatusCode, content: Content<R>) -> Self {
+        // As many as a read of a key has. A larger map is over the size that the allocator has at hand.
+        let mut headers = HeaderMap::with_capacity(6);
+        headers.insert(
+            X_CONSUL_DEFAULT_ACL_POLICY,
+            HeaderValue::from_static("allow"),
+        );
+        headers.insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        Self {
+            status,
+            headers,
+            content,
+        }
+    }
+
+    pub(crate) fn json(content: Content<R>) -> Self {
+        let mut reply = Self::new(StatusCode::OK, content);
+        reply.headers.insert(header::CONTENT_TYPE, JSON);
+        reply
+    }
+
+    /// `true` or `false`, and the index that decided it.
+    pub(crate) fn written(ok: bool, index: u64, style: Style) -> Self {
+        let text = match (ok, style) {
+            (true, Style::Compact) => "true",
+            (true, Style::Pretty) => "true\n",
+            (false, Style::Compact) => "false",
+            (false, Style::Pretty) => "false\n",
+        };
+        let mut reply = Self::json(Content::Whole(Bytes::from_static(text.as_bytes())));
+        reply
+            .headers
+            .insert(X_CONSUL_INDEX, HeaderValue::from(index));
+        reply
+    }
+
+    /// A value as it is, which a browser must neither guess about nor run.
+    pub(crate) fn raw(value: Bytes) -> Self {
+        let mut reply = Self::new(StatusCode::OK, Content::Whole(value));
+        let headers = &mut reply.headers;
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+        headers.insert(
+            header::X_CONTENT_TYPE_OPTIONS,
+            HeaderValue::from_static("nosniff"),
+        );
+        headers.insert(
+            header::CONTENT_SECURITY_POLICY,
+            HeaderValue::from_static("sandbox"),
+        );
+        reply
+    }
+
+    pub(crate) fn refusal(refusal: HttpError) -> Self {
+        let content = match refusal.text {
+            text if text.is_empty() => Content::Empty,
+            text => Content::Whole(match text {
+                Cow::Borrowed(text) => Bytes::from_static(text.as_bytes()),
+                Cow::Owned(text) => text.into(),
+            }),
+        };
+        let mut reply = Self::new(refusal.status, content);
+        reply.headers.insert(header::CONTENT_TYPE, TEXT);
+        if let Some(seconds) = refusal.retry_after_s {
+            reply
+                .headers
+                .insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        if refusal.close {
+            reply
+                .headers
+                .insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        reply
+    }
+
+    pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.headers.insert(name, value);
+        self
+    }
+
+    /// The index that a write got.
+    pub(crate) fn index(self, index: u64) -> Self {
+        self.header(X_CONSUL_INDEX, HeaderValue::from(index))
+    }
+
+    /// Says that something was left out because its asker may not see it.
+    pub(crate) fn filtered(self, told: bool) -> Self {
+        match told {
+            true => self.header(X_CONSUL_FILTERED, HeaderValue::from_static("true")),
+            false => self,
+        }
+    }
+
+    /// Says how consistent the answer is, as some of Consul's endpoints do.
+    pub(crate) fn level(self, mode: ReadMode) -> Self {
+        let level = HeaderValue::from_static(level(mode));
+        self.header(X_CONSUL_EFFECTIVE_CONSISTENCY, level)
+    }
+
+    pub(crate) fn meta(mut self, meta: Meta) -> Self {
+        // A client that waits for "more than 0" would never wait.
+        self.headers
+            .insert(X_CONSUL_INDEX, HeaderValue::from(meta.index.max(1)));
+        let known = if meta.known_leader { "true" } else { "false" };
+        self.headers
+            .insert(X_CONSUL_KNOWN_LEADER, HeaderValue::from_static(known));
+        self.headers.insert(
+            X_CONSUL_LAST_CONTACT,
+            HeaderValue::from(meta.last_contact_ms),
+        );
+        self
+    }
+
+    /// Ready for hyper; `hold` is given back when the body has been taken.
+    pub(crate) fn into_response(self, hold: Hold) -> Response<ReplyBody<R>> {
+        let mut response = Response::new(ReplyBody {
+            content: self.content,
+            _hold: hold,
+        });
+        *response.status_mut() = self.status;
+        *response.headers_mut() = self.headers;
+        response
+    }
+}
+
+/// What lasts until an answer's body has been taken.
+pub(crate) type Hold = (Serving, Option<Admitted>, Option<Box<AccessLogLine>>);
+
+/// An answer's body, as hyper takes it.
+pub(crate) struct ReplyBody<R: RowStream> {
+    content: Content<R>,
+    _hold: Hold,
+}
+
+// Nothing in it is pinned in place: what must be is boxed.
+impl<R: RowStream> Unpin for ReplyBody<R> {}
+
+impl<R: RowStream> Body for ReplyBody<R> {
+    type Data = Bytes;
+    type Error = Incomplete;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Incomplete>>> {
+        match &mut self.content {
+            Content::Empty => Poll::Ready(None),
+            Content::Rows(rows) => rows
+                .poll_piece(cx)
+                .map(|piece| piece.map(|piece| piece.map(Frame::data))),
+            Content::Text(text) => text
+                .poll_piece(cx)
+                .map(|piece| piece.map(|piece| piece.map(Frame::data))),
+            Content::Events(events) => events
+                .poll_piece(cx)
+                .map(|piece| piece.map(|piece| piece.map(Frame::data))),
+            Content::Whole(bytes) => {
+                let bytes = std::mem::take(bytes);
+                self.content = Content::Empty;
+                Poll::Ready(Some(Ok(Frame::data(bytes))))
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self.content, Content::Empty)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.content {
+            Content::Empty => SizeHint::with_exact(0),
+            Content::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Content::Rows(_) | Content::Text(_) | Content::Events(_) => SizeHint::default(),
+        }
+    }
+}
+
+/// Answers OPTIONS, and methods that the endpoint does not know; HEAD is one of them, as in Consul.
+pub(crate) fn not_allowed<R: RowStream>(method: &Method, allowed: &[Method]) -> Option<Reply<R>> {
+    if allowed.contains(method) {
+        return None;
+    }
+    let reply = match *method {
+        Method::OPTIONS => Reply::new(StatusCode::OK, Content::Empty),
+        _ => {
+            let text = format!("method {method} not allowed");
+            Reply::refusal(HttpError::new(StatusCode::METHOD_NOT_ALLOWED, text))
+        }
+    };
+    let names = allowed.iter().fold("OPTIONS".to_string(), |names, method| {
+        names + "," + method.as_str()
+    });
+    let names = HeaderValue::try_from(names).expect("method names are header text");
+    Some(reply.header(header::ALLOW, names))
+}

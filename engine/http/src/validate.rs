@@ -1,0 +1,230 @@
+//! Does a command that a native client sent keep to what the endpoints keep to?
+//!
+//! An endpoint makes the command itself, of a body that it has checked. A native client sends it
+//! finished, and is refused here what would have been refused there, in the same words. Left to the
+//! state machine is what depends on the state; it takes whatever is in the log.
+
+use curia_config::http_limits::HttpLimits;
+use curia_fsm::{
+    queries::{QueryRequest, QueryVerb},
+    records::RecordOp,
+    sessions::SessionVerb,
+    txn_catalog::MixedOp,
+};
+use curia_query::prepared::Definition;
+use curia_state::records::Session;
+use http::StatusCode;
+use wire::{Command, Failure, FailureKind};
+
+use crate::{
+    endpoints::{
+        queries, sessions,
+        txn::{check_count, check_value},
+    },
+    error::HttpError,
+};
+
+/// Refuses a command that no endpoint would have made. `op` is what one on records does.
+pub(crate) fn check(
+    command: &Command<'_>,
+    op: Option<&RecordOp>,
+    limits: &HttpLimits,
+) -> Result<(), Failure> {
+    judge(command, op, limits).map_err(|refusal| {
+        let kind = match refusal.status {
+            StatusCode::PAYLOAD_TOO_LARGE => FailureKind::TooLarge,
+            _ => FailureKind::Invalid,
+        };
+        Failure::new(kind, refusal.text)
+    })
+}
+
+fn judge(
+    command: &Command<'_>,
+    op: Option<&RecordOp>,
+    limits: &HttpLimits,
+) -> Result<(), HttpError> {
+    let value_max = limits.value_bytes_max;
+    match (command, op) {
+        (Command::Kv(kv), _) => check_value(kv.key, kv.value, value_max),
+        (Command::Txn(ops), _) => {
+            check_count(ops.len(), limits.txn_ops_max)?;
+            ops.iter()
+                .try_for_each(|op| check_value(op.key, op.value, value_max))
+        }
+        (_, Some(RecordOp::Txn(txn))) => {
+            check_count(txn.ops.len(), limits.txn_ops_max)?;
+            txn.ops.iter().try_for_each(|op| match op {
+                MixedOp::Kv(op) => check_value(&op.key, &op.value, value_max),
+                _ => Ok(()),
+            })
+        }
+        (_, Some(RecordOp::Session(request))) if request.op == SessionVerb::Create => {
+            session(&request.session, limits)
+        }
+        (_, Some(RecordOp::PreparedQuery(request))) if request.op != QueryVerb::Delete => {
+            query(request)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Its TTL is said twice: as the client wrote it, which others are shown, and in ms, which counts.
+fn session(given: &Session, limits: &HttpLimits) -> Result<(), HttpError> {
+    let mut session = Session {
+        ttl_ms: 0,
+        ..given.clone()
+    };
+    sessions::validate(&mut session, limits.session_ttl_min)?;
+    match session.ttl_ms == given.ttl_ms {
+        true => Ok(()),
+        false => Err(HttpError::bad(format!(
+            "Session TTL '{}' is {} ms, not {}",
+            given.ttl, session.ttl_ms, given.ttl_ms
+        ))),
+    }
+}
+
+/// What it is found by stands beside its body.
+fn query(request: &QueryRequest) -> Result<(), HttpError> {
+    let given = &request.query;
+    let definition = Definition::of(given)
+        .map_err(|error| HttpError::bad(format!("Invalid prepared query: {error}")))?;
+    queries::check(&definition)?;
+    let meant = definition.record();
+    let found_by = [
+        (&given.id, &meant.id),
+        (&given.name, &meant.name),
+        (&given.session, &meant.session),
+        (&given.template.kind, &meant.template.kind),
+    ];
+    match found_by.iter().find(|(given, meant)| given != meant) {
+        None => Ok(()),
+        Some((given, meant)) => Err(HttpError::bad(format!(
+            "Invalid prepared query: its body says '{meant}' where '{given}' stands beside it"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use curia_fsm::{records::check_sent, sessions::SessionRequest};
+    use curia_query::prepared::ServiceQuery;
+    use wire::{KvCommand, KvVerb, TxnOp, TxnOps, TxnVerb};
+
+    use super::*;
+
+    fn judged(command: &[u8]) -> Result<(), String> {
+        let (command, op) = check_sent(command).expect("a client may send it");
+        let limits = HttpLimits {
+            value_bytes_max: 4,
+            txn_ops_max: 2,
+            session_ttl_min: Duration::from_secs(10),
+            ..HttpLimits::default()
+        };
+        check(&command, op.as_ref(), &limits).map_err(|failure| failure.message)
+    }
+
+    /// `limits.kv_max_value_size` bound clients over HTTP only.
+    #[test]
+    fn values_are_as_long_as_over_http_at_most() {
+        for (value, fits) in [(&b"1234"[..], true), (b"12345", false)] {
+            let set = KvVerb::Set;
+            let kv = KvCommand {
+                verb: set,
+                key: b"k",
+                value,
+                flags: 0,
+                index: 0,
+                session: b"",
+            };
+            let op = TxnOp {
+                verb: TxnVerb::Kv(set),
+                key: b"k",
+                value,
+                flags: 0,
+                index: 0,
+                session: b"",
+            };
+            let txn = Command::Txn(TxnOps::new(&[op])).encode();
+            for command in [Command::Kv(kv).encode(), txn] {
+                let judged = judged(&command);
+                assert_eq!(judged.is_ok(), fits, "{judged:?}");
+                if let Err(why) = judged {
+                    assert_eq!(why, "Value for key \"k\" is too large (5 > 4 bytes)");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn transactions_have_as_many_operations_as_over_http_at_most() {
+        let set = TxnOp {
+            verb: TxnVerb::Kv(KvVerb::Set),
+            key: b"k",
+            value: b"",
+            flags: 0,
+            index: 0,
+            session: b"",
+        };
+        let txn = |count: usize| judged(&Command::Txn(TxnOps::new(&vec![set; count])).encode());
+        assert_eq!(txn(2), Ok(()));
+        let said = txn(3).unwrap_err();
+        assert_eq!(said, "Transaction contains too many operations (3 > 2)");
+    }
+
+    /// A native client could make a session that showed a TTL of a day and ended after a
+    /// millisecond, or one below `session_ttl_min`.
+    #[test]
+    fn sessions_have_the_ttl_that_they_show() {
+        let made = |ttl: &str, ttl_ms, behavior: &str| {
+            let session = Session {
+                id: "11111111-2222-3333-4444-555555555555".into(),
+                node: "n1".into(),
+                ttl: ttl.into(),
+                behavior: behavior.into(),
+                ttl_ms,
+                ..Session::default()
+            };
+            let op = SessionVerb::Create;
+            judged(&RecordOp::Session(SessionRequest { op, session }).encode())
+        };
+        assert_eq!(made("", 0, ""), Ok(()));
+        assert_eq!(made("10s", 10_000, "delete"), Ok(()));
+        for (ttl, ttl_ms, behavior, why) in [
+            ("10s", 1, "", "Session TTL '10s' is 10000 ms, not 1"),
+            ("", 1, "", "Session TTL '' is 0 ms, not 1"),
+            ("1s", 1000, "", "Invalid Session TTL '1000000000'"),
+            ("x", 0, "", "Session TTL 'x' invalid"),
+            ("", 0, "keep", "Invalid Behavior setting 'keep'"),
+        ] {
+            let said = made(ttl, ttl_ms, behavior).unwrap_err();
+            assert!(said.starts_with(why), "{said}");
+        }
+    }
+
+    /// A query that nobody could execute was kept if it came from a native client.
+    #[test]
+    fn prepared_queries_can_be_executed() {
+        let named = |name: &str, service: &str| Definition {
+            name: name.into(),
+            service: ServiceQuery {
+                service: service.into(),
+                ..ServiceQuery::default()
+            },
+            ..Definition::default()
+        };
+        let sent =
+            |op, query| judged(&RecordOp::PreparedQuery(QueryRequest { op, query }).encode());
+        assert_eq!(sent(QueryVerb::Create, named("q", "web").record()), Ok(()));
+        assert_eq!(sent(QueryVerb::Delete, named("", "").record()), Ok(()));
+        let said = sent(QueryVerb::Update, named("q", "").record()).unwrap_err();
+        assert!(said.contains("Must provide a Service name"), "{said}");
+        let mut other = named("q", "web").record();
+        other.name = "p".into();
+        let said = sent(QueryVerb::Create, other).unwrap_err();
+        assert!(said.contains("'q' where 'p' stands"), "{said}");
+    }
+}

@@ -1,0 +1,191 @@
+//! What a server says of itself and its cluster.
+
+use curia_testing::{
+    Server,
+    fake::{NODE_ID, failure},
+};
+use serde_json::json;
+use wire::{FailureKind, Index, PeerStatus, ServerId};
+
+#[test]
+fn status_names_leader_and_peers() {
+    let server = Server::start();
+    let leader = server.get("/v1/status/leader");
+    assert_eq!(leader.outcome(), (200, "\"127.0.0.2:8300\""));
+    assert_eq!(leader.header("Content-Type"), Some("application/json"));
+    assert_eq!(leader.header("X-Consul-Index"), None);
+    assert_eq!(
+        server.get("/v1/status/peers").text(),
+        r#"["127.0.0.2:8300","127.0.0.3:8300","127.0.0.4:8300"]"#
+    );
+}
+
+#[test]
+fn gotcha_18_without_a_leader_status_is_an_empty_text_and_200() {
+    let server = Server::start();
+    {
+        let mut state = server.state();
+        state.failure = Some(failure(FailureKind::NoLeader, ""));
+        state.status.leader.clear();
+    }
+    assert_eq!(server.get("/v1/status/leader").outcome(), (200, "\"\""));
+    assert_eq!(server.get("/v1/status/peers").status, 200);
+    assert_eq!(
+        server.get("/v1/operator/raft/configuration").outcome(),
+        (500, "No cluster leader")
+    );
+    assert_eq!(
+        server.get("/v1/operator/raft/configuration?stale").status,
+        200
+    );
+}
+
+#[test]
+fn the_raft_configuration_lists_the_servers() {
+    let server = Server::start();
+    // Found by reading: Consul's command line computes who lags from `LastIndex`, which was not there.
+    let peer = |id, last_index| PeerStatus {
+        raft_id: ServerId(id),
+        silent_ms: 0,
+        last_index: Index(last_index),
+    };
+    server.state().status.peers = vec![peer(2, 43), peer(3, 40)];
+    let configuration = server.get("/v1/operator/raft/configuration");
+    assert_eq!(configuration.header("X-Consul-Index"), None);
+    let text = configuration.text();
+    let first = format!(
+        r#"{{"Servers":[{{"ID":"{NODE_ID}","Node":"s1","Address":"127.0.0.2:8300","Leader":true,"ProtocolVersion":"3","Voter":true,"LastIndex":43}},"#
+    );
+    assert!(text.starts_with(&first), "{text}");
+    let last = r#""Voter":false,"LastIndex":40}],"Index":0}"#;
+    assert!(text.ends_with(last), "{text}");
+    // Another server than the leader does not know.
+    server.state().status.peers.clear();
+    let configuration = server.get("/v1/operator/raft/configuration?stale");
+    assert_eq!(configuration.text().matches("\"LastIndex\":0").count(), 3);
+}
+
+/// Found by the tests of Consul's Go client: the endpoint was not there.
+#[test]
+fn a_server_that_is_to_be_removed_is_looked_for_first() {
+    let server = Server::start();
+    let path = "/v1/operator/raft/peer";
+    let removed = |query: &str| server.delete(&format!("{path}?{query}"));
+    for (query, named) in [
+        ("address=nope", "address \"nope\""),
+        ("id=nope", "id \"nope\""),
+    ] {
+        let text = format!("{named} was not found in the Raft configuration");
+        assert_eq!(removed(query).outcome(), (500, &*text));
+    }
+    for query in ["address=127.0.0.3:8300", &format!("id={NODE_ID}")] {
+        let answer = removed(query);
+        assert_eq!(answer.status, 501, "{query}");
+        let refused = "removing a server is not supported";
+        assert!(answer.text().starts_with(refused));
+    }
+    for query in ["", "id=a&address=b"] {
+        assert_eq!(removed(query).status, 400, "{query}");
+    }
+    let answer = server.get(path);
+    assert_eq!(answer.status, 405);
+    assert_eq!(answer.header("Allow"), Some("OPTIONS,DELETE"));
+}
+
+#[test]
+fn agent_self_tells_client_libraries_what_they_ask_for() {
+    let server = Server::start();
+    let this = server.get("/v1/agent/self").json();
+    assert_eq!(
+        this["Config"],
+        json!({
+            "Datacenter": "dc1",
+            "PrimaryDatacenter": "dc1",
+            "NodeName": "s1",
+            "NodeID": NODE_ID,
+            "Revision": "abc123",
+            "Server": true,
+            "Version": "1.21.0",
+        })
+    );
+    assert_eq!(this["Member"]["Addr"], "127.0.0.2");
+    assert_eq!(this["Member"]["Port"], 8300);
+    assert_eq!(this["Stats"]["raft"]["state"], "Leader");
+    assert_eq!(this["Stats"]["raft"]["applied_index"], "41");
+    assert_eq!(this["Stats"]["raft"]["num_peers"], "1");
+    assert_eq!(this["Stats"]["raft"]["last_log_index"], "43");
+    assert_eq!(this["Stats"]["raft"]["last_snapshot_index"], "7");
+    assert_eq!(this["Stats"]["build"]["curia"], "0.1.0");
+    assert_eq!(
+        server.get("/v1/agent/version").text(),
+        r#"{"SHA":"abc123","HumanVersion":"1.21.0","FIPS":"","Curia":"0.1.0"}"#
+    );
+}
+
+/// Found beside Consul 1.8.7: `DebugConfig` had none of its names. A client that joins a server to
+/// itself, as Consul's own test does, found no address in it, and `consul debug` gave up.
+#[test]
+fn the_configuration_has_the_names_that_clients_read() {
+    let server = Server::start();
+    let this = server.get("/v1/agent/self").json();
+    let config = &this["DebugConfig"];
+    for (name, value) in [
+        ("AdvertiseAddrLAN", json!("127.0.0.2")),
+        ("EnableDebug", json!(false)),
+        ("GRPCPort", json!(-1)),
+        ("HTTPAddrs", json!(["tcp://127.0.0.2:8500"])),
+        ("HTTPPort", json!(8500)),
+        ("SerfAdvertiseAddrLAN", json!("tcp://127.0.0.2:8300")),
+        ("ServerPort", json!(8300)),
+    ] {
+        assert_eq!(config[name], value, "{name}");
+    }
+    let address = config["SerfAdvertiseAddrLAN"].as_str().expect("a text");
+    let join = address.replace("tcp://", "/v1/agent/join/");
+    assert_eq!(server.put(&join, "").outcome(), (200, ""));
+}
+
+/// Found beside Consul 1.8.7, which has nothing against what is so already: `consul join` of a server to its
+/// own cluster failed, and so did `consul force-leave` of one that is alive.
+#[test]
+fn a_membership_that_stays_as_it_is_may_be_asked_for() {
+    let server = Server::start();
+    for done in [
+        "join/127.0.0.3",
+        "join/127.0.0.4:8301",
+        "join/s2?wan=1",
+        "force-leave/s2",
+        "force-leave/s2.dc1?prune",
+    ] {
+        let response = server.put(&format!("/v1/agent/{done}"), "");
+        assert_eq!(response.outcome(), (200, ""), "{done}");
+    }
+    assert_eq!(server.put("/v1/agent/join/127.0.0.9", "").status, 501);
+    assert_eq!(
+        server.put("/v1/agent/force-leave/s9", "").outcome(),
+        (500, "agent: No node found with name 's9'")
+    );
+}
+
+#[test]
+fn metrics_are_gauges_in_consuls_shape() {
+    let server = Server::start();
+    let metrics = server.get("/v1/agent/metrics").json();
+    assert!(
+        metrics["Timestamp"]
+            .as_str()
+            .unwrap()
+            .ends_with(" +0000 UTC")
+    );
+    for list in ["Points", "Counters", "Samples"] {
+        assert_eq!(metrics[list], json!([]));
+    }
+    let gauges = metrics["Gauges"].as_array().unwrap();
+    assert!(gauges.contains(&json!({"Name": "curia.log.batches", "Value": 7.5, "Labels": {}})));
+    assert_eq!(server.metric("curia.http.requests"), 2.0);
+}
+
+#[test]
+fn the_root_says_what_this_is() {
+    assert_eq!(Server::start().get("/").outcome(), (200, "curia agent\n"));
+}

@@ -1,0 +1,13 @@
+//! Tests of the HTTP API against a fake gateway, with no cluster behind it.
+
+mod agent;
+mod blocking;
+mod gzip;
+mod hostile;
+mod kv;
+mod pages;
+mod registrations;
+mod snapshot;
+mod streams;
+mod txn;
+mod watch;

@@ -1,0 +1,120 @@
+//! What does a server do with an archive that it does not want? Nothing but say so.
+
+use curia_config::http_limits::HttpLimits;
+use curia_query::archive::container::{Meta, pack};
+use curia_testing::Server;
+use serde_json::{Value, json};
+use wire::FailureKind::{DiskFull, OutcomeUnknown};
+
+const LENGTH: usize = 2_000_000;
+
+fn server(archive_bytes_max: usize) -> Server {
+    let limits = HttpLimits {
+        archive_bytes_max,
+        ..HttpLimits::default()
+    };
+    Server::with(limits, |_| {})
+}
+
+/// An archive of one key.
+fn archive() -> Vec<u8> {
+    // Consul's number for keys.
+    archive_of(2, &json!({"Key": "k", "Value": "v"}))
+}
+
+fn archive_of(kind: u8, row: &Value) -> Vec<u8> {
+    let mut state = rmp_serde::to_vec(&json!({"LastIndex": 7})).unwrap();
+    state.push(kind);
+    state.extend(rmp_serde::to_vec(row).unwrap());
+    let meta = Meta {
+        version: 1,
+        size: state.len() as u64,
+        ..Meta::default()
+    };
+    pack(&meta, 0, &state[..], Vec::new()).unwrap()
+}
+
+/// Found by reading: an archive that was longer than memory ended every server at the same entry, and again at
+/// each start.
+#[test]
+fn an_archive_that_there_is_no_memory_for_is_refused_before_anything_is_proposed() {
+    let limits = HttpLimits {
+        restore_memory_bytes_max: 10,
+        ..HttpLimits::default()
+    };
+    let server = Server::with(limits, |_| {});
+    let refused = server.put("/v1/snapshot", archive());
+    assert_eq!(refused.status, 507, "{}", refused.text());
+    let why = "this one has 10; nothing was changed";
+    assert!(refused.text().ends_with(why), "{}", refused.text());
+    // Records are refused while they are read: this is Consul's number for ACL policies.
+    let id = "11111111-2222-3333-4444-555555555555";
+    let policy = archive_of(19, &json!({"ID": id, "Name": "p"}));
+    let refused = server.put("/v1/snapshot", policy);
+    assert_eq!(refused.status, 507, "{}", refused.text());
+    let why = "each server needs more than 10 bytes, and this one has 10; nothing was changed";
+    assert!(refused.text().ends_with(why), "{}", refused.text());
+    assert!(server.state().records.is_empty());
+}
+
+/// Found by reading: a log says that it is full also while it prepares its next segment. One such moment ended a
+/// restore, and nobody took its last step again if it was not known whether it had happened.
+#[test]
+fn each_step_of_a_restore_is_tried_again() {
+    let server = Server::with(HttpLimits::default(), |state| {
+        state.record_failures = vec![DiskFull, OutcomeUnknown];
+    });
+    let done = server.put("/v1/snapshot", archive());
+    assert_eq!(done.status, 200, "{}", done.text());
+    let state = server.state();
+    let steps = state.records.chunk_by(|a, b| a == b);
+    let tries: Vec<_> = steps.map(<[_]>::len).collect();
+    assert_eq!(tries, [3, 3, 3], "Begin, Stage and Commit");
+}
+
+#[test]
+fn archive_bytes_max_is_reached_and_what_is_longer_is_refused() {
+    let whole = vec![7; LENGTH];
+    let refused = server(LENGTH).put("/v1/snapshot", &whole);
+    let why = "failed to decompress snapshot: gzip: invalid header";
+    assert_eq!(refused.outcome(), (500, why));
+    let server = server(LENGTH - 1);
+    let refused = server.put("/v1/snapshot", &whole);
+    assert_eq!(refused.status, 413, "{}", refused.text());
+    // One that does not say how long it will be.
+    let mut client = server.client();
+    client.send(b"PUT /v1/snapshot HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n");
+    client.send(format!("{LENGTH:x}\r\n").as_bytes());
+    client.send(&whole);
+    let refused = client.read();
+    assert_eq!(refused.status, 413, "{}", refused.text());
+    assert!(client.is_closed());
+    assert_eq!(server.state().writes, 0);
+}
+
+/// Unpacked it would be a thousand times as long.
+#[test]
+fn an_archive_that_unpacks_to_more_than_there_is_room_for_is_refused() {
+    let mut tar = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
+    header.set_size(LENGTH as u64);
+    let state = vec![0; LENGTH];
+    tar.append_data(&mut header, "state.bin", &state[..])
+        .unwrap();
+    let mut gzip = flate2::read::GzEncoder::new(
+        std::io::Cursor::new(tar.into_inner().unwrap()),
+        flate2::Compression::best(),
+    );
+    let mut packed = Vec::new();
+    std::io::Read::read_to_end(&mut gzip, &mut packed).unwrap();
+    assert!(packed.len() < LENGTH / 100);
+    let refused = server(LENGTH - 1).put("/v1/snapshot", &packed);
+    assert_eq!(refused.status, 500);
+    assert!(
+        refused
+            .text()
+            .contains("its rows are too long (limit: 1999999 bytes)"),
+        "{}",
+        refused.text()
+    );
+}

@@ -1,0 +1,382 @@
+//! File work that may take long: preparing segments, and snapshots.
+//!
+//! Two plain threads do it, so that no executor ever waits for a file system: one the segments, the other
+//! the snapshots, since to flush a large snapshot takes seconds and the log needs its next segment meanwhile.
+//! Requests go in by a channel each, answers come back by another; an eventfd says that there are some.
+//!
+//! Invariant: the answers of each kind come in the order of the requests, one each, also for what was
+//! asked just before the lane is dropped.
+
+use std::{
+    fs::{File, OpenOptions},
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel},
+    thread,
+    thread::JoinHandle,
+};
+
+use bytes::Bytes;
+
+use crate::{Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, perform, publish};
+
+/// Requests of each kind that wait at most. The log has one under way and each shard's snapshot work a few;
+/// one who asks for more waits for the lane.
+pub const LANE_OPS_MAX: usize = 256;
+
+/// A snapshot is flushed each time that so many bytes more were written, or the last flush would hold up
+/// everyone else's writes.
+const FLUSH_BYTES: u64 = 16 << 20;
+
+/// An answer of the lane.
+#[derive(Debug)]
+pub enum BackgroundDone {
+    /// To a [`LogOp::Prepare`] or [`LogOp::Remove`].
+    Log(LogDone),
+    /// To a [`FileOp`].
+    File(FileDone),
+}
+
+/// The background threads of one executor. Dropping the lane waits until all requests are done.
+#[derive(Debug)]
+pub struct BackgroundLane {
+    log: Worker<LogOp>,
+    images: Worker<FileOp>,
+    answers: Receiver<BackgroundDone>,
+    event: Event,
+}
+
+impl BackgroundLane {
+    /// Starts the threads: segments lie in `log`, snapshots in `images`.
+    ///
+    /// # Errors
+    /// When `log` is not a directory, or no thread can be started.
+    pub fn start(log: &Path, images: &Path) -> io::Result<Self> {
+        let event = Event::new()?;
+        let (outbox, answers) = channel();
+        let (segments, images) = (Dir::open(log)?, Images(images.to_owned()));
+        Ok(Self {
+            log: Worker::start("curia-segments", &event, outbox.clone(), move |op| {
+                BackgroundDone::Log(perform(&segments, op))
+            })?,
+            images: Worker::start("curia-images", &event, outbox, move |op| {
+                BackgroundDone::File(images.perform(op))
+            })?,
+            answers,
+            event,
+        })
+    }
+
+    /// Asks for a segment to be prepared or removed.
+    pub fn log(&self, op: LogOp) {
+        self.log.send(op);
+    }
+
+    /// Asks for a file operation.
+    pub fn file(&self, op: FileOp) {
+        self.images.send(op);
+    }
+
+    /// An event that rings when there are answers.
+    ///
+    /// # Errors
+    /// When the process has no descriptor left.
+    pub fn signal(&self) -> io::Result<Event> {
+        self.event.share()
+    }
+
+    /// Takes the answers so far.
+    pub fn reap(&self, done: &mut Vec<BackgroundDone>) {
+        done.extend(self.answers.try_iter());
+    }
+}
+
+/// A thread that does one kind of request.
+#[derive(Debug)]
+struct Worker<Op> {
+    requests: Option<SyncSender<Op>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<Op: Send + 'static> Worker<Op> {
+    fn start(
+        name: &str,
+        event: &Event,
+        outbox: Sender<BackgroundDone>,
+        perform: impl Fn(Op) -> BackgroundDone + Send + 'static,
+    ) -> io::Result<Self> {
+        let (requests, inbox) = sync_channel(LANE_OPS_MAX);
+        let event = event.share()?;
+        let run = move || {
+            for op in inbox {
+                if outbox.send(perform(op)).is_err() {
+                    return;
+                }
+                event.ring();
+            }
+        };
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        Ok(Self {
+            requests: Some(requests),
+            thread: Some(thread),
+        })
+    }
+
+    fn send(&self, op: Op) {
+        let requests = self.requests.as_ref();
+        let sent = requests.is_some_and(|requests| requests.send(op).is_ok());
+        assert!(sent, "the thread lives as long as the lane");
+    }
+}
+
+impl<Op> Drop for Worker<Op> {
+    fn drop(&mut self) {
+        self.requests = None;
+        if let Some(thread) = self.thread.take() {
+            // A panic there was reported there.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The folder of the snapshots.
+struct Images(PathBuf);
+
+impl Images {
+    fn perform(&self, op: FileOp) -> FileDone {
+        let none = |result: io::Result<()>| result.map(|()| Bytes::new());
+        match op {
+            FileOp::Write {
+                name,
+                offset,
+                bytes,
+                token,
+            } => FileDone {
+                token,
+                result: none(self.write(&name, offset, &bytes)),
+            },
+            FileOp::Publish { from, to, token } => FileDone {
+                token,
+                result: none(self.dir().and_then(|dir| publish(&dir, &from, &to))),
+            },
+            FileOp::Read {
+                name,
+                offset,
+                length,
+                token,
+            } => FileDone {
+                token,
+                result: self.read(&name, offset, length),
+            },
+            FileOp::Remove { name, token } => FileDone {
+                token,
+                result: none(self.dir().and_then(|dir| dir.remove(&name))),
+            },
+        }
+    }
+
+    fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut open = OpenOptions::new();
+        // The first piece begins the file anew: what an earlier attempt left must not stay behind it.
+        open.write(true).create(true).truncate(offset == 0);
+        let file = open.open(self.0.join(name))?;
+        file.write_all_at(bytes, offset)?;
+        match (offset + bytes.len() as u64) / FLUSH_BYTES > offset / FLUSH_BYTES {
+            true => file.sync_data(),
+            false => Ok(()),
+        }
+    }
+
+    fn dir(&self) -> io::Result<Dir> {
+        Dir::open(&self.0)
+    }
+
+    fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
+        let file = File::open(self.0.join(name))?;
+        let mut bytes = vec![0; length];
+        let mut filled = 0;
+        while filled < length {
+            match file.read_at(&mut bytes[filled..], offset + filled as u64)? {
+                0 => break,
+                n => filled += n,
+            }
+        }
+        bytes.truncate(filled);
+        Ok(bytes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::{SectorKey, SegmentNo};
+
+    fn lane(place: &Path) -> (BackgroundLane, Event) {
+        let lane = BackgroundLane::start(place, place).unwrap();
+        let event = lane.event.share().unwrap();
+        (lane, event)
+    }
+
+    #[test]
+    fn requests_are_done_in_order_and_each_is_answered() {
+        let place = tempfile::tempdir().unwrap();
+        let (lane, event) = lane(place.path());
+        let name = || "image.new".to_owned();
+        let bytes = Bytes::from(vec![5; 10_000]);
+        lane.file(FileOp::Write {
+            name: name(),
+            offset: 0,
+            bytes,
+            token: 1,
+        });
+        lane.file(FileOp::Publish {
+            from: name(),
+            to: "image".into(),
+            token: 2,
+        });
+        let read = |offset, token| FileOp::Read {
+            name: "image".into(),
+            offset,
+            length: 9000,
+            token,
+        };
+        lane.file(read(0, 3));
+        lane.file(read(9000, 4));
+        lane.file(FileOp::Remove {
+            name: "image".into(),
+            token: 5,
+        });
+        lane.file(read(0, 6));
+        let (segment, key) = (SegmentNo(1), SectorKey(1));
+        lane.log(LogOp::Prepare {
+            segment,
+            recycle: None,
+            bytes: 65536,
+            key,
+            token: 7,
+        });
+        lane.log(LogOp::Prepare {
+            segment: SegmentNo(2),
+            recycle: Some(segment),
+            bytes: 65536,
+            key,
+            token: 8,
+        });
+        lane.log(LogOp::Remove {
+            segment: SegmentNo(2),
+            token: 9,
+        });
+        let mut done = Vec::new();
+        while done.len() < 9 {
+            event.wait();
+            lane.reap(&mut done);
+        }
+        // Each kind in its order; the segments do not wait for the snapshots.
+        done.sort_by_key(|done| matches!(done, BackgroundDone::Log(_)));
+        let answers: Vec<_> = done
+            .into_iter()
+            .map(|done| match done {
+                BackgroundDone::File(done) => {
+                    (done.token, done.result.map(|bytes| bytes.len()).ok())
+                }
+                BackgroundDone::Log(done) => (
+                    done.token,
+                    done.result.ok().map(|()| done.formatted_bytes as usize),
+                ),
+            })
+            .collect();
+        let lengths = [
+            Some(0),
+            Some(0),
+            Some(9000),
+            Some(1000),
+            Some(0),
+            None,
+            Some(65536),
+            Some(0),
+            Some(0),
+        ];
+        assert_eq!(answers, (1..=9).zip(lengths).collect::<Vec<_>>());
+        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
+    }
+
+    /// Found by reading: one thread did both, in order. While it flushed a large snapshot, which takes seconds, the
+    /// log got no segment, and writes were refused as if the disk were full.
+    #[test]
+    fn a_segment_does_not_wait_for_an_image() {
+        let place = tempfile::tempdir().unwrap();
+        let (lane, event) = lane(place.path());
+        let pipe = place.path().join("slow");
+        rustix::fs::mknodat(
+            rustix::fs::CWD,
+            &pipe,
+            rustix::fs::FileType::Fifo,
+            rustix::fs::Mode::RWXU,
+            0,
+        )
+        .unwrap();
+        // It is not open before somebody writes to it.
+        lane.file(FileOp::Read {
+            name: "slow".into(),
+            offset: 0,
+            length: 1,
+            token: 1,
+        });
+        lane.log(LogOp::Prepare {
+            segment: SegmentNo(1),
+            recycle: None,
+            bytes: 65536,
+            key: SectorKey(1),
+            token: 2,
+        });
+        let mut done = Vec::new();
+        while done.is_empty() {
+            event.wait();
+            lane.reap(&mut done);
+        }
+        assert!(matches!(&done[..], [BackgroundDone::Log(_)]), "{done:?}");
+        drop(OpenOptions::new().write(true).open(pipe).unwrap());
+    }
+
+    #[test]
+    fn a_first_piece_begins_the_file_anew() {
+        let place = tempfile::tempdir().unwrap();
+        let (lane, event) = lane(place.path());
+        for bytes in [&b"a longer attempt that was cut short"[..], b"short"] {
+            lane.file(FileOp::Write {
+                name: "x".into(),
+                offset: 0,
+                bytes: Bytes::from_static(bytes),
+                token: 1,
+            });
+        }
+        let mut done = Vec::new();
+        while done.len() < 2 {
+            event.wait();
+            lane.reap(&mut done);
+        }
+        assert_eq!(fs::read(place.path().join("x")).unwrap(), b"short");
+    }
+
+    #[test]
+    fn more_requests_than_lane_ops_max_wait_and_a_dropped_lane_finishes_them() {
+        let place = tempfile::tempdir().unwrap();
+        let (lane, _event) = lane(place.path());
+        for offset in 0..2 * LANE_OPS_MAX as u64 {
+            lane.file(FileOp::Write {
+                name: "x".into(),
+                offset,
+                bytes: Bytes::from_static(b"y"),
+                token: offset,
+            });
+        }
+        drop(lane);
+        assert_eq!(
+            fs::read(place.path().join("x")).unwrap().len(),
+            2 * LANE_OPS_MAX
+        );
+    }
+}

@@ -1,0 +1,169 @@
+//! What does a server's agent ask of the catalog?
+//!
+//! No endpoints of Consul's. All that a node has: its agent puts right what differs from what is
+//! registered with it (`server::agent::sync`). And how members are doing: `serfHealth` says who is
+//! alive. They are known by their ids, for the peer set has the names that they had when it was formed.
+//! Rows go out as they are stored.
+
+use curia_state::{
+    Tables,
+    index::{Arg, Key},
+    records::{Check, Node, Service},
+    schema::{CHECKS_NODE, Checks, NODES_UUID, Nodes, SERVICES_NODE, Services},
+    table::TableDef,
+};
+use serde::{Deserialize, Serialize};
+use wire::Index;
+
+use crate::{Subject, json};
+
+/// A question of an agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AgentQuery {
+    /// All that a node has: [`NodeRows`].
+    Node {
+        /// Its name.
+        node: String,
+    },
+    /// What some nodes are called now, and how they are doing: a [`NodeHealth`] for each, in this order;
+    /// `null` for one that is not there.
+    Health {
+        /// Their ids.
+        nodes: Vec<[u8; 16]>,
+        /// Id of the check that says so.
+        check: String,
+    },
+}
+
+/// How a node is doing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeHealth {
+    /// Its name.
+    pub node: String,
+    /// Whether the check is critical.
+    pub failed: bool,
+}
+
+/// The answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRows {
+    /// The node; `None` if it is not there.
+    pub node: Option<Node>,
+    /// Its services.
+    pub services: Vec<Service>,
+    /// Its checks.
+    pub checks: Vec<Check>,
+}
+
+impl NodeRows {
+    /// Reads an answer.
+    ///
+    /// # Errors
+    /// When it is none.
+    pub fn decode(document: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(document)
+    }
+
+    fn of(tables: &Tables, name: &str) -> Self {
+        let mut key = Key::default();
+        key.lower(name);
+        let node = tables.nodes.get(key.as_bytes());
+        let mut rows = Self {
+            node: node.map(|row| Node::clone(row)),
+            ..Self::default()
+        };
+        let query: &[Arg<'_>] = &[Arg::Text(name)];
+        let services = tables.services.find(&SERVICES_NODE, query, |service| {
+            rows.services.push(Service::clone(service));
+            true
+        });
+        services.expect("the query fits its index");
+        let checks = tables.checks.find(&CHECKS_NODE, query, |check| {
+            rows.checks.push(Check::clone(check));
+            true
+        });
+        checks.expect("the query fits its index");
+        rows
+    }
+}
+
+fn health(tables: &Tables, id: &[u8; 16], check: &str) -> Option<NodeHealth> {
+    let found = tables.nodes.first(&NODES_UUID, &[Arg::Uuid(id)]);
+    let node = found.expect("the query fits its index")?.node.clone();
+    let mut key = Key::default();
+    key.lower(&node).lower(check);
+    let check = tables.checks.get(key.as_bytes());
+    let failed = check.is_some_and(|row| row.status == "critical");
+    Some(NodeHealth { node, failed })
+}
+
+impl AgentQuery {
+    pub(crate) fn subject(&self) -> Subject {
+        Subject::table(Nodes::ID)
+    }
+
+    pub(crate) fn index(&self, tables: &Tables) -> Index {
+        tables.max_index(&[Nodes::NAME, Services::NAME, Checks::NAME])
+    }
+
+    pub(crate) fn answer(&self, tables: &Tables) -> Vec<u8> {
+        match self {
+            Self::Node { node } => json(&NodeRows::of(tables, node)),
+            Self::Health { nodes, check } => {
+                let nodes = nodes.iter().map(|id| health(tables, id, check));
+                json(&nodes.collect::<Vec<_>>())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_fsm::{catalog, catalog::RegisterRequest};
+    use curia_state::{Store, records::JsonText};
+
+    use super::*;
+
+    #[test]
+    fn rows_come_as_they_are_stored() {
+        let mut store = Store::default();
+        let rows = |store: &Store, name: &str| {
+            let question = AgentQuery::Node { node: name.into() };
+            NodeRows::decode(&question.answer(store.tables())).unwrap()
+        };
+        assert_eq!(rows(&store, "n"), NodeRows::default());
+        let request = RegisterRequest {
+            id: "01010101-0101-0101-0101-010101010101".into(),
+            node: "N".into(),
+            address: "a".into(),
+            service: Some(Service {
+                service: "web".into(),
+                proxy: JsonText::parse("{\"A\": 1}").unwrap(),
+                ..Service::default()
+            }),
+            check: Some(Check {
+                name: "c".into(),
+                ..Check::default()
+            }),
+            ..RegisterRequest::default()
+        };
+        let mut txn = store.begin();
+        catalog::register(&mut txn, Index(3), &request).unwrap();
+        txn.commit();
+        let rows = rows(&store, "n");
+        assert_eq!(rows.node.unwrap().modify_index, 3);
+        assert_eq!(rows.services[0].proxy.as_str(), "{\"A\": 1}");
+        assert_eq!(rows.checks[0].check_id, "c");
+        let health = |check: &str| {
+            let (nodes, check) = (vec![[1; 16], [2; 16]], check.to_owned());
+            let answer = AgentQuery::Health { nodes, check }.answer(store.tables());
+            serde_json::from_slice::<Vec<Option<NodeHealth>>>(&answer).unwrap()
+        };
+        let seen = |failed| {
+            let node = "N".to_owned();
+            vec![Some(NodeHealth { node, failed }), None]
+        };
+        assert_eq!(health("c"), seen(true));
+        assert_eq!(health("d"), seen(false));
+    }
+}

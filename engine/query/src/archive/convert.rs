@@ -1,0 +1,121 @@
+//! How do parts of Consul's structures become parts of records?
+
+use curia_fsm::catalog::CATALOG_NAME_BYTES_MAX;
+use curia_state::records::{
+    Check, NodeIdentity, PolicyLink, Service, ServiceAddress, ServiceIdentity, TemplateVariables,
+    TemplatedPolicy, Weights,
+};
+
+use super::{consul, shapes};
+
+/// Names are parts of keys, and name rows of the index table: a longer one could not be read back.
+pub(super) fn fits(what: &str, name: &str) -> Result<(), String> {
+    match name.len() {
+        ..=CATALOG_NAME_BYTES_MAX => Ok(()),
+        bytes => Err(format!(
+            "{what} is too long: {bytes} bytes (limit: {CATALOG_NAME_BYTES_MAX} bytes)"
+        )),
+    }
+}
+
+pub(super) fn service_of(node: String, given: consul::Service) -> Result<Service, String> {
+    fits("Service name", &given.service)?;
+    fits("Service ID", &given.id)?;
+    fits("Service kind", &given.kind)?;
+    let weights = given.weights.unwrap_or(consul::Weights {
+        passing: 1,
+        warning: 1,
+    });
+    let addresses = given.tagged_addresses.into_iter();
+    Ok(Service {
+        node,
+        id: given.id,
+        service: given.service,
+        kind: given.kind,
+        tags: given.tags,
+        address: given.address,
+        tagged_addresses: addresses
+            .map(|(tag, place)| {
+                let (address, port) = (place.address, place.port);
+                (tag, ServiceAddress { address, port })
+            })
+            .collect(),
+        meta: given.meta,
+        port: given.port,
+        socket_path: given.socket_path,
+        weights: Weights {
+            passing: weights.passing,
+            warning: weights.warning,
+        },
+        enable_tag_override: given.enable_tag_override,
+        proxy: shapes::from_go(given.proxy)?,
+        connect: shapes::from_go(given.connect)?,
+        ..Service::default()
+    })
+}
+
+pub(super) fn check_of(node: String, given: consul::Check) -> Result<Check, String> {
+    fits("Check ID", &given.check_id)?;
+    Ok(Check {
+        node,
+        check_id: given.check_id,
+        name: given.name,
+        status: given.status,
+        notes: given.notes.0,
+        output: given.output.0,
+        service_id: given.service_id,
+        service_name: given.service_name,
+        service_tags: given.service_tags,
+        kind: given.kind,
+        interval: given.interval,
+        timeout: given.timeout,
+        exposed_port: given.exposed_port,
+        definition: shapes::from_go(given.definition)?,
+        ..Check::default()
+    })
+}
+
+/// The id counts; the name is filled in when it is read.
+pub(super) fn policy_links(links: Vec<consul::Link>) -> Vec<PolicyLink> {
+    let links = links.into_iter();
+    links
+        .map(|link| PolicyLink {
+            id: link.id,
+            name: String::new(),
+        })
+        .collect()
+}
+
+pub(super) fn service_identities(given: Vec<consul::ServiceIdentity>) -> Vec<ServiceIdentity> {
+    let given = given.into_iter();
+    given
+        .map(|identity| ServiceIdentity {
+            service_name: identity.service_name,
+            datacenters: identity.datacenters,
+        })
+        .collect()
+}
+
+pub(super) fn node_identities(given: Vec<consul::NodeIdentity>) -> Vec<NodeIdentity> {
+    let given = given.into_iter();
+    given
+        .map(|identity| NodeIdentity {
+            node_name: identity.node_name,
+            datacenter: identity.datacenter,
+        })
+        .collect()
+}
+
+pub(super) fn templated_policies(given: Vec<consul::TemplatedPolicy>) -> Vec<TemplatedPolicy> {
+    let given = given.into_iter();
+    given
+        .map(|policy| TemplatedPolicy {
+            template_id: policy.template_id,
+            template_name: policy.template_name,
+            template_variables: TemplateVariables {
+                name: policy.template_variables.name,
+            },
+            datacenters: policy.datacenters,
+        })
+        .collect()
+}

@@ -1,0 +1,54 @@
+//! What does all of the state look like in a file that Consul reads, too?
+//!
+//! As Consul's own archives: one made here restores there, and one made there restores here, which is how
+//! people come and could go. A [`container`] of three files, one of which holds the rows: a header, and then
+//! again and again a byte for the kind of row and the row itself, in MessagePack ([`consul`]).
+//!
+//! ```text
+//!   state  ──► write ──► rows ──► container::pack ──► archive
+//!   state  ◄── fsm::restore ◄── read::convert ◄── rows ◄── container::unpack ◄── archive
+//! ```
+//!
+//! The rows are asked for as any long document is (`Question::Archive`). Nothing here knows where they lie.
+
+mod consul;
+pub mod container;
+mod convert;
+pub mod inspect;
+mod read;
+mod shapes;
+#[cfg(test)]
+mod tests;
+mod values;
+mod write;
+
+use std::io;
+
+use curia_state::Tables;
+pub use read::{ConvertError, Records, convert};
+use wire::Index;
+
+use crate::list::Made;
+
+/// What is wrong with an archive, in Consul's words where it has some.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ArchiveError(pub String);
+
+impl From<io::Error> for ArchiveError {
+    fn from(error: io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// Index of the last change of anything.
+pub(crate) fn index(tables: &Tables) -> Index {
+    let names: Vec<&str> = Tables::ALL.iter().map(|(_, name)| *name).collect();
+    tables.max_index(&names)
+}
+
+/// The rows of an archive.
+pub(crate) fn made(tables: &Tables) -> Made {
+    let last_index = index(tables).0;
+    Made::Listed(Box::new(write::Stream::new(tables, last_index)))
+}

@@ -1,0 +1,570 @@
+//! How do the rows of an archive become rows of ours?
+//!
+//! One after the other, and each is looked at before anything is proposed: an archive with a row that this
+//! state cannot hold is refused as a whole, by the row's name. Keys go on as they come, for there may be more
+//! than memory has room for twice; the records are gathered, since an archive spreads a node over its
+//! registrations, and that ends as soon as there is no memory for them.
+//!
+//! What Consul has and this state does not (its mesh, auth methods, peers) is left out, with a word for each
+//! kind. Its indexes are left out too: see `fsm::restore`.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    io,
+    io::{Read, Write},
+};
+
+use curia_acl::Rules;
+use curia_fsm::{
+    catalog::DIMENSIONS,
+    queries::QUERY_NAME_BYTES_MAX,
+    restore::{stage, try_out},
+};
+use curia_state::{
+    IndexRow, KvRow,
+    records::{
+        AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry, Coord, Coordinate, NOT_BEGUN,
+        Node, Record, RecordRow, RoleLink, ServiceCheck, Session,
+    },
+    row::SESSION_BYTES_MAX,
+    schema::{
+        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
+        Indexes, Kvs, Nodes, PreparedQueries, Services, Sessions,
+    },
+    table::TableDef,
+    tree::Keyed,
+};
+use curia_syntax::durations::parse_duration;
+use rmp_serde::Deserializer;
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::Value;
+use wire::{Index, KvRowRef, limits};
+
+use super::{
+    ArchiveError, consul,
+    convert::{
+        check_of, fits, node_identities, policy_links, service_identities, service_of,
+        templated_policies,
+    },
+    shapes,
+    values::Counted,
+};
+use crate::prepared::Definition;
+
+/// Longest row of an archive, bytes. None that can be kept is nearly as long, and what a row claims to be is
+/// not to be believed: it is read into memory, several times over.
+pub(super) const ROW_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Most ACL policies that are noted by name, for they cannot be read here.
+pub(super) const NOTED_POLICIES_MAX: usize = 100;
+
+/// What an archive has beside its keys.
+#[derive(Debug, Default)]
+pub struct Records {
+    /// As `fsm::restore` takes them.
+    pub staged: Vec<u8>,
+    /// What was left out, and what will not work, in words.
+    pub notes: Vec<String>,
+}
+
+/// Why an archive's rows do not become rows of ours.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConvertError {
+    /// Something is wrong with them.
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    /// The records are longer than they may be.
+    #[error("there is not enough memory for the snapshot's records")]
+    NoMemory,
+}
+
+impl From<io::Error> for ConvertError {
+    fn from(error: io::Error) -> Self {
+        Self::Archive(error.into())
+    }
+}
+
+/// Reads the rows of `state.bin`. The keys are written to `keys`, as `fsm::restore` takes them.
+/// `records_bytes_max`: of all else as it is staged, which lies in memory.
+///
+/// # Errors
+/// When a row cannot be kept, and as soon as the records are too long.
+pub fn convert(
+    state: impl Read,
+    keys: &mut impl Write,
+    records_bytes_max: u64,
+) -> Result<Records, ConvertError> {
+    let mut rows = Rows::new(state);
+    let _: consul::Header = rows.value("header")?;
+    let mut found = Found::default();
+    while let Some(kind) = rows.next_kind()? {
+        let name = consul::kind_name(kind).unwrap_or("unknown");
+        let wrong = |why: String| ArchiveError(format!("{name} row of the snapshot: {why}"));
+        match kind {
+            consul::KVS => keys.write_all(found.key(rows.value(name)?).map_err(wrong)?)?,
+            consul::REGISTER => found.register(rows.value(name)?).map_err(wrong)?,
+            consul::SESSION => found.session(rows.value(name)?).map_err(wrong)?,
+            consul::COORDINATES => {
+                // One by one: an empty one takes a byte there, and a hundred here.
+                for _ in 0..rows.length(name)? {
+                    found.coordinate(rows.value(name)?).map_err(wrong)?;
+                    found.check_length(records_bytes_max)?;
+                }
+            }
+            consul::PREPARED_QUERY => {
+                let query: Definition = rows.value(name)?;
+                found.query(&query).map_err(wrong)?;
+            }
+            consul::AUTOPILOT => found.autopilot(rows.value(name)?).map_err(wrong)?,
+            consul::ACL_TOKEN => found.token(rows.value(name)?).map_err(wrong)?,
+            consul::ACL_POLICY => found.policy(rows.value(name)?).map_err(wrong)?,
+            consul::ACL_ROLE => found.role(rows.value(name)?).map_err(wrong)?,
+            consul::CONFIG_ENTRY => found.entry(&rows.raw(name)?).map_err(wrong)?,
+            consul::INDEX => {
+                let index: consul::IndexEntry = rows.value(name)?;
+                if index.key == BOOTSTRAPPED && index.value > 0 {
+                    found.bootstrapped().map_err(wrong)?;
+                }
+            }
+            consul::ACL_BOOTSTRAP => {
+                rows.skip(name)?;
+                found.bootstrapped().map_err(wrong)?;
+            }
+            // What was deleted is remembered here by itself; the others follow from other rows, or say how
+            // far Consul is with changing its own formats.
+            consul::TOMBSTONE
+            | consul::CHUNKING_STATE
+            | consul::SYSTEM_METADATA
+            | consul::KIND_SERVICE_NAME => rows.skip(name)?,
+            consul::LEGACY_ACL => {
+                return Err(ArchiveError(
+                    "tokens from before Consul 1.4 cannot be restored: upgrade them there first"
+                        .to_owned(),
+                )
+                .into());
+            }
+            consul::ENTERPRISE.. => {
+                return Err(ArchiveError(format!(
+                    "msg type <{kind}> is a Consul Enterprise log entry. Consul CE cannot restore it"
+                ))
+                .into());
+            }
+            kind if consul::kind_name(kind).is_none() => {
+                return Err(ArchiveError(format!("Unrecognized msg type {kind}")).into());
+            }
+            _ => {
+                rows.skip(name)?;
+                found.leave_out(name);
+            }
+        }
+        found.check_length(records_bytes_max)?;
+    }
+    let records = found.finish();
+    try_out(&records.staged)
+        .map_err(|why| ArchiveError(format!("the snapshot cannot be restored: {why}")))?;
+    Ok(records)
+}
+
+/// Row of the index table that says when the first management token was made.
+const BOOTSTRAPPED: &str = "acl-token-bootstrap";
+
+/// The rows of `state.bin`: a byte for the kind, and a value, again and again.
+pub(super) struct Rows<R> {
+    from: R,
+    /// Bytes so far.
+    read: u64,
+}
+
+impl<R: Read> Read for Rows<R> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let read = self.from.read(buf)?;
+        self.read += read as u64;
+        Ok(read)
+    }
+}
+
+impl<R: Read> Rows<R> {
+    pub(super) fn new(from: R) -> Self {
+        Self { from, read: 0 }
+    }
+
+    /// Bytes that were read.
+    pub(super) fn offset(&self) -> u64 {
+        self.read
+    }
+
+    /// The kind of the next row; `None` at the end.
+    pub(super) fn next_kind(&mut self) -> Result<Option<u8>, ArchiveError> {
+        let mut kind = [0];
+        match self.read_exact(&mut kind) {
+            Ok(()) => Ok(Some(kind[0])),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The next value.
+    pub(super) fn value<T: for<'de> Deserialize<'de>>(
+        &mut self,
+        name: &str,
+    ) -> Result<T, ArchiveError> {
+        let at = self.read;
+        let mut row = self.by_ref().take(ROW_BYTES_MAX);
+        let value = T::deserialize(&mut Deserializer::new(Counted::new(&mut row)));
+        let is_cut = row.limit() == 0;
+        value.map_err(|error| match is_cut {
+            true => wrong_at(
+                name,
+                at,
+                format!("it is too long (limit: {ROW_BYTES_MAX} bytes)"),
+            ),
+            false => wrong_at(name, at, error),
+        })
+    }
+
+    /// How many values the next one is a list of; they follow.
+    fn length(&mut self, name: &str) -> Result<u32, ArchiveError> {
+        let at = self.read;
+        rmp::decode::read_array_len(self).map_err(|error| wrong_at(name, at, error))
+    }
+
+    pub(super) fn skip(&mut self, name: &str) -> Result<(), ArchiveError> {
+        self.value::<IgnoredAny>(name).map(drop)
+    }
+
+    fn raw(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
+        let bytes: serde_bytes::ByteBuf = self.value(name)?;
+        Ok(bytes.into_vec())
+    }
+}
+
+fn wrong_at(name: &str, at: u64, why: impl Display) -> ArchiveError {
+    ArchiveError(format!(
+        "{name} row of the snapshot, at byte {at} of state.bin: {why}"
+    ))
+}
+
+/// What was read so far.
+#[derive(Default)]
+struct Found {
+    /// Records as they are staged, by table and primary key.
+    records: BTreeMap<(u16, Vec<u8>), Vec<u8>>,
+    /// Length of all of them as they are staged.
+    records_bytes: u64,
+    /// How many rows of which kind were left out.
+    left_out: BTreeMap<&'static str, u64>,
+    /// Why ACL policies cannot be read here, by their names: the first ones.
+    unread_policies: BTreeMap<String, String>,
+    /// Whether there are more of them.
+    has_more_unread: bool,
+    last_key: Vec<u8>,
+    row: Vec<u8>,
+    scratch: Vec<u8>,
+}
+
+impl Found {
+    fn row<D: TableDef>(&mut self, row: &D::Row) -> Result<(), String> {
+        let fits = D::primary().keys_of(row, &mut Default::default());
+        fits.map_err(|error| error.to_string())?;
+        let mut staged = Vec::new();
+        stage::<D>(row, &mut staged);
+        self.records_bytes += staged.len() as u64;
+        let replaced = self.records.insert((D::ID, row.key().to_vec()), staged);
+        self.records_bytes -= replaced.map_or(0, |replaced| replaced.len() as u64);
+        Ok(())
+    }
+
+    fn check_length(&self, records_bytes_max: u64) -> Result<(), ConvertError> {
+        match self.records_bytes > records_bytes_max {
+            true => Err(ConvertError::NoMemory),
+            false => Ok(()),
+        }
+    }
+
+    fn record<D, T>(&mut self, record: T) -> Result<(), String>
+    where
+        D: TableDef<Row = RecordRow<T>>,
+        T: Record,
+    {
+        let row = RecordRow::new(record).map_err(|error| error.to_string())?;
+        self.row::<D>(&row)
+    }
+
+    fn leave_out(&mut self, name: &'static str) {
+        *self.left_out.entry(name).or_default() += 1;
+    }
+
+    fn bootstrapped(&mut self) -> Result<(), String> {
+        self.row::<Indexes>(&IndexRow::new(BOOTSTRAPPED.as_bytes(), Index(1)))
+    }
+
+    /// A key as it is staged.
+    fn key(&mut self, given: consul::Key) -> Result<&[u8], String> {
+        let (key, value, session) = (&given.key[..], &given.value[..], &given.session[..]);
+        let shown = || String::from_utf8_lossy(key).into_owned();
+        if key.is_empty() || key.len() > limits::KEY_BYTES_MAX {
+            return Err(format!(
+                "a key of {} bytes (limit: {} bytes)",
+                key.len(),
+                limits::KEY_BYTES_MAX
+            ));
+        }
+        if key <= &self.last_key[..] {
+            return Err(format!("key {:?} is not in its order", shown()));
+        }
+        if session.len() > SESSION_BYTES_MAX {
+            return Err(format!("key {:?}: its session is no id", shown()));
+        }
+        let row = KvRowRef {
+            key,
+            value,
+            flags: given.flags,
+            create_index: Index(0),
+            modify_index: Index(0),
+            lock_index: given.lock_index,
+            session,
+        };
+        self.row.clear();
+        stage::<Kvs>(&KvRow::new(row, &mut self.scratch), &mut self.row);
+        // As long as a write could have made it: it has to fit into an image, and into an entry.
+        if self.row.len() > limits::COMMAND_BYTES_MAX {
+            return Err(format!(
+                "key {:?}: its value of {} bytes is too long (limit: about {} bytes)",
+                shown(),
+                value.len(),
+                limits::COMMAND_BYTES_MAX - key.len()
+            ));
+        }
+        self.last_key.clear();
+        self.last_key.extend_from_slice(key);
+        Ok(&self.row)
+    }
+
+    fn register(&mut self, given: consul::Register) -> Result<(), String> {
+        if !given.peer_name.is_empty() {
+            self.leave_out("Peering");
+            return Ok(());
+        }
+        fits("Node name", &given.node)?;
+        let node = given.node.clone();
+        self.record::<Nodes, _>(Node {
+            id: given.id,
+            node: given.node,
+            address: given.address,
+            datacenter: given.datacenter,
+            tagged_addresses: given.tagged_addresses,
+            meta: given.node_meta,
+            ..Node::default()
+        })?;
+        if let Some(service) = given.service {
+            self.record::<Services, _>(service_of(node.clone(), service)?)?;
+        }
+        if let Some(check) = given.check {
+            self.record::<Checks, _>(check_of(node, check)?)?;
+        }
+        Ok(())
+    }
+
+    fn query(&mut self, given: &Definition) -> Result<(), String> {
+        match given.name.len() {
+            ..=QUERY_NAME_BYTES_MAX => self.record::<PreparedQueries, _>(given.record()),
+            bytes => Err(format!(
+                "name of {bytes} bytes is over the limit of {QUERY_NAME_BYTES_MAX}"
+            )),
+        }
+    }
+
+    fn coordinate(&mut self, given: consul::Coordinate) -> Result<(), String> {
+        let place = &given.coord;
+        let others = [place.error, place.adjustment, place.height];
+        let is_number = |number: &f64| number.is_finite();
+        // Of another space, or of none: it will be told anew.
+        if place.vec.len() != DIMENSIONS
+            || !place.vec.iter().all(is_number)
+            || !others.iter().all(is_number)
+        {
+            return Ok(());
+        }
+        self.record::<Coordinates, _>(Coordinate {
+            node: given.node,
+            segment: given.segment,
+            coord: Coord {
+                vec: given.coord.vec,
+                error: given.coord.error,
+                adjustment: given.coord.adjustment,
+                height: given.coord.height,
+            },
+        })
+    }
+
+    fn session(&mut self, given: consul::Session) -> Result<(), String> {
+        if given.id.len() > limits::SESSION_BYTES_MAX {
+            return Err(format!("session {:?} has no id", given.id));
+        }
+        let ttl_ns = match &*given.ttl {
+            "" => 0,
+            ttl => parse_duration(ttl)
+                .and_then(|ns| u64::try_from(ns).ok())
+                .ok_or_else(|| format!("session {}: its TTL is {ttl:?}", given.id))?,
+        };
+        let ttl_ms = ttl_ns.div_ceil(1_000_000);
+        let service_checks = given.service_checks.into_iter();
+        self.record::<Sessions, _>(Session {
+            id: given.id,
+            name: given.name,
+            node: given.node,
+            lock_delay: given.lock_delay,
+            behavior: match &*given.behavior {
+                "delete" => "delete".to_owned(),
+                _ => "release".to_owned(),
+            },
+            ttl: given.ttl,
+            node_checks: match given.node_checks.is_empty() {
+                true => given.checks,
+                false => given.node_checks,
+            },
+            service_checks: service_checks
+                .map(|check| ServiceCheck {
+                    id: check.id,
+                    namespace: String::new(),
+                })
+                .collect(),
+            ttl_ms,
+            renewed_at_ms: if ttl_ms > 0 { NOT_BEGUN } else { 0 },
+            ..Session::default()
+        })
+    }
+
+    fn autopilot(&mut self, given: consul::Autopilot) -> Result<(), String> {
+        self.record::<AutopilotConfigs, _>(AutopilotConfig {
+            cleanup_dead_servers: given.cleanup_dead_servers,
+            last_contact_threshold: given.last_contact_threshold,
+            max_trailing_logs: given.max_trailing_logs,
+            min_quorum: given.min_quorum,
+            server_stabilization_time: given.server_stabilization_time,
+            redundancy_zone_tag: given.redundancy_zone_tag,
+            disable_upgrade_migration: given.disable_upgrade_migration,
+            upgrade_version_tag: given.upgrade_version_tag,
+            create_index: 0,
+            modify_index: 0,
+        })
+    }
+
+    fn token(&mut self, given: consul::Token) -> Result<(), String> {
+        if !given.rules.is_empty() {
+            return Err(format!(
+                "token {} is from before Consul 1.4: upgrade it there first",
+                given.accessor_id
+            ));
+        }
+        let ends = given.expiration_time.unwrap_or_default();
+        self.record::<AclTokens, _>(AclToken {
+            accessor_id: given.accessor_id,
+            secret_id: given.secret_id,
+            description: given.description.0,
+            policies: policy_links(given.policies),
+            roles: given
+                .roles
+                .into_iter()
+                .map(|link| RoleLink {
+                    id: link.id,
+                    name: String::new(),
+                })
+                .collect(),
+            service_identities: service_identities(given.service_identities),
+            node_identities: node_identities(given.node_identities),
+            templated_policies: templated_policies(given.templated_policies),
+            local: given.local,
+            auth_method: given.auth_method,
+            expiration_time: consul::from_go_time(&ends),
+            create_time: consul::from_go_time(&given.create_time),
+            hash: given.hash.into_vec(),
+            ..AclToken::default()
+        })
+    }
+
+    fn policy(&mut self, given: consul::Policy) -> Result<(), String> {
+        // Consul passes over words that it does not know, and they may be as old as it is.
+        if let Err(why) = Rules::parse(&given.rules) {
+            let unread = &mut self.unread_policies;
+            unread.insert(given.name.clone(), why.to_string());
+            if unread.len() > NOTED_POLICIES_MAX {
+                unread.pop_last();
+                self.has_more_unread = true;
+            }
+        }
+        self.record::<AclPolicies, _>(AclPolicy {
+            id: given.id,
+            name: given.name,
+            description: given.description.0,
+            rules: given.rules,
+            datacenters: given.datacenters,
+            hash: given.hash.into_vec(),
+            ..AclPolicy::default()
+        })
+    }
+
+    fn role(&mut self, given: consul::Role) -> Result<(), String> {
+        self.record::<AclRoles, _>(AclRole {
+            id: given.id,
+            name: given.name,
+            description: given.description.0,
+            policies: policy_links(given.policies),
+            service_identities: service_identities(given.service_identities),
+            node_identities: node_identities(given.node_identities),
+            templated_policies: templated_policies(given.templated_policies),
+            hash: given.hash.into_vec(),
+            ..AclRole::default()
+        })
+    }
+
+    /// Its kind, and then the request that would write it.
+    fn entry(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let mut value = Deserializer::new(Counted::new(bytes));
+        let kind = String::deserialize(&mut value).map_err(|error| error.to_string())?;
+        let request = consul::ConfigRequest::deserialize(&mut value);
+        let request = request.map_err(|error| format!("{kind}: {error}"))?;
+        let Value::Object(mut fields) = request.entry.0 else {
+            return Err(format!("{kind}: no entry"));
+        };
+        fields.remove("CreateIndex");
+        fields.remove("ModifyIndex");
+        let name = match fields.get("Name").and_then(Value::as_str) {
+            Some(name) if !name.is_empty() => name.to_owned(),
+            // There is one, and Consul does not write its name.
+            _ => match &*kind {
+                "proxy-defaults" => "global".to_owned(),
+                kind => kind.to_owned(),
+            },
+        };
+        fields.insert("Kind".to_owned(), kind.clone().into());
+        fields.insert("Name".to_owned(), name.clone().into());
+        let body = shapes::entry_from_go(&kind, fields)?;
+        self.record::<ConfigEntries, _>(ConfigEntry {
+            kind,
+            name,
+            body,
+            ..ConfigEntry::default()
+        })
+    }
+
+    fn finish(self) -> Records {
+        let staged = self.records.into_values().collect::<Vec<_>>().concat();
+        let left_out = self.left_out.iter();
+        let unread = self.unread_policies.iter();
+        let mut notes: Vec<_> = unread
+            .map(|(name, why)| {
+                format!(
+                    "nobody gets in with ACL policy {name:?} until it is changed, for it cannot be read here: {why}"
+                )
+            })
+            .collect();
+        if self.has_more_unread {
+            notes.push("there are more ACL policies that cannot be read here".to_owned());
+        }
+        notes.extend(left_out.map(|(name, rows)| {
+            format!("left out of the snapshot, for it means nothing here: {name} ({rows})")
+        }));
+        Records { staged, notes }
+    }
+}

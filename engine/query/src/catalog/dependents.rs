@@ -1,0 +1,93 @@
+//! Who shows a row that is not their own?
+//!
+//! A service shows its node, a proxy the checks of both too, a node that is asked for by its UUID shows its
+//! services, and checks may be narrowed by their nodes' meta. The row that changed does not say who
+//! shows it; the state does. So a change is noted, and looked up in the state once its run is applied.
+//!
+//! Invariant: nobody is forgotten. What showed the row and is no longer so in the state by then has
+//! changed in the same run, and touched its subjects itself.
+
+use std::collections::BTreeSet;
+
+use curia_fsm::catalog::{nodes, services};
+use curia_state::{
+    RecordRow, Tables,
+    index::Arg,
+    records::Service,
+    schema::{CHECKS_NODE, Change, Checks, SERVICES_NODE, Services},
+};
+
+use super::{lookup::found, subjects};
+use crate::{Subject, subjects::rows_of};
+
+/// Rows that changed in the run that is being applied, and may be shown elsewhere.
+#[derive(Debug, Default)]
+pub struct Elsewhere {
+    /// Each with the name of its node.
+    changed: BTreeSet<(String, Row)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Row {
+    /// The node itself.
+    Node,
+    /// Any service on it.
+    Service,
+    /// A check of the service with this id; of the node if it is empty.
+    Check(String),
+}
+
+impl Elsewhere {
+    /// Notes a change.
+    pub fn note(&mut self, change: &Change) {
+        let mut note = |node: &str, row: Row| {
+            self.changed.insert((node.to_owned(), row));
+        };
+        match change {
+            Change::Nodes(change) => rows_of(change, |node| note(&node.node, Row::Node)),
+            Change::Services(change) => {
+                rows_of(change, |service| note(&service.node, Row::Service));
+            }
+            Change::Checks(change) => rows_of(change, |check| {
+                note(&check.node, Row::Check(check.service_id.clone()));
+            }),
+            _ => {}
+        }
+    }
+
+    /// Calls `each` with the subjects of all that shows what was noted, and forgets it. `tables` are
+    /// those since.
+    pub fn touched(&mut self, tables: &Tables, each: &mut dyn FnMut(Subject)) {
+        for (node, row) in std::mem::take(&mut self.changed) {
+            match row {
+                Row::Node => {
+                    for service in services_on(tables, &node) {
+                        subjects::touched_instance(&service, each);
+                    }
+                    for check in found::<Checks, _, _>(tables, &CHECKS_NODE, &[Arg::Text(&node)]) {
+                        subjects::touched_checks(&check, true, each);
+                    }
+                }
+                Row::Service => {
+                    if let Some(node) = nodes::get(tables, &node) {
+                        subjects::touched_by_uuid(node, each);
+                    }
+                }
+                Row::Check(service) if service.is_empty() => {
+                    for service in services_on(tables, &node) {
+                        subjects::touched_connect(&service, each);
+                    }
+                }
+                Row::Check(service) => {
+                    if let Some(service) = services::get(tables, &node, &service) {
+                        subjects::touched_connect(service, each);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn services_on(tables: &Tables, node: &str) -> Vec<RecordRow<Service>> {
+    found::<Services, _, _>(tables, &SERVICES_NODE, &[Arg::Text(node)])
+}

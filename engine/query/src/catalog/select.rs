@@ -1,0 +1,156 @@
+//! Which rows of an answer stay, and in which order?
+
+use curia_fsm::catalog::nodes;
+use curia_state::{
+    RecordRow, Tables,
+    index::Arg,
+    records::{Coord, Coordinate},
+    schema::COORDINATES_NODE,
+};
+use curia_syntax::filter::{Filter, FilterError, Shape};
+use serde::{Deserialize, Serialize};
+
+use crate::{append, list::FILTERED_ROWS};
+
+/// What narrows and orders an answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Narrow {
+    /// An expression that rows must fulfil; empty for all.
+    pub filter: String,
+    /// Pairs that a row's node must have in its meta.
+    pub node_meta: Vec<(String, String)>,
+    /// The node that the nearest rows come first from; empty for the order of names.
+    pub near: String,
+}
+
+impl Narrow {
+    pub(super) fn filter(&self, shape: &Shape) -> Result<Filter, FilterError> {
+        Filter::parse(&self.filter, shape)
+    }
+}
+
+/// The same with its filter understood.
+pub(super) struct Narrowed {
+    pub(super) narrow: Narrow,
+    pub(super) filter: Filter,
+}
+
+impl Narrowed {
+    /// Whether a row, as it is shown, passes the filter.
+    pub(super) fn passes(&self, row: &impl Serialize) -> bool {
+        self.filter.is_empty()
+            || serde_json::to_value(row).is_ok_and(|row| self.filter.matches(&row))
+    }
+
+    /// Appends a row, as it is shown, if it passes the filter. Returns how much of the `bytes` of its records
+    /// the filter had to look at.
+    pub(super) fn write(&self, row: &impl Serialize, bytes: usize, out: &mut Vec<u8>) -> usize {
+        if self.passes(row) {
+            append(row, out);
+        }
+        match self.filter.is_empty() {
+            true => 0,
+            false => bytes,
+        }
+    }
+
+    /// How many other rows one costs.
+    pub(super) fn cost(&self) -> usize {
+        match self.filter.is_empty() {
+            true => 1,
+            false => FILTERED_ROWS,
+        }
+    }
+
+    /// Whether a row of this node stays.
+    pub(super) fn has_node(&self, tables: &Tables, node: &str) -> bool {
+        let pairs = &self.narrow.node_meta;
+        pairs.is_empty()
+            || nodes::get(tables, node).is_some_and(|node| {
+                pairs
+                    .iter()
+                    .all(|(key, value)| node.meta.get(key) == Some(value))
+            })
+    }
+}
+
+/// A node that the distance of others is taken from: Consul's round trip times.
+pub(crate) struct Near {
+    node: String,
+    /// Where it is, as far as anybody knows.
+    places: Vec<RecordRow<Coordinate>>,
+}
+
+impl Near {
+    /// `None` if no node is named.
+    pub(crate) fn new(tables: &Tables, node: &str) -> Option<Self> {
+        (!node.is_empty()).then(|| Self {
+            node: node.to_owned(),
+            places: coordinates(tables, node),
+        })
+    }
+
+    /// The greater, the further away: 0 for the node itself, greatest for one of which nobody knows
+    /// where it is.
+    pub(crate) fn rank(&self, tables: &Tables, node: &str) -> u64 {
+        if node.eq_ignore_ascii_case(&self.node) {
+            return 0;
+        }
+        let seconds = match self.places.is_empty() {
+            true => f64::INFINITY,
+            false => distance_s(&self.places, &coordinates(tables, node)),
+        };
+        // Not negative, so the bits sort as the numbers do.
+        seconds.max(0.0).to_bits().max(1)
+    }
+}
+
+/// Puts rows in order of their nodes' distance from the node `near`, if one is named; equals stay as they
+/// were.
+pub(crate) fn nearest_first<R>(
+    tables: &Tables,
+    near: &str,
+    rows: &mut [R],
+    node: impl Fn(&R) -> &str,
+) {
+    if let Some(near) = Near::new(tables, near) {
+        rows.sort_by_cached_key(|row| near.rank(tables, node(row)));
+    }
+}
+
+fn coordinates(tables: &Tables, node: &str) -> Vec<RecordRow<Coordinate>> {
+    let mut found = Vec::new();
+    tables
+        .coordinates
+        .find(&COORDINATES_NODE, &[Arg::Text(node)], |place| {
+            found.push(place.clone());
+            true
+        })
+        .expect("the query fits the index");
+    found
+}
+
+/// Round trip between two nodes, seconds, by the first segment that both are in.
+fn distance_s(from: &[RecordRow<Coordinate>], to: &[RecordRow<Coordinate>]) -> f64 {
+    let both = from.iter().find_map(|from| {
+        let to = to.iter().find(|to| to.segment == from.segment)?;
+        Some(between_s(&from.coord, &to.coord))
+    });
+    both.unwrap_or(f64::INFINITY)
+}
+
+/// Vivaldi: the distance in space and both heights, adjusted unless that leaves nothing.
+fn between_s(a: &Coord, b: &Coord) -> f64 {
+    if a.vec.len() != b.vec.len() {
+        return f64::INFINITY;
+    }
+    let squares = a.vec.iter().zip(&b.vec).map(|(a, b)| (a - b) * (a - b));
+    let raw = squares.sum::<f64>().sqrt() + a.height + b.height;
+    let adjusted = raw + a.adjustment + b.adjustment;
+    let seconds = if adjusted > 0.0 { adjusted } else { raw };
+    if seconds.is_nan() {
+        f64::INFINITY
+    } else {
+        seconds
+    }
+}

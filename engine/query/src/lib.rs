@@ -1,0 +1,392 @@
+//! Queries on records, their JSON results, and snapshot archives.
+//!
+//! A [`RecordQuery`] is asked of a shard as MessagePack; its answer is the JSON document that Consul's
+//! HTTP API gives, made where the state is, so that it travels as it will leave. Each family of
+//! tables has a module of questions. A question knows three things: the document, its index
+//! (`X-Consul-Index`, by Consul's rules for the endpoint), and its *subject*: the one row, node,
+//! service or table whose changes can change the answer. A blocking query waits for its subject,
+//! and every applied change names the subjects it [touches](subjects::touched).
+//!
+//! A list may have any number of rows, and is made a [slice at a time](list).
+//!
+//! Invariant: a change that alters a question's document touches the question's subject. (One that raises
+//! only its index need not.)
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+use bytes::Bytes;
+use curia_fsm::{
+    autopilot,
+    records::packed,
+    txn_catalog::{MixedTxn, read_only},
+};
+use curia_state::{
+    Tables,
+    schema::{AutopilotConfigs, Checks, Kvs, Nodes, Services},
+    table::TableDef,
+};
+use serde::{Deserialize, Serialize};
+use wire::{Index, WireError, limits};
+
+pub mod acl;
+pub mod agent;
+pub mod archive;
+pub mod catalog;
+pub mod config;
+pub mod config_entry;
+pub mod coordinates;
+mod list;
+pub mod prepared;
+pub mod service_fields;
+pub mod sessions;
+pub mod subjects;
+pub mod txn;
+pub mod usage;
+
+pub use acl::AclQuery;
+pub use agent::{AgentQuery, NodeHealth, NodeRows};
+pub use catalog::CatalogQuery;
+pub use config::ConfigQuery;
+pub use coordinates::CoordinatesQuery;
+use list::Made;
+pub use list::{Document, Rest};
+pub use prepared::PreparedQueryRead;
+pub use sessions::SessionQuery;
+pub use subjects::Subject;
+pub use usage::UsageQuery;
+
+/// A question about records.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RecordQuery {
+    /// About tokens, policies and roles.
+    Acl(AclQuery),
+    /// About all that a node has.
+    Agent(AgentQuery),
+    /// What all of the state is: the rows of an [archive], which are no JSON. It never waits.
+    Archive,
+    /// What autopilot's configuration is; `null` while nobody has changed it.
+    Autopilot,
+    /// About nodes, services and checks.
+    Catalog(CatalogQuery),
+    /// A transaction that only reads; it never waits.
+    Txn(MixedTxn),
+    /// About config entries.
+    Config(ConfigQuery),
+    /// About coordinates.
+    Coordinates(CoordinatesQuery),
+    /// About prepared queries.
+    Queries(PreparedQueryRead),
+    /// About sessions.
+    Session(SessionQuery),
+    /// About how much is registered.
+    Usage(UsageQuery),
+}
+
+impl RecordQuery {
+    /// Reads a question. `Malformed` for one that this build does not know, and for a transaction that
+    /// would change something.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let malformed = |why: String| WireError::Malformed {
+            what: "question",
+            why,
+        };
+        match rmp_serde::from_slice(bytes).map_err(|error| malformed(error.to_string()))? {
+            Self::Txn(ops) if !ops.reads_only() => Err(malformed(
+                "a transaction that changes something is no question".to_owned(),
+            )),
+            question => Ok(question),
+        }
+    }
+
+    /// As it travels.
+    pub fn encode(&self) -> Bytes {
+        packed(self).into()
+    }
+
+    /// Whose changes can change the answer.
+    pub fn subject(&self) -> Subject {
+        match self {
+            Self::Acl(question) => question.subject(),
+            Self::Agent(question) => question.subject(),
+            Self::Autopilot => Subject::table(AutopilotConfigs::ID),
+            Self::Catalog(question) => question.subject(),
+            Self::Archive | Self::Txn(_) => Subject::table(Nodes::ID),
+            Self::Config(question) => question.subject(),
+            Self::Coordinates(question) => question.subject(),
+            Self::Queries(question) => question.subject(),
+            Self::Session(question) => question.subject(),
+            Self::Usage(question) => question.subject(),
+        }
+    }
+
+    /// `X-Consul-Index` of the answer.
+    pub fn index(&self, tables: &Tables) -> Index {
+        match self {
+            Self::Acl(question) => question.index(tables),
+            Self::Agent(question) => question.index(tables),
+            Self::Archive => archive::index(tables),
+            Self::Autopilot => tables.max_index(&[AutopilotConfigs::NAME]),
+            Self::Catalog(question) => question.index(tables),
+            Self::Txn(_) => {
+                tables.max_index(&[Kvs::NAME, Nodes::NAME, Services::NAME, Checks::NAME])
+            }
+            Self::Config(question) => question.index(tables),
+            Self::Coordinates(question) => question.index(tables),
+            Self::Queries(question) => question.index(tables),
+            Self::Session(question) => question.index(tables),
+            Self::Usage(question) => question.index(tables),
+        }
+    }
+
+    /// The document, compact, as far as one slice goes. `Err` for one that is no list, and would be
+    /// longer than [`limits::DOCUMENT_BYTES_MAX`].
+    pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
+        self.made(tables).begin(tables)
+    }
+
+    /// The whole document, made in one go: for tests and tools.
+    pub fn answer(&self, tables: &Tables) -> Result<Vec<u8>, TooLong> {
+        self.clone().begin(tables).map(Document::whole)
+    }
+
+    /// What is made in one go, and is too long, is cut behind the limit.
+    fn made(self, tables: &Tables) -> Made {
+        match self {
+            Self::Acl(question) => question.made(tables),
+            Self::Agent(question) => Made::Whole(question.answer(tables)),
+            Self::Archive => archive::made(tables),
+            Self::Autopilot => Made::Whole(json(&autopilot::get(tables))),
+            Self::Catalog(question) => question.made(tables),
+            Self::Txn(ops) => Made::Whole(txn::result(&read_only(tables, &ops))),
+            Self::Config(question) => question.made(tables),
+            Self::Coordinates(question) => question.made(tables),
+            Self::Queries(question) => question.made(tables),
+            Self::Session(question) => question.made(tables),
+            Self::Usage(question) => Made::Whole(question.answer(tables)),
+        }
+    }
+}
+
+/// An answer in one piece that is longer than a shard may take the time to make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the answer is over the limit of {} bytes; ask for less, such as with ?filter=",
+    limits::DOCUMENT_BYTES_MAX
+)]
+pub struct TooLong;
+
+/// A document that stops to grow behind the limit, so that one without end takes no time without end.
+#[derive(Default)]
+struct Bounded(Vec<u8>);
+
+impl std::io::Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.extend_from_slice(bytes);
+        match self.0.len() > limits::DOCUMENT_BYTES_MAX {
+            true => Err(std::io::ErrorKind::FileTooLarge.into()),
+            false => Ok(bytes.len()),
+        }
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// JSON as Go's encoder writes it, compact. One that is too long is cut behind the limit.
+pub fn json(value: &impl Serialize) -> Vec<u8> {
+    let mut bounded = Bounded::default();
+    if serde_json::to_writer(&mut bounded, value).is_err() {
+        assert!(bounded.0.len() > limits::DOCUMENT_BYTES_MAX, "plain data");
+        return bounded.0;
+    }
+    let Bounded(mut plain) = bounded;
+    escape(&mut plain, 0);
+    plain
+}
+
+/// Appends JSON as Go's encoder writes it, compact: an element of a longer document.
+fn append(value: &impl Serialize, out: &mut Vec<u8>) {
+    let start = out.len();
+    serde_json::to_writer(&mut *out, value).expect("plain data into memory");
+    escape(out, start);
+}
+
+/// Escapes, in JSON from `start` on, what Go escapes and serde does not. It stands in strings only.
+fn escape(json: &mut Vec<u8>, start: usize) {
+    let is_rare = |byte: &u8| matches!(byte, b'<' | b'>' | b'&' | 0xe2);
+    if !json[start..].iter().any(is_rare) {
+        return;
+    }
+    let plain = String::from_utf8(json.split_off(start)).expect("JSON is UTF-8");
+    json.reserve(plain.len() + 64);
+    let mut utf8 = [0; 4];
+    for c in plain.chars() {
+        let escaped: &str = match c {
+            '<' => "\\u003c",
+            '>' => "\\u003e",
+            '&' => "\\u0026",
+            '\u{2028}' => "\\u2028",
+            '\u{2029}' => "\\u2029",
+            c => c.encode_utf8(&mut utf8),
+        };
+        json.extend_from_slice(escaped.as_bytes());
+    }
+}
+
+impl From<SessionQuery> for RecordQuery {
+    fn from(question: SessionQuery) -> Self {
+        Self::Session(question)
+    }
+}
+
+impl From<ConfigQuery> for RecordQuery {
+    fn from(question: ConfigQuery) -> Self {
+        Self::Config(question)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_state::{
+        KvRow, Store,
+        records::{ConfigEntry, JsonText, RecordRow, Service},
+        schema::ConfigEntries,
+    };
+
+    use super::*;
+
+    /// Found by reading. A native client could ask a transaction that writes as if it were a question: the
+    /// server that answered it stopped itself, and the next one that it was passed on to as well.
+    #[test]
+    fn a_transaction_that_changes_something_is_no_question() {
+        use curia_fsm::txn_catalog::{KvOp, MixedOp};
+        use wire::{KvVerb, TxnVerb};
+        let txn = |verb| {
+            let op = KvOp {
+                verb,
+                key: b"k".to_vec(),
+                value: Vec::new(),
+                flags: 0,
+                index: 0,
+                session: Vec::new(),
+            };
+            let ops = vec![MixedOp::Kv(op)];
+            RecordQuery::decode(&RecordQuery::Txn(MixedTxn { ops }).encode())
+        };
+        assert!(txn(TxnVerb::Get).is_ok());
+        assert!(txn(TxnVerb::Kv(KvVerb::Set)).is_err());
+    }
+
+    #[test]
+    fn document_bytes_max_is_reached_and_what_is_longer_in_one_piece_is_refused() {
+        let of_node = RecordQuery::Agent(AgentQuery::Node { node: "n".into() });
+        let mut store = Store::new();
+        let mut put = |number: usize, bytes: usize| {
+            let service = Service {
+                node: "n".into(),
+                id: format!("{number:04}"),
+                service: "web".into(),
+                meta: [("a".to_owned(), "x".repeat(bytes))].into(),
+                ..Service::default()
+            };
+            let mut txn = store.begin();
+            txn.put::<Services>(RecordRow::new(service).unwrap())
+                .unwrap();
+            txn.commit();
+            of_node
+                .answer(store.tables())
+                .map(|document| document.len())
+        };
+        let piece = 512 * 1024;
+        let mut length = 0;
+        let mut number = 0;
+        while limits::DOCUMENT_BYTES_MAX - length > piece + 4096 {
+            number += 1;
+            length = put(number, piece).expect("within the limit");
+        }
+        // The last one fills what is left, to the byte: an empty one shows what it takes itself.
+        let with_empty = put(number + 1, 0).expect("within the limit");
+        let left = limits::DOCUMENT_BYTES_MAX - with_empty;
+        assert_eq!(put(number + 1, left), Ok(limits::DOCUMENT_BYTES_MAX));
+        assert_eq!(put(number + 1, left + 1), Err(TooLong));
+    }
+
+    /// A list was made in one go in the shard's turn, and refused beyond 16 MiB, where Consul answers.
+    #[test]
+    fn a_list_has_any_length_and_goes_on_from_the_state_that_it_was_begun_with() {
+        const ENTRIES: usize = 36;
+        let mut store = Store::new();
+        let write = |store: &mut Store, text: &str| {
+            let mut txn = store.begin();
+            for number in 0..ENTRIES {
+                let entry = ConfigEntry {
+                    kind: "service-defaults".into(),
+                    name: format!("{number:04}"),
+                    body: JsonText::parse(&format!("{{\"a\":\"{text}\"}}")).unwrap(),
+                    ..ConfigEntry::default()
+                };
+                txn.put::<ConfigEntries>(RecordRow::new(entry).unwrap())
+                    .unwrap();
+            }
+            txn.commit();
+        };
+        let long = "x".repeat(512 * 1024);
+        write(&mut store, &format!("<{long}"));
+        let kind = "service-defaults".to_owned();
+        let list = RecordQuery::Config(ConfigQuery::List { kind });
+        let begun = list.clone().begin(store.tables()).expect("a list");
+        assert!(begun.rest.is_some() && begun.text.len() < limits::DOCUMENT_BYTES_MAX / 4);
+        write(&mut store, "x");
+        let all = begun.whole();
+        assert!(all.len() > limits::DOCUMENT_BYTES_MAX);
+        let entry = format!(r#"{{"CreateIndex":0,"ModifyIndex":0,"a":"\u003c{long}"}}"#);
+        let expected = format!("[{}]", vec![entry; ENTRIES].join(","));
+        assert!(all == expected.as_bytes());
+        assert!(list.answer(store.tables()).expect("a list").len() < 4096);
+    }
+
+    /// Found by reading: the state that a long list was begun with had all keys in it, and each value that was
+    /// overwritten stayed in memory until the slowest client had its list.
+    #[test]
+    fn an_unfinished_list_keeps_no_old_values_of_keys() {
+        let mut store = Store::new();
+        let row = |value: &[u8]| {
+            let row = wire::KvRowRef {
+                key: b"k",
+                value,
+                flags: 0,
+                create_index: Index(1),
+                modify_index: Index(1),
+                lock_index: 0,
+                session: b"",
+            };
+            KvRow::new(row, &mut Vec::new())
+        };
+        let old = row(b"old");
+        let held = old.watched();
+        let mut txn = store.begin();
+        txn.put::<Kvs>(old).unwrap();
+        for number in 0..8 {
+            let entry = ConfigEntry {
+                kind: "service-defaults".into(),
+                name: number.to_string(),
+                body: JsonText::parse("{}").unwrap(),
+                ..ConfigEntry::default()
+            };
+            txn.put::<ConfigEntries>(RecordRow::new(entry).unwrap())
+                .unwrap();
+        }
+        txn.commit();
+        let kind = "service-defaults".to_owned();
+        let list = RecordQuery::Config(ConfigQuery::List { kind });
+        let begun = list.begin(store.tables()).expect("a list");
+        assert!(begun.rest.is_some());
+        let mut txn = store.begin();
+        txn.put::<Kvs>(row(b"new")).unwrap();
+        txn.commit();
+        while store.release_some(1024) {}
+        assert_eq!(held.strong_count(), 0);
+        drop(begun);
+    }
+}

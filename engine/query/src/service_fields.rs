@@ -1,0 +1,304 @@
+//! What must be right in the parts of a registration that are kept as JSON?
+//!
+//! A service's `Proxy` and `Connect` and the `Definition` of a check mean nothing here: they are kept
+//! for those who read them back. Most of these do so with Go's client, which takes each field of one
+//! type only, and nothing of a list if a single row in it has another. So what it could not read is
+//! refused, as in Consul, and what was spelt otherwise gets Consul's names. What nobody knows stays as
+//! it is.
+
+use curia_syntax::{
+    durations::{parse_duration, print_duration},
+    go_compat::duration_error,
+};
+use serde_json::{Map, Value};
+
+/// What a field holds.
+#[derive(Clone, Copy, Debug)]
+enum Holds {
+    Flag,
+    Number,
+    Text,
+    Texts,
+    /// A duration, shown as text.
+    Span,
+    /// One that is shown in nanoseconds.
+    Nanos,
+    /// Lists of texts by name.
+    Headers,
+    /// An object of anything.
+    Map,
+    Object(&'static [Field]),
+    Objects(&'static [Field]),
+}
+
+/// A field's name and what it holds.
+type Field = (&'static str, Holds);
+
+/// Consul: `structs.HealthCheckDefinition`.
+const DEFINITION: &[Field] = &[
+    ("AliasNode", Holds::Text),
+    ("AliasService", Holds::Text),
+    ("Body", Holds::Text),
+    ("DeregisterCriticalServiceAfter", Holds::Span),
+    ("DisableRedirects", Holds::Flag),
+    ("DockerContainerID", Holds::Text),
+    ("GRPC", Holds::Text),
+    ("GRPCUseTLS", Holds::Flag),
+    ("H2PING", Holds::Text),
+    ("H2PingUseTLS", Holds::Flag),
+    ("HTTP", Holds::Text),
+    ("Header", Holds::Headers),
+    ("Interval", Holds::Span),
+    ("Method", Holds::Text),
+    ("OSService", Holds::Text),
+    ("OutputMaxSize", Holds::Number),
+    ("ScriptArgs", Holds::Texts),
+    ("Shell", Holds::Text),
+    ("TCP", Holds::Text),
+    ("TCPUseTLS", Holds::Flag),
+    ("TLSServerName", Holds::Text),
+    ("TLSSkipVerify", Holds::Flag),
+    ("TTL", Holds::Nanos),
+    ("Timeout", Holds::Span),
+    ("UDP", Holds::Text),
+];
+
+/// Consul: `structs.ServiceConnect`.
+const CONNECT: &[Field] = &[
+    ("Native", Holds::Flag),
+    ("PeerMeta", Holds::Map),
+    ("SidecarService", Holds::Map),
+];
+
+/// Consul: `structs.ConnectProxyConfig`.
+const PROXY: &[Field] = &[
+    ("Config", Holds::Map),
+    ("DestinationServiceID", Holds::Text),
+    ("DestinationServiceName", Holds::Text),
+    ("Expose", Holds::Object(EXPOSE)),
+    ("LocalServiceAddress", Holds::Text),
+    ("LocalServicePort", Holds::Number),
+    ("LocalServiceSocketPath", Holds::Text),
+    ("MeshGateway", Holds::Object(MESH_GATEWAY)),
+    ("Mode", Holds::Text),
+    ("TransparentProxy", Holds::Map),
+    ("Upstreams", Holds::Objects(UPSTREAM)),
+];
+
+const EXPOSE: &[Field] = &[
+    ("Checks", Holds::Flag),
+    ("Paths", Holds::Objects(EXPOSED_PATH)),
+];
+
+const EXPOSED_PATH: &[Field] = &[
+    ("ListenerPort", Holds::Number),
+    ("LocalPathPort", Holds::Number),
+    ("ParsedFromCheck", Holds::Flag),
+    ("Path", Holds::Text),
+    ("Protocol", Holds::Text),
+];
+
+const MESH_GATEWAY: &[Field] = &[("Mode", Holds::Text)];
+
+const UPSTREAM: &[Field] = &[
+    ("Config", Holds::Map),
+    ("Datacenter", Holds::Text),
+    ("DestinationName", Holds::Text),
+    ("DestinationNamespace", Holds::Text),
+    ("DestinationPartition", Holds::Text),
+    ("DestinationPeer", Holds::Text),
+    ("DestinationType", Holds::Text),
+    ("LocalBindAddress", Holds::Text),
+    ("LocalBindPort", Holds::Number),
+    ("LocalBindSocketMode", Holds::Text),
+    ("LocalBindSocketPath", Holds::Text),
+    ("MeshGateway", Holds::Object(MESH_GATEWAY)),
+];
+
+/// A service's `Connect`, or why it cannot be one.
+pub fn connect(given: &Value) -> Result<Value, String> {
+    read(given, CONNECT, "Connect")
+}
+
+/// A service's `Proxy`, likewise.
+pub fn proxy(given: &Value) -> Result<Value, String> {
+    read(given, PROXY, "Proxy")
+}
+
+/// A check's `Definition`, likewise. What says nothing is left out: Go's client always writes all
+/// fields.
+pub fn definition(given: &Value) -> Result<Value, String> {
+    let mut definition = read(given, DEFINITION, "Definition")?;
+    if let Value::Object(fields) = &mut definition {
+        fields.retain(|_, value| match value {
+            Value::Null => false,
+            Value::Bool(flag) => *flag,
+            Value::Number(number) => number.as_f64() != Some(0.0),
+            Value::String(text) => !text.is_empty(),
+            Value::Array(list) => !list.is_empty(),
+            Value::Object(map) => !map.is_empty(),
+        });
+    }
+    Ok(definition)
+}
+
+/// An object with its fields in Consul's spelling.
+fn read(given: &Value, known: &[Field], path: &str) -> Result<Value, String> {
+    let Value::Object(given) = given else {
+        return Err(unfit(given, path));
+    };
+    let mut fields = Map::new();
+    for (name, value) in given {
+        let field = known.iter().find(|(known, _)| is_spelling(name, known));
+        match field {
+            Some((name, holds)) => {
+                let value = holds.read(value, &format!("{path}.{name}"))?;
+                fields.insert((*name).to_owned(), value);
+            }
+            None => {
+                fields.insert(name.clone(), value.clone());
+            }
+        }
+    }
+    Ok(Value::Object(fields))
+}
+
+fn unfit(value: &Value, path: &str) -> String {
+    format!("{path} cannot be {value}")
+}
+
+/// Whether a name is Consul's, in any case and with or without underscores.
+pub(crate) fn is_spelling(name: &str, known: &str) -> bool {
+    let letters = name.bytes().filter(|byte| *byte != b'_');
+    letters
+        .map(|byte| byte.to_ascii_lowercase())
+        .eq(known.bytes().map(|byte| byte.to_ascii_lowercase()))
+}
+
+fn are_texts(value: &Value) -> bool {
+    let list = value.as_array();
+    list.is_some_and(|list| list.iter().all(|item| item.is_string() || item.is_null()))
+}
+
+impl Holds {
+    fn read(self, value: &Value, path: &str) -> Result<Value, String> {
+        let fits = match (self, value) {
+            // As good as not there.
+            (_, Value::Null) => true,
+            (Self::Object(known), _) => return read(value, known, path),
+            (Self::Objects(known), Value::Array(list)) => {
+                let objects = list.iter().map(|object| match object {
+                    Value::Null => Ok(Value::Null),
+                    object => read(object, known, path),
+                });
+                return objects.collect::<Result<Vec<_>, _>>().map(Value::Array);
+            }
+            (Self::Span, _) => {
+                return Ok(match nanos(value, path)? {
+                    0 => Value::from(""),
+                    span => print_duration(span).into(),
+                });
+            }
+            (Self::Nanos, _) => return nanos(value, path).map(Value::from),
+            (Self::Flag, _) => value.is_boolean(),
+            (Self::Number, _) => value.is_i64() || value.is_u64(),
+            (Self::Text, _) => value.is_string(),
+            (Self::Texts, _) => are_texts(value),
+            (Self::Headers, Value::Object(map)) => {
+                map.values().all(|list| list.is_null() || are_texts(list))
+            }
+            (Self::Map, _) => value.is_object(),
+            (Self::Headers | Self::Objects(_), _) => false,
+        };
+        match fits {
+            true => Ok(value.clone()),
+            false => Err(unfit(value, path)),
+        }
+    }
+}
+
+/// A duration: a text such as `10s`, or nanoseconds.
+fn nanos(value: &Value, path: &str) -> Result<i64, String> {
+    match value {
+        Value::String(text) if text.is_empty() => Ok(0),
+        Value::String(text) => {
+            parse_duration(text).ok_or_else(|| format!("{path}: {}", duration_error(text)))
+        }
+        _ => {
+            let given = value.as_i64();
+            let given = given.or_else(|| value.as_f64().map(|nanos| nanos as i64));
+            given.ok_or_else(|| unfit(value, path))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Found beside Consul 1.8.7: a check's definition came back as it had been written. Who asked for
+    /// its `HTTP` and `Interval` found none where somebody had written `http` and `interval`, as
+    /// Consul's own documentation does.
+    #[test]
+    fn fields_have_consuls_names_and_form_whoever_wrote_them() {
+        let given = json!({"http": "http://x", "interval": "90s", "Timeout": 1_500_000_000,
+            "tls_skip_verify": true, "Header": {"a": ["b"]}, "TTL": "1s", "New": {"b": 1}});
+        let kept = json!({"HTTP": "http://x", "Interval": "1m30s", "Timeout": "1.5s",
+            "TLSSkipVerify": true, "Header": {"a": ["b"]}, "TTL": 1_000_000_000, "New": {"b": 1}});
+        assert_eq!(definition(&given), Ok(kept));
+        let silent = json!({"HTTP": "", "Header": null, "TLSSkipVerify": false, "Interval": "0s",
+            "Timeout": "", "OutputMaxSize": 0, "ScriptArgs": []});
+        assert_eq!(definition(&silent), Ok(json!({})));
+        let given = json!({"upstreams": [{"destination_name": "db", "local_bind_port": 5}],
+            "Config": {"own_name": 1}});
+        let kept = json!({"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5}],
+            "Config": {"own_name": 1}});
+        assert_eq!(proxy(&given), Ok(kept));
+        assert_eq!(
+            connect(&json!({"native": true})),
+            Ok(json!({"Native": true}))
+        );
+    }
+
+    /// Found by reading: Go writes `null` for a list that was never made, and takes it anywhere. Here a header
+    /// without values, as its client sends it, had the whole check refused.
+    #[test]
+    fn null_fits_everywhere() {
+        let given = json!({"Header": {"a": null, "b": [null]}, "ScriptArgs": ["x", null]});
+        assert_eq!(definition(&given), Ok(given));
+        let given = json!({"Upstreams": [null], "Expose": {"Paths": [null, {"Path": "/"}]}});
+        assert_eq!(proxy(&given), Ok(given));
+    }
+
+    /// Found beside Consul 1.8.7: `"Definition": "x"` was kept, and from then on no client in Go could
+    /// read any list that the check was in.
+    #[test]
+    fn what_gos_client_could_not_read_is_refused() {
+        for (given, why) in [
+            (json!("x"), "Definition cannot be \"x\""),
+            (json!({"TCP": 5}), "Definition.TCP cannot be 5"),
+            (
+                json!({"header": {"a": "b"}}),
+                "Definition.Header cannot be {\"a\":\"b\"}",
+            ),
+            (
+                json!({"Interval": "soon"}),
+                "Definition.Interval: time: invalid duration \"soon\"",
+            ),
+        ] {
+            assert_eq!(definition(&given), Err(why.to_owned()));
+        }
+        for given in [
+            json!([]),
+            json!({"Config": "x"}),
+            json!({"Upstreams": {}}),
+            json!({"Upstreams": [{"LocalBindPort": "5"}]}),
+            json!({"Expose": {"Checks": 1}}),
+        ] {
+            assert!(proxy(&given).is_err(), "{given}");
+        }
+        assert!(connect(&json!({"Native": "x"})).is_err());
+    }
+}

@@ -1,0 +1,9 @@
+//! Services, checks, events and tokens that are local to an agent.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+pub mod configured;
+pub mod events;
+pub mod local;
+pub mod request;
+pub mod tokens;

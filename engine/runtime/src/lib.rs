@@ -1,0 +1,18 @@
+//! Executor services: reactor, streams, clocks, worker threads and the log monitor.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+pub mod accept;
+pub mod affinity;
+pub mod cancellation;
+pub mod clock;
+pub mod dial;
+pub mod fd_limit;
+pub mod log_throttle;
+pub mod monitor;
+pub mod notify;
+pub mod reactor;
+pub mod startup_watchdog;
+pub mod stream;
+pub mod worker_thread;
+pub mod write_buffer;

@@ -1,0 +1,7 @@
+//! Drives an executor's sans-io core: the event loop, its mailbox, devices and cached status.
+
+pub(crate) mod devices;
+pub(crate) mod event_loop;
+mod mailbox;
+mod raft_metrics;
+pub(crate) mod status;

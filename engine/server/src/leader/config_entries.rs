@@ -1,0 +1,76 @@
+//! When does a cluster get the config entries that its servers' configuration names?
+//!
+//! As soon as one of those servers leads, and after a reload that changes them: of these entries the ones
+//! that are missing. What somebody has changed since stays as it is. Two leaders that overlap do no harm,
+//! since only an entry that is not there is written.
+
+use std::{cell::RefCell, rc::Rc, time::Duration};
+
+use curia_fsm::{
+    config::{ConfigRequest, ConfigVerb},
+    records::RecordOp,
+};
+use curia_gateway::{Gateway, auth::ask};
+use curia_query::{ConfigQuery, RecordQuery};
+use curia_state::records::ConfigEntry;
+use glommio::timer::sleep;
+use serde_json::Value;
+use wire::{Failure, FailureKind, ReadMode};
+
+/// Between two looks while this server does not lead or some are missing.
+const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
+
+/// Between two looks when all is done.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Writes those of `wanted` that are missing when `leads` begins to say that this server is the leader, and
+/// when others are wanted; for ever.
+pub(crate) async fn keep<G: Gateway>(
+    gateway: G,
+    wanted: Rc<RefCell<Vec<ConfigEntry>>>,
+    leads: impl Fn() -> bool,
+) {
+    // Those that have been there since this server leads.
+    let mut made = Vec::new();
+    loop {
+        let entries = wanted.borrow().clone();
+        if !leads() {
+            made.clear();
+        } else if made != entries && write_missing(&gateway, &entries).await.is_ok() {
+            made.clone_from(&entries);
+        }
+        sleep(if made == entries { LOOK } else { LOOK_AT_FIRST }).await;
+    }
+}
+
+async fn write_missing<G: Gateway>(gateway: &G, entries: &[ConfigEntry]) -> Result<(), Failure> {
+    for entry in entries {
+        let (kind, name) = (entry.kind.clone(), entry.name.clone());
+        let question = RecordQuery::Config(ConfigQuery::Get { kind, name });
+        let held: Value = ask(gateway, ReadMode::Default, &question).await?;
+        if !held.is_null() {
+            continue;
+        }
+        let op = RecordOp::ConfigEntry(ConfigRequest {
+            // Only if there is none.
+            op: ConfigVerb::UpsertCas,
+            entry: entry.clone(),
+        });
+        let (kind, name) = (&entry.kind, &entry.name);
+        match gateway.record(op.encode()).await {
+            Ok(_) => log::info!(target: "agent.server", "made config entry: {kind}/{name}"),
+            // It would be again.
+            Err(failure) if is_final(failure.kind) => log::warn!(
+                target: "agent.server",
+                "config_entries.bootstrap: {kind}/{name} is refused: {}", failure.message
+            ),
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(())
+}
+
+fn is_final(kind: FailureKind) -> bool {
+    use FailureKind::{Invalid, Refused, SpansShards, TooLarge};
+    matches!(kind, Invalid | Refused | SpansShards | TooLarge)
+}

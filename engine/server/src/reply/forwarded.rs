@@ -1,0 +1,373 @@
+//! How does an answer cross to another executor or server, and become one again?
+//!
+//! In pieces: what is long is never whole in a frame. Whoever asked learns whether the question
+//! was settled, or whether nobody acted on it and it may be asked again.
+
+use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
+
+use bytes::Bytes;
+use curia_gateway::{
+    Answer, AnswerBody, RowStream, Written, flow_control::ReplyStream, json_stream::JsonStream,
+};
+use curia_shard::{ReadAnswer, ReadBody};
+use glommio::timer::sleep;
+use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, TxnResult};
+
+use super::rows::Rows;
+
+/// Between two looks at whether anybody wants an answer that is made elsewhere.
+const WANTED_LOOK: Duration = Duration::from_millis(100);
+
+/// Where the pieces of an answer go.
+pub trait ReplySink {
+    /// Whether anybody may still take one.
+    fn is_wanted(&self) -> bool;
+
+    /// Takes a piece, waiting until there is room. False when nobody wants more.
+    fn reply(&self, reply: WireReply) -> impl Future<Output = bool>;
+}
+
+/// What came of one attempt.
+pub(crate) enum Attempt<T> {
+    /// It is settled.
+    Settled(Result<T, Failure>),
+    /// Nobody acted on it: it may be tried again.
+    Again,
+}
+
+/// What a command came to.
+pub(crate) enum WriteResult {
+    Written(Written),
+    Txn(Index, TxnResult),
+    Document(Index, Bytes),
+}
+
+impl WriteResult {
+    pub(crate) fn reply(self) -> WireReply {
+        match self {
+            Self::Written(Written { ok, index }) => plain(index, ReplyBody::Written { ok, index }),
+            Self::Txn(index, result) => plain(index, ReplyBody::Txn(result)),
+            Self::Document(index, json) => plain(index, ReplyBody::Document(json)),
+        }
+    }
+}
+
+pub(crate) fn settle<T>(failure: Failure) -> Attempt<T> {
+    match failure.kind {
+        // Nothing happened there: look for the leader again.
+        FailureKind::NotLeader | FailureKind::NotMember => Attempt::Again,
+        FailureKind::ShuttingDown => Attempt::Again,
+        _ => Attempt::Settled(Err(failure)),
+    }
+}
+
+/// Whether this very server ended a blocking query because it stops. Others are asked again.
+pub(crate) fn ends_wait(failure: &Failure, waits_here: bool) -> bool {
+    waits_here && failure.kind == FailureKind::ShuttingDown
+}
+
+pub(crate) fn garbled() -> Failure {
+    Failure::new(
+        FailureKind::Internal,
+        "the leader answered another question than was asked",
+    )
+}
+
+/// What this server's own replica answered.
+pub(crate) fn local_answer(read: ReadAnswer) -> Answer<Rows> {
+    let body = match read.body {
+        ReadBody::Row(row) => AnswerBody::Rows(Rows::Few(row.into_iter().collect())),
+        ReadBody::List(list) => AnswerBody::Rows(Rows::List(list)),
+        ReadBody::Keys(keys) => AnswerBody::Keys(keys.into()),
+        ReadBody::Status(status) => AnswerBody::Status(status),
+        ReadBody::Txn(outcome) => AnswerBody::Txn(outcome.to_wire()),
+        ReadBody::Document(document) => AnswerBody::Document(document.into()),
+        ReadBody::Changes(changes) => AnswerBody::Changes(changes.to_wire()),
+    };
+    Answer {
+        index: read.index,
+        known_leader: read.known_leader,
+        last_contact_ms: read.last_contact_ms,
+        body,
+    }
+}
+
+async fn remote_answer(first: WireReply, mut pieces: ReplyStream) -> Attempt<Answer<Rows>> {
+    let (index, known_leader, last_contact_ms) =
+        (first.index, first.known_leader, first.last_contact_ms);
+    let body = match first.body {
+        ReplyBody::Rows(rows) => {
+            let rest = first.more.then_some(pieces);
+            AnswerBody::Rows(Rows::Remote {
+                first: Some(rows),
+                rest,
+            })
+        }
+        ReplyBody::Keys(mut keys) => {
+            let mut more = first.more;
+            while more {
+                match pieces.next().await {
+                    Some(WireReply {
+                        body: ReplyBody::Keys(next),
+                        more: further,
+                        ..
+                    }) => {
+                        keys.extend(next);
+                        more = further;
+                    }
+                    _ => return Attempt::Again,
+                }
+            }
+            AnswerBody::Keys(keys.into())
+        }
+        ReplyBody::Status(status) => AnswerBody::Status(*status),
+        ReplyBody::Txn(result) => AnswerBody::Txn(result),
+        ReplyBody::Document(json) => AnswerBody::Document(match first.more {
+            true => JsonStream::remote(json, pieces),
+            false => json.into(),
+        }),
+        ReplyBody::Changes(changes) => AnswerBody::Changes(changes),
+        ReplyBody::Written { .. } | ReplyBody::Failed(_) => {
+            return Attempt::Settled(Err(garbled()));
+        }
+    };
+    Attempt::Settled(Ok(Answer {
+        index,
+        known_leader,
+        last_contact_ms,
+        body,
+    }))
+}
+
+/// The outcome of a write that was sent elsewhere.
+pub(crate) async fn written(mut pieces: ReplyStream) -> Attempt<WriteResult> {
+    let reply = pieces.next().await;
+    let index = reply.as_ref().map(|reply| reply.index).unwrap_or_default();
+    match reply.map(|reply| reply.body) {
+        Some(ReplyBody::Written { ok, index }) => {
+            Attempt::Settled(Ok(WriteResult::Written(Written { ok, index })))
+        }
+        Some(ReplyBody::Txn(result)) => Attempt::Settled(Ok(WriteResult::Txn(index, result))),
+        Some(ReplyBody::Document(json)) => Attempt::Settled(Ok(WriteResult::Document(index, json))),
+        Some(ReplyBody::Failed(failure)) => settle(failure),
+        Some(_) => Attempt::Settled(Err(garbled())),
+        None => Attempt::Settled(Err(Failure::new(
+            FailureKind::OutcomeUnknown,
+            "leadership lost while committing log",
+        ))),
+    }
+}
+
+/// The answer to a read that was sent elsewhere.
+pub(crate) async fn rows_read(mut pieces: ReplyStream, waits_here: bool) -> Attempt<Answer<Rows>> {
+    match pieces.next().await {
+        None => Attempt::Again,
+        Some(first) => match first.body {
+            ReplyBody::Failed(failure) if ends_wait(&failure, waits_here) => {
+                Attempt::Settled(Err(failure))
+            }
+            ReplyBody::Failed(failure) => settle(failure),
+            _ => remote_answer(first, pieces).await,
+        },
+    }
+}
+
+/// Does something for an answer for as long as somebody wants that: a list of which a filter leaves nothing
+/// has no piece to be refused. It is asked between two slices. `None` when nobody does.
+pub(crate) async fn while_wanted<T>(
+    sink: &impl ReplySink,
+    doing: impl Future<Output = T>,
+) -> Option<T> {
+    let mut doing = pin!(doing);
+    let mut gone = pin!(async {
+        while sink.is_wanted() {
+            sleep(WANTED_LOOK).await;
+        }
+    });
+    poll_fn(|cx| {
+        if !sink.is_wanted() {
+            return Poll::Ready(None);
+        }
+        match doing.as_mut().poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Some(done)),
+            Poll::Pending => gone.as_mut().poll(cx).map(|()| None),
+        }
+    })
+    .await
+}
+
+/// Sends an answer in pieces, for as long as somebody wants them.
+pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
+    let reply = |more, body| WireReply {
+        index: answer.index,
+        known_leader: answer.known_leader,
+        last_contact_ms: answer.last_contact_ms,
+        more,
+        filtered: false,
+        body,
+    };
+    match answer.body {
+        AnswerBody::Status(status) => {
+            sink.reply(reply(false, ReplyBody::Status(status.into())))
+                .await;
+        }
+        AnswerBody::Txn(result) => {
+            sink.reply(reply(false, ReplyBody::Txn(result))).await;
+        }
+        AnswerBody::Document(mut text) => loop {
+            let Some(piece) = while_wanted(sink, text.piece()).await else {
+                return;
+            };
+            let (body, more) = match piece {
+                Ok((piece, more)) => (ReplyBody::Document(piece), more),
+                Err(failure) => (ReplyBody::Failed(failure), false),
+            };
+            if !sink.reply(reply(more, body)).await || !more {
+                return;
+            }
+        },
+        AnswerBody::Changes(changes) => {
+            sink.reply(reply(false, ReplyBody::Changes(changes))).await;
+        }
+        AnswerBody::Keys(mut names) => {
+            let mut piece = names.next().await.unwrap_or_default();
+            loop {
+                let next = names.next().await;
+                let body = ReplyBody::Keys(piece);
+                let wanted = sink.reply(reply(next.is_some(), body)).await;
+                match next {
+                    Some(next) if wanted => piece = next,
+                    _ => return,
+                }
+            }
+        }
+        AnswerBody::Rows(mut rows) => {
+            while let Some(batch) = rows.next_batch().await {
+                let wanted = match batch {
+                    Ok(batch) => {
+                        sink.reply(reply(true, ReplyBody::Rows(batch.into_wire())))
+                            .await
+                    }
+                    Err(failure) => {
+                        sink.reply(reply(false, ReplyBody::Failed(failure))).await;
+                        false
+                    }
+                };
+                if !wanted {
+                    return;
+                }
+            }
+            sink.reply(reply(false, ReplyBody::Rows(Vec::new()))).await;
+        }
+    }
+}
+
+/// A reply that is no read.
+pub fn plain(index: Index, body: ReplyBody) -> WireReply {
+    WireReply {
+        index,
+        known_leader: true,
+        last_contact_ms: 0,
+        more: false,
+        filtered: false,
+        body,
+    }
+}
+
+/// The refusal of a request over the bounds of admission.
+pub fn over_bounds(what: &str) -> Failure {
+    let mut failure = Failure::new(
+        FailureKind::Busy,
+        format!("too many {what} on this server; try again later, or at another one"),
+    );
+    failure.retry_after_ms = 100;
+    failure
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, rc::Rc};
+
+    use curia_gateway::flow_control::{Window, Windows};
+    use curia_query::{ConfigQuery, RecordQuery};
+    use curia_state::{
+        Store,
+        records::{ConfigEntry, JsonText, RecordRow},
+        schema::ConfigEntries,
+    };
+    use glommio::{LocalExecutorBuilder, Placement};
+
+    use super::*;
+
+    const ENTRIES: usize = 64;
+    const ENTRY_BYTES: usize = 40_000;
+
+    /// A list of more than one reply.
+    fn list() -> JsonStream {
+        let mut store = Store::new();
+        let mut txn = store.begin();
+        for number in 0..ENTRIES {
+            let body = format!("{{\"A\":{number},\"B\":\"{}\"}}", "x".repeat(ENTRY_BYTES));
+            let entry = ConfigEntry {
+                kind: "service-defaults".into(),
+                name: format!("{number:04}"),
+                body: JsonText::parse(&body).unwrap(),
+                ..ConfigEntry::default()
+            };
+            txn.put::<ConfigEntries>(RecordRow::new(entry).unwrap())
+                .unwrap();
+        }
+        txn.commit();
+        let kind = "service-defaults".to_owned();
+        let question = RecordQuery::Config(ConfigQuery::List { kind });
+        question.begin(store.tables()).unwrap().into()
+    }
+
+    /// Whoever asked, as far as they are still there.
+    struct Asker(Window<u8>);
+
+    impl ReplySink for Asker {
+        fn is_wanted(&self) -> bool {
+            self.0.is_wanted()
+        }
+
+        async fn reply(&self, _: wire::Reply) -> bool {
+            self.0.take().await
+        }
+    }
+
+    /// Found by reading: a list of which a filter left nothing was made to its end although its client had
+    /// gone, for there was no piece that nobody took.
+    #[test]
+    fn a_list_is_made_no_further_when_nobody_wants_it() {
+        let run = || async {
+            for stays in [true, false] {
+                let windows = Rc::new(Windows::new());
+                let responder = Asker(windows.open(7).unwrap());
+                let looks = Rc::new(Cell::new(0));
+                let counted = Rc::clone(&looks);
+                let nothing = move |_: Bytes| -> Result<Bytes, Failure> {
+                    counted.set(counted.get() + 1);
+                    if !stays {
+                        windows.credit(7, 0);
+                    }
+                    Ok("[]".into())
+                };
+                let text = list().through(nothing).unwrap();
+                let answer = Answer {
+                    index: wire::Index(1),
+                    known_leader: true,
+                    last_contact_ms: 0,
+                    body: AnswerBody::Document(text),
+                };
+                relay_answer(answer, &responder).await;
+                assert_eq!(looks.get() > 1, stays, "{} looks", looks.get());
+            }
+        };
+        LocalExecutorBuilder::new(Placement::Unbound)
+            .spawn(run)
+            .unwrap()
+            .join()
+            .unwrap();
+    }
+}

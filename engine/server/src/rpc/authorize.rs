@@ -1,0 +1,337 @@
+//! How is a native client answered where ACLs are on?
+//!
+//! By the judge that both doors have ([`auth`]), where the request comes in. From there on it goes the
+//! way of all requests, without its token:
+//!
+//! ```text
+//!  token ──► who? ──► may it? ──► router ──► leader, log, state ──► what of it is shown? ──► client
+//!                                                                   (after a wait: by the rights of now)
+//! ```
+//!
+//! What one key decides, a write or a read at once, needs no second look. If its token is known here,
+//! it is judged in passing ([`at_once`]) and costs no task of its own.
+
+use std::{cell::Cell, rc::Rc};
+
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_fsm::records::RecordOp;
+use curia_gateway::{
+    Answer, AnswerBody, Gateway, auth,
+    auth::{AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Sees, Shown},
+    key_stream::KeyStream,
+};
+use curia_query::{RecordQuery, txn};
+use curia_shard::Request;
+use wire::{
+    Command, Failure, FailureKind, Index, Query, QueryBody, Reply as WireReply, ReplyBody, ShardId,
+    TxnError, TxnResult, Wait,
+};
+
+use crate::{
+    reply::{
+        forwarded::{ReplySink, plain, relay_answer, while_wanted},
+        rows::Rows,
+    },
+    routing::router::Router,
+};
+
+/// Judges a request that one key decides, by a token that is known here; `None` for others.
+pub fn at_once(
+    acl_resolver: &AclResolver,
+    router: &Router,
+    secret: &str,
+    request: &Request,
+) -> Option<Result<(), Failure>> {
+    let known = || acl_resolver.known(router.acl_index(), secret);
+    match request {
+        Request::Write(command) => match Command::decode(command) {
+            Ok(Command::Kv(kv)) => {
+                Some(known()?.and_then(|principal| auth::must_change(&principal, kv.verb, kv.key)))
+            }
+            _ => None,
+        },
+        Request::Read(query) => match &query.body {
+            QueryBody::KvGet { key } if !query.waits() => Some(
+                known()?
+                    .and_then(|principal| auth::must_read(acl_resolver, &principal, key, false)),
+            ),
+            // As `/v1/status/leader`, which needs no token, and so not a right one.
+            QueryBody::Status => Some(Ok(())),
+            _ => None,
+        },
+    }
+}
+
+/// A request's way through the judge.
+pub struct NativeAuthorizer {
+    acl_resolver: Rc<AclResolver>,
+    router: Router,
+    secret: String,
+}
+
+impl NativeAuthorizer {
+    /// For whoever bears this token.
+    pub fn new(acl_resolver: &Rc<AclResolver>, router: &Router, secret: String) -> Self {
+        Self {
+            acl_resolver: Rc::clone(acl_resolver),
+            router: router.clone(),
+            secret,
+        }
+    }
+
+    /// Answers a request to its end.
+    pub async fn answer(&self, shard: ShardId, request: Request, sink: &impl ReplySink) {
+        let answered = match request {
+            Request::Write(command) => self.write(shard, command).await,
+            Request::Read(query) => self.read(shard, query, sink).await,
+        };
+        let reply = match answered {
+            Ok(Some(reply)) => reply,
+            Ok(None) => return,
+            Err(why) => plain(Index(0), ReplyBody::Failed(why)),
+        };
+        sink.reply(reply).await;
+    }
+
+    /// Who asks, by the rights of this moment.
+    async fn principal(&self) -> Result<Principal, Failure> {
+        self.acl_resolver
+            .bearer_of(&self.router, &self.secret)
+            .await
+    }
+
+    async fn write(&self, shard: ShardId, command: Bytes) -> Result<Option<WireReply>, Failure> {
+        let principal = self.principal().await?;
+        match Command::decode(&command).map_err(invalid)? {
+            Command::Kv(kv) => auth::must_change(&principal, kv.verb, kv.key)?,
+            Command::Txn(ops) => {
+                if let Some(failed) = failed_keys(auth::wrong_keys(&principal, &ops)) {
+                    return Ok(Some(failed));
+                }
+            }
+            Command::Record(record) => match RecordOp::decode(&record).map_err(invalid)? {
+                RecordOp::Txn(txn) => {
+                    let wrong = auth::wrong_ops(&self.router, &principal, &txn.ops).await?;
+                    if let Some(failed) = failed_ops(&wrong) {
+                        return Ok(Some(failed));
+                    }
+                }
+                op => auth::check_command(&self.router, &principal, &op).await?,
+            },
+            // Nobody has said who else may.
+            Command::DigestCheck { .. } | Command::Ignorable => {
+                principal.must(Resource::Operator, b"", Access::Write)?;
+            }
+        }
+        let mut reply = self.router.carry_out(shard, command).await?.reply();
+        let hidden = match &mut reply.body {
+            ReplyBody::Txn(result) => auth::see_rows(&principal, result),
+            ReplyBody::Document(json) => {
+                let seen = AclFilter::Results.apply_acls(&principal, std::mem::take(json))?;
+                *json = seen.json;
+                seen.filtered
+            }
+            _ => false,
+        };
+        reply.filtered = hidden && principal.is_told_of_filters();
+        Ok(Some(reply))
+    }
+
+    async fn read(
+        &self,
+        shard: ShardId,
+        query: Query,
+        sink: &impl ReplySink,
+    ) -> Result<Option<WireReply>, Failure> {
+        let mut principal = self.principal().await?;
+        if let Some(failed) = self.wrong_operations(&principal, &query.body).await? {
+            return Ok(Some(failed));
+        }
+        let now_ns = auth::unix_time_ns();
+        let judge = |principal: &Principal| {
+            AuthorizedRead::judge(&self.acl_resolver, principal, &query.body, now_ns)
+        };
+        let mut asked = judge(&principal)?;
+        let ask = |wait, body| {
+            let query = Query {
+                wait,
+                body,
+                ..query
+            };
+            self.router.hold_read(shard, query)
+        };
+        let mut answer = ask(query.wait, asked.body.clone()).await?;
+        if query.waits() {
+            // Rights may have changed while it waited.
+            principal = self.principal().await?;
+            let now = judge(&principal)?;
+            if now.body != asked.body {
+                answer = ask(Wait::default(), now.body.clone()).await?;
+            }
+            asked = now;
+        }
+        let read = |body| ask(Wait::default(), body);
+        self.show(&principal, asked.shown, answer, read, sink)
+            .await?;
+        Ok(None)
+    }
+
+    /// The answer to a transaction that only reads, if its sender may not do all of it.
+    async fn wrong_operations(
+        &self,
+        principal: &Principal,
+        body: &QueryBody,
+    ) -> Result<Option<WireReply>, Failure> {
+        match body {
+            QueryBody::Txn(command) => match Command::decode(command).map_err(invalid)? {
+                Command::Txn(ops) => Ok(failed_keys(auth::wrong_keys(principal, &ops))),
+                _ => Ok(None),
+            },
+            QueryBody::Record(question) => match RecordQuery::decode(question).map_err(invalid)? {
+                RecordQuery::Txn(txn) => {
+                    let wrong = auth::wrong_ops(&self.router, principal, &txn.ops).await?;
+                    Ok(failed_ops(&wrong))
+                }
+                _ => Ok(None),
+            },
+            _ => Ok(None),
+        }
+    }
+
+    /// Sends what may be seen of an answer; `read` reads more as that was read.
+    async fn show<F>(
+        &self,
+        principal: &Principal,
+        shown: Shown,
+        answer: Answer<Rows>,
+        read: impl Fn(QueryBody) -> F,
+        sink: &impl ReplySink,
+    ) -> Result<(), Failure>
+    where
+        F: Future<Output = Result<Answer<Rows>, Failure>>,
+    {
+        let keys = match shown {
+            Shown::Keys(0) | Shown::Names(0, _) => Some(u64::MAX),
+            Shown::Keys(limit) | Shown::Names(limit, _) => Some(limit),
+            _ => None,
+        };
+        let mut hidden = false;
+        let body = match answer.body {
+            AnswerBody::Document(text) => {
+                let (acl_resolver, router) = (&self.acl_resolver, &self.router);
+                let seen = Box::pin(shown.document(acl_resolver, router, principal, text));
+                let Some(seen) = while_wanted(sink, seen).await else {
+                    return Ok(());
+                };
+                let (text, filtered) = seen?;
+                hidden = filtered;
+                AnswerBody::Document(text)
+            }
+            AnswerBody::Keys(names) => match shown {
+                Shown::Whole => AnswerBody::Keys(names),
+                Shown::Names(_, folders) => {
+                    let limit = keys.unwrap_or(u64::MAX);
+                    let seen = see_names(principal, &folders, names, limit, read);
+                    let (names, filtered) = Box::pin(seen).await?;
+                    hidden = filtered;
+                    AnswerBody::Keys(names.into())
+                }
+                _ => {
+                    let why = "internal error: names for something else";
+                    return Err(Failure::new(FailureKind::Internal, why));
+                }
+            },
+            AnswerBody::Txn(mut result) => {
+                hidden = auth::see_rows(principal, &mut result);
+                AnswerBody::Txn(result)
+            }
+            AnswerBody::Changes(mut changes) => {
+                changes
+                    .changes
+                    .retain(|change| auth::may_hear(principal, change));
+                AnswerBody::Changes(changes)
+            }
+            body @ (AnswerBody::Rows(_) | AnswerBody::Status(_)) => body,
+        };
+        let sink = Seen {
+            sink,
+            principal,
+            left: keys.map(Cell::new),
+            hidden: Cell::new(hidden),
+        };
+        relay_answer(Answer { body, ..answer }, &sink).await;
+        Ok(())
+    }
+}
+
+/// The names that may be seen, at most so many, and whether anything before the last was left out.
+async fn see_names<F>(
+    principal: &Principal,
+    folders: &Folders,
+    mut names: KeyStream,
+    limit: u64,
+    read: impl Fn(QueryBody) -> F,
+) -> Result<(Vec<Bytes>, bool), Failure>
+where
+    F: Future<Output = Result<Answer<Rows>, Failure>>,
+{
+    let (mut seen, mut hidden) = (Vec::new(), false);
+    while let Some(some) = names.next().await {
+        for name in some {
+            if seen.len() as u64 == limit {
+                return Ok((seen, hidden));
+            }
+            let sees = folders.sees(principal, &name, &read).await?;
+            hidden |= sees != Sees::All;
+            if sees != Sees::Nothing {
+                seen.push(name);
+            }
+        }
+    }
+    Ok((seen, hidden))
+}
+
+/// Lets through what may be seen of rows, and says if there were others.
+struct Seen<'s, S> {
+    sink: &'s S,
+    principal: &'s Principal,
+    /// How many rows are still wanted, where some may be hidden.
+    left: Option<Cell<u64>>,
+    hidden: Cell<bool>,
+}
+
+impl<S: ReplySink> ReplySink for Seen<'_, S> {
+    fn is_wanted(&self) -> bool {
+        self.sink.is_wanted()
+    }
+
+    async fn reply(&self, mut reply: WireReply) -> bool {
+        if let (Some(left), ReplyBody::Rows(rows)) = (&self.left, &mut reply.body) {
+            let all = rows.len();
+            rows.retain(|row| self.principal.may(Resource::Key, &row.key, Access::Read));
+            self.hidden.set(self.hidden.get() || rows.len() < all);
+            rows.truncate(usize::try_from(left.get()).unwrap_or(usize::MAX));
+            left.set(left.get() - rows.len() as u64);
+            reply.more &= left.get() > 0;
+        }
+        let more = reply.more;
+        reply.filtered = self.hidden.get() && self.principal.is_told_of_filters();
+        self.sink.reply(reply).await && more
+    }
+}
+
+/// A transaction on keys of which nothing was done, if anything was wrong.
+fn failed_keys(errors: Vec<TxnError>) -> Option<WireReply> {
+    let rows = Vec::new();
+    (!errors.is_empty()).then(|| plain(Index(0), ReplyBody::Txn(TxnResult { rows, errors })))
+}
+
+/// The same of one on records too.
+fn failed_ops(errors: &[TxnError]) -> Option<WireReply> {
+    (!errors.is_empty()).then(|| plain(Index(0), ReplyBody::Document(txn::failed(errors).into())))
+}
+
+fn invalid(error: wire::WireError) -> Failure {
+    Failure::new(FailureKind::Invalid, error.to_string())
+}

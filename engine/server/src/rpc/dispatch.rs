@@ -1,0 +1,286 @@
+//! How is a request taken that came in on the server port?
+//!
+//! From a client or, forwarded, from another server. It is admitted, read once, and answered under its
+//! own name whenever its answer is there. Where ACLs are on, a client's is judged here
+//! ([`native_authorizer`](super::authorize)): whoever forwards one has judged it already, so what comes from another
+//! server is not, and which of the two a connection is follows from its Hello for good.
+
+use std::rc::Rc;
+
+use curia_fsm::{records, records::RecordOp};
+use curia_gateway::{
+    auth::AclResolver,
+    flow_control::{Window, Windows, may_be_long},
+};
+use curia_http::HttpService;
+use curia_query::RecordQuery;
+use curia_runtime::{
+    cancellation::{Cancels, Entered},
+    write_buffer::Outbox,
+};
+use curia_shard::Request;
+use wire::{
+    Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query, QueryBody,
+    ReplyBody, RequestId, Token,
+};
+
+use super::authorize::{NativeAuthorizer, at_once};
+use crate::{
+    driver::event_loop::{EventLoop, Responder},
+    reply::{
+        admission::{Admission, Permit},
+        forwarded::{over_bounds, plain},
+        native::{NativeResponder, OutboxSink},
+    },
+    routing::router::Router,
+};
+
+/// Who sends a connection's requests.
+pub enum Sender {
+    /// A client, with the token for those that bring none.
+    Client(Token),
+    /// Another server; how far long answers to it may be ahead.
+    Peer(Windows<RequestId>),
+}
+
+/// Where a connection's requests are answered.
+pub struct Dispatcher {
+    /// The way back.
+    pub outbox: Rc<Outbox>,
+    /// Its blocking queries.
+    pub waiting: Cancels<RequestId>,
+    /// Who asks.
+    pub sender: Sender,
+}
+
+impl Dispatcher {
+    /// The asker took pieces of an answer, or with 0 wants no more of it.
+    pub fn credit(&self, id: RequestId, pieces: usize) {
+        if let Sender::Peer(windows) = &self.sender {
+            windows.credit(id, pieces);
+        }
+        if pieces == 0 {
+            self.waiting.cancel(&id);
+        }
+    }
+
+    /// The window of a forwarded request, if its answer may be long.
+    fn window(&self, request: &Request, frame: &Frame) -> Option<Window<RequestId>> {
+        match (request, &self.sender) {
+            (Request::Read(query), Sender::Peer(windows))
+                if may_be_long(query) && frame.flags & FLAG_NO_FORWARD != 0 =>
+            {
+                windows.open(frame.request)
+            }
+            _ => None,
+        }
+    }
+
+    /// Answers a request with why it is not carried out.
+    pub fn refuse(&self, frame: &Frame, why: Failure) {
+        refuse(&self.outbox, frame, why);
+        self.outbox.flush();
+    }
+
+    /// A place for a blocking query; none for another request.
+    fn enter(
+        &self,
+        request: &Request,
+        id: RequestId,
+    ) -> Result<Option<Entered<RequestId>>, Failure> {
+        match request {
+            Request::Read(query) if query.waits() => match self.waiting.enter(id) {
+                Some(entered) => Ok(Some(entered)),
+                None => Err(Failure::new(
+                    FailureKind::Invalid,
+                    format!("request {id} still waits; another needs an id of its own"),
+                )),
+            },
+            _ => Ok(None),
+        }
+    }
+
+    /// Takes a request.
+    ///
+    /// # Errors
+    /// Why the connection has to end.
+    pub fn take(&self, serving: &Serving, frame: &Frame) -> Result<(), String> {
+        if let Sender::Peer(windows) = &self.sender
+            && windows.is_open(frame.request)
+        {
+            return Err(format!("request {} is under way already", frame.request));
+        }
+        if let Err(why) = self.admit(serving, frame) {
+            self.refuse(frame, why);
+        }
+        Ok(())
+    }
+
+    fn parse(&self, serving: &Serving, frame: &Frame) -> Result<Request, Failure> {
+        match frame.kind {
+            FrameKind::Propose => {
+                // Verified once, here; what follows trusts the bytes.
+                match self.sender {
+                    Sender::Client(_) => {
+                        let (command, op) = records::check_sent(&frame.payload).map_err(invalid)?;
+                        serving.service.check_sent(&command, op.as_ref())?;
+                    }
+                    Sender::Peer(_) => records::check(&frame.payload).map_err(invalid)?,
+                }
+                Ok(Request::Write(frame.payload.clone()))
+            }
+            FrameKind::Query => {
+                let query = Query::decode(&frame.payload).map_err(invalid)?;
+                if let (Sender::Client(_), QueryBody::Txn(txn)) = (&self.sender, &query.body) {
+                    let command = Command::decode(txn).map_err(invalid)?;
+                    serving.service.check_sent(&command, None)?;
+                }
+                if let (Sender::Client(_), QueryBody::Record(question)) =
+                    (&self.sender, &query.body)
+                {
+                    match RecordQuery::decode(question).map_err(invalid)? {
+                        RecordQuery::Txn(txn) => {
+                            let op = RecordOp::Txn(txn);
+                            serving.service.check_sent(&Command::Ignorable, Some(&op))?;
+                        }
+                        // Here it would last as long as its client takes for it.
+                        RecordQuery::Archive => {
+                            let why = "archives are made over HTTP only (GET /v1/snapshot)";
+                            return Err(Failure::new(FailureKind::Invalid, why));
+                        }
+                        _ => {}
+                    }
+                }
+                Ok(Request::Read(query))
+            }
+            other => Err(invalid(wire::WireError::Kind(other as u8))),
+        }
+    }
+
+    fn admit(&self, serving: &Serving, frame: &Frame) -> Result<(), Failure> {
+        let router = &serving.router;
+        let mut permit = serving
+            .admission
+            .enter(frame.payload.len())
+            .map_err(|what| over_bounds(&format!("{what} in flight")))?;
+        let request = self.parse(serving, frame)?;
+        let (shard, id) = (frame.shard, frame.request);
+        if shard.0 >= router.shards() {
+            let why = format!("there is no shard {shard}");
+            return Err(Failure::new(FailureKind::Invalid, why));
+        }
+        router.check_placement(shard, &request)?;
+        let window = self.window(&request, frame);
+        let waiting = self.enter(&request, id)?;
+        if waiting.is_some() {
+            permit = permit.waits().map_err(over_bounds)?;
+        }
+        let sink = OutboxSink {
+            outbox: Rc::clone(&self.outbox),
+            shard,
+            request: id,
+            window,
+        };
+        if let (Some(acl_resolver), Sender::Client(token)) = (&serving.acl_resolver, &self.sender) {
+            let secret = secret_of(acl_resolver, token, frame)?;
+            match at_once(acl_resolver, router, &secret, &request) {
+                Some(judged) => judged?,
+                None => {
+                    let native_authorizer = NativeAuthorizer::new(acl_resolver, router, secret);
+                    let answer = async move {
+                        native_authorizer
+                            .answer(shard, detached(request), &sink)
+                            .await;
+                        drop(permit);
+                    };
+                    spawn(waiting, answer);
+                    return Ok(());
+                }
+            }
+        }
+        let here = router.leads_here(shard);
+        let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
+        if router.is_here(shard) && (here || stale || frame.flags & FLAG_NO_FORWARD != 0) {
+            let waits = waiting.is_some();
+            let responder = NativeResponder {
+                outbox: sink.outbox,
+                request: id,
+                shard,
+                window: sink.window,
+                _permit: permit,
+                _waiting: waiting,
+            };
+            let ticket = serving
+                .event_loop
+                .ask(shard, request, Responder::Native(responder));
+            if waits {
+                let event_loop = Rc::clone(&serving.event_loop);
+                let cancel = move || event_loop.cancel(shard, vec![ticket]);
+                self.waiting.on_cancel(&id, cancel);
+            }
+            return Ok(());
+        }
+        spawn(waiting, forward(router.clone(), request, sink, permit));
+        Ok(())
+    }
+}
+
+/// Lets a request be answered, or until nobody waits for it any longer.
+fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {
+    match waiting {
+        Some(waiting) => glommio::spawn_local(waiting.or_cancelled(answer)).detach(),
+        None => glommio::spawn_local(answer).detach(),
+    };
+}
+
+async fn forward(router: Router, request: Request, sink: OutboxSink, permit: Permit) {
+    router.relay(sink.shard, detached(request), &sink).await;
+    drop(permit);
+}
+
+/// One that may wait for minutes must not keep its frame alive that long.
+fn detached(request: Request) -> Request {
+    match request {
+        Request::Read(query) if query.waits() => Request::Read(query.detached()),
+        request => request,
+    }
+}
+
+/// The token that a client's request is judged by.
+fn secret_of(acl_resolver: &AclResolver, own: &Token, frame: &Frame) -> Result<String, Failure> {
+    let beside = Token::read(&frame.blob).map_err(invalid)?;
+    let brought = [&beside, own].into_iter().find(|token| !token.is_none());
+    Ok(acl_resolver
+        .token_of(brought.map(Token::expose))
+        .into_owned())
+}
+
+fn invalid(error: wire::WireError) -> Failure {
+    Failure::new(FailureKind::Invalid, error.to_string())
+}
+
+/// Answers a request with why it is not carried out, at the next flush.
+pub fn refuse(outbox: &Rc<Outbox>, frame: &Frame, why: Failure) {
+    let reply = plain(Index(0), ReplyBody::Failed(why));
+    if outbox
+        .push(|out| reply.encode_frame(frame.shard, frame.request, out))
+        .is_err()
+    {
+        outbox.close();
+    }
+}
+
+/// What a serving executor's connections use.
+#[derive(Clone)]
+pub struct Serving {
+    /// The executor.
+    pub event_loop: Rc<EventLoop>,
+    /// The way into the cluster.
+    pub router: Router,
+    /// The door.
+    pub admission: Admission,
+    /// Judges what native clients ask for; not there with ACLs off.
+    pub acl_resolver: Option<Rc<AclResolver>>,
+    /// The other door, whose bounds hold for native clients too.
+    pub service: HttpService<Router>,
+}

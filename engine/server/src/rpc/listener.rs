@@ -1,0 +1,590 @@
+//! What happens on the server port?
+//!
+//! The first frame says who is there: a *probe* (a server that looks for its cluster), a *peer*
+//! (another server's link) or a *client*. Anything malformed ends the one connection it came on,
+//! with a reason where the protocol still allows one, and touches nobody else.
+
+use std::{
+    cell::RefCell,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use curia_gateway::flow_control::Windows;
+use curia_runtime::{
+    cancellation::Cancels,
+    dial::frame,
+    fd_limit,
+    log_throttle::{LogThrottle, left_out},
+    stream::Stream,
+    write_buffer::Outbox,
+};
+use curia_shard::Event;
+use futures_lite::{AsyncReadExt, FutureExt, future::yield_now};
+use glommio::timer::sleep;
+use socket2::{Socket, TcpKeepalive};
+use wire::{
+    Bootstrap, BootstrapAnswer, Credit, EntriesChunk, EntriesFetch, Failure, FailureKind, Frame,
+    FrameDecoder, FrameKind, Hello, ImageChunk, ImageFetch, Member, Role, ServerId,
+    decode_raft_frame, limits,
+};
+
+use super::{
+    dispatch::{Dispatcher, Sender, refuse},
+    slots::{CLIENTS_MAX, STRANGERS_MAX, Slot, Slots},
+};
+use crate::{
+    reply::forwarded::over_bounds, routing::router::Router, rpc::dispatch::Serving,
+    transport::peers::Introduce,
+};
+
+/// How long a new connection may take to introduce itself, and a probe to propose something.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a promise is kept for a machine that does not answer, and how soon it is asked whether it is there.
+const PROPOSER_SILENCE_MAX: Duration = Duration::from_secs(10);
+const PROPOSER_ASKED_AFTER: Duration = Duration::from_secs(5);
+/// Answers that a client does not read, beyond which its connection is closed, bytes.
+const CLIENT_OUTBOX_BYTES_MAX: usize = 16 << 20;
+/// Frames that one client has read before others get a turn: a hundred that ask for a thousand things each
+/// would keep the shard from its heartbeats.
+const FRAMES_AT_ONCE: usize = 64;
+/// Between two lines of log about connections that were refused.
+const REFUSALS_PAUSE: Duration = Duration::from_secs(1);
+/// Handles on a client's write half that the connection itself has: its task's, its [`Dispatcher`]' and its
+/// place's. (Unless they are left out of the count, an idle client that closed its sending side is
+/// kept for the whole of [`HALF_CLOSED_PATIENCE`].)
+const OWN_HANDLES: usize = 3;
+/// How long a client that closed its sending side may wait for its answers.
+const HALF_CLOSED_PATIENCE: Duration = Duration::from_secs(30);
+
+/// What a server is at present.
+#[derive(Clone)]
+pub enum Phase {
+    /// It has no cluster yet: probes are answered, proposals judged.
+    Forming(Rc<dyn BootstrapHandler>),
+    /// The first executor's log or a snapshot is being repaired: its clients are refused. What peers send goes
+    /// to the shards' executors, of which the others may serve.
+    Repairing(Router),
+    /// It serves.
+    Serving(Serving),
+    /// It is stopping.
+    Stopping,
+}
+
+/// Where proposals to form a cluster are judged.
+pub trait BootstrapHandler {
+    /// The servers that it has heard from.
+    fn known(&self) -> Vec<Member>;
+    /// Another empty server introduced itself.
+    fn seen(&self, hello: &Hello);
+    /// Whether this server joins the proposed cluster. The promise holds until `released`.
+    fn propose(&self, proposal: &Bootstrap) -> BootstrapAnswer;
+    /// The cluster was formed as promised.
+    fn commit(&self, decision: Bootstrap);
+    /// The proposer's connection ended.
+    fn released(&self, proposal: &Bootstrap);
+}
+
+/// The server port of one executor.
+pub struct RpcListener {
+    phase: RefCell<Phase>,
+    introduce: Introduce,
+    places: Rc<Slots<Rc<Outbox>>>,
+    refusals: LogThrottle,
+}
+
+/// Why a connection ended.
+#[derive(Debug, thiserror::Error)]
+enum End {
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    #[error("{0}")]
+    Wire(#[from] wire::WireError),
+    #[error("{0}")]
+    Refused(String),
+    /// A server that knows already of the cluster that this one is about to learn of.
+    #[error("{0}")]
+    Forming(String),
+    #[error("no introduction in time")]
+    Late,
+}
+
+impl RpcListener {
+    /// A port in its first phase.
+    pub fn new(phase: Phase, introduce: Introduce) -> Rc<Self> {
+        Rc::new(Self {
+            phase: RefCell::new(phase),
+            introduce,
+            places: Slots::new(),
+            refusals: LogThrottle::new(REFUSALS_PAUSE),
+        })
+    }
+
+    /// Changes the phase for connections to come and for what arrives on those that are.
+    pub fn enter(&self, phase: Phase) {
+        *self.phase.borrow_mut() = phase;
+    }
+
+    fn phase(&self) -> Phase {
+        self.phase.borrow().clone()
+    }
+
+    /// Serves one accepted connection until it ends.
+    pub async fn serve(self: Rc<Self>, socket: Socket) {
+        let peer = socket.peer_addr().ok().and_then(|a| a.as_socket());
+        let Err(end) = self.converse(socket).await else {
+            return;
+        };
+        let peer = peer.map_or_else(|| "?".to_owned(), |p| p.to_string());
+        match end {
+            // They come and go.
+            End::Io(_) => {}
+            End::Forming(_) => {
+                log::debug!(target: "agent.server.rpc", "connection refused: from={peer} error={end}");
+            }
+            End::Wire(_) | End::Refused(_) | End::Late => {
+                if let Some(others) = self.refusals.speak(Instant::now()) {
+                    log::warn!(
+                        target: "agent.server.rpc",
+                        "connection refused: from={peer} error={end}{}",
+                        left_out(others)
+                    );
+                }
+            }
+        }
+    }
+
+    /// A place among the strangers.
+    fn admit(&self, outbox: &Rc<Outbox>) -> Slot<Rc<Outbox>> {
+        let (place, evicted) = self.places.arrive(Rc::clone(outbox));
+        if let Some(evicted) = evicted {
+            evicted.connection.close();
+            if evicted.first {
+                log::warn!(
+                    target: "agent.server.rpc",
+                    "more than {STRANGERS_MAX} connections that have not introduced themselves: \
+                     the oldest are closed"
+                );
+            }
+        }
+        place
+    }
+
+    async fn converse(&self, socket: Socket) -> Result<(), End> {
+        socket.set_tcp_nodelay(true)?;
+        let outbox = Outbox::new(&socket, CLIENT_OUTBOX_BYTES_MAX)?;
+        let mut stream = Stream::new(socket)?;
+        // A client may not send more than a client; a peer's link is told apart by its Hello.
+        let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
+        let mut place = self.admit(&outbox);
+        let Some(first) = next_in_time(&mut stream, &mut decoder).await? else {
+            return Ok(());
+        };
+        if first.kind != FrameKind::Hello {
+            return Err(End::Refused(format!(
+                "the first frame is {:?}, not Hello",
+                first.kind
+            )));
+        }
+        let hello = Hello::decode(&first.payload)?;
+        let mut answer = (self.introduce)();
+        answer.role = hello.role;
+        if hello.role == Role::Probe
+            && !answer.has_state
+            && let Phase::Forming(bootstrap_state) = self.phase()
+        {
+            answer.members = bootstrap_state.known();
+        }
+        push(&outbox, &frame(FrameKind::Hello, answer.encode()));
+        outbox.flush();
+        if hello.protocol != limits::PROTOCOL_VERSION {
+            return Err(End::Refused(format!(
+                "protocol version {} is not supported (this build speaks {})",
+                hello.protocol,
+                limits::PROTOCOL_VERSION
+            )));
+        }
+        let dispatcher = Dispatcher {
+            outbox: Rc::clone(&outbox),
+            waiting: Cancels::default(),
+            sender: match hello.role {
+                Role::Peer => Sender::Peer(Windows::new()),
+                Role::Client | Role::Probe => Sender::Client(hello.token.clone()),
+            },
+        };
+        let result = match hello.role {
+            Role::Probe => {
+                self.probe(&hello, &mut stream, &mut decoder, &outbox, &mut place)
+                    .await
+            }
+            Role::Peer => {
+                self.peer(
+                    &hello,
+                    &answer,
+                    &mut stream,
+                    &mut decoder,
+                    &dispatcher,
+                    &mut place,
+                )
+                .await
+            }
+            Role::Client => {
+                self.client(&mut stream, &mut decoder, &dispatcher, &mut place)
+                    .await
+            }
+        };
+        dispatcher.waiting.cancel_all();
+        outbox.close();
+        result
+    }
+
+    async fn probe(
+        &self,
+        hello: &Hello,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        outbox: &Rc<Outbox>,
+        place: &mut Slot<Rc<Outbox>>,
+    ) -> Result<(), End> {
+        if let Phase::Forming(bootstrap_state) = self.phase() {
+            bootstrap_state.seen(hello);
+        }
+        let mut promised = None;
+        let result = self
+            .judge_proposals(stream, decoder, outbox, place, &mut promised)
+            .await;
+        if let Some((bootstrap_state, proposal)) = promised {
+            bootstrap_state.released(&proposal);
+        }
+        result
+    }
+
+    /// Answers proposals until the connection ends. What is left in `promised` was not decided.
+    async fn judge_proposals(
+        &self,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        outbox: &Rc<Outbox>,
+        place: &mut Slot<Rc<Outbox>>,
+        promised: &mut Option<(Rc<dyn BootstrapHandler>, Bootstrap)>,
+    ) -> Result<(), End> {
+        loop {
+            // A proposer has as long as it takes to make its cluster durable, if its machine is there;
+            // others have seen all that there is to see.
+            let frame = match promised {
+                Some(_) => next(stream, decoder).await?,
+                None => match next_in_time(stream, decoder).await {
+                    Err(End::Late) => return Ok(()),
+                    other => other?,
+                },
+            };
+            let Some(frame) = frame else {
+                return Ok(());
+            };
+            let phase = self.phase();
+            match (frame.kind, phase) {
+                // It may have a cluster and not serve yet.
+                (FrameKind::BootstrapPropose, Phase::Forming(bootstrap_state))
+                    if !(self.introduce)().has_state =>
+                {
+                    let proposal = Bootstrap::decode(&frame.payload)?;
+                    let answer = bootstrap_state.propose(&proposal);
+                    if answer.accepted {
+                        *promised = Some((bootstrap_state, proposal));
+                        place.trusted();
+                        end_with_machine(stream.socket())?;
+                    }
+                    push(
+                        outbox,
+                        &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
+                    );
+                    outbox.flush();
+                }
+                (FrameKind::BootstrapPropose, _) => {
+                    let reason = format!("{} already has a cluster", (self.introduce)().name);
+                    let answer = BootstrapAnswer {
+                        accepted: false,
+                        reason,
+                    };
+                    push(
+                        outbox,
+                        &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
+                    );
+                    outbox.flush();
+                }
+                (FrameKind::BootstrapCommit, Phase::Forming(_)) => {
+                    let decision = Bootstrap::decode(&frame.payload)?;
+                    match promised.take() {
+                        Some((bootstrap_state, proposal)) if proposal == decision => {
+                            bootstrap_state.commit(decision)
+                        }
+                        _ => {
+                            return Err(End::Refused(
+                                "a decision that was not proposed here".to_owned(),
+                            ));
+                        }
+                    }
+                }
+                (FrameKind::BootstrapCommit, _) => {}
+                (other, _) => return Err(unexpected(other, "probe")),
+            }
+        }
+    }
+
+    async fn peer(
+        &self,
+        hello: &Hello,
+        own: &Hello,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        dispatcher: &Dispatcher,
+        place: &mut Slot<Rc<Outbox>>,
+    ) -> Result<(), End> {
+        if own.cluster_id.is_nil() {
+            let (name, cluster) = (&hello.name, hello.cluster_id);
+            let why =
+                format!("server {name} is of cluster {cluster} already, this one of none yet");
+            return Err(End::Forming(why));
+        }
+        if hello.cluster_id != own.cluster_id {
+            return Err(End::Refused(format!(
+                "server {} at {} is of cluster {}, this one of {}",
+                hello.name, hello.address, hello.cluster_id, own.cluster_id
+            )));
+        }
+        if hello.raft_id == own.raft_id {
+            let (name, address) = (&hello.name, &hello.address);
+            return Err(End::Refused(format!(
+                "server {name} at {address} has this server's own raft id {}; was its data directory copied?",
+                own.raft_id
+            )));
+        }
+        if !own
+            .members
+            .iter()
+            .any(|member| member.raft_id == hello.raft_id)
+        {
+            return Err(End::Refused(format!(
+                "server {} at {} (raft id {}) is not in the peer set; was its data directory wiped?",
+                hello.name, hello.address, hello.raft_id
+            )));
+        }
+        if let Some(oldest) = place.peer(hello.raft_id) {
+            oldest.close();
+        }
+        while let Some(frame) = next(stream, decoder).await? {
+            if frame.kind == FrameKind::Credit {
+                let credit = Credit::decode(&frame.payload)?;
+                dispatcher.credit(frame.request, credit.pieces as usize);
+                continue;
+            }
+            let is_request = matches!(frame.kind, FrameKind::Propose | FrameKind::Query);
+            match self.phase() {
+                Phase::Serving(serving) if is_request => {
+                    dispatcher.take(&serving, &frame).map_err(End::Refused)?;
+                }
+                phase @ Phase::Repairing(_) if is_request => {
+                    dispatcher.refuse(
+                        &frame,
+                        Failure::new(FailureKind::NotMember, not_serving(&phase)),
+                    );
+                }
+                Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) => {
+                    peer_frame(&router, hello.raft_id, frame)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn client(
+        &self,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        dispatcher: &Dispatcher,
+        place: &mut Slot<Rc<Outbox>>,
+    ) -> Result<(), End> {
+        if !fd_limit::suffice_for_client(stream.socket()) {
+            return Err(End::Refused(
+                "the last descriptors are kept for the log and for other servers".to_owned(),
+            ));
+        }
+        if let Err(full) = place.client() {
+            if full.first {
+                log::warn!(
+                    target: "agent.server.rpc",
+                    "more than {CLIENTS_MAX} native clients are connected: further ones are refused"
+                );
+            }
+            return turn_away(stream, decoder, &dispatcher.outbox).await;
+        }
+        let mut taken = 0;
+        while let Some(frame) = next_limited(stream, decoder).await? {
+            taken += 1;
+            if taken % FRAMES_AT_ONCE == 0 {
+                yield_now().await;
+            }
+            if frame.kind == FrameKind::Cancel {
+                dispatcher.waiting.cancel(&frame.request);
+                continue;
+            }
+            let phase = self.phase();
+            let Phase::Serving(serving) = phase else {
+                dispatcher.refuse(
+                    &frame,
+                    Failure::new(FailureKind::NotMember, not_serving(&phase)),
+                );
+                continue;
+            };
+            dispatcher.take(&serving, &frame).map_err(End::Refused)?;
+        }
+        // A client that is gone looks the same as one that has only closed its sending side. It
+        // gets the answers that are under way, and waits for no change.
+        dispatcher.waiting.cancel_all();
+        dispatcher
+            .outbox
+            .drained(OWN_HANDLES, HALF_CLOSED_PATIENCE)
+            .await;
+        Ok(())
+    }
+}
+
+/// Why a server that has no cluster, or is repairing its log, serves nothing.
+pub fn not_serving(phase: &Phase) -> &'static str {
+    match phase {
+        Phase::Forming(_) => {
+            "this server is not in the peer set of any cluster; it serves nothing until its cluster has formed"
+        }
+        Phase::Repairing(_) => curia_shard::repair::REFUSAL,
+        Phase::Stopping => "this server is shutting down",
+        Phase::Serving(_) => "",
+    }
+}
+
+fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> {
+    let shard = frame.shard;
+    match frame.kind {
+        FrameKind::Raft => {
+            let messages = decode_raft_frame(&frame.payload, &frame.blob)?;
+            router.to_shard(
+                shard,
+                Event::Peer {
+                    from,
+                    shard,
+                    messages,
+                },
+            );
+        }
+        FrameKind::ImageFetch => {
+            let fetch = ImageFetch::decode(&frame.payload)?;
+            router.to_shard(shard, Event::ImageFetch { from, shard, fetch });
+        }
+        FrameKind::ImageChunk => {
+            let chunk = ImageChunk::decode(&frame.payload)?;
+            router.to_shard(
+                shard,
+                Event::ImageChunk {
+                    from,
+                    shard,
+                    chunk,
+                    bytes: frame.blob,
+                },
+            );
+        }
+        FrameKind::EntriesFetch => {
+            let fetch = EntriesFetch::decode(&frame.payload)?;
+            router.to_shard(shard, Event::EntriesFetch { from, shard, fetch });
+        }
+        FrameKind::EntriesChunk => {
+            let chunk = EntriesChunk::decode(&frame.payload, &frame.blob)?;
+            router.to_shard(shard, Event::EntriesChunk { from, shard, chunk });
+        }
+        FrameKind::Event => router.user_event(&frame.blob),
+        other => return Err(unexpected(other, "peer")),
+    }
+    Ok(())
+}
+
+/// Lets a connection end soon after the machine at its other end is gone. (While something that was sent
+/// is not acknowledged, there is no keepalive: that is what the second bound is for.)
+fn end_with_machine(socket: &Socket) -> std::io::Result<()> {
+    let asking = TcpKeepalive::new()
+        .with_time(PROPOSER_ASKED_AFTER)
+        .with_interval(Duration::from_secs(1));
+    socket.set_tcp_keepalive(&asking)?;
+    socket.set_tcp_user_timeout(Some(PROPOSER_SILENCE_MAX))
+}
+
+fn push(outbox: &Rc<Outbox>, frame: &Frame) {
+    if outbox.push(|out| frame.encode(out)).is_err() {
+        outbox.close();
+    }
+}
+
+fn unexpected(kind: FrameKind, role: &str) -> End {
+    End::Refused(format!("a {role} does not send {kind:?} frames"))
+}
+
+async fn next(stream: &mut Stream, decoder: &mut FrameDecoder) -> Result<Option<Frame>, End> {
+    loop {
+        if let Some(frame) = decoder.next_frame()? {
+            return Ok(Some(frame));
+        }
+        let read = stream.read(decoder.space()).await?;
+        if read == 0 {
+            return Ok(None);
+        }
+        decoder.received(read);
+    }
+}
+
+/// The next frame of a connection that may not be silent.
+async fn next_in_time(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> Result<Option<Frame>, End> {
+    let late = async {
+        sleep(HELLO_TIMEOUT).await;
+        Err(End::Late)
+    };
+    next(stream, decoder).or(late).await
+}
+
+/// Tells a client that there are too many of them, whatever it asks. It is still among the
+/// strangers, and does not stay.
+async fn turn_away(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+    outbox: &Rc<Outbox>,
+) -> Result<(), End> {
+    let why = over_bounds("native clients");
+    let answer = async {
+        while let Some(frame) = next_limited(stream, decoder).await? {
+            refuse(outbox, &frame, why.clone());
+            outbox.flush();
+        }
+        Ok(())
+    };
+    let enough = async {
+        sleep(HELLO_TIMEOUT).await;
+        Ok(())
+    };
+    answer.or(enough).await
+}
+
+async fn next_limited(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> Result<Option<Frame>, End> {
+    match next(stream, decoder).await? {
+        Some(frame) if frame.payload.len() + frame.blob.len() > limits::CLIENT_FRAME_BYTES_MAX => {
+            Err(End::Wire(wire::WireError::TooLarge {
+                what: "client frame",
+                found: (frame.payload.len() + frame.blob.len()) as u64,
+                max: limits::CLIENT_FRAME_BYTES_MAX as u64,
+            }))
+        }
+        other => Ok(other),
+    }
+}

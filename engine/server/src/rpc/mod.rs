@@ -1,0 +1,6 @@
+//! The server port: connections of peers and native clients, and dispatch of their frames.
+
+mod authorize;
+pub(crate) mod dispatch;
+pub(crate) mod listener;
+pub(crate) mod slots;

@@ -1,0 +1,14 @@
+//! The descriptors on which a server receives its stop and reload signals.
+
+use std::os::fd::OwnedFd;
+
+/// The signals that end a server, as a descriptor that becomes readable.
+pub type StopSignal = OwnedFd;
+
+/// The signals of a server, as descriptors that become readable.
+pub struct Signals {
+    /// Ends it.
+    pub stop: StopSignal,
+    /// Has it read its configuration again. Reading 8 bytes takes what came; never blocks.
+    pub reload: OwnedFd,
+}

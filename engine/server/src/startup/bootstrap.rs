@@ -1,0 +1,574 @@
+//! How do empty servers find each other?
+//!
+//! Every `-retry-join` address is probed again and again; who probes is thereby seen as well. Each
+//! answer names whom the other has seen, and those are probed, too: it is enough that all name one.
+//! What follows from what was seen is decided in [`curia_cluster::bootstrap`].
+
+use std::{
+    cell::{Cell, RefCell},
+    net::{IpAddr, SocketAddr},
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use curia_cluster::{
+    bootstrap::{Own, Promise, Seen, Step, proposer},
+    identity::random_uuid,
+};
+use curia_config::{AgentConfig, GOSSIP_PORT, SERVER_PORT};
+use curia_runtime::{
+    clock::boottime_ns,
+    dial::{DIAL_TIMEOUT, DialError, exchange, frame},
+    log_throttle::{LogThrottle, left_out},
+    stream::Stream,
+};
+use glommio::timer::sleep;
+use wire::{Bootstrap, BootstrapAnswer, FrameKind, Hello, Member};
+
+use super::retry_join::{Seed, look_up, seeds};
+use crate::{
+    rpc::listener::BootstrapHandler,
+    transport::peers::{Introduce, probe},
+};
+
+/// Between two rounds of probing.
+const ROUND: Duration = Duration::from_millis(100);
+/// Between two rounds once a cluster was found that does not list this server.
+const ROUND_UNLISTED: Duration = Duration::from_secs(2);
+/// The same state is said again after so many rounds.
+const SAY_AGAIN_ROUNDS: u32 = 100;
+/// Between two lines of log about proposals that this server has refused.
+const REFUSALS_PAUSE: Duration = Duration::from_secs(10);
+
+/// What this server knows while it has no cluster.
+pub struct BootstrapState {
+    own: Own,
+    seen: RefCell<Seen>,
+    /// Whether it has asked all whom it was told to join. One of them may have a cluster.
+    asked_all: Cell<bool>,
+    promise: RefCell<Promise>,
+    decided: RefCell<Option<Bootstrap>>,
+    refusals: LogThrottle,
+}
+
+impl BootstrapState {
+    /// A desk for this server.
+    pub fn new(own: Own) -> Rc<Self> {
+        Rc::new(Self {
+            own,
+            seen: RefCell::default(),
+            asked_all: Cell::new(false),
+            promise: RefCell::default(),
+            decided: RefCell::default(),
+            refusals: LogThrottle::new(REFUSALS_PAUSE),
+        })
+    }
+
+    /// Why this server may promise itself to nobody now.
+    fn forbids(&self) -> Option<String> {
+        if !self.asked_all.get() {
+            let name = &self.own.member.name;
+            return Some(format!(
+                "{name} has not yet asked all whom it was told to join"
+            ));
+        }
+        self.seen.borrow().forbids(&self.own, boottime_ns())
+    }
+}
+
+impl BootstrapHandler for BootstrapState {
+    fn known(&self) -> Vec<Member> {
+        self.seen.borrow().known(boottime_ns())
+    }
+
+    fn seen(&self, hello: &Hello) {
+        self.seen.borrow_mut().note(&self.own, hello, boottime_ns());
+    }
+
+    fn propose(&self, proposal: &Bootstrap) -> BootstrapAnswer {
+        let answer = match self.forbids() {
+            Some(reason) => BootstrapAnswer {
+                accepted: false,
+                reason,
+            },
+            None => self.promise.borrow_mut().judge(&self.own, proposal),
+        };
+        if !answer.accepted
+            && let Some(others) = self.refusals.speak(Instant::now())
+        {
+            let by = proposer(proposal).map_or("nobody", |member| member.name.as_str());
+            log::info!(
+                target: "agent.server",
+                "refused to form a cluster as proposed by {by}: {}{}",
+                answer.reason,
+                left_out(others)
+            );
+        }
+        answer
+    }
+
+    fn commit(&self, decision: Bootstrap) {
+        *self.decided.borrow_mut() = Some(decision);
+    }
+
+    fn released(&self, proposal: &Bootstrap) {
+        if self.decided.borrow().is_none() {
+            self.promise.borrow_mut().release(proposal);
+        }
+    }
+}
+
+/// A cluster to be part of, and whom to tell once that is durable.
+pub struct Formed {
+    /// The cluster.
+    pub bootstrap: Bootstrap,
+    /// Connections to members that have promised.
+    pub promised: Vec<Stream>,
+}
+
+impl Formed {
+    /// Tells the members: to be called once this server has made the cluster durable.
+    pub async fn announce(self) {
+        let mut out = bytes::BytesMut::new();
+        frame(FrameKind::BootstrapCommit, self.bootstrap.encode()).encode(&mut out);
+        for mut stream in self.promised {
+            // Who misses it finds this server by probing.
+            let _ = futures_lite::AsyncWriteExt::write_all(&mut stream, &out).await;
+        }
+    }
+}
+
+/// Probes until there is a cluster; `None` when told to stop before. `not_listed` is told the reason while
+/// another cluster exists.
+pub async fn find_cluster(
+    config: &AgentConfig,
+    bootstrap_state: &Rc<BootstrapState>,
+    introduce: &Introduce,
+    stopping: &Cell<bool>,
+    not_listed: impl Fn(Option<String>),
+) -> Option<Formed> {
+    let mut said = String::new();
+    let mut rounds = 0u32;
+    let seeds = seeds(config);
+    // Every word of this server to another names whom it has seen: only the last one counts there.
+    let (own, seen) = (introduce.clone(), Rc::clone(bootstrap_state));
+    let introduce: Introduce = Rc::new(move || Hello {
+        members: seen.known(),
+        ..own()
+    });
+    while !stopping.get() {
+        let (asked, unknown) = probe_all(config, bootstrap_state, &introduce, &seeds).await;
+        if unknown.is_none() {
+            bootstrap_state.asked_all.set(true);
+        }
+        if let Some(bootstrap) = bootstrap_state.decided.borrow_mut().take() {
+            return Some(Formed {
+                bootstrap,
+                promised: Vec::new(),
+            });
+        }
+        let step =
+            bootstrap_state
+                .seen
+                .borrow()
+                .decide(&bootstrap_state.own, &asked, boottime_ns());
+        let step = unless_unknown(step, unknown);
+        let (mut pause, mut level) = (ROUND, log::Level::Info);
+        let state = match step {
+            Step::Adopt(bootstrap)
+                if bootstrap_state
+                    .promise
+                    .borrow()
+                    .allows(bootstrap.cluster_id) =>
+            {
+                return Some(Formed {
+                    bootstrap,
+                    promised: Vec::new(),
+                });
+            }
+            Step::Adopt(Bootstrap { cluster_id, .. }) => format!(
+                "cluster {cluster_id} lists this server, which has promised itself to another proposal"
+            ),
+            // Not the end: the server that has to change may be another one.
+            Step::Conflict(why) => {
+                level = log::Level::Error;
+                why
+            }
+            Step::Wait(why) => why,
+            Step::NotListed { server, cluster_id } => {
+                let why = format!(
+                    "this server is not in the peer set of cluster {cluster_id} (found at {server}); it serves nothing until it is added, or restarted after that cluster is gone for good"
+                );
+                not_listed(Some(why.clone()));
+                pause = ROUND_UNLISTED;
+                why
+            }
+            Step::Propose(members) => {
+                let bind = config.server_bind.ip();
+                match propose(bind, bootstrap_state, &introduce, members).await {
+                    Ok(formed) => return Some(formed),
+                    Err(why) => why,
+                }
+            }
+        };
+        rounds += 1;
+        if state != said || rounds.is_multiple_of(SAY_AGAIN_ROUNDS) {
+            log::log!(target: "agent.server", level, "no cluster yet: {state}");
+            said = state;
+        }
+        sleep(pause).await;
+    }
+    None
+}
+
+/// Nothing is proposed before each seed was looked up once: the one whose name server is slow may have a
+/// cluster.
+fn unless_unknown(step: Step, unknown: Option<&str>) -> Step {
+    match (step, unknown) {
+        (Step::Propose(_), Some(seed)) => Step::Wait(format!(
+            "waiting for a name server to say where -retry-join={seed} is"
+        )),
+        // Until then it promises itself to nobody, either.
+        (Step::Wait(why), Some(seed)) => Step::Wait(format!(
+            "{why}; no name server has said yet where -retry-join={seed} is"
+        )),
+        (step, _) => step,
+    }
+}
+
+/// One round. Gives the addresses that it has tried, and a seed that has none because it was never looked
+/// up to the end.
+async fn probe_all<'s>(
+    config: &AgentConfig,
+    bootstrap_state: &Rc<BootstrapState>,
+    introduce: &Introduce,
+    seeds: &'s [Rc<Seed>],
+) -> (Vec<String>, Option<&'s str>) {
+    let own = config.server_advertise;
+    let ask = |address: SocketAddr| {
+        let (bootstrap_state, introduce) = (Rc::clone(bootstrap_state), introduce.clone());
+        let bind = config.server_bind;
+        glommio::spawn_local(async move {
+            let mut found = probe(address, bind.ip(), &introduce).await;
+            // One that is silent has taken all the time that a round may take.
+            let is_over = matches!(found, Ok(_) | Err(DialError::Timeout));
+            if !is_over && let Some(usual) = usual_door(address, bind.port()) {
+                found = probe(usual, bind.ip(), &introduce).await;
+            }
+            let (hello, ..) = found?;
+            bootstrap_state.seen(&hello);
+            Ok::<Hello, DialError>(hello)
+        })
+    };
+    let mut asked = vec![own.to_string()];
+    let mut unknown = None;
+    let mut probed = Vec::new();
+    look_up(seeds, DIAL_TIMEOUT).await;
+    for seed in seeds {
+        let Some(addresses) = seed.addresses() else {
+            unknown = Some(&*seed.name);
+            continue;
+        };
+        let others = addresses.iter().filter(|address| **address != own);
+        let probes: Vec<_> = others.map(|address| ask(*address)).collect();
+        probed.push((seed, addresses.contains(&own), probes));
+        asked.extend(addresses.iter().map(SocketAddr::to_string));
+    }
+    let mut heard_of = bootstrap_state.seen.borrow().heard_of(boottime_ns());
+    heard_of.retain(|address| !asked.contains(address));
+    let others: Vec<_> = heard_of
+        .iter()
+        .filter_map(|address| address.parse::<SocketAddr>().ok())
+        .map(ask)
+        .collect();
+    // What is no address is answered for by nobody, and holds up nothing.
+    asked.extend(heard_of);
+    for (seed, mut answers, probes) in probed {
+        let mut failed = None;
+        for probe in probes {
+            match probe.await {
+                Ok(hello) if hello.datacenter != config.datacenter => {
+                    failed = Some(format!(
+                        "server {} there is of -datacenter={}, this one of {}: it is ignored",
+                        hello.name, hello.datacenter, config.datacenter
+                    ));
+                }
+                Ok(_) => answers = true,
+                Err(error) => failed = Some(format!("no server answers there yet: {error}")),
+            }
+        }
+        // Of several addresses of a name, one is enough.
+        if let Some(why) = failed.filter(|_| !answers)
+            && seed.complaints.speak(Instant::now()).is_some()
+        {
+            log::warn!(target: "agent.server", "-retry-join={}: {why}", seed.name);
+        }
+    }
+    for probe in others {
+        // Whoever has named it to join complains.
+        let _ = probe.await;
+    }
+    (asked, unknown)
+}
+
+/// Where else to ask for a server that was named by Consul's usual port for gossip. It listens there
+/// only if it was told to (`ports.serf_lan`); otherwise its port for servers is the usual one, too. `own`
+/// is this server's: one that is at 8301 itself means others like it.
+fn usual_door(address: SocketAddr, own: u16) -> Option<SocketAddr> {
+    let is_gossip = address.port() == GOSSIP_PORT && own != GOSSIP_PORT;
+    is_gossip.then(|| SocketAddr::new(address.ip(), SERVER_PORT))
+}
+
+async fn propose(
+    bind: IpAddr,
+    bootstrap_state: &Rc<BootstrapState>,
+    introduce: &Introduce,
+    members: Vec<Member>,
+) -> Result<Formed, String> {
+    let bootstrap = Bootstrap {
+        cluster_id: random_uuid(),
+        shards: bootstrap_state.own.shards,
+        members,
+    };
+    bootstrap_state.promise.borrow_mut().give(&bootstrap)?;
+    let mut result = collect_promises(bind, bootstrap_state, introduce, &bootstrap).await;
+    // From here on nothing waits until the cluster is durable: this is the last look.
+    if let Some(why) = bootstrap_state
+        .seen
+        .borrow()
+        .forbids(&bootstrap_state.own, boottime_ns())
+    {
+        result = Err(why);
+    }
+    if result.is_err() {
+        bootstrap_state.promise.borrow_mut().release(&bootstrap);
+    }
+    result.map(|promised| Formed {
+        bootstrap,
+        promised,
+    })
+}
+
+async fn collect_promises(
+    bind: IpAddr,
+    bootstrap_state: &Rc<BootstrapState>,
+    introduce: &Introduce,
+    bootstrap: &Bootstrap,
+) -> Result<Vec<Stream>, String> {
+    let mut promised = Vec::new();
+    for member in bootstrap
+        .members
+        .iter()
+        .filter(|m| m.raft_id != bootstrap_state.own.member.raft_id)
+    {
+        let failed =
+            |why: String| format!("{} at {} does not join: {why}", member.name, member.address);
+        let address: SocketAddr = member
+            .address
+            .parse()
+            .map_err(|_| failed("its address is not ip:port".to_owned()))?;
+        let (hello, mut stream, mut decoder) = probe(address, bind, introduce)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        bootstrap_state.seen(&hello);
+        // It was wiped, or another one is there now: nobody promises for somebody else.
+        if hello.raft_id != member.raft_id {
+            return Err(failed(format!(
+                "{} is there now, with raft id {} instead of {}",
+                hello.name, hello.raft_id, member.raft_id
+            )));
+        }
+        let kind = FrameKind::BootstrapPropose;
+        let answer = exchange(&mut stream, &mut decoder, kind, bootstrap.encode())
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        let answer =
+            BootstrapAnswer::decode(&answer.payload).map_err(|error| failed(error.to_string()))?;
+        if !answer.accepted {
+            return Err(failed(answer.reason));
+        }
+        promised.push(stream);
+    }
+    Ok(promised)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use curia_runtime::{
+        accept::{Acceptor, accept},
+        dial::exchange_hello,
+    };
+    use glommio::{LocalExecutorBuilder, Placement};
+    use socket2::Socket;
+    use wire::{FrameDecoder, Role, ServerId, Uuid, limits};
+
+    use super::*;
+    use crate::rpc::listener::{Phase, RpcListener};
+
+    fn member(id: u64) -> Member {
+        Member {
+            raft_id: ServerId(id),
+            name: format!("s{id}"),
+            voter: true,
+            ..Member::default()
+        }
+    }
+
+    /// That of the second of three servers, before it has asked anyone.
+    fn new_desk() -> Rc<BootstrapState> {
+        BootstrapState::new(Own {
+            member: member(2),
+            expect: 3,
+            shards: 1,
+            datacenter: "dc1".to_owned(),
+        })
+    }
+
+    fn bootstrap_state() -> Rc<BootstrapState> {
+        let bootstrap_state = new_desk();
+        bootstrap_state.asked_all.set(true);
+        bootstrap_state
+    }
+
+    fn proposal() -> Bootstrap {
+        Bootstrap {
+            cluster_id: Uuid([1; 16]),
+            shards: 1,
+            members: [1, 2, 3].map(member).to_vec(),
+        }
+    }
+
+    /// Found by reading: the proposer's machine vanished, and those that had promised waited for its decision,
+    /// and took no other proposal, until they were restarted.
+    #[test]
+    fn a_promise_does_not_outlive_the_machine_that_it_was_given_to() {
+        let connection = || async {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let near = Socket::from(listener.accept().unwrap().0);
+            let seen = near.try_clone().unwrap();
+            let port = RpcListener::new(Phase::Forming(bootstrap_state()), Rc::new(Hello::default));
+            glommio::spawn_local(port.serve(near)).detach();
+
+            let mut far = Stream::new(far.into()).unwrap();
+            let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
+            let hello = Hello {
+                protocol: limits::PROTOCOL_VERSION,
+                role: Role::Probe,
+                ..Hello::default()
+            };
+            exchange_hello(&mut far, &mut decoder, &hello)
+                .await
+                .unwrap();
+            let kind = FrameKind::BootstrapPropose;
+            let answer = exchange(&mut far, &mut decoder, kind, proposal().encode()).await;
+            let answer = BootstrapAnswer::decode(&answer.unwrap().payload).unwrap();
+            assert!(answer.accepted, "{}", answer.reason);
+            assert!(seen.keepalive().unwrap(), "when nothing is under way");
+            let timeout = seen.tcp_user_timeout().unwrap();
+            assert!(timeout.is_some(), "when the answer is");
+        };
+        LocalExecutorBuilder::new(Placement::Unbound)
+            .spawn(connection)
+            .unwrap()
+            .join()
+            .unwrap();
+    }
+
+    /// Found by reading: a server that was wiped and started again was taken for two. It was dialled twice at its
+    /// one address, and promised both times.
+    #[test]
+    fn nobody_promises_for_another_server() {
+        let proposing = || async {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap();
+            let again = || Hello {
+                raft_id: ServerId(4),
+                name: "s3".to_owned(),
+                ..Hello::default()
+            };
+            let port = RpcListener::new(Phase::Forming(bootstrap_state()), Rc::new(again));
+            let serving = accept(Acceptor::new(listener).unwrap(), move |socket| {
+                glommio::spawn_local(Rc::clone(&port).serve(socket)).detach();
+            });
+            glommio::spawn_local(serving).detach();
+
+            let introduce: Introduce = Rc::new(|| Hello {
+                protocol: limits::PROTOCOL_VERSION,
+                ..Hello::default()
+            });
+            let mut proposal = proposal();
+            proposal.members.remove(0);
+            proposal.members[1].address = address.to_string();
+            let promised =
+                collect_promises(address.ip(), &bootstrap_state(), &introduce, &proposal).await;
+            let Err(why) = promised else {
+                panic!("it is not the third server");
+            };
+            assert!(why.contains("raft id 4 instead of 3"), "{why}");
+        };
+        LocalExecutorBuilder::new(Placement::Unbound)
+            .spawn(proposing)
+            .unwrap()
+            .join()
+            .unwrap();
+    }
+
+    /// Found by reading: a server promised itself while it still looked up whom it was told to join. That one had a
+    /// cluster, and there was a second, empty one.
+    #[test]
+    fn nobody_promises_before_it_has_asked_its_own_seeds() {
+        let (bootstrap_state, proposal) = (new_desk(), proposal());
+        let answer = bootstrap_state.propose(&proposal);
+        assert!(!answer.accepted && answer.reason.contains("s2 has not yet asked"));
+        bootstrap_state.asked_all.set(true);
+        assert!(bootstrap_state.propose(&proposal).accepted);
+    }
+
+    /// A name server that is slow must not make two clusters of one.
+    #[test]
+    fn nothing_is_proposed_while_a_seed_may_be_anywhere() {
+        let propose = || Step::Propose(vec![member(1)]);
+        assert_eq!(unless_unknown(propose(), None), propose());
+        let Step::Wait(why) = unless_unknown(propose(), Some("a:8300")) else {
+            panic!("it proposes");
+        };
+        assert!(why.contains("-retry-join=a:8300"), "{why}");
+        let adopt = || Step::Adopt(proposal());
+        assert_eq!(unless_unknown(adopt(), Some("a:8300")), adopt());
+    }
+
+    /// Found by reading: the last server of a cluster had the data, and two that had lost theirs knew of it. They
+    /// promised themselves to a new server that did not, and the three took writes as a new, empty cluster.
+    #[test]
+    fn who_knows_of_a_cluster_promises_itself_to_no_other() {
+        let (bootstrap_state, proposal) = (bootstrap_state(), proposal());
+        assert!(bootstrap_state.propose(&proposal).accepted);
+        bootstrap_state.released(&proposal);
+        bootstrap_state.seen(&Hello {
+            raft_id: ServerId(4),
+            datacenter: "dc1".to_owned(),
+            cluster_id: Uuid([9; 16]),
+            has_state: true,
+            ..Hello::default()
+        });
+        let answer = bootstrap_state.propose(&proposal);
+        assert!(!answer.accepted && answer.reason.contains("knows of cluster"));
+    }
+
+    /// Found by reading: Consul's way to run several servers on one machine leaves the first at its usual ports,
+    /// and gives the others ports of their own. They name the first by 8301, where nobody listens.
+    #[test]
+    fn a_server_at_its_usual_ports_is_found_by_the_one_for_gossip() {
+        let door = |address: &str, own| {
+            let door = usual_door(address.parse().unwrap(), own);
+            door.map(|door| door.to_string())
+        };
+        assert_eq!(door("10.0.0.1:8301", 28300).unwrap(), "10.0.0.1:8300");
+        assert_eq!(door("[::1]:8301", 8300).unwrap(), "[::1]:8300");
+        assert_eq!(door("10.0.0.1:8300", 28300), None);
+        assert_eq!(door("10.0.0.1:8301", 8301), None);
+    }
+}

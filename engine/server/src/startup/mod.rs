@@ -1,0 +1,6 @@
+//! What precedes serving: cluster bootstrap, recovery and repair.
+
+pub(crate) mod bootstrap;
+pub(crate) mod recover;
+pub mod repair;
+mod retry_join;

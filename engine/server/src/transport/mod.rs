@@ -1,0 +1,5 @@
+//! Connections to peers, channels between executors, and per-client connection limits.
+
+pub(crate) mod connection_limit;
+pub mod cross_core;
+pub(crate) mod peers;

@@ -1,0 +1,351 @@
+//! How does a server run the watches of its configuration?
+//!
+//! Each in a process of its own, by the command that a user would run: `curia watch`. A thread for each
+//! starts it, starts it again should it end, and ends it when it is no longer wanted. The kernel ends a
+//! process with the thread that started it, also of a server that was killed, so the thread stays as long.
+//!
+//! A handler that runs is never cut off, as with Consul. A watch that a reload has no more ends after its
+//! handler, to which it may still be writing; a server that stops ends its watches at once.
+//!
+//! Handlers are that process's children, not the server's. A fork of the server would copy the tables of
+//! all its memory, and pages that the kernel is just reading a file into (open(2), `O_DIRECT`). The
+//! standard library starts a process without a fork as long as nothing is to be done in it before its
+//! program runs; what there is to do is therefore done by the program (`cli/watch/configured.rs`).
+
+use std::{
+    io,
+    io::{BufRead, BufReader, Read, Write},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    os::unix::process::CommandExt,
+    process,
+    process::{Child, Command, Stdio},
+    sync::{
+        Arc, mpsc,
+        mpsc::{Receiver, RecvTimeoutError, Sender},
+    },
+    thread,
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use curia_config::{AgentConfig, options::WatchDefinition};
+use log::Level;
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+
+/// Before a watch whose process has ended is started again; doubled each time.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Longest such pause. A process that has lived longer is started again after the shortest.
+const PAUSE_MAX: Duration = Duration::from_secs(180);
+/// Longest line that goes to the log in one piece, bytes.
+const LINE_BYTES_MAX: u64 = 4096;
+
+/// The way to a server's watches. Clones lead to the same ones.
+#[derive(Clone, Debug)]
+pub struct Watches(Sender<Order>);
+
+#[derive(Debug)]
+enum Order {
+    /// These are to run, and no others.
+    Run(Vec<WatchDefinition>),
+    /// None is to run ever again. Dropped when all are gone.
+    End(Sender<()>),
+}
+
+impl Watches {
+    /// Starts the thread that starts the others; there is no watch yet. `config` says where HTTP is
+    /// served, `descriptors` how many of them a handler may have.
+    ///
+    /// Called before the executors are made: whatever is started from here may run on the processors
+    /// that this thread may run on.
+    ///
+    /// # Errors
+    /// When there can be no thread.
+    pub fn start(config: &AgentConfig, descriptors: Rlimit) -> io::Result<Self> {
+        let (tell, orders) = mpsc::channel();
+        let launch = Arc::new(Launch {
+            address: address(config),
+            descriptors,
+        });
+        thread::Builder::new()
+            .name("watches".into())
+            .spawn(move || obey(&orders, &launch))?;
+        Ok(Self(tell))
+    }
+
+    /// From now on these run, and no others. Those that run already run on. Does not wait.
+    pub fn run(&self, wanted: Vec<WatchDefinition>) {
+        // Only one that was told to end does not listen.
+        let _ = self.0.send(Order::Run(wanted));
+    }
+
+    /// Ends all of them for good: none runs after that, whoever asks for it. Does not wait.
+    pub fn stop(&self) {
+        let (done, _) = mpsc::channel();
+        let _ = self.0.send(Order::End(done));
+    }
+
+    /// Ends all of them for good, and waits until they are gone.
+    pub fn end(&self) {
+        let (done, all_gone) = mpsc::channel();
+        let _ = self.0.send(Order::End(done));
+        // Nothing is ever sent: it returns when the other end is dropped, as it is at once where nobody
+        // listens any more.
+        let _ = all_gone.recv();
+    }
+}
+
+/// Where a process of this machine finds HTTP; empty if it is not served.
+fn address(config: &AgentConfig) -> String {
+    let Some(mut address) = config.http_address() else {
+        let unix = config.http_addresses.first();
+        return unix.map(ToString::to_string).unwrap_or_default();
+    };
+    match address.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    address.to_string()
+}
+
+fn obey(orders: &Receiver<Order>, launch: &Arc<Launch>) {
+    let mut running = Vec::new();
+    while let Ok(order) = orders.recv() {
+        match order {
+            Order::Run(wanted) => change(&mut running, wanted, launch),
+            Order::End(_done) => {
+                for one in &running {
+                    let _ = one.tell.send(Told::Stop);
+                }
+                for one in running {
+                    let _ = one.thread.join();
+                }
+                return;
+            }
+        }
+    }
+}
+
+/// Ends what is not wanted any more, and starts what does not run yet.
+fn change(running: &mut Vec<Running>, mut wanted: Vec<WatchDefinition>, launch: &Arc<Launch>) {
+    running.retain(|one| !one.thread.is_finished());
+    for one in running.iter_mut() {
+        match wanted
+            .iter()
+            .position(|watch| one.watch.as_ref() == Some(watch))
+        {
+            Some(at) => drop(wanted.remove(at)),
+            None => one.end(),
+        }
+    }
+    let started = wanted
+        .into_iter()
+        .filter_map(|watch| Running::start(watch, launch));
+    running.extend(started);
+}
+
+/// A watch and its thread.
+struct Running {
+    /// `None` once it was told to end.
+    watch: Option<WatchDefinition>,
+    tell: Sender<Told>,
+    thread: JoinHandle<()>,
+}
+
+/// What a watch's thread is told.
+enum Told {
+    /// It is to end, after its handler if one runs.
+    End,
+    /// It is to end at once.
+    Stop,
+    /// Its process has ended.
+    Ended,
+}
+
+impl Running {
+    fn start(watch: WatchDefinition, launch: &Arc<Launch>) -> Option<Self> {
+        let (tell, news) = mpsc::channel();
+        let (launch, kept, telling) = (Arc::clone(launch), watch.clone(), tell.clone());
+        let thread = thread::Builder::new()
+            .name("watch".into())
+            .spawn(move || launch.keep(&kept, &telling, &news));
+        match thread {
+            Ok(thread) => Some(Self {
+                watch: Some(watch),
+                tell,
+                thread,
+            }),
+            Err(error) => {
+                log::error!(target: "agent.watch", "{}: cannot be started: {error}", watch.name);
+                None
+            }
+        }
+    }
+
+    fn end(&mut self) {
+        if self.watch.take().is_some() {
+            let _ = self.tell.send(Told::End);
+        }
+    }
+}
+
+/// What the processes of all watches have in common.
+struct Launch {
+    /// Where HTTP is served.
+    address: String,
+    /// How many descriptors a handler may have: more than it expects can take it long to close.
+    descriptors: Rlimit,
+}
+
+impl Launch {
+    /// Has a watch run until it is told to end.
+    fn keep(&self, watch: &WatchDefinition, tell: &Sender<Told>, news: &Receiver<Told>) {
+        let mut pause = PAUSE_MIN;
+        loop {
+            let begun = Instant::now();
+            let why = match self.start(watch, tell) {
+                Ok(mut process) => match news.recv() {
+                    Ok(Told::Ended) => match process.wait() {
+                        Ok(status) => format!("its process has ended: {status}"),
+                        Err(error) => format!("its process has ended: {error}"),
+                    },
+                    Ok(Told::End) => return end(process, news),
+                    _ => return kill(process),
+                },
+                Err(error) => format!("cannot be started: {error}"),
+            };
+            if begun.elapsed() > PAUSE_MAX {
+                pause = PAUSE_MIN;
+            }
+            log::warn!(
+                target: "agent.watch",
+                "{}: {why}; next try in {} s", watch.name, pause.as_secs()
+            );
+            if !matches!(news.recv_timeout(pause), Err(RecvTimeoutError::Timeout)) {
+                return;
+            }
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Starts a watch's process. Its end is told.
+    fn start(&self, watch: &WatchDefinition, tell: &Sender<Told>) -> io::Result<Child> {
+        if self.address.is_empty() {
+            // Its configuration had no watches when it was started.
+            return Err(io::Error::other(
+                "watch plans require an HTTP endpoint, which this server has from its next start on",
+            ));
+        }
+        // This very program, also where its file has been replaced since.
+        let mut process = Command::new("/proc/self/exe")
+            .arg0("curia")
+            .arg("watch")
+            .arg(format!("-http-addr={}", self.address))
+            .arg(format!("-agent={}", process::id()))
+            // What a terminal sends to the server is not for its watches.
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        log::debug!(target: "agent.watch", "{}: started: pid={}", watch.name, process.id());
+        let attended = self.attend(&mut process, watch, tell);
+        if attended.is_err() {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+        attended.map(|()| process)
+    }
+
+    /// Says to a new process what to watch, and puts what it says into the log.
+    fn attend(
+        &self,
+        process: &mut Child,
+        watch: &WatchDefinition,
+        tell: &Sender<Told>,
+    ) -> io::Result<()> {
+        // There is no handler yet: it does not know what to watch.
+        let pid = Pid::from_child(process);
+        let _ = prlimit(Some(pid), Resource::Nofile, self.descriptors);
+        let lines = || thread::Builder::new().name("watch-output".into());
+        if let Some(output) = process.stdout.take() {
+            let name = watch.name.clone();
+            lines().spawn(move || log_lines(output, &name, Level::Debug))?;
+        }
+        if let Some(mut input) = process.stdin.take() {
+            // One that has ended already is told of below.
+            let _ = input.write_all(watch.text.expose().as_bytes());
+        }
+        if let Some(errors) = process.stderr.take() {
+            let (name, tell) = (watch.name.clone(), tell.clone());
+            lines().spawn(move || {
+                // Handlers do not have this one: it ends with the process.
+                log_lines(errors, &name, Level::Warn);
+                let _ = tell.send(Told::Ended);
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Has a watch end, and waits for it and its handler unless the server stops.
+fn end(process: Child, news: &Receiver<Told>) {
+    let _ = kill_process(Pid::from_child(&process), Signal::TERM);
+    // It has ended, or is not waited for any longer.
+    let _ = news.recv();
+    kill(process);
+}
+
+/// Ends a watch at once, if it has not ended yet. Its handler runs on, but for one reached by HTTP.
+fn kill(mut process: Child) {
+    let _ = process.kill();
+    let _ = process.wait();
+}
+
+/// Puts into the log what is said there, until nobody is left who could say more.
+fn log_lines(from: impl Read, name: &str, level: Level) {
+    let mut from = BufReader::new(from);
+    let mut line = Vec::new();
+    loop {
+        line.clear();
+        let read = Read::by_ref(&mut from)
+            .take(LINE_BYTES_MAX)
+            .read_until(b'\n', &mut line);
+        if !read.is_ok_and(|bytes| bytes > 0) {
+            return;
+        }
+        let line = String::from_utf8_lossy(&line);
+        log::log!(target: "agent.watch", level, "{name}: {}", line.trim_end());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_config::acl::Secret;
+    use rustix::process::getrlimit;
+
+    use super::*;
+
+    /// Found by reading: a configuration that was still being read when the server was told to stop started
+    /// its watches again.
+    #[test]
+    fn none_is_started_once_the_server_stops() {
+        let (tell, orders) = mpsc::channel();
+        let watches = Watches(tell);
+        let watch = |name: &str| WatchDefinition {
+            name: name.into(),
+            text: Secret::new("{}".into()),
+        };
+        watches.run(vec![watch("a")]);
+        watches.stop();
+        watches.run(vec![watch("b")]);
+        drop(watches);
+        // Without an address there is a thread for each watch, and no process.
+        let launch = Arc::new(Launch {
+            address: String::new(),
+            descriptors: getrlimit(Resource::Nofile),
+        });
+        obey(&orders, &launch);
+        assert_eq!(Arc::strong_count(&launch), 1, "a watch has its thread");
+    }
+}

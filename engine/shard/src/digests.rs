@@ -1,0 +1,219 @@
+//! When states differ, whose is the right one?
+//!
+//! Every server notes digests of its state at the same indexes (`fsm/digests.rs`). A leader asks the others
+//! for theirs, and only what a majority says goes into the log as a `DigestCheck`, where every server compares
+//! it with its own and stops if that differs. So a server whose memory failed stops itself also when it leads,
+//! and never those that are right.
+//!
+//! The question travels in the context of a heartbeat, the answer in that of its response; raft-rs hands the
+//! context back as it came, and is not shown the answer.
+//!
+//! ```text
+//!   heartbeat   index u64 LE                      response   index u64 LE   digest u64 LE (if it is known)
+//! ```
+//!
+//! Invariant: what was applied at an index does not change, so an answer stays true, whatever the term.
+
+use std::collections::BTreeMap;
+
+use curia_fsm::Fsm;
+use raft::eraftpb::Message;
+use wire::{Index, ServerId};
+
+/// Heartbeats that ask for the same digest: who has not answered by then does not remember it, or is away.
+const ASKED_MAX: u32 = 32;
+
+/// What the servers say of each other's states. Of use to a leader only.
+#[derive(Debug, Default)]
+pub struct Digests {
+    /// The index that is asked about, and how often it was.
+    asked: Option<(Index, u32)>,
+    /// The digests there, of others.
+    heard: BTreeMap<ServerId, u64>,
+    /// The newest index that the log tells of, or that nobody agreed about.
+    settled: Index,
+    /// The index of which it was told last that servers differ and no majority says who is wrong.
+    told: Index,
+}
+
+impl Digests {
+    /// A heartbeat leaves: it asks what is not known yet.
+    pub fn ask(&mut self, fsm: &Fsm, message: &mut Message) {
+        let known = |(index, times): &(Index, u32)| {
+            *times < ASKED_MAX && *index > self.settled && fsm.digest_at(*index).is_some()
+        };
+        if !self.asked.as_ref().is_some_and(known) {
+            let newest = fsm.latest_digest().map(|(index, _)| index);
+            self.asked = newest
+                .filter(|index| *index > self.settled)
+                .map(|index| (index, 0));
+            self.heard.clear();
+        }
+        if let Some((index, times)) = &mut self.asked {
+            *times += 1;
+            message.context = index.0.to_le_bytes().to_vec().into();
+        }
+    }
+
+    /// The response to a heartbeat leaves: it answers what was asked.
+    pub fn answer(fsm: &Fsm, message: &mut Message) {
+        let Ok(index) = <[u8; 8]>::try_from(&message.context[..]) else {
+            return;
+        };
+        if let Some(digest) = fsm.digest_at(Index(u64::from_le_bytes(index))) {
+            let answer = [index, digest.to_le_bytes()].concat();
+            message.context = answer.into();
+        }
+    }
+
+    /// The response to a heartbeat came; raft-rs would take its context for that of a read.
+    pub fn hear(&mut self, from: ServerId, message: &mut Message) {
+        let context = std::mem::take(&mut message.context);
+        if let Ok(answer) = <[u8; 16]>::try_from(&context[..])
+            && let Some((asked, _)) = self.asked
+            && answer[..8] == asked.0.to_le_bytes()
+        {
+            let digest = answer[8..].try_into().expect("eight of sixteen");
+            self.heard.insert(from, u64::from_le_bytes(digest));
+        }
+    }
+
+    /// What the log is to tell: the digest that more than half of the `voters` have at an index, of which this
+    /// server is `own`.
+    pub fn agreed(
+        &mut self,
+        fsm: &Fsm,
+        own: ServerId,
+        voters: &[ServerId],
+    ) -> Option<(Index, u64)> {
+        if voters == [own] {
+            let newest = fsm
+                .latest_digest()
+                .filter(|(index, _)| *index > self.settled)?;
+            self.settled = newest.0;
+            return Some(newest);
+        }
+        let (index, _) = self.asked?;
+        let ours = fsm.digest_at(index)?;
+        let digests = || {
+            voters.iter().filter_map(|voter| match *voter == own {
+                true => Some(ours),
+                false => self.heard.get(voter).copied(),
+            })
+        };
+        let digest = digests()
+            .find(|one| 2 * digests().filter(|other| other == one).count() > voters.len())?;
+        self.settled = index;
+        self.asked = None;
+        Some((index, digest))
+    }
+
+    /// An index at which servers differ while no majority says who is wrong; each once.
+    pub fn undecided(&mut self, fsm: &Fsm) -> Option<Index> {
+        let (index, _) = self.asked?;
+        let ours = fsm.digest_at(index)?;
+        let differs = self.heard.values().any(|theirs| *theirs != ours);
+        (differs && std::mem::replace(&mut self.told, index) != index).then_some(index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_fsm::DIGEST_INTERVAL;
+    use wire::{Command, KvCommand, KvVerb, Term};
+
+    use super::*;
+
+    const VOTERS: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];
+
+    /// A state after so many writes of this value.
+    fn state(writes: u64, value: &[u8]) -> Fsm {
+        let mut fsm = Fsm::new();
+        for index in 1..=writes {
+            let key = [b'k', index as u8];
+            let set = KvCommand {
+                verb: KvVerb::Set,
+                key: &key,
+                value,
+                flags: 0,
+                index: 0,
+                session: b"",
+            };
+            let entry = (Index(index), Term(1), Command::Kv(set).encode());
+            fsm.apply_run(&[entry], &mut Vec::new()).unwrap();
+        }
+        fsm
+    }
+
+    /// What server 1 would tell the log after one round of heartbeats to the others.
+    fn agreed(
+        digests: &mut Digests,
+        leader: &Fsm,
+        others: &[(ServerId, &Fsm)],
+    ) -> Option<(Index, u64)> {
+        for (server, fsm) in others {
+            let mut message = Message::default();
+            digests.ask(leader, &mut message);
+            Digests::answer(fsm, &mut message);
+            digests.hear(*server, &mut message);
+            assert!(
+                message.context.is_empty(),
+                "raft-rs would take it for a read's"
+            );
+        }
+        digests.agreed(leader, VOTERS[0], &VOTERS)
+    }
+
+    /// Found by reading: everyone compared itself with the leader. One bit that fell over in the leader's
+    /// memory stopped all servers but that one, and they stopped again whenever they were started.
+    #[test]
+    fn a_majority_is_right_and_not_the_leader() {
+        let (right, wrong) = (state(DIGEST_INTERVAL, b"a"), state(DIGEST_INTERVAL, b"b"));
+        let good = right.latest_digest();
+        assert!(good.is_some() && good != wrong.latest_digest());
+        for (leader, second, third) in [
+            (&right, &right, &right),
+            (&wrong, &right, &right),
+            (&right, &wrong, &right),
+        ] {
+            let mut digests = Digests::default();
+            let others = [(VOTERS[1], second), (VOTERS[2], third)];
+            assert_eq!(agreed(&mut digests, leader, &others), good);
+            assert_eq!(
+                agreed(&mut digests, leader, &others),
+                None,
+                "it is told once"
+            );
+        }
+    }
+
+    #[test]
+    fn without_a_majority_nobody_stops_and_it_is_said_once() {
+        let (one, other) = (state(DIGEST_INTERVAL, b"a"), state(DIGEST_INTERVAL, b"b"));
+        let mut digests = Digests::default();
+        assert_eq!(agreed(&mut digests, &one, &[(VOTERS[1], &other)]), None);
+        assert_eq!(digests.undecided(&one), Some(Index(DIGEST_INTERVAL)));
+        assert_eq!(digests.undecided(&one), None);
+        // The third is back.
+        assert_eq!(
+            agreed(&mut digests, &one, &[(VOTERS[2], &other)]),
+            other.latest_digest()
+        );
+    }
+
+    #[test]
+    fn who_does_not_know_the_digest_says_nothing() {
+        let (leader, behind) = (state(DIGEST_INTERVAL, b"a"), state(3, b"a"));
+        let mut digests = Digests::default();
+        assert_eq!(agreed(&mut digests, &leader, &[(VOTERS[1], &behind)]), None);
+        assert_eq!(digests.undecided(&leader), None);
+        for _ in 0..2 * ASKED_MAX {
+            let mut message = Message::default();
+            digests.ask(&leader, &mut message);
+            assert_eq!(message.context.len(), 8);
+        }
+        // A lone server asks nobody.
+        let alone = Digests::default().agreed(&leader, VOTERS[0], &VOTERS[..1]);
+        assert_eq!(alone, leader.latest_digest());
+    }
+}

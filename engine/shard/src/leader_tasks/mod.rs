@@ -1,0 +1,392 @@
+//! What does a leader propose that nobody asked for?
+//!
+//! That time has passed, for sessions and lock-delays ([`LeaseClock`]), that old tombstones may be
+//! forgotten ([`Reaper`]), and that nobody goes on with a restore ([`Staging`]). All are commands like
+//! any other: every replica carries them out. Of the lease clock every replica also keeps the times that
+//! it would need as the next leader.
+//!
+//! **The lease clock.** The leader logs how long ago the clock was last moved, as it saw it. A
+//! replica that becomes the leader counts from when it applied the last such command itself.
+//!
+//! ```text
+//!   leader A   tick ──1 s── tick ──1 s── tick ✗
+//!   replica B  applied ···· applied ···· applied ──── elected ── tick (what passed since ↑)
+//! ```
+//!
+//! Invariants, of which sessions live: one move is under way at a time; the clock never counts the
+//! same time twice; it never moves by more than [`TICK_INTERVALS_MAX`] eighths of the shortest TTL at
+//! once, so that after a pause nothing expires whose renewals are still in a socket. With a deadline of
+//! one and a half TTLs a session ends neither within one TTL of its last renewal nor, but for the time
+//! without a leader, after two. What came since the last move does not count with the next
+//! (`fsm::sessions`), so that a session with a short TTL neither suffers from a long move nor makes the
+//! clock lose time for others.
+//!
+//! **Why no session ends early.** A renewal notes what the clock says, and that is old:
+//!
+//! ```text
+//!   real time   ├──── counted by move 1 ────┤├──── by move 2 ──┄┄
+//!   log               ▲ move 0              renewal ▲ ▲ move 1
+//! ```
+//!
+//! This one notes the clock after move 0. So the clock counts too much for it: all of move 1, and what
+//! passed while that was on its way, which move 2 counts. The leader keeps the sum of both within
+//! [`EARLY_INTERVALS_MAX`] eighths of the shortest TTL, and does not count what is over. Of the one and a
+//! half TTLs to the deadline nine eighths are left, by the leader's clock; that is a whole TTL even if the
+//! clock is a tenth fast.
+//!
+//! This holds for every renewal in the log, so the next leader needs to know nothing of what was before:
+//!
+//! - It counts from when it applied the last move itself. The leader before it may have applied that later,
+//!   on a slower disk, and so have answered a renewal from before the move until the very end. What passed
+//!   before the election therefore counts within the same three eighths, with the last move.
+//! - A move that was on its way when the leader changed is either in the new leader's log, which applies
+//!   it before it proposes one, or will never be applied. It counts from the last that was.
+//! - A session that was made while a move was on its way begins with that move, and the next one is no
+//!   longer than its TTL allows.
+//!
+//! **What slow commits cost.** Nothing while they take up to three sixteenths of the shortest TTL. With
+//! slower ones the clock is slow: up to a quarter it keeps three quarters of its pace, so that one and a
+//! half TTLs are over after two. Beyond, all sessions live longer than promised: a renewal of the
+//! shortest may be on its way with every move, and the log says no more of it than that it came between two
+//! moves. `tests/slow.rs` holds both sides.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use curia_fsm::{
+    records::RecordOp,
+    restore::RestoreStep,
+    sessions::{
+        Tick, delays_are_to_begin, lease_clock_moved, lease_clock_ms, needs_lease_clock,
+        next_end_ms, sessions_are_to_begin, shortest_ttl_ms,
+    },
+    tombstones::Reap,
+};
+use curia_state::{Tables, tree::Keyed};
+
+/// Longest and shortest time between two moves of the lease clock, ns.
+pub const INTERVAL_NS_MAX: u64 = 1_000_000_000;
+/// See [`INTERVAL_NS_MAX`].
+pub const INTERVAL_NS_MIN: u64 = 10_000_000;
+/// Moves of the lease clock in the shortest TTL, at least.
+pub const TICKS_PER_TTL: u64 = 8;
+/// Eighths of the shortest TTL that the lease clock may move by at once; what passed beyond them is
+/// not counted.
+pub const TICK_INTERVALS_MAX: u64 = 2;
+/// Eighths of its TTL that the clock may count for a session from before its renewal. The deadline leaves
+/// room for four; the last is for a leader whose clock is fast.
+pub const EARLY_INTERVALS_MAX: u64 = 3;
+/// After a move was refused, the next try is so much later, ns: the reason may last.
+pub const REFUSED_PAUSE_NS: u64 = 10_000_000;
+
+/// How long a deletion is remembered, ns (Consul's tombstone TTL, 15 minutes).
+pub const TOMBSTONE_TTL_NS: u64 = 15 * 60 * 1_000_000_000;
+/// Time between two notes of which deletions are how old, ns (Consul's granularity).
+pub const TOMBSTONE_GRANULARITY_NS: u64 = 30 * 1_000_000_000;
+/// Tombstones that one command looks at.
+pub const REAPED_AT_ONCE_MAX: usize = 4096;
+/// A restore that has staged nothing for so long is over, ns. Whoever carries one out tries each step for a
+/// minute.
+pub const RESTORE_SILENCE_NS_MAX: u64 = 5 * 60 * 1_000_000_000;
+
+/// When the lease clock moves next.
+#[derive(Debug, Default)]
+pub struct LeaseClock {
+    /// Index of the command that moved the clock last, when it was last looked at.
+    seen: u64,
+    /// From when on time is not counted yet, ns.
+    since_ns: u64,
+    /// Whether anything waits for the clock.
+    needed: bool,
+    /// Whether TTLs were still to begin after its last move: it lets so many begin and no more.
+    hurries: bool,
+    /// An eighth of the shortest TTL there was when the clock last moved, ns.
+    eighth_ns: u64,
+    /// What the clock said after its last move, ms.
+    clock_ms: u64,
+    /// How much it had moved by then since it was looked at before, ns.
+    counted_ns: u64,
+    /// When it is to move again, ns.
+    due_ns: u64,
+    /// Not before then, since a move was refused, ns.
+    paused_until_ns: u64,
+    under_way: Option<UnderWay>,
+}
+
+/// A move that was proposed.
+#[derive(Clone, Copy, Debug)]
+struct UnderWay {
+    proposed_ns: u64,
+    /// Up to when it counts, ns.
+    counts_to_ns: u64,
+    /// How much it counts, ns.
+    elapsed_ns: u64,
+}
+
+impl LeaseClock {
+    /// Looks at the state after something was applied. On every replica.
+    pub fn observe(&mut self, now_ns: u64, tables: &Tables) {
+        let needed = needs_lease_clock(tables);
+        if !needed && !self.needed && self.under_way.is_none() {
+            return;
+        }
+        let (moved, eighth_ns) = (lease_clock_moved(tables), eighth_ns(tables));
+        if moved != self.seen {
+            self.since_ns = match self.under_way.take() {
+                // Ours counted up to when it was proposed. What it took to commit counts next, as far as
+                // both together are not too much for who renewed meanwhile: a session that was there
+                // before, and still is.
+                Some(ours) => {
+                    let eighth_ns = eighth_ns.max(self.eighth_ns);
+                    let most_ns = eighth_ns.saturating_mul(EARLY_INTERVALS_MAX);
+                    let left_ns = most_ns.saturating_sub(ours.elapsed_ns);
+                    ours.counts_to_ns.max(now_ns.saturating_sub(left_ns))
+                }
+                None => now_ns,
+            };
+            let clock_ms = lease_clock_ms(tables);
+            let counted_ms = clock_ms.saturating_sub(self.clock_ms);
+            self.counted_ns = counted_ms.saturating_mul(1_000_000);
+            self.clock_ms = clock_ms;
+            self.eighth_ns = eighth_ns;
+            self.hurries = sessions_are_to_begin(tables);
+        } else if !self.needed && self.under_way.is_none() {
+            self.since_ns = now_ns;
+            self.counted_ns = 0;
+            self.eighth_ns = eighth_ns;
+        }
+        self.seen = moved;
+        self.needed = needed;
+        let wait_ns = match self.hurries {
+            true => INTERVAL_NS_MIN.min(wait_ns(tables)),
+            false => wait_ns(tables),
+        };
+        self.due_ns = self.since_ns + wait_ns;
+    }
+
+    /// What is to be proposed by a leader now.
+    pub fn due(&mut self, now_ns: u64) -> Option<Tick> {
+        if self.next_ns()? > now_ns {
+            return None;
+        }
+        let most_ns = self.eighth_ns.saturating_mul(TICK_INTERVALS_MAX);
+        let elapsed_ns = (now_ns - self.since_ns).min(most_ns);
+        // A part of a millisecond counts next time.
+        let rest_ns = match elapsed_ns < most_ns {
+            true => elapsed_ns % 1_000_000,
+            false => 0,
+        };
+        self.under_way = Some(UnderWay {
+            proposed_ns: now_ns,
+            counts_to_ns: now_ns - rest_ns,
+            elapsed_ns,
+        });
+        let elapsed_ms = elapsed_ns / 1_000_000;
+        Some(Tick { elapsed_ms })
+    }
+
+    /// When a leader has something to propose, ns.
+    pub fn next_ns(&self) -> Option<u64> {
+        let due_ns = self.due_ns.max(self.paused_until_ns);
+        (self.needed && self.under_way.is_none()).then_some(due_ns)
+    }
+
+    /// What was under way may never be applied.
+    pub fn lost(&mut self) {
+        self.under_way = None;
+    }
+
+    /// This replica leads since now. Until now the leader before it may have answered renewals that the last
+    /// move counted too much for.
+    pub fn elected(&mut self, now_ns: u64) {
+        let most_ns = self.eighth_ns.saturating_mul(EARLY_INTERVALS_MAX);
+        let left_ns = most_ns.saturating_sub(self.counted_ns);
+        let from_ns = now_ns.saturating_sub(left_ns);
+        let skipped_ns = from_ns.saturating_sub(self.since_ns);
+        self.since_ns += skipped_ns;
+        self.due_ns += skipped_ns;
+    }
+
+    /// What was to be proposed at `now_ns` was not. A move of an earlier turn is still under way.
+    pub fn refused(&mut self, now_ns: u64) {
+        if self
+            .under_way
+            .is_some_and(|ours| ours.proposed_ns == now_ns)
+        {
+            self.under_way = None;
+            self.paused_until_ns = now_ns + REFUSED_PAUSE_NS;
+        }
+    }
+}
+
+/// An eighth of the shortest TTL, ns; without one there is nothing to be careful of.
+fn eighth_ns(tables: &Tables) -> u64 {
+    let of_ttl = |ms: u64| ms.saturating_mul(1_000_000) / TICKS_PER_TTL;
+    shortest_ttl_ms(tables).map_or(u64::MAX, |ms| of_ttl(ms).max(INTERVAL_NS_MIN))
+}
+
+/// Time from one move of the clock to the next, ns: an interval, or less if something ends or is to
+/// begin before.
+fn wait_ns(tables: &Tables) -> u64 {
+    let interval_ns = eighth_ns(tables).min(INTERVAL_NS_MAX);
+    let left_ms = next_end_ms(tables).map(|end_ms| end_ms.saturating_sub(lease_clock_ms(tables)));
+    match left_ms {
+        Some(0) => 0,
+        _ if delays_are_to_begin(tables) => INTERVAL_NS_MIN,
+        Some(ms) => ms
+            .saturating_mul(1_000_000)
+            .clamp(INTERVAL_NS_MIN, interval_ns),
+        None => interval_ns,
+    }
+}
+
+/// Which tombstones are old enough to be forgotten.
+#[derive(Debug, Default)]
+pub struct Reaper {
+    /// When the applied index was what, oldest first.
+    notes: VecDeque<(u64, u64)>,
+    /// Tombstones up to this index are being forgotten; up to this key they are.
+    under_way: Option<(u64, Vec<u8>)>,
+}
+
+impl Reaper {
+    /// What is to be proposed by a leader now.
+    pub fn due(&mut self, now_ns: u64, applied: u64, tables: &Tables) -> Option<Reap> {
+        if tables.tombstones.is_empty() {
+            *self = Self::default();
+            return None;
+        }
+        let newest = self.notes.back().map(|(at_ns, _)| *at_ns);
+        if newest.is_none_or(|at_ns| now_ns >= at_ns + TOMBSTONE_GRANULARITY_NS) {
+            self.notes.push_back((now_ns, applied));
+        }
+        while let Some((at_ns, index)) = self.notes.front().copied()
+            && now_ns >= at_ns + TOMBSTONE_TTL_NS
+        {
+            self.notes.pop_front();
+            self.under_way = Some((index, Vec::new()));
+        }
+        let (index, start_after) = self.under_way.take()?;
+        let up_to = last_of_next(tables, &start_after)?;
+        self.under_way = Some((index, up_to.clone()));
+        Some(Reap {
+            index,
+            start_after,
+            up_to,
+        })
+    }
+}
+
+/// The key of the last of the next tombstones; `None` at the end.
+fn last_of_next(tables: &Tables, start_after: &[u8]) -> Option<Vec<u8>> {
+    let mut cursor = tables.tombstones.view().cursor();
+    if !start_after.is_empty() {
+        cursor.seek(&[start_after, &[0]].concat());
+    }
+    let (mut last, mut left) = (None, REAPED_AT_ONCE_MAX);
+    while left > 0
+        && cursor.scan(|row| {
+            last = Some(row.key().to_vec());
+            left -= 1;
+            left > 0
+        })
+    {}
+    last
+}
+
+/// Whether somebody goes on with the restore that is under way. If the server that carried it out has ended,
+/// its pieces would take memory of every server until the next one.
+#[derive(Debug, Default)]
+pub struct Staging(Option<Staged>);
+
+/// What was staged when it was last more.
+#[derive(Debug)]
+struct Staged {
+    restore: String,
+    pieces: usize,
+    since_ns: u64,
+}
+
+impl Staging {
+    /// What is to be proposed by a leader now.
+    pub fn due(&mut self, now_ns: u64, tables: &Tables) -> Option<RestoreStep> {
+        let pieces = tables.restore_pieces.len();
+        let Some(first) = tables.restore_pieces.get(&0u64.to_be_bytes()) else {
+            self.0 = None;
+            return None;
+        };
+        match &mut self.0 {
+            Some(seen) if seen.pieces == pieces && seen.restore == first.restore => {
+                if now_ns < seen.since_ns + RESTORE_SILENCE_NS_MAX {
+                    return None;
+                }
+                // Should this be lost, there is time to say it again.
+                seen.since_ns = now_ns;
+                let id = seen.restore.clone();
+                Some(RestoreStep::Abort { id })
+            }
+            seen => {
+                *seen = Some(Staged {
+                    restore: first.restore.clone(),
+                    pieces,
+                    since_ns: now_ns,
+                });
+                None
+            }
+        }
+    }
+}
+
+/// All of them.
+#[derive(Debug, Default)]
+pub struct LeaderTasks {
+    clock: LeaseClock,
+    reaper: Reaper,
+    staging: Staging,
+}
+
+impl LeaderTasks {
+    /// See [`LeaseClock::observe`].
+    pub fn observe(&mut self, now_ns: u64, tables: &Tables) {
+        self.clock.observe(now_ns, tables);
+    }
+
+    /// Encoded commands that a leader is to propose now.
+    pub fn due(&mut self, now_ns: u64, applied: u64, tables: &Tables) -> Vec<Bytes> {
+        let tick = self.clock.due(now_ns);
+        let reap = self.reaper.due(now_ns, applied, tables);
+        let abort = self.staging.due(now_ns, tables);
+        // Of most turns nothing, and a command is long to move.
+        let mut due = Vec::new();
+        due.extend(tick.map(|tick| RecordOp::LeaseClock(tick).encode()));
+        due.extend(reap.map(|reap| RecordOp::Tombstone(reap).encode()));
+        due.extend(abort.map(|abort| RecordOp::Restore(abort).encode()));
+        due
+    }
+
+    /// When a leader has something to propose, ns; the others are in no hurry.
+    pub fn next_ns(&self) -> Option<u64> {
+        self.clock.next_ns()
+    }
+
+    /// This replica leads no longer, or has another state.
+    pub fn role_changed(&mut self) {
+        self.clock.lost();
+        self.reaper = Reaper::default();
+        self.staging = Staging::default();
+    }
+
+    /// This replica leads since now.
+    pub fn elected(&mut self, now_ns: u64) {
+        self.role_changed();
+        self.clock.elected(now_ns);
+    }
+
+    /// What was due at `now_ns` was not proposed.
+    pub fn refused(&mut self, now_ns: u64) {
+        self.clock.refused(now_ns);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,45 @@
+//! The sans-io core of an executor: proposals, reads, snapshots and repair.
+//!
+//! Gather, step, perform: a turn takes everything that happened ([`Event`]), lets each shard's
+//! consensus and state machine step, and leaves behind everything that must now happen
+//! ([`Effects`]). It knows no runtime: glommio drives it in production, a simulator can drive
+//! the very same code.
+//!
+//! Invariants: a write is answered in one place only, with a proof that it was applied
+//! ([`proposals::Applied`]); a message leaves only when what it promises is durable (asserted in
+//! [`Effects::send`]); whatever waits here is bounded by what was admitted at the sockets.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+pub mod blocking;
+mod core;
+mod digests;
+pub mod event;
+mod history;
+mod invariants;
+pub mod leader_tasks;
+mod open;
+pub mod proposals;
+mod reads;
+pub mod reconcile;
+pub mod repair;
+mod repair_source;
+mod shard;
+mod snapshots;
+#[cfg(test)]
+mod tests;
+
+pub use event::{
+    Answered, CompactionBounds, Effects, Event, Notice, ReadAnswer, ReadBody, Reply, Request,
+    Ticket, Trace, Transfer,
+};
+pub use history::{CHANGES_BYTES_MAX, CHANGES_LOOKED_AT_MAX, Changes, History};
+pub use open::{
+    FIRST_INDEX, FIRST_TERM, OpenError, OpenedShard, ShardSettings, bootstrap_log, open_shards,
+};
+pub use reads::status;
+pub use repair_source::{same_entries, travelling};
+pub use shard::Shard;
+pub use snapshots::SnapshotConfig;
+
+pub use self::core::{Core, CoreConfig};

@@ -1,0 +1,489 @@
+//! When may a read be answered?
+//!
+//! | mode | answered |
+//! |---|---|
+//! | stale | at once, from what this server has |
+//! | default | under a valid lease, once the commit index of its arrival is applied, which is at once but while the leader's own disk is behind a quorum's; without a lease like `consistent` |
+//! | consistent | once a quorum has echoed a stamp not older than the read, and the commit index of its arrival is applied |
+//!
+//! Reads that wait share heartbeat rounds: one is under way at a time, and whatever arrives
+//! meanwhile shares the next. No read is answered before an entry of the leader's own term is
+//! applied (Consul #2644).
+//!
+//! A blocking query is a read that may be answered, but whose index the asker has already seen: it
+//! is parked with the [`BlockingQueries`], and comes back here, under the same rules, when it was woken.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use curia_consensus::Replica;
+use curia_fault::{buggify, mutant};
+use curia_fsm::{Fsm, read_only, restore::restored_index};
+use curia_query::{RecordQuery, TooLong};
+use curia_state::Store;
+use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, WatchFrom};
+
+use crate::{
+    blocking::{BlockingQueries, Waiter},
+    event::{Effects, ReadAnswer, ReadBody, Ticket},
+    history::{Changes, History},
+};
+
+/// A read that arrived; one that waits for a change has a deadline.
+pub type Asked = Waiter;
+
+impl Asked {
+    /// A read that arrived at `now_ns`.
+    pub fn new(now_ns: u64, ticket: Ticket, query: Query) -> Self {
+        let deadline_ns = now_ns + u64::from(query.wait.ms) * 1_000_000;
+        Self {
+            ticket,
+            query,
+            deadline_ns,
+        }
+    }
+}
+
+/// What reads are judged by and answered from.
+#[derive(Clone, Copy)]
+pub struct ReadContext<'a> {
+    now_ns: u64,
+    replica: &'a Replica,
+    store: &'a Store,
+    /// Of what index the state is. The replica says less for a while after a snapshot was installed:
+    /// until that is durable.
+    applied: Index,
+    history: &'a History,
+}
+
+impl<'a> ReadContext<'a> {
+    /// The state of a shard at this moment.
+    pub fn new(now_ns: u64, replica: &'a Replica, fsm: &'a Fsm, history: &'a History) -> Self {
+        Self {
+            now_ns,
+            replica,
+            store: fsm.store(),
+            applied: fsm.applied().0,
+            history,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Waiting {
+    asked: Asked,
+    arrived_ns: u64,
+    /// Commit index at arrival; `None` until this leader may say one.
+    read_index: Option<Index>,
+}
+
+/// Reads of one shard that cannot be answered yet.
+#[derive(Debug, Default)]
+pub struct Reads {
+    waiting: VecDeque<Waiting>,
+    /// Those that nobody waits for since the last turn.
+    gone: BTreeSet<Ticket>,
+    /// Stamp of the heartbeat round under way.
+    round_ns: Option<u64>,
+}
+
+/// How long a read waits at least for the index that it wants to be applied, ns: as long as a request
+/// waits for a leader. Whoever asks for an index that never comes has given its place back then.
+pub(crate) const INDEX_PATIENCE_NS: u64 = 7_000_000_000;
+
+/// How long a round may stay unconfirmed before another is sent, ns.
+const ROUND_RETRY_NS: u64 = 50_000_000;
+
+impl Reads {
+    /// Takes a read: answers it now if it may be, refuses it if this server does not lead and the
+    /// mode needs that, keeps it until it may be answered, or parks it until there is news.
+    pub fn take(
+        &mut self,
+        asked: Asked,
+        read_context: ReadContext<'_>,
+        watches: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
+        let replica = read_context.replica;
+        let fresh_enough = replica.applied_index() >= asked.query.min_index;
+        match asked.query.mode {
+            ReadMode::Stale if replica.is_leader() || replica.last_contact_ns() != 0 => {
+                if fresh_enough {
+                    settle(asked, read_context, None, watches, effects);
+                } else {
+                    self.keep(read_context.now_ns, asked);
+                }
+            }
+            ReadMode::Default if mutant!(FollowerAnswersDefault) && !replica.is_leader() => {
+                settle(asked, read_context, None, watches, effects);
+            }
+            _ if !replica.is_leader() => effects.fail(asked.ticket, not_leader(replica)),
+            // What is committed may be known, and shown, elsewhere: a follower whose disk is faster
+            // than the leader's has applied it already.
+            ReadMode::Default if fresh_enough && replica.applied_index() >= replica.commit() => {
+                match replica.lease_until_ns(read_context.now_ns) {
+                    Some(until) if !buggify!(LeaseUnused) => {
+                        settle(asked, read_context, Some(until), watches, effects)
+                    }
+                    _ => self.keep(read_context.now_ns, asked),
+                }
+            }
+            _ => self.keep(read_context.now_ns, asked),
+        }
+    }
+
+    /// Takes a blocking query that a change has woken. With an index from the future it may still
+    /// have to wait, as in Consul.
+    pub fn resume(
+        &mut self,
+        mut waiter: Waiter,
+        read_context: ReadContext<'_>,
+        watches: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
+        read_context.history.skip_to_wake(&mut waiter.query);
+        if has_news(&waiter, read_context) {
+            self.take(waiter, read_context, watches, effects);
+        } else if let Err(waiter) = watches.park(waiter) {
+            self.take(waiter, read_context, watches, effects);
+        }
+    }
+
+    fn keep(&mut self, arrived_ns: u64, asked: Asked) {
+        self.waiting.push_back(Waiting {
+            asked,
+            arrived_ns,
+            read_index: None,
+        });
+    }
+
+    /// Nobody waits for these any longer.
+    pub fn cancel(&mut self, tickets: &[Ticket]) {
+        if !self.waiting.is_empty() {
+            self.gone.extend(tickets);
+        }
+    }
+
+    /// Forgets them, all of a turn at once: a client that goes cancels each of its queries by itself.
+    fn forget_gone(&mut self) {
+        if !self.gone.is_empty() {
+            let gone = std::mem::take(&mut self.gone);
+            self.waiting
+                .retain(|waiting| !gone.contains(&waiting.asked.ticket));
+        }
+    }
+
+    /// Once a turn, after messages were taken: starts a round if one is needed.
+    pub fn before_drain(&mut self, now_ns: u64, replica: &mut Replica) {
+        self.forget_gone();
+        if self.waiting.is_empty() || !replica.reads_ready() {
+            return;
+        }
+        let commit = replica.commit();
+        let mut needed = false;
+        for waiting in &mut self.waiting {
+            if waiting.asked.query.mode != ReadMode::Stale {
+                waiting.read_index.get_or_insert(commit);
+                needed = true;
+            }
+        }
+        let stamp = replica.quorum_stamp_ns(now_ns).unwrap_or(0);
+        if self
+            .round_ns
+            .is_some_and(|round| stamp >= round || now_ns > round + ROUND_RETRY_NS)
+        {
+            self.round_ns = None;
+        }
+        let leased = replica.lease_until_ns(now_ns).is_some();
+        let unconfirmed = self.waiting.iter().any(|waiting| {
+            let by_lease = leased && waiting.asked.query.mode == ReadMode::Default;
+            waiting.arrived_ns > stamp && !by_lease
+        });
+        if needed && unconfirmed && self.round_ns.is_none() {
+            self.round_ns = Some(now_ns);
+            replica.confirm_leadership();
+        }
+    }
+
+    /// Once a turn, after the apply step: answers what may be answered.
+    pub fn after_apply(
+        &mut self,
+        read_context: ReadContext<'_>,
+        watches: &mut BlockingQueries,
+        effects: &mut Effects,
+    ) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let replica = read_context.replica;
+        let applied = replica.applied_index();
+        let stamp = replica.quorum_stamp_ns(read_context.now_ns);
+        let leads = replica.is_leader();
+        let lease = replica.lease_until_ns(read_context.now_ns);
+        for _ in 0..self.waiting.len() {
+            let waiting = self.waiting.pop_front().expect("it was counted");
+            let query = &waiting.asked.query;
+            let stale = query.mode == ReadMode::Stale;
+            if !stale && !leads {
+                effects.fail(waiting.asked.ticket, not_leader(replica));
+                continue;
+            }
+            let by_lease = query.mode == ReadMode::Default || mutant!(ConsistentUnderLease);
+            let lease = lease.filter(|_| by_lease);
+            let echoed = stamp.is_some_and(|stamp| stamp >= waiting.arrived_ns);
+            let confirmed = stale
+                || (echoed || lease.is_some() || mutant!(ReadWithoutRound))
+                    && waiting.read_index.is_some_and(|index| applied >= index);
+            let behind = applied < query.min_index;
+            let patience_ns = waiting.arrived_ns.saturating_add(INDEX_PATIENCE_NS);
+            if behind && read_context.now_ns > patience_ns.max(waiting.asked.deadline_ns) {
+                effects.fail(waiting.asked.ticket, not_applied(query.min_index));
+                continue;
+            }
+            if !confirmed || behind {
+                self.waiting.push_back(waiting);
+                continue;
+            }
+            // A round that was echoed holds without a lease, and whatever the clock says later.
+            let until = lease.filter(|_| !echoed);
+            settle(waiting.asked, read_context, until, watches, effects);
+        }
+    }
+
+    /// Refuses everything that waits.
+    pub fn refuse_all(&mut self, failure: &wire::Failure, effects: &mut Effects) {
+        for waiting in self.waiting.drain(..) {
+            effects.fail(waiting.asked.ticket, failure.clone());
+        }
+    }
+
+    /// How many wait.
+    pub fn len(&self) -> usize {
+        self.waiting.len()
+    }
+}
+
+/// Refusal of a server that does not lead, with the leader's address where it knows it.
+pub fn not_leader(replica: &Replica) -> wire::Failure {
+    let leader = replica
+        .leader()
+        .and_then(|id| replica.configuration().member(id));
+    let mut failure = Failure::new(FailureKind::NotLeader, "this server is not the leader");
+    failure.leader = leader
+        .map(|member| member.address.clone())
+        .unwrap_or_default();
+    failure
+}
+
+/// Refusal of a read that wants more than this server has.
+fn not_applied(wanted: Index) -> wire::Failure {
+    let why =
+        format!("this server has not applied index {wanted} yet; try again, or at the leader");
+    Failure::new(FailureKind::Busy, why)
+}
+
+/// Whether a read has no reason to wait for a change, or none any longer. Of a watch that
+/// [`changes`] tell.
+fn has_news(asked: &Asked, read_context: ReadContext<'_>) -> bool {
+    !asked.query.waits()
+        || asked.deadline_ns <= read_context.now_ns
+        || matches!(asked.query.body, QueryBody::KvWatch { .. })
+        || index_of(&asked.query.body, read_context) > asked.query.wait.index
+        || is_of_another_cluster(asked.query.wait.index, read_context)
+        || mutant!(WokenForNothing)
+}
+
+/// Whether an index is of a cluster whose archive was restored here. Whoever has it is told a lower one at once, and
+/// begins anew, as Consul tells clients to.
+fn is_of_another_cluster(index: Index, read_context: ReadContext<'_>) -> bool {
+    index > read_context.applied && index <= restored_index(read_context.store.tables())
+}
+
+/// The question of a query that was taken.
+fn asked_of(question: &[u8]) -> RecordQuery {
+    RecordQuery::decode(question).expect("it was read when the request arrived")
+}
+
+/// Answers a read that may be answered, or parks it if it waits for a change.
+fn settle(
+    mut asked: Asked,
+    read_context: ReadContext<'_>,
+    lease_until_ns: Option<u64>,
+    watches: &mut BlockingQueries,
+    effects: &mut Effects,
+) {
+    let changes = match changes(&asked.query, read_context) {
+        Ok(changes) => changes,
+        Err(failure) => return effects.fail(asked.ticket, failure),
+    };
+    // Who asks where the history stands is answered, whatever there is to tell.
+    let from_cursor = matches!(
+        asked.query.body,
+        QueryBody::KvWatch {
+            from: WatchFrom::Cursor(_),
+            ..
+        }
+    );
+    let told_all = from_cursor && !changes.as_ref().is_some_and(Changes::is_news);
+    let waits = asked.query.waits() && asked.deadline_ns > read_context.now_ns;
+    if !has_news(&asked, read_context) || waits && told_all {
+        match watches.park(asked) {
+            Ok(()) => return,
+            Err(back) => asked = back,
+        }
+    }
+    let answer = match changes {
+        Some(changes) => answer(
+            read_context,
+            read_context.applied,
+            ReadBody::Changes(changes),
+        ),
+        None => match evaluate(&asked.query, read_context) {
+            Ok(answer) => answer,
+            Err(why) => {
+                let why = Failure::new(FailureKind::TooLarge, why.to_string());
+                return effects.fail(asked.ticket, why);
+            }
+        },
+    };
+    effects.read(asked.ticket, answer, lease_until_ns);
+}
+
+/// What a watch is told, if the query is one that asks for changes.
+fn changes(query: &Query, read_context: ReadContext<'_>) -> Result<Option<Changes>, wire::Failure> {
+    let QueryBody::KvWatch { prefix, from } = &query.body else {
+        return Ok(None);
+    };
+    if !read_context.history.is_on() {
+        return Err(Failure::new(FailureKind::Invalid, WATCHES_ARE_OFF));
+    }
+    let applied = read_context.applied;
+    Ok(match from {
+        WatchFrom::Now => Some(read_context.history.now(applied)),
+        WatchFrom::Cursor(after) => Some(read_context.history.since(prefix, *after, applied)),
+        WatchFrom::Rows => None,
+    })
+}
+
+/// Why a server without a history tells of no changes.
+const WATCHES_ARE_OFF: &str =
+    "watches are switched off on this server (limits.watch_history_bytes is 0)";
+
+/// `X-Consul-Index` of what a query would be answered now.
+fn index_of(body: &QueryBody, read_context: ReadContext<'_>) -> Index {
+    match body {
+        QueryBody::KvGet { key } => read_context.store.kv_get(key).0,
+        QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {
+            read_context.store.kv_prefix_index(prefix)
+        }
+        QueryBody::Status => read_context.replica.commit(),
+        // They wait for no index.
+        QueryBody::Txn(_) | QueryBody::KvWatch { .. } => read_context.applied,
+        QueryBody::Record(question) => asked_of(question).index(read_context.store.tables()),
+    }
+}
+
+fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, TooLong> {
+    let ReadContext { replica, store, .. } = read_context;
+    let (index, body) = match &query.body {
+        QueryBody::KvGet { key } => {
+            let (index, row) = store.kv_get(key);
+            (index, ReadBody::Row(row))
+        }
+        QueryBody::KvList {
+            prefix,
+            start_after,
+            limit,
+        } => {
+            let list = store.kv_list(prefix, start_after, *limit);
+            (list.index(), ReadBody::List(list))
+        }
+        QueryBody::KvKeys {
+            prefix,
+            separator,
+            start_after,
+            limit,
+        } => {
+            let keys = store.kv_keys(prefix, separator, start_after, *limit);
+            (keys.index(), ReadBody::Keys(keys))
+        }
+        QueryBody::Status => (
+            replica.commit(),
+            ReadBody::Status(status(replica, read_context.now_ns)),
+        ),
+        QueryBody::Txn(command) => {
+            let outcome = match Command::decode(command) {
+                Ok(Command::Txn(ops)) => read_only(store.tables(), &ops),
+                _ => unreachable!("the query was checked when it was decoded"),
+            };
+            (read_context.applied, ReadBody::Txn(outcome))
+        }
+        QueryBody::Record(question) => {
+            let question = asked_of(question);
+            let index = question.index(store.tables());
+            (index, ReadBody::Document(question.begin(store.tables())?))
+        }
+        // What asks for changes was answered by them: this one begins with the rows.
+        QueryBody::KvWatch { prefix, .. } => {
+            let list = store.kv_list(prefix, b"", 0);
+            (read_context.applied, ReadBody::List(list))
+        }
+    };
+    Ok(answer(read_context, index, body))
+}
+
+fn answer(read_context: ReadContext<'_>, index: Index, body: ReadBody) -> ReadAnswer {
+    let ReadContext {
+        now_ns, replica, ..
+    } = read_context;
+    let last_contact_ms = if replica.is_leader() {
+        0
+    } else {
+        now_ns.saturating_sub(replica.last_contact_ns()) / 1_000_000
+    };
+    ReadAnswer {
+        index: Index(index.0.max(1)),
+        known_leader: replica.leader().is_some(),
+        last_contact_ms,
+        applied: read_context.applied,
+        body,
+    }
+}
+
+fn peers(replica: &Replica, now_ns: u64) -> Vec<wire::PeerStatus> {
+    let others = replica.configuration().members.iter();
+    let others = others.filter(|member| member.raft_id != replica.id());
+    let seen = others.map(|member| {
+        let silent_ns = replica.silent_ns(member.raft_id, now_ns);
+        wire::PeerStatus {
+            raft_id: member.raft_id,
+            silent_ms: silent_ns.map_or(u64::MAX, |ns| ns / 1_000_000),
+            last_index: replica.matched(member.raft_id),
+        }
+    });
+    seen.collect()
+}
+
+/// The cluster as this replica sees it.
+pub fn status(replica: &Replica, now_ns: u64) -> wire::ClusterStatus {
+    let leader = replica.leader();
+    let mut members = replica.configuration().members.clone();
+    for member in &mut members {
+        member.leader = Some(member.raft_id) == leader;
+    }
+    wire::ClusterStatus {
+        leader: leader
+            .and_then(|id| replica.configuration().member(id))
+            .map(|member| member.address.clone())
+            .unwrap_or_default(),
+        term: replica.term(),
+        commit: replica.commit(),
+        applied: replica.applied_index(),
+        members,
+        last: replica.last_entry(),
+        image: replica.image_entry(),
+        peers: match replica.is_leader() {
+            true => peers(replica, now_ns),
+            false => Vec::new(),
+        },
+    }
+}

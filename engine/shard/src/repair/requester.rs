@@ -1,0 +1,475 @@
+//! What is asked for a damaged shard, and which answers make it whole?
+//!
+//! - *A gap with entries behind it* is filled by any server that holds the entry behind it (log
+//!   matching, Raft paper §5.3); as far as it is committed, by any that knows so too.
+//! - *What the peers' logs no longer hold* is in their snapshots. Any server's will do: what a snapshot
+//!   holds is committed, and all agree on that. Entries of this log up to there go with it.
+//! - *A damaged tail* is replaced by the leader's log from this server's commit index on (up to
+//!   there all logs agree): whatever this server ever acknowledged to that leader is among it. All
+//!   of it comes from one leader of one term, and from none that others may have deposed
+//!   ([`votes`](super::votes)): such a one lacks what its successor committed, and a log put together
+//!   from two leaders' is nobody's.
+//! - *A gap of which such a leader does not hold the entry behind it* belongs to a history that was
+//!   given up elsewhere: what is not known to be committed becomes a damaged tail.
+//! - *A hard state in doubt* is settled by what the other voters say ([`votes`](super::votes)). The
+//!   server starts at the newest term heard with its vote given to itself, and so cannot vote twice.
+//! - *A snapshot that is lost* is replaced by any that reaches as far ([`image`](super::snapshot)).
+//! - *A shard of which every record is lost* is one whose hard state and whole log are.
+//!
+//! Invariant: before the first entry is replaced by a leader's, the doubt is in the log. So a
+//! repair that is cut short is taken up again, and a shard is never whole before it has all that
+//! the leader had: it cannot vote without the entries that it once acknowledged.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use bytes::Bytes;
+use curia_consensus::Configuration;
+use curia_fault::mutant;
+use curia_io::Disk;
+use curia_snapshot::names::SnapshotName;
+use curia_wal::{Checkpoint, Entry, Gap, HardState, Log};
+use wire::{
+    ClusterId, EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, Index, ServerId, ShardId, Term,
+};
+
+use super::{
+    snapshot,
+    snapshot::{Progress, Pull},
+    votes::{Heard, Voters},
+};
+use crate::{FIRST_INDEX, FIRST_TERM};
+
+/// A peer that sends no piece of a snapshot for so many rounds is given up; after a failure as many
+/// pass before the next attempt.
+const SILENT_ROUNDS_MAX: u32 = 25;
+
+/// What is asked.
+#[derive(Debug)]
+pub enum RepairRequest {
+    /// Of every other voter.
+    Entries(EntriesFetch),
+    /// Of that server.
+    Image(ServerId, ImageFetch),
+}
+
+/// What is answered.
+#[derive(Debug)]
+pub enum PeerRequest {
+    /// Entries, or a refusal.
+    Entries(EntriesChunk),
+    /// A piece of a snapshot.
+    Image(ImageChunk, Bytes),
+}
+
+/// A shard under repair.
+pub struct ShardRepair {
+    shard: ShardId,
+    own: ServerId,
+    cluster: ClusterId,
+    /// What the others said.
+    voters: Voters,
+    /// The snapshot behind which the log begins is lost.
+    lacks_image: bool,
+    /// First entry wanted of the leader's log, for a damaged tail.
+    tail_first: Index,
+    /// Whose log is being taken, and of which term.
+    leader: Option<(ServerId, Term)>,
+    /// Next entry wanted of the leader's log.
+    tail_next: Index,
+    /// The leader's log was taken to its end.
+    tail_whole: bool,
+    /// The snapshot that a peer has instead of the entries wanted: of those that failed least often, the
+    /// newest.
+    offer: Option<(ServerId, SnapshotName)>,
+    /// How often a snapshot of a peer could not be had, or was damaged.
+    failures: BTreeMap<(ServerId, Index), u32>,
+    pull: Option<Pull>,
+    /// Rounds since something useful was heard.
+    silent_rounds: u32,
+    /// The last pull failed: the next one waits as long as a silent peer is waited for.
+    resting: bool,
+}
+
+impl ShardRepair {
+    /// Looks at a shard. What is put into the log is to be flushed before anything is asked.
+    /// `first_round` is random; `lacks_image` says that the snapshot is lost behind which the log begins.
+    pub fn new(
+        shard: ShardId,
+        own: ServerId,
+        configuration: &Configuration,
+        log: &mut Log,
+        first_round: u64,
+        lacks_image: bool,
+    ) -> Self {
+        if log.recovered(shard).is_none() {
+            // Every record of it is lost, its vote among them.
+            log.doubt_hard_state(shard);
+        }
+        restore_beginning(shard, configuration, log);
+        // Nothing proves what the end of the log held: a leader's entries will take its place.
+        if log.gaps(shard).iter().any(|gap| gap.next.is_none()) && !log.hard_state_in_doubt(shard) {
+            log.doubt_hard_state(shard);
+        }
+        let mut shard_repair = Self {
+            shard,
+            own,
+            cluster: configuration.cluster_id,
+            voters: Voters::new(own, configuration, first_round),
+            lacks_image,
+            tail_first: Index(0),
+            leader: None,
+            tail_next: Index(0),
+            tail_whole: false,
+            offer: None,
+            failures: BTreeMap::new(),
+            pull: None,
+            silent_rounds: 0,
+            resting: false,
+        };
+        shard_repair.begin_anew(log);
+        shard_repair
+    }
+
+    /// Everything that was lost is back.
+    pub fn is_whole(&self, log: &Log) -> bool {
+        log.gaps(self.shard).is_empty() && !log.hard_state_in_doubt(self.shard) && !self.lacks_image
+    }
+
+    /// Whose log takes the place of this one's end, and of which term that leader is.
+    pub fn leader(&self) -> Option<(ServerId, Term)> {
+        self.leader
+    }
+
+    /// For the operator.
+    pub fn describe(&self, log: &Log) -> String {
+        let gaps: Vec<String> = log.gaps(self.shard).iter().map(spell).collect();
+        let image = match (&self.pull, self.lacks_image) {
+            (Some(pull), _) => format!("fetching {}", pull.name.index),
+            (None, true) => "wanted".to_owned(),
+            (None, false) => "none".to_owned(),
+        };
+        format!(
+            "shard={} missing=[{}] image={image} hard_state_in_doubt={} {}",
+            self.shard,
+            gaps.join(", "),
+            log.hard_state_in_doubt(self.shard),
+            self.voters.describe()
+        )
+    }
+
+    /// What is wanted now.
+    pub fn question(&self, log: &Log) -> RepairRequest {
+        if let Some(pull) = &self.pull {
+            return RepairRequest::Image(pull.from, pull.wanted());
+        }
+        let any = EntriesFetch {
+            first: self.tail_next,
+            round: self.voters.round(),
+            ..EntriesFetch::default()
+        };
+        RepairRequest::Entries(match closed_gap(log, self.shard) {
+            _ if self.lacks_image => EntriesFetch {
+                first: lost_image(log, self.shard),
+                image: true,
+                ..any
+            },
+            Some((gap, (next_index, next_term))) => EntriesFetch {
+                first: gap.first,
+                last: gap.last.unwrap_or(Index(next_index.0 - 1)),
+                next_index,
+                next_term,
+                commit: log.hard_state(self.shard).commit,
+                ..any
+            },
+            None => any,
+        })
+    }
+
+    /// Takes an answer; what was put into the log is to be flushed. Whether it was of use: then
+    /// something else is wanted now. Once the shard is whole none is.
+    pub fn take(
+        &mut self,
+        log: &mut Log,
+        images: &dyn Disk,
+        from: ServerId,
+        letter: PeerRequest,
+    ) -> Result<bool, String> {
+        // Several peers were asked. A leader's late answer for a gap would pass for a piece of its tail.
+        if self.is_whole(log) && !mutant!(LateAnswerTaken) {
+            return Ok(false);
+        }
+        let useful = match letter {
+            PeerRequest::Entries(chunk) => self.take_entries(log, from, &chunk),
+            PeerRequest::Image(chunk, bytes) => {
+                self.take_piece(log, images, from, &chunk, &bytes)?
+            }
+        };
+        if useful {
+            self.offer = None;
+        }
+        if self.can_settle(log) {
+            self.settle(log);
+            return Ok(true);
+        }
+        Ok(useful)
+    }
+
+    /// Nothing useful was heard for a while: nobody has the entries, so that a snapshot must do.
+    pub fn round_over(&mut self, images: &dyn Disk) -> Result<(), String> {
+        self.silent_rounds += 1;
+        if self.pull.is_some() && self.silent_rounds >= SILENT_ROUNDS_MAX {
+            self.give_up("its server fell silent");
+        }
+        self.resting &= self.silent_rounds < SILENT_ROUNDS_MAX;
+        if self.pull.is_none()
+            && !self.resting
+            && let Some((from, name)) = self.offer.take()
+        {
+            log::info!(
+                target: "agent.server.log",
+                "what is missing is in a peer's image; fetching it: shard={} index={} from={from}",
+                self.shard, name.index
+            );
+            self.pull = Some(Pull::begin(from, name, self.cluster, images)?);
+            self.silent_rounds = 0;
+        }
+        Ok(())
+    }
+
+    // ------------------------------------------------------------------ entries
+
+    /// Takes what answers the present question; anything else is of an earlier one.
+    fn take_entries(&mut self, log: &mut Log, from: ServerId, chunk: &EntriesChunk) -> bool {
+        match self
+            .voters
+            .hear(from, chunk.round, chunk.term, chunk.in_doubt)
+        {
+            Heard::Void => return false,
+            Heard::AskAnew => return true,
+            Heard::Counts => {}
+        }
+        let gap = closed_gap(log, self.shard);
+        if chunk.refused {
+            return self.take_refusal(log, from, chunk, gap);
+        }
+        if self.lacks_image {
+            // Of an earlier question.
+            return false;
+        }
+        let first = chunk.entries.first().map(|entry| entry.index);
+        let entries = chunk.entries.iter().map(|entry| Entry {
+            index: entry.index,
+            term: entry.term,
+            kind: entry.kind as u8,
+            data: entry.data.clone(),
+        });
+        if let Some((gap, _)) = gap {
+            if first != Some(gap.first) {
+                return false;
+            }
+            log.fill_gap(self.shard, &entries.collect::<Vec<_>>());
+            return true;
+        }
+        if !chunk.leader
+            || !self.follows(from, chunk.term)
+            || first.is_some_and(|first| first != self.tail_next)
+        {
+            return false;
+        }
+        for entry in entries {
+            self.tail_next = Index(entry.index.0 + 1);
+            log.append(self.shard, entry.as_ref());
+        }
+        self.tail_whole = self.tail_next > chunk.last_index;
+        first.is_some()
+    }
+
+    fn take_refusal(
+        &mut self,
+        log: &mut Log,
+        from: ServerId,
+        chunk: &EntriesChunk,
+        gap: Option<(Gap, (Index, Term))>,
+    ) -> bool {
+        let wanted = match gap {
+            _ if self.lacks_image => lost_image(log, self.shard),
+            Some((gap, _)) => gap.first,
+            None => self.tail_next,
+        };
+        if chunk.image_index >= wanted {
+            let name = SnapshotName {
+                shard: self.shard,
+                index: chunk.image_index,
+                term: chunk.image_term,
+            };
+            let rank = |from: ServerId, index: Index| {
+                let failed = self.failures.get(&(from, index)).copied();
+                (Reverse(failed.unwrap_or(0)), index)
+            };
+            let better = |(other, held): (ServerId, SnapshotName)| {
+                rank(other, held.index) < rank(from, name.index)
+            };
+            if self.offer.is_none_or(better) {
+                self.offer = Some((from, name));
+            }
+            return false;
+        }
+        let Some((_, (next, _))) = gap else {
+            return false;
+        };
+        // What is known to be committed is the leader's history as well.
+        let given_up = chunk.other_history
+            && chunk.leader
+            && self.may_follow(chunk.term)
+            && next >= first_unsure(log, self.shard);
+        if given_up {
+            log::warn!(
+                target: "agent.server.log",
+                "entry {next} behind a gap is not in the leader's log; its log from {} on replaces this one: shard={}",
+                first_unsure(log, self.shard), self.shard
+            );
+            log.doubt_hard_state(self.shard);
+            log.cut(self.shard, first_unsure(log, self.shard));
+            self.begin_anew(log);
+        }
+        given_up
+    }
+
+    /// Whether a leader of this term is the one to follow. One that was not followed before is
+    /// followed from the start.
+    fn follows(&mut self, from: ServerId, term: Term) -> bool {
+        if !self.may_follow(term) {
+            return false;
+        }
+        if self.leader != Some((from, term)) {
+            self.leader = Some((from, term));
+            self.tail_next = self.tail_first;
+            self.tail_whole = false;
+        }
+        true
+    }
+
+    fn may_follow(&self, term: Term) -> bool {
+        self.voters.may_follow(term) || mutant!(RepairFromAnyLeader)
+    }
+
+    /// The log is not what it was: a leader is followed from the start.
+    fn begin_anew(&mut self, log: &Log) {
+        self.tail_first = first_unsure(log, self.shard);
+        self.tail_next = self.tail_first;
+        self.tail_whole = false;
+        self.leader = None;
+        self.offer = None;
+    }
+
+    // ------------------------------------------------------------------ snapshots
+
+    fn take_piece(
+        &mut self,
+        log: &mut Log,
+        images: &dyn Disk,
+        from: ServerId,
+        chunk: &ImageChunk,
+        bytes: &Bytes,
+    ) -> Result<bool, String> {
+        let Some(pull) = &mut self.pull else {
+            return Ok(false);
+        };
+        match pull.take(images, from, chunk, bytes) {
+            Ok(Progress::None) => return Ok(false),
+            Ok(Progress::Piece) => self.silent_rounds = 0,
+            Ok(Progress::Whole(meta)) => {
+                self.pull = None;
+                self.lacks_image &= meta.index < lost_image(log, self.shard);
+                snapshot::install(self.shard, log, meta)?;
+                self.begin_anew(log);
+            }
+            // What is asked next brings another offer.
+            Err(why) => self.give_up(&why),
+        }
+        Ok(true)
+    }
+
+    fn give_up(&mut self, why: &str) {
+        (self.silent_rounds, self.resting) = (0, true);
+        if let Some(pull) = self.pull.take() {
+            let failures = self.failures.entry((pull.from, pull.name.index));
+            *failures.or_default() += 1;
+            log::warn!(
+                target: "agent.server.log",
+                "the image at index {} is given up: {why}; another one is looked for: shard={}",
+                pull.name.index, self.shard
+            );
+        }
+    }
+
+    // ------------------------------------------------------------------ hard state
+
+    fn can_settle(&self, log: &Log) -> bool {
+        log.hard_state_in_doubt(self.shard)
+            && closed_gap(log, self.shard).is_none()
+            && self.tail_whole
+            && self.leader.is_some_and(|(_, term)| self.may_follow(term))
+    }
+
+    fn settle(&self, log: &mut Log) {
+        // What the leader's log is too short for is not missing.
+        if log.gaps(self.shard).iter().any(|gap| gap.last.is_some()) {
+            log.cut(self.shard, self.tail_next);
+        }
+        let known = log.hard_state(self.shard);
+        let state = HardState {
+            term: self.voters.newest_term().max(known.term),
+            vote: self.own.0,
+            commit: known.commit,
+        };
+        log.put_hard_state(self.shard, state, true);
+        log.settle_hard_state(self.shard);
+    }
+}
+
+/// The batch that a log was made with may be lost, and with it what every shard's log begins with:
+/// the configuration, in an entry that nobody wrote and so nobody could send.
+fn restore_beginning(shard: ShardId, configuration: &Configuration, log: &mut Log) {
+    if log.first_index(shard) > FIRST_INDEX {
+        return;
+    }
+    let known = log.hard_state(shard);
+    let checkpoint = Checkpoint {
+        hard_state: HardState {
+            term: known.term.max(FIRST_TERM),
+            commit: known.commit.max(FIRST_INDEX),
+            ..known
+        },
+        snapshot_index: FIRST_INDEX,
+        snapshot_term: FIRST_TERM,
+        configuration: configuration.encode(),
+    };
+    log.put_checkpoint(shard, checkpoint);
+}
+
+/// Up to where the snapshot reaches behind which the log begins.
+fn lost_image(log: &Log, shard: ShardId) -> Index {
+    Index(log.first_index(shard).0 - 1)
+}
+
+/// The first gap that a peer can fill, and the entry behind it.
+fn closed_gap(log: &Log, shard: ShardId) -> Option<(Gap, (Index, Term))> {
+    let mut gaps = log.gaps(shard).into_iter();
+    gaps.find_map(|gap| Some((gap, gap.next?)))
+}
+
+/// The first entry that is not known to be the same in all logs, or that nothing here tells of. The
+/// commit index may be newer than the entries that are left: a mark carries it.
+fn first_unsure(log: &Log, shard: ShardId) -> Index {
+    let lost = log.gaps(shard).into_iter().find(|gap| gap.next.is_none());
+    let held = lost.map_or(log.last_index(shard).0, |gap| gap.first.0 - 1);
+    Index(held.min(log.hard_state(shard).commit.0) + 1).max(log.first_index(shard))
+}
+
+fn spell(gap: &Gap) -> String {
+    match gap.last {
+        Some(last) => format!("{}..={last}", gap.first),
+        None => format!("{}..", gap.first),
+    }
+}

@@ -1,0 +1,118 @@
+//! What does a server under repair give to another one?
+//!
+//! Damage lies unseen until a log is read, so after a power cut all servers may find theirs at once, each
+//! in another place. If only whole servers answered, none would ever be whole, though of every entry good
+//! copies are left (Alagappan and others, "Protocol-Aware Recovery", FAST 2018). So what a damaged log
+//! still holds is given by the same proof as what a whole one does ([`same_entries`]), and so are its
+//! whole snapshots.
+//!
+//! Invariant: nothing here speaks as a leader, or calls a history given up. What a damaged log lacks
+//! proves nothing.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use curia_fault::{buggify, mutant};
+use curia_io::Disk;
+use curia_snapshot::{names::SnapshotName, stored, stored::StoredError};
+use curia_wal::Log;
+use wire::{EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, ShardId, WireEntry, limits};
+
+use crate::{Transfer, same_entries, travelling};
+
+/// What is left of a server's data. What is in the log must be durable.
+pub struct RepairResponder<'a> {
+    /// Its log, with gaps.
+    pub log: &'a Log,
+    /// Where that lies.
+    pub log_disk: &'a dyn Disk,
+    /// Where snapshots lie.
+    pub image_disk: &'a dyn Disk,
+    /// What is known of them.
+    pub verified: &'a mut Verified,
+}
+
+/// Which snapshots were found whole, and which damaged: to find out, all of one is read.
+pub type Verified = BTreeMap<SnapshotName, bool>;
+
+impl RepairResponder<'_> {
+    /// The entries that are asked for, or else the name of a snapshot that holds them; in any case this
+    /// server's term, and whether it may have forgotten a later one.
+    pub fn entries(&mut self, shard: ShardId, fetch: &EntriesFetch) -> Transfer {
+        let log = self.log;
+        let mut chunk = EntriesChunk {
+            term: log.hard_state(shard).term,
+            round: fetch.round,
+            in_doubt: log.recovered(shard).is_none() || log.hard_state_in_doubt(shard),
+            entries: self.read(shard, fetch).unwrap_or_default(),
+            ..EntriesChunk::default()
+        };
+        if let Some(last) = chunk.entries.last() {
+            // A server is at least at the term of its entries, also where the record of that is lost.
+            chunk.term = chunk.term.max(last.term);
+            return Transfer::EntriesChunk(chunk);
+        }
+        chunk.refused = true;
+        chunk.reason = "this server is under repair itself".to_owned();
+        if let Some(image) = self.image(shard, fetch) {
+            (chunk.image_index, chunk.image_term) = (image.index, image.term);
+        }
+        Transfer::EntriesChunk(chunk)
+    }
+
+    /// The newest whole snapshot that holds what is asked for.
+    fn image(&mut self, shard: ShardId, fetch: &EntriesFetch) -> Option<SnapshotName> {
+        if fetch.is_for_tail() {
+            return None;
+        }
+        let images = stored::list(self.image_disk, shard).ok()?;
+        let mut names = images.into_iter().map(|(name, _)| name);
+        names.rfind(|name| name.index >= fetch.first && self.is_whole(*name))
+    }
+
+    fn is_whole(&mut self, name: SnapshotName) -> bool {
+        if let Some(whole) = self.verified.get(&name) {
+            return *whole;
+        }
+        match stored::load(self.image_disk, name) {
+            // The device may do better next time.
+            Err(StoredError::Lost(_) | StoredError::Refused(_)) => false,
+            loaded => *self.verified.entry(name).or_insert(loaded.is_ok()),
+        }
+    }
+
+    fn read(&self, shard: ShardId, fetch: &EntriesFetch) -> Option<Vec<WireEntry>> {
+        if mutant!(DamagedGiveNothing) {
+            return None;
+        }
+        let log = self.log;
+        let behind = log.term(shard, fetch.next_index);
+        let last = same_entries(fetch, behind, log.hard_state(shard).commit)?;
+        let bytes_max = buggify!(RepairSingly, 1, limits::APPEND_BYTES_MAX);
+        let entries = log.read_blocking(self.log_disk, shard, fetch.first, last, bytes_max);
+        Some(entries.ok()?.into_iter().map(travelling).collect())
+    }
+
+    /// A piece of a snapshot, or the word that it cannot be had here.
+    pub fn piece(&self, shard: ShardId, fetch: &ImageFetch) -> Transfer {
+        let (index, term, offset) = (fetch.index, fetch.term, fetch.offset);
+        let file = SnapshotName { shard, index, term }.file_name();
+        let read = || {
+            let total = self.image_disk.length(&file).ok()??;
+            let length = total.checked_sub(offset)?.min(u64::from(fetch.length));
+            let mut bytes = vec![0; length as usize];
+            self.image_disk.read_at(&file, offset, &mut bytes).ok()?;
+            Some((total, Bytes::from(bytes)))
+        };
+        let (total, bytes) = read().unwrap_or((offset, Bytes::new()));
+        let chunk = ImageChunk {
+            index,
+            term,
+            offset,
+            total,
+            crc: crc32c::crc32c(&bytes),
+            missing: bytes.is_empty(),
+        };
+        Transfer::ImageChunk(chunk, bytes)
+    }
+}

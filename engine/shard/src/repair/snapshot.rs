@@ -1,0 +1,189 @@
+//! How does a server under repair get a snapshot?
+//!
+//! It pulls the pieces one by one from the peer that named it, checks each and the whole, and
+//! stores it under its final name only when it is whole and durable. Until then nothing has
+//! changed, whatever is cut short; what is left of an attempt is removed by the next one, or when
+//! the shards are opened.
+//!
+//! Any whole snapshot serves that reaches as far as the lost one: what a snapshot holds is committed, and
+//! all servers agree on that. So one that lies beside the lost one is taken before any peer is asked.
+
+use bytes::Bytes;
+use curia_io::Disk;
+use curia_snapshot::{
+    format::{SnapshotLoader, SnapshotMeta},
+    names::SnapshotName,
+    stored,
+    stored::StoredError,
+};
+use curia_wal::{Checkpoint, HardState, Log};
+use wire::{ClusterId, ImageChunk, ImageFetch, Index, ServerId, ShardId, limits};
+
+/// A snapshot that is being pulled.
+pub(crate) struct Pull {
+    /// The peer.
+    pub from: ServerId,
+    /// The snapshot.
+    pub name: SnapshotName,
+    cluster: ClusterId,
+    loader: SnapshotLoader,
+    offset: u64,
+}
+
+/// What a piece led to.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Progress {
+    /// It is not the one that was asked for, or was damaged on its way.
+    None,
+    /// The next one is wanted.
+    Piece,
+    /// The snapshot is whole, verified and durable under its final name.
+    Whole(SnapshotMeta),
+}
+
+impl Pull {
+    /// Begins to pull a snapshot of this cluster. `disk` is the folder of snapshots.
+    pub fn begin(
+        from: ServerId,
+        name: SnapshotName,
+        cluster: ClusterId,
+        disk: &dyn Disk,
+    ) -> Result<Self, String> {
+        // Pieces are written into place: a longer attempt must not stay behind a shorter one.
+        disk.remove(&name.temporary_name())
+            .map_err(|error| format!("{}: {error}", name.temporary_name()))?;
+        Ok(Self {
+            from,
+            name,
+            cluster,
+            loader: SnapshotLoader::new(),
+            offset: 0,
+        })
+    }
+
+    /// The next piece wanted.
+    pub fn wanted(&self) -> ImageFetch {
+        ImageFetch {
+            index: self.name.index,
+            term: self.name.term,
+            offset: self.offset,
+            length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
+        }
+    }
+
+    /// Takes a piece. An error ends the pull.
+    pub fn take(
+        &mut self,
+        disk: &dyn Disk,
+        from: ServerId,
+        chunk: &ImageChunk,
+        bytes: &Bytes,
+    ) -> Result<Progress, String> {
+        let asked = (self.from, self.name.index, self.name.term, self.offset);
+        if (from, chunk.index, chunk.term, chunk.offset) != asked {
+            return Ok(Progress::None);
+        }
+        if chunk.missing {
+            return Err("the peer no longer has it".to_owned());
+        }
+        if chunk.check(bytes).is_err() {
+            return Ok(Progress::None);
+        }
+        let file = self.name.temporary_name();
+        self.loader
+            .push(bytes)
+            .map_err(|error| format!("it is damaged: {error}"))?;
+        disk.write_at(&file, self.offset, bytes)
+            .map_err(|error| format!("{file}: {error}"))?;
+        self.offset += bytes.len() as u64;
+        if self.offset < chunk.total {
+            return Ok(Progress::Piece);
+        }
+        let meta = self.verify()?;
+        disk.sync(&file)
+            .and_then(|()| disk.rename(&file, &self.name.file_name()))
+            .map_err(|error| format!("{file}: {error}"))?;
+        Ok(Progress::Whole(meta))
+    }
+
+    fn verify(&mut self) -> Result<SnapshotMeta, String> {
+        let loader = std::mem::take(&mut self.loader);
+        let (_, meta) = loader
+            .finish()
+            .map_err(|error| format!("it is damaged: {error}"))?;
+        let name = self.name;
+        let wanted = (self.cluster, name.shard, name.index, name.term);
+        if (meta.cluster_id, meta.shard, meta.index, meta.term) != wanted {
+            return Err("it is not the one that was asked for".to_owned());
+        }
+        Ok(meta)
+    }
+}
+
+/// The snapshot that the log's checkpoint names is lost: lets the log begin behind a newer one that lies
+/// beside it, if there is one that is whole. That may be one whose checkpoint was destroyed, or never
+/// became durable. Returns whether there was; the log is to be flushed.
+pub(crate) fn adopt(
+    shard: ShardId,
+    cluster: ClusterId,
+    log: &mut Log,
+    disk: &dyn Disk,
+) -> Result<bool, String> {
+    let images = stored::list(disk, shard).map_err(|error| format!("images: {error}"))?;
+    let newer = |name: &SnapshotName| name.index >= log.first_index(shard);
+    let names: Vec<SnapshotName> = images.iter().rev().map(|(name, _)| *name).collect();
+    for name in names.into_iter().take_while(newer) {
+        match stored::load(disk, name) {
+            Ok((_, meta)) if meta.cluster_id == cluster => {
+                install(shard, log, meta)?;
+                return Ok(true);
+            }
+            Ok(_) => {}
+            Err(StoredError::Refused(error)) => {
+                return Err(format!("image {}: {error}", name.file_name()));
+            }
+            Err(error) => {
+                log::warn!(target: "agent.server.log", "image {}: {error}", name.file_name());
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// The log begins behind a snapshot now that is durable under its name; what it has behind it stays if
+/// it is of one history with it.
+pub(crate) fn install(shard: ShardId, log: &mut Log, meta: SnapshotMeta) -> Result<(), String> {
+    let state = log.hard_state(shard);
+    let known = log.term(shard, meta.index);
+    if meta.index <= state.commit && known.is_some_and(|term| term != meta.term) {
+        return Err(format!(
+            "shard {shard}: entry {} is committed here with term {} and in an image with term {}: these are two \
+             histories, and this server cannot tell which is damaged; set its data directory aside",
+            meta.index,
+            known.unwrap_or_default(),
+            meta.term
+        ));
+    }
+    if meta.index >= log.first_index(shard) {
+        let hard_state = HardState {
+            commit: state.commit.max(meta.index),
+            ..state
+        };
+        let checkpoint = Checkpoint {
+            hard_state,
+            snapshot_index: meta.index,
+            snapshot_term: meta.term,
+            configuration: meta.configuration,
+        };
+        let behind = Index(meta.index.0 + 1);
+        let mut ends_of_gaps = log.gaps(shard).into_iter().filter_map(|gap| gap.next);
+        // Terms never fall in one history: this one was given up, which the gap hides from the log.
+        let given_up = ends_of_gaps.any(|(index, term)| index >= behind && term < meta.term);
+        log.put_checkpoint(shard, checkpoint);
+        if given_up {
+            log.cut(shard, behind);
+        }
+        log::info!(target: "agent.server.log", "the log begins behind another image now: shard={shard} index={}", meta.index);
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! When may a server that forgot its vote trust itself again, though others forgot theirs as well?
+//!
+//! Raft never elects two leaders in a term, and never loses a committed entry, because each server
+//! remembers three things: the newest term it took part in, whom it voted for there, and what it
+//! acknowledged. A damaged log may have held any of them. The server may take part again once it
+//! is at a term that is not before any that *counted*, with the log of a leader from whom none
+//! that counted is hidden. A term counted if somebody was elected in it: what a candidate did who
+//! was never elected may be forgotten by everybody.
+//!
+//! **The rule.** The server asks all other voters, in rounds. Who is sure of its term says it; who
+//! is under repair itself, and unsure, says that. A leader of term `T` may be followed when
+//!
+//! 1. every other voter has answered this process, one way or the other;
+//! 2. no sure one knows a later term than `T`;
+//! 3. either all are sure, or a quorum of all voters is, each asked anew *after* the last unsure
+//!    one was heard of.
+//!
+//! The server then takes that leader's log to its end, and starts at the newest term heard, with
+//! its vote in it given to itself.
+//!
+//! **Why this is enough.** Let `C` be elected in term `t` by the quorum `Q`, whose votes one
+//! process of `C` asked for and counted (a vote counts only for the process that asked for it:
+//! `consensus/replica.rs` sees to that). Claim: no member of `Q`, nor anybody who acknowledged an
+//! entry to that leader, ever takes part below `t` again. Suppose that `X` is the first who does;
+//! it was damaged after its vote, and asked everybody afterwards.
+//!
+//! - If `C` was sure of its term when it answered, it said `t` or later: it had made `t` durable
+//!   before it asked for votes, and if it was damaged and repaired since, it did not fall below `t`,
+//!   because `X` is the first.
+//! - If `C` was unsure, the process that was elected had ended before it answered. The quorum of
+//!   rule 3 was asked after that, so after the election, and shares a member with `Q`. That one had
+//!   voted, is sure, and did not fall below `t` before `X`: it said `t` or later.
+//! - If `C` is `X` itself, that process had ended before `X` asked anybody, and whoever is sure and
+//!   shares in `Q` said so in the same way. There is such a one by either half of rule 3.
+//!
+//! Either way `X` heard of `t`, follows nobody of an earlier term, and does not start below `t`. So
+//! no voter votes twice in a term in which its first vote helped to elect somebody: *one leader in
+//! a term*. And an entry that was committed in `t` is in the log of every later leader as in Raft's
+//! own proof (paper, §5.4.3), whose one step that needs memory is a voter that acknowledged the
+//! entry and voted later: if it was damaged in between, it took the log of a leader of `t` or
+//! later, which holds the entry, by induction over time. *No committed entry is lost.*
+//!
+//! **What it does not do.** A voter that is gone for good may have been elected with this
+//! server's vote, or be about to be, and nobody else need know: the server waits for it, or for an
+//! operator. And where no quorum is sure of its term, all wait: nothing is proven then.
+//!
+//! Its tests run elections with crashes, lost votes and repairs at random against this very code.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use curia_consensus::Configuration;
+use wire::{ServerId, Term};
+
+/// What the other voters said to a server that forgot its vote.
+#[derive(Debug)]
+pub struct Voters {
+    others: Vec<ServerId>,
+    quorum: usize,
+    /// The present round of questions. The first number of each process is random, so that nothing
+    /// that was said to an earlier one is taken for an answer.
+    round: u64,
+    /// Who is sure, of which term, as of this round.
+    sure: BTreeMap<ServerId, Term>,
+    /// Who was unsure at any time since this process asks.
+    unsure: BTreeSet<ServerId>,
+}
+
+/// What an answer changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Heard {
+    /// It is of an earlier round, or of nobody who votes: it must not be used at all.
+    Void,
+    /// It counts.
+    Counts,
+    /// Somebody is under repair of whom that was not known: all are to be asked anew.
+    AskAnew,
+}
+
+impl Voters {
+    /// Nobody was heard yet. `first_round` is random.
+    pub fn new(own: ServerId, configuration: &Configuration, first_round: u64) -> Self {
+        let others = configuration.voters().map(|member| member.raft_id);
+        Self {
+            others: others.filter(|id| *id != own).collect(),
+            quorum: configuration.quorum(),
+            round: first_round,
+            sure: BTreeMap::new(),
+            unsure: BTreeSet::new(),
+        }
+    }
+
+    /// What questions carry and answers repeat.
+    pub fn round(&self) -> u64 {
+        self.round
+    }
+
+    /// A voter answered a question of `round`: its term, and whether it may have forgotten a later
+    /// one.
+    pub fn hear(&mut self, from: ServerId, round: u64, term: Term, in_doubt: bool) -> Heard {
+        if round != self.round || !self.others.contains(&from) {
+            return Heard::Void;
+        }
+        if !in_doubt {
+            self.sure.insert(from, term);
+            return Heard::Counts;
+        }
+        self.sure.remove(&from);
+        if !self.unsure.insert(from) {
+            return Heard::Counts;
+        }
+        self.sure.clear();
+        self.round = self.round.wrapping_add(1);
+        Heard::AskAnew
+    }
+
+    /// Whether a leader of this term is one to follow: the rule above.
+    pub fn may_follow(&self, term: Term) -> bool {
+        let heard = |id| self.sure.contains_key(id) || self.unsure.contains(id);
+        let enough = self.sure.len() == self.others.len() || self.sure.len() >= self.quorum;
+        enough && self.others.iter().all(heard) && self.sure.values().all(|known| *known <= term)
+    }
+
+    /// The newest term that anybody is sure of.
+    pub fn newest_term(&self) -> Term {
+        self.sure.values().copied().max().unwrap_or_default()
+    }
+
+    /// For the operator: whom the server waits for.
+    pub fn describe(&self) -> String {
+        let silent = |id: &&ServerId| !self.sure.contains_key(id) && !self.unsure.contains(id);
+        let spell = |ids: Vec<&ServerId>| -> String {
+            let ids: Vec<String> = ids.iter().map(|id| id.to_string()).collect();
+            ids.join(",")
+        };
+        format!(
+            "voters_heard={}/{} silent=[{}] under_repair=[{}]",
+            self.others.len() - self.others.iter().filter(silent).count(),
+            self.others.len(),
+            spell(self.others.iter().filter(silent).collect()),
+            spell(self.unsure.iter().collect()),
+        )
+    }
+}

@@ -1,0 +1,204 @@
+//! What does a peer get whose log was damaged?
+//!
+//! It asks for the entries that a corrupt record held. They are given only where they are
+//! provably the same ones: the asker names the entry behind the gap, and a log that holds an
+//! entry with that index and term holds the asker's entries before it (log matching, Raft paper
+//! §5.3); so does one in which they are committed, as far as they are for the asker (§5.4.3).
+//! For a damaged tail there is no such entry; then only the leader answers, and with all
+//! it has: whatever the asker ever acknowledged to it is among that. What is no longer in this
+//! log is in its snapshot, of which the name is given instead: all servers agree on what a snapshot
+//! holds. Who lost a snapshot asks for one that reaches as far; if there is none yet, it is made.
+
+use curia_consensus::Replica;
+use curia_fault::buggify;
+use curia_snapshot::names::SnapshotName;
+use curia_wal::Log;
+use raft::{GetEntriesContext, Storage, eraftpb::Entry};
+use wire::{EntriesChunk, EntriesFetch, Index, ServerId, ShardId, Term, WireEntry, limits};
+
+use crate::event::{Effects, Notice, Transfer};
+
+/// Answers to damaged peers that wait for the disk, of one shard.
+#[derive(Debug, Default)]
+pub struct Repairs {
+    reading: Vec<(u64, ServerId, EntriesChunk)>,
+}
+
+impl Repairs {
+    /// Answers at once from memory, or starts the read that the answer waits for. `image`: what is
+    /// wanted is in this one, and no longer in the log or not wanted from there.
+    #[allow(clippy::too_many_arguments)]
+    pub fn serve(
+        &mut self,
+        shard: ShardId,
+        from: ServerId,
+        fetch: &EntriesFetch,
+        replica: &Replica,
+        image: Option<SnapshotName>,
+        log: &mut Log,
+        effects: &mut Effects,
+    ) {
+        let mut chunk = EntriesChunk {
+            term: replica.term(),
+            commit: replica.commit(),
+            last_index: last_index(replica),
+            leader: replica.is_leader(),
+            round: fetch.round,
+            ..EntriesChunk::default()
+        };
+        let last = match provable(fetch, replica) {
+            Ok(last) => last,
+            Err(refusal) => {
+                chunk.refused = true;
+                chunk.reason = refusal.to_string();
+                chunk.other_history = refusal == Refusal::OtherHistory;
+                if let Some(image) = image {
+                    (chunk.image_index, chunk.image_term) = (image.index, image.term);
+                }
+                effects
+                    .transfers
+                    .push((from, shard, Transfer::EntriesChunk(chunk)));
+                return;
+            }
+        };
+        if fetch.first > last {
+            // Also where this server only believes that it leads, and the asker is ahead of it.
+            effects
+                .transfers
+                .push((from, shard, Transfer::EntriesChunk(chunk)));
+            return;
+        }
+        let bytes_max = buggify!(RepairSingly, 1, limits::APPEND_BYTES_MAX as u64);
+        let cached = replica.store().entries(
+            fetch.first.0,
+            last.0 + 1,
+            bytes_max,
+            GetEntriesContext::empty(false),
+        );
+        if let Ok(entries) = cached {
+            chunk.entries = entries.iter().map(wire_entry).collect();
+            effects
+                .transfers
+                .push((from, shard, Transfer::EntriesChunk(chunk)));
+        } else {
+            match log.start_read(
+                shard,
+                fetch.first,
+                last,
+                bytes_max as usize,
+                &mut effects.log,
+            ) {
+                Ok(token) => self.reading.push((token, from, chunk)),
+                Err(error) => {
+                    chunk.refused = true;
+                    chunk.reason = error.to_string();
+                    effects
+                        .transfers
+                        .push((from, shard, Transfer::EntriesChunk(chunk)));
+                }
+            }
+        }
+    }
+
+    /// A log read ended; true if an answer here waited for it.
+    pub fn read(
+        &mut self,
+        shard: ShardId,
+        token: u64,
+        replica: &Replica,
+        log: &mut Log,
+        effects: &mut Effects,
+    ) -> bool {
+        let Some(at) = self.reading.iter().position(|(mine, ..)| *mine == token) else {
+            return false;
+        };
+        let (_, to, mut chunk) = self.reading.swap_remove(at);
+        match log.finish_read(token) {
+            Ok(entries) => {
+                chunk.entries = entries.into_iter().map(travelling).collect();
+            }
+            Err(error) => {
+                // They are applied, or they would be in memory: a snapshot will hold them.
+                replica.store().want_image();
+                effects.notices.push(Notice::Warn(format!(
+                    "shard {shard}: entries cannot be read for a damaged peer: {error}"
+                )));
+                chunk.refused = true;
+                chunk.reason = error.to_string();
+            }
+        }
+        effects
+            .transfers
+            .push((to, shard, Transfer::EntriesChunk(chunk)));
+        true
+    }
+}
+
+/// Why nothing may be given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum Refusal {
+    #[error("this server's log begins at {0}")]
+    Compacted(Index),
+    #[error("this server's log does not hold the entry behind the gap")]
+    OtherHistory,
+    #[error("only the leader can say what a damaged tail held")]
+    NotLeader,
+    #[error("an image is wanted, and no entries")]
+    ImageOnly,
+}
+
+/// The last index that may be given, or why nothing may.
+fn provable(fetch: &EntriesFetch, replica: &Replica) -> Result<Index, Refusal> {
+    let store = replica.store();
+    if fetch.image {
+        return Err(Refusal::ImageOnly);
+    }
+    if fetch.first < store.first() {
+        return Err(Refusal::Compacted(store.first()));
+    }
+    if !fetch.is_for_tail() {
+        let behind = store.term_of(fetch.next_index.0).map(Term);
+        // Raft's commit index may speak of entries of this turn, and those that they replace are still here.
+        return same_entries(fetch, behind, replica.applied_index()).ok_or(Refusal::OtherHistory);
+    }
+    if !replica.is_leader() {
+        return Err(Refusal::NotLeader);
+    }
+    Ok(last_index(replica))
+}
+
+/// Up to which index a log provably holds what a peer's gap held, from its first entry on; `None` if not even
+/// that one, or if no gap is asked for. `behind`: the term that this log has where the entry behind the gap is.
+/// `committed`: up to where its entries are known to be.
+pub fn same_entries(fetch: &EntriesFetch, behind: Option<Term>, committed: Index) -> Option<Index> {
+    let mut last = fetch.last.min(Index(fetch.next_index.0.checked_sub(1)?));
+    if behind != Some(fetch.next_term) {
+        last = last.min(fetch.commit).min(committed);
+    }
+    (fetch.first <= last).then_some(last)
+}
+
+/// An entry of the log, as it goes to a peer.
+pub fn travelling(entry: curia_wal::Entry) -> WireEntry {
+    WireEntry {
+        index: entry.index,
+        term: entry.term,
+        kind: u32::from(entry.kind),
+        data: entry.data,
+    }
+}
+
+/// The last entry that may be read. What this very turn has added is not below raft yet; no peer
+/// can have acknowledged it.
+fn last_index(replica: &Replica) -> Index {
+    replica.last_index().min(replica.store().last())
+}
+
+fn wire_entry(entry: &Entry) -> WireEntry {
+    WireEntry {
+        index: Index(entry.index),
+        term: Term(entry.term),
+        kind: entry.get_entry_type() as u32,
+        data: entry.data.clone(),
+    }
+}

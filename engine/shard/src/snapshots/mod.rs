@@ -1,0 +1,453 @@
+//! How is the log kept short, and a follower that fell behind it brought up?
+//!
+//! *Writing*: when a shard's log outgrew its bound ([`Snapshots::is_due`]), a view of the state is
+//! taken (O(1)) and written in slices, one piece at a time, paced by the background lane: each finished write
+//! lets the next slice be made. Only when the file is durable under its final name is a
+//! checkpoint put into the log, and only when that is durable may older segments go.
+//!
+//! *Sending*: raft-rs's snapshot message carries a descriptor; the follower pulls the pieces.
+//! While it does, the log behind the snapshot stays, so that it can catch up afterwards.
+//!
+//! *Receiving*: pieces are verified, written to a temporary file and built into a new state as
+//! they arrive. Only a whole, verified, durable snapshot is given to raft; until then the old
+//! image and log stand, and a crash at any point leaves one or the other.
+
+mod receiving;
+mod sending;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use curia_fault::{buggify, mutant};
+use curia_fsm::{Fsm, FsmView};
+use curia_io::{FileDone, FileOp};
+use curia_snapshot::{
+    format::{SnapshotLoader, SnapshotMeta, SnapshotWriter},
+    names::SnapshotName,
+};
+use wire::{ClusterId, ImageChunk, Index, Lsn, RaftEnvelope, ServerId, ShardId};
+
+use crate::event::{Effects, Notice, Transfer};
+
+/// Bounds of snapshot making.
+#[derive(Clone, Debug)]
+pub struct SnapshotConfig {
+    /// Applied payload since the last snapshot that calls for a new one at once, bytes.
+    pub threshold_bytes: u64,
+    /// Entries applied since the last snapshot that call for a new one at the next look
+    /// (`raft_snapshot_threshold`).
+    pub threshold_entries: u64,
+    /// Between two looks at the entries, ns (`raft_snapshot_interval`).
+    pub interval_ns: u64,
+    /// Rows made into one piece at a time, bytes: bounds the time a slice takes.
+    pub slice_bytes: usize,
+    /// A follower that asked for no piece for so long has given up, ns.
+    pub idle_ns_max: u64,
+}
+
+impl Default for SnapshotConfig {
+    fn default() -> Self {
+        Self {
+            threshold_bytes: 128 << 20,
+            threshold_entries: 16_384,
+            interval_ns: 30_000_000_000,
+            slice_bytes: 128 << 10,
+            idle_ns_max: 5_000_000_000,
+        }
+    }
+}
+
+/// What a finished file operation means for the shard.
+#[derive(Debug)]
+pub enum SnapshotEvent {
+    /// Our own snapshot is durable: put the checkpoint.
+    Written(SnapshotName, u64),
+    /// A received snapshot is durable: let raft have its message, then [`Snapshots::take_loaded`].
+    Received(Box<(ServerId, RaftEnvelope)>),
+    /// A piece that a peer asked for was read.
+    Nothing,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    Slice(SnapshotName),
+    Publish(SnapshotName),
+    Serve {
+        to: ServerId,
+        chunk: ImageChunk,
+    },
+    /// Of which attempt, since the disk may answer long after another has begun.
+    Receive(u64),
+    PublishReceived(u64),
+    Remove,
+}
+
+#[derive(Debug)]
+struct Writing {
+    writer: SnapshotWriter,
+    name: SnapshotName,
+    offset: u64,
+}
+
+#[derive(Debug)]
+struct Receiving {
+    attempt: u64,
+    from: ServerId,
+    message: RaftEnvelope,
+    name: SnapshotName,
+    loader: SnapshotLoader,
+    offset: u64,
+    total: u64,
+    asked_ns: u64,
+    /// A piece is being stored: the disk answers, however slowly.
+    storing: bool,
+}
+
+/// A follower that pulls a snapshot.
+#[derive(Debug)]
+struct Serving {
+    active_ns: u64,
+    /// The snapshot of which it has asked for a piece.
+    pulled: Option<SnapshotName>,
+}
+
+/// A received snapshot, whole and verified.
+#[derive(Debug)]
+pub struct Loaded {
+    /// The state it holds.
+    pub fsm: Fsm,
+    /// Its header.
+    pub meta: SnapshotMeta,
+    /// Its name.
+    pub name: SnapshotName,
+    /// Its size, bytes.
+    pub bytes: u64,
+}
+
+/// Snapshots of one shard.
+#[derive(Debug)]
+pub struct Snapshots {
+    shard: ShardId,
+    cluster_id: ClusterId,
+    config: SnapshotConfig,
+    purposes: BTreeMap<u64, Purpose>,
+    next_token: u64,
+    /// Snapshots that were begun to be received.
+    attempts: u64,
+    writing: Option<Writing>,
+    receiving: Option<Receiving>,
+    loaded: Option<Loaded>,
+    serving: BTreeMap<ServerId, Serving>,
+    /// How often a follower fell silent over which snapshot. One that is damaged on this disk is given up by
+    /// everybody who pulls it.
+    silences: (Option<SnapshotName>, u32),
+    /// Snapshots in a row that were begun because the one before was in doubt. Who falls silent over these too may
+    /// have trouble of its own, such as a full disk: each is doubted later than the last.
+    rewrites: u32,
+    /// Snapshots whose checkpoint is in the log with their sizes in bytes, oldest first.
+    kept: Vec<(SnapshotName, u64)>,
+    /// Snapshots that go when the log is durable so far, oldest first.
+    leaving: VecDeque<(Lsn, SnapshotName)>,
+    applied_bytes: u64,
+    applied_entries: u64,
+    image_bytes: u64,
+    /// When the entries are looked at next, ns.
+    look_ns: u64,
+    /// Not before this time after a failure, ns.
+    retry_ns: u64,
+}
+
+/// Followers that fell silent over the newest snapshot before it is taken for damaged.
+const SILENCES_MAX: u32 = 2;
+
+/// Snapshots kept on disk: the newest, and the one before it that a follower may be pulling.
+pub const IMAGES_KEPT_MAX: usize = 2;
+
+impl Snapshots {
+    /// `kept`: snapshots found on disk that the log's checkpoint vouches for, with their sizes in bytes.
+    pub fn new(
+        shard: ShardId,
+        cluster_id: ClusterId,
+        config: SnapshotConfig,
+        kept: Vec<(SnapshotName, u64)>,
+    ) -> Self {
+        let image_bytes = kept.last().map_or(0, |(_, bytes)| *bytes);
+        Self {
+            shard,
+            cluster_id,
+            config,
+            purposes: BTreeMap::new(),
+            next_token: 0,
+            attempts: 0,
+            writing: None,
+            receiving: None,
+            loaded: None,
+            serving: BTreeMap::new(),
+            silences: (None, 0),
+            rewrites: 0,
+            kept,
+            leaving: VecDeque::new(),
+            applied_bytes: 0,
+            applied_entries: 0,
+            image_bytes,
+            look_ns: 0,
+            retry_ns: 0,
+        }
+    }
+
+    /// The shard that a file token belongs to.
+    pub fn shard_of(token: u64) -> ShardId {
+        ShardId((token >> 48) as u16)
+    }
+
+    fn token(&mut self, purpose: Purpose) -> u64 {
+        self.next_token += 1;
+        let token = u64::from(self.shard.0) << 48 | self.next_token;
+        self.purposes.insert(token, purpose);
+        token
+    }
+
+    /// The last entry of the snapshot that is being written.
+    pub fn written(&self) -> Option<Index> {
+        self.writing.as_ref().map(|writing| writing.name.index)
+    }
+
+    /// Counts what was applied since the last snapshot.
+    pub fn count_applied(&mut self, entries: u64, bytes: u64) {
+        self.applied_entries += entries;
+        self.applied_bytes += bytes;
+    }
+
+    /// Bounds from now on; the entries are looked at with the next turn.
+    pub fn set_bounds(&mut self, threshold_entries: u64, interval_ns: u64) {
+        self.config.threshold_entries = threshold_entries;
+        self.config.interval_ns = interval_ns;
+        self.look_ns = 0;
+    }
+
+    /// Whether a snapshot should be begun. `wanted`: a follower needs one whatever the size of the
+    /// log. `pinned`: the log cannot keep to its bound without one. Otherwise none is begun while
+    /// a follower pulls one, because the log behind that one is what it will catch up from.
+    ///
+    /// Consul's two keys mean what they mean there: every `raft_snapshot_interval` the entries
+    /// since the last snapshot are held against `raft_snapshot_threshold`. A fast log is also bounded
+    /// in bytes, at once. Either way no snapshot is written for less than half of its own size in new
+    /// log, so that keeping a large state short costs at most two bytes per byte written.
+    ///
+    /// One that followers give up again and again is written anew, whatever the log.
+    pub fn is_due(&mut self, now_ns: u64, wanted: bool, pinned: bool) -> bool {
+        let wanted = wanted || self.is_in_doubt();
+        let looked = now_ns >= self.look_ns;
+        if looked {
+            self.look_ns = now_ns + self.config.interval_ns;
+        }
+        let many = looked && self.applied_entries >= self.config.threshold_entries;
+        let outgrown = (many || self.applied_bytes >= self.config.threshold_bytes)
+            && self.applied_bytes >= self.image_bytes / 2
+            || self.applied_entries > 1 && buggify!(ImageEarly);
+        self.writing.is_none()
+            && self.receiving.is_none()
+            && self.loaded.is_none()
+            && now_ns >= self.retry_ns
+            && (wanted || pinned || outgrown && self.serving.is_empty())
+    }
+
+    /// Begins a snapshot of `view`.
+    pub fn begin(&mut self, view: FsmView, configuration: Bytes, effects: &mut Effects) {
+        let name = SnapshotName {
+            shard: self.shard,
+            index: view.index,
+            term: view.term,
+        };
+        if self.newest() == Some(name) && !self.is_in_doubt() {
+            return;
+        }
+        let writer = SnapshotWriter::new(view, self.cluster_id, self.shard, configuration);
+        (self.applied_bytes, self.applied_entries) = (0, 0);
+        self.writing = Some(Writing {
+            writer,
+            name,
+            offset: 0,
+        });
+        self.write_slice(effects);
+    }
+
+    fn is_receiving(&self, attempt: u64) -> bool {
+        let receiving = self.receiving.as_ref();
+        receiving.is_some_and(|receiving| receiving.attempt == attempt)
+    }
+
+    fn is_writing(&self, name: SnapshotName) -> bool {
+        let writing = self.writing.as_ref();
+        writing.is_some_and(|writing| writing.name == name)
+    }
+
+    fn write_slice(&mut self, effects: &mut Effects) {
+        let slice_bytes = buggify!(SliceShort, 1, self.config.slice_bytes);
+        let Some(writing) = &mut self.writing else {
+            return;
+        };
+        let name = writing.name;
+        match writing.writer.next_chunk(slice_bytes) {
+            Some(bytes) => {
+                let offset = writing.offset;
+                writing.offset += bytes.len() as u64;
+                let token = self.token(Purpose::Slice(name));
+                effects.files.push(FileOp::Write {
+                    name: name.temporary_name(),
+                    offset,
+                    bytes,
+                    token,
+                });
+            }
+            None => {
+                self.image_bytes = writing.offset;
+                let token = self.token(Purpose::Publish(name));
+                let (from, to) = (name.temporary_name(), name.file_name());
+                effects.files.push(FileOp::Publish { from, to, token });
+            }
+        }
+    }
+
+    /// A background file operation of this shard ended.
+    pub fn file_done(
+        &mut self,
+        now_ns: u64,
+        done: FileDone,
+        effects: &mut Effects,
+    ) -> SnapshotEvent {
+        let Some(purpose) = self.purposes.remove(&done.token) else {
+            return SnapshotEvent::Nothing;
+        };
+        match (purpose, done.result) {
+            // Of a snapshot that was given up, while another is written by now.
+            (Purpose::Slice(name) | Purpose::Publish(name), _) if !self.is_writing(name) => {}
+            (Purpose::Slice(_), Ok(_)) => {
+                self.write_slice(effects);
+                if mutant!(ImageNamedEarly)
+                    && let Some(FileOp::Publish { .. }) = effects.files.last()
+                    && let Some(writing) = self.writing.take()
+                {
+                    return SnapshotEvent::Written(writing.name, writing.offset);
+                }
+            }
+            (Purpose::Publish(_), Ok(_)) => {
+                if let Some(writing) = self.writing.take() {
+                    return SnapshotEvent::Written(writing.name, writing.offset);
+                }
+            }
+            (Purpose::Slice(_) | Purpose::Publish(_), Err(error)) => {
+                // To write one anew is tried ever more seldom: each try takes the last space from the log.
+                self.rewrites += u32::from(self.is_in_doubt());
+                let name = self.writing.take().map(|writing| writing.name);
+                self.give_up(
+                    now_ns,
+                    name,
+                    &format!("writing an image failed: {error}"),
+                    effects,
+                );
+            }
+            (Purpose::Serve { to, mut chunk }, result) => {
+                let bytes = result.unwrap_or_default();
+                chunk.missing = bytes.is_empty();
+                chunk.crc = crc32c::crc32c(&bytes);
+                let transfer = Transfer::ImageChunk(chunk, bytes);
+                effects.transfers.push((to, self.shard, transfer));
+            }
+            (Purpose::Receive(attempt) | Purpose::PublishReceived(attempt), _)
+                if !self.is_receiving(attempt) => {}
+            (Purpose::Receive(_), Ok(_)) if self.loaded.is_some() => {}
+            // Not before: a disk slower than the network would fill the lane, and who adds to a full one waits.
+            (Purpose::Receive(_), Ok(_)) => self.ask(now_ns, effects),
+            (Purpose::PublishReceived(_), Ok(_)) => {
+                if let Some(receiving) = self.receiving.take() {
+                    return SnapshotEvent::Received(Box::new((receiving.from, receiving.message)));
+                }
+            }
+            (Purpose::Receive(_) | Purpose::PublishReceived(_), Err(error)) => {
+                self.loaded = None;
+                let name = self.receiving.take().map(|receiving| receiving.name);
+                if let Some(name) = name {
+                    // It may be on its way to its final name.
+                    let token = self.token(Purpose::Remove);
+                    effects.files.push(FileOp::Remove {
+                        name: name.file_name(),
+                        token,
+                    });
+                }
+                self.give_up(
+                    now_ns,
+                    name,
+                    &format!("storing an image failed: {error}"),
+                    effects,
+                );
+            }
+            (Purpose::Remove, _) => {}
+        }
+        SnapshotEvent::Nothing
+    }
+
+    fn give_up(
+        &mut self,
+        now_ns: u64,
+        name: Option<SnapshotName>,
+        why: &str,
+        effects: &mut Effects,
+    ) {
+        self.retry_ns = now_ns + self.config.idle_ns_max;
+        let shard = self.shard;
+        effects.notices.push(Notice::Warn(format!(
+            "shard {shard}: {why}; it will be tried again"
+        )));
+        if let Some(name) = name {
+            let token = self.token(Purpose::Remove);
+            effects.files.push(FileOp::Remove {
+                name: name.temporary_name(),
+                token,
+            });
+        }
+    }
+
+    /// The checkpoint of this snapshot is in the log, as part of the batch `checkpoint`: older snapshots may
+    /// go once that is durable.
+    pub fn keep(&mut self, name: SnapshotName, bytes: u64, checkpoint: Lsn) {
+        self.image_bytes = bytes;
+        self.rewrites = if self.is_in_doubt() {
+            self.rewrites + 1
+        } else {
+            0
+        };
+        self.silences = (None, 0);
+        // One that was in doubt has been written anew under its name.
+        self.kept.retain(|(kept, _)| *kept != name);
+        self.kept.push((name, bytes));
+        while self.kept.len() > IMAGES_KEPT_MAX {
+            let (old, _) = self.kept.remove(0);
+            self.leaving.push_back((checkpoint, old));
+        }
+    }
+
+    /// Removes the snapshots that no durable checkpoint can name any longer.
+    pub fn release(&mut self, durable: Lsn, effects: &mut Effects) {
+        while let Some((_, old)) = self.leaving.pop_front_if(|(needed, _)| *needed <= durable) {
+            let token = self.token(Purpose::Remove);
+            effects.files.push(FileOp::Remove {
+                name: old.file_name(),
+                token,
+            });
+        }
+    }
+
+    /// The newest snapshot that a peer can be given.
+    pub fn newest(&self) -> Option<SnapshotName> {
+        self.kept.last().map(|(name, _)| *name)
+    }
+
+    /// Size of the newest snapshot written here, bytes.
+    pub fn image_bytes(&self) -> u64 {
+        self.image_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests;

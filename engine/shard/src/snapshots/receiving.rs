@@ -1,0 +1,227 @@
+//! How does a snapshot come from the leader, and when does it count?
+//!
+//! Pieces are asked for one by one, each once the one before it is stored. Invariant: only a whole, verified,
+//! durable snapshot is given to raft.
+
+use bytes::Bytes;
+use curia_io::FileOp;
+use curia_snapshot::{format::SnapshotLoader, names::SnapshotName};
+use wire::{ImageChunk, ImageFetch, Index, RaftEnvelope, ServerId, Term, limits};
+
+use super::{Loaded, Purpose, Receiving, Snapshots, Writing};
+use crate::event::{Effects, Notice, Transfer};
+
+impl Snapshots {
+    /// A snapshot message arrived: begins to pull the snapshot, unless that very one is being pulled.
+    pub fn receive(
+        &mut self,
+        now_ns: u64,
+        from: ServerId,
+        message: RaftEnvelope,
+        effects: &mut Effects,
+    ) {
+        let meta = message.message.get_snapshot().get_metadata();
+        let name = SnapshotName {
+            shard: self.shard,
+            index: Index(meta.index),
+            term: Term(meta.term),
+        };
+        if let Some(receiving) = &mut self.receiving {
+            // One that is whole is being put in its place. The disk answers, however slowly, and its
+            // answer must not be taken for that of another.
+            let whole = self.loaded.is_some();
+            let alive =
+                whole || receiving.storing || now_ns < receiving.asked_ns + self.config.idle_ns_max;
+            if alive && receiving.name == name && receiving.from == from {
+                receiving.message = message;
+                return;
+            }
+            if whole {
+                return;
+            }
+            let old = receiving.name;
+            let token = self.token(Purpose::Remove);
+            effects.files.push(FileOp::Remove {
+                name: old.temporary_name(),
+                token,
+            });
+        }
+        effects.notices.push(Notice::Info(format!(
+            "shard {}: this server is behind the leader's log; fetching the image at index {}",
+            self.shard, name.index
+        )));
+        self.loaded = None;
+        self.attempts += 1;
+        self.receiving = Some(Receiving {
+            attempt: self.attempts,
+            from,
+            message,
+            name,
+            loader: SnapshotLoader::new(),
+            offset: 0,
+            total: u64::MAX,
+            asked_ns: now_ns,
+            storing: false,
+        });
+        self.ask(now_ns, effects);
+    }
+
+    pub(super) fn ask(&mut self, now_ns: u64, effects: &mut Effects) {
+        let Some(receiving) = &mut self.receiving else {
+            return;
+        };
+        receiving.asked_ns = now_ns;
+        receiving.storing = false;
+        let fetch = ImageFetch {
+            index: receiving.name.index,
+            term: receiving.name.term,
+            offset: receiving.offset,
+            length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
+        };
+        effects
+            .transfers
+            .push((receiving.from, self.shard, Transfer::ImageFetch(fetch)));
+    }
+
+    /// A piece arrived. A damaged one is asked for again; a snapshot that is damaged as a whole is
+    /// given up, and the leader will offer one anew.
+    pub fn chunk(
+        &mut self,
+        now_ns: u64,
+        from: ServerId,
+        chunk: &ImageChunk,
+        bytes: Bytes,
+        effects: &mut Effects,
+    ) {
+        let Some(receiving) = &mut self.receiving else {
+            return;
+        };
+        let wanted = receiving.from == from
+            && (receiving.name.index, receiving.name.term) == (chunk.index, chunk.term)
+            && receiving.offset == chunk.offset;
+        if !wanted {
+            return;
+        }
+        let name = receiving.name;
+        if chunk.missing {
+            self.receiving = None;
+            return self.give_up(
+                now_ns,
+                Some(name),
+                "the leader no longer has the image it offered",
+                effects,
+            );
+        }
+        if crc32c::crc32c(&bytes) != chunk.crc {
+            return self.ask(now_ns, effects);
+        }
+        if let Err(error) = receiving.loader.push(&bytes) {
+            self.receiving = None;
+            return self.give_up(
+                now_ns,
+                Some(name),
+                &format!("the image offered is damaged: {error}"),
+                effects,
+            );
+        }
+        receiving.total = chunk.total;
+        receiving.storing = true;
+        let offset = receiving.offset;
+        receiving.offset += bytes.len() as u64;
+        let whole = receiving.offset >= receiving.total;
+        let attempt = receiving.attempt;
+        let token = self.token(Purpose::Receive(attempt));
+        effects.files.push(FileOp::Write {
+            name: name.temporary_name(),
+            offset,
+            bytes,
+            token,
+        });
+        if whole {
+            self.finish_receiving(now_ns, effects);
+        }
+    }
+
+    fn finish_receiving(&mut self, now_ns: u64, effects: &mut Effects) {
+        let Some(receiving) = &mut self.receiving else {
+            return;
+        };
+        let (name, bytes, attempt) = (receiving.name, receiving.total, receiving.attempt);
+        let loaded = std::mem::take(&mut receiving.loader).finish();
+        let checked = loaded
+            .map_err(|error| error.to_string())
+            .and_then(|(fsm, meta)| {
+                let right = (meta.cluster_id, meta.shard, meta.index, meta.term)
+                    == (self.cluster_id, name.shard, name.index, name.term);
+                right
+                    .then_some((fsm, meta))
+                    .ok_or_else(|| "it is not the one that was offered".to_owned())
+            });
+        match checked {
+            Ok((fsm, meta)) => {
+                self.loaded = Some(Loaded {
+                    fsm,
+                    meta,
+                    name,
+                    bytes,
+                });
+                let token = self.token(Purpose::PublishReceived(attempt));
+                let (from, to) = (name.temporary_name(), name.file_name());
+                effects.files.push(FileOp::Publish { from, to, token });
+            }
+            Err(why) => {
+                self.receiving = None;
+                self.give_up(
+                    now_ns,
+                    Some(name),
+                    &format!("the image offered is damaged: {why}"),
+                    effects,
+                );
+            }
+        }
+    }
+
+    /// The state built from a received snapshot, once raft has accepted its message. A snapshot that is
+    /// being written is given up: it may be older than the one that came.
+    pub fn take_loaded(&mut self, effects: &mut Effects) -> Option<Loaded> {
+        (self.applied_bytes, self.applied_entries) = (0, 0);
+        if let Some(Writing { name, .. }) = self.writing.take() {
+            // It has either name by now; operations are in order. One that is rewritten under its own name is
+            // still the checkpoint's.
+            let is_kept = self.kept.iter().any(|(kept, _)| *kept == name);
+            let named = (!is_kept).then(|| name.file_name());
+            for file in [Some(name.temporary_name()), named].into_iter().flatten() {
+                let token = self.token(Purpose::Remove);
+                effects.files.push(FileOp::Remove { name: file, token });
+            }
+        }
+        self.loaded.take()
+    }
+
+    /// Raft did not want the snapshot after all (it had caught up meanwhile).
+    pub fn drop_loaded(&mut self, effects: &mut Effects) {
+        if let Some(Loaded { name, .. }) = self.loaded.take() {
+            let token = self.token(Purpose::Remove);
+            effects.files.push(FileOp::Remove {
+                name: name.file_name(),
+                token,
+            });
+        }
+    }
+
+    /// Gives up a transfer whose leader has fallen silent, so that another may begin.
+    pub fn expire(&mut self, now_ns: u64, effects: &mut Effects) {
+        let idle = |receiving: &Receiving| {
+            !receiving.storing && now_ns > receiving.asked_ns + self.config.idle_ns_max
+        };
+        if self.loaded.is_none() && self.receiving.as_ref().is_some_and(idle) {
+            let name = self.receiving.take().map(|receiving| receiving.name);
+            self.give_up(
+                now_ns,
+                name,
+                "the leader stopped sending its image",
+                effects,
+            );
+        }
+    }
+}

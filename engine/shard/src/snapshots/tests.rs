@@ -1,0 +1,263 @@
+//! When a snapshot is due, kept and given up; each slip that was found here.
+
+use wire::{ImageFetch, Index, Term};
+
+use super::*;
+
+const BYTES: u64 = 1 << 40;
+
+fn images(threshold_entries: u64, image_bytes: u64) -> Snapshots {
+    let config = SnapshotConfig {
+        threshold_entries,
+        interval_ns: 100,
+        ..SnapshotConfig::default()
+    };
+    let name = SnapshotName {
+        shard: ShardId(0),
+        index: Index(5),
+        term: Term(1),
+    };
+    Snapshots::new(
+        ShardId(0),
+        ClusterId::default(),
+        config,
+        vec![(name, image_bytes)],
+    )
+}
+
+/// Old snapshots went when a newer one's checkpoint was put into the log, before it was durable. With
+/// three of them within one stalled write of the log, the only durable checkpoint named one that
+/// was gone, and the server would not have started after a power cut.
+#[test]
+fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
+    let mut images = images(10, 0);
+    let at = |index| SnapshotName {
+        index: Index(index),
+        ..images.kept[0].0
+    };
+    let names = [at(6), at(7), at(8)];
+    let mut effects = Effects::default();
+    let removed = |effects: &mut Effects| effects.files.drain(..).count();
+    for (name, lsn) in names.into_iter().zip([3, 3, 4]) {
+        images.keep(name, 0, Lsn(lsn));
+    }
+    images.release(Lsn(2), &mut effects);
+    assert_eq!(
+        removed(&mut effects),
+        0,
+        "the image at 5 may be the durable one"
+    );
+    images.release(Lsn(3), &mut effects);
+    assert_eq!(
+        removed(&mut effects),
+        1,
+        "that at 7 is, and that at 6 its elder"
+    );
+    images.release(Lsn(4), &mut effects);
+    assert_eq!(removed(&mut effects), 1);
+    assert_eq!(images.newest(), Some(names[2]));
+}
+
+/// Found by reading. A snapshot was being given its name when a received one took its place, and
+/// another was begun before the disk answered: that answer was taken for the new one's. The log was
+/// told that a snapshot is durable of which only the first piece was written.
+#[test]
+fn an_image_is_written_when_its_own_name_is_durable() {
+    let mut images = images(10, 0);
+    let view = |index| {
+        let mut view = Fsm::new().view();
+        (view.index, view.term) = (Index(index), Term(1));
+        view
+    };
+    let mut effects = Effects::default();
+    let done = |images: &mut Snapshots, token| {
+        let result = Ok(Bytes::new());
+        images.file_done(0, FileDone { token, result }, &mut Effects::default())
+    };
+    images.begin(view(7), Bytes::new(), &mut effects);
+    let published = loop {
+        match effects.files.pop() {
+            Some(FileOp::Publish { token, .. }) => break token,
+            Some(FileOp::Write { token, .. }) => {
+                let result = Ok(Bytes::new());
+                images.file_done(0, FileDone { token, result }, &mut effects);
+            }
+            other => panic!("an image is written, then named: {other:?}"),
+        }
+    };
+    images.take_loaded(&mut effects);
+    effects.files.clear();
+    images.begin(view(9), Bytes::new(), &mut effects);
+    assert!(matches!(
+        done(&mut images, published),
+        SnapshotEvent::Nothing
+    ));
+    assert!(images.is_writing(SnapshotName {
+        index: Index(9),
+        ..images.kept[0].0
+    }));
+}
+
+/// Found by reading: the next piece is asked for once the last one is stored, and a disk that took its time was
+/// taken for a leader that had fallen silent.
+#[test]
+fn a_slow_disk_is_no_silent_leader() {
+    let mut images = images(10, 0);
+    let mut effects = Effects::default();
+    images.receive(0, ServerId(2), RaftEnvelope::default(), &mut effects);
+    let receiving = images.receiving.as_mut().expect("just begun");
+    receiving.storing = true;
+    images.expire(60_000_000_000, &mut effects);
+    let stored = images.token(Purpose::Receive(images.attempts));
+    let done = FileDone {
+        token: stored,
+        result: Ok(Bytes::new()),
+    };
+    images.file_done(60_000_000_000, done, &mut effects);
+    assert!(images.receiving.is_some(), "it was given up");
+    images.expire(70_000_000_000, &mut effects);
+    assert!(images.receiving.is_none(), "the leader is silent now");
+}
+
+/// Found by reading. A received snapshot could not be stored, and another was offered before the disk had
+/// answered everything: the late answer was taken for the new one's, and the server stopped itself.
+#[test]
+fn a_late_answer_is_not_of_the_image_that_comes_now() {
+    let mut images = images(10, 0);
+    let mut effects = Effects::default();
+    let from = ServerId(2);
+    images.receive(0, from, RaftEnvelope::default(), &mut effects);
+    let late = images.token(Purpose::PublishReceived(images.attempts));
+    images.receiving = None;
+    images.receive(0, from, RaftEnvelope::default(), &mut effects);
+    let done = FileDone {
+        token: late,
+        result: Ok(Bytes::new()),
+    };
+    let event = images.file_done(0, done, &mut effects);
+    assert!(matches!(event, SnapshotEvent::Nothing) && images.receiving.is_some());
+}
+
+#[test]
+fn entries_count_at_each_look_and_bytes_at_once() {
+    let mut images = images(10, 0);
+    assert!(!images.is_due(1000, false, false), "nothing was applied");
+    images.count_applied(10, 10);
+    assert!(
+        !images.is_due(1099, false, false),
+        "the next look is at 1100"
+    );
+    assert!(images.is_due(1100, false, false));
+    images.count_applied(1, BYTES);
+    assert!(
+        images.is_due(1101, false, false),
+        "a log of that many bytes does not wait for a look"
+    );
+}
+
+#[test]
+fn a_large_state_is_not_written_for_a_little_log() {
+    let mut images = images(1, 1000);
+    images.count_applied(100, 499);
+    assert!(!images.is_due(1000, false, false));
+    assert!(
+        images.is_due(1001, true, false),
+        "but a follower that needs one gets it"
+    );
+    assert!(
+        images.is_due(1002, false, true),
+        "and a log that cannot keep to its bound is cut"
+    );
+    images.count_applied(0, 1);
+    assert!(images.is_due(1100, false, false));
+}
+
+/// Found by reading: a leader whose newest snapshot was damaged on its disk offered it for ever, and the follower
+/// that needed it never came back.
+#[test]
+fn an_image_that_nobody_can_use_is_written_anew() {
+    let mut images = images(u64::MAX, 0);
+    let mut effects = Effects::default();
+    let mut view = Fsm::new().view();
+    (view.index, view.term) = (Index(5), Term(1));
+    let mut now_ns = 0;
+    for silences in 1..=SILENCES_MAX {
+        images.begin(view.clone(), Bytes::new(), &mut effects);
+        assert!(effects.files.is_empty(), "it is there");
+        images.offered(now_ns, ServerId(2));
+        now_ns += 6_000_000_000;
+        assert_eq!(images.take_idle(now_ns), [ServerId(2)]);
+        images.gave_up();
+        let due = images.is_due(now_ns, false, false);
+        assert_eq!(due, silences == SILENCES_MAX);
+    }
+    images.begin(view, Bytes::new(), &mut effects);
+    assert!(!effects.files.is_empty());
+    let name = images.newest().unwrap();
+    images.keep(name, 10, Lsn(1));
+    assert_eq!(images.kept, [(name, 10)]);
+    images.release(Lsn(1), &mut effects);
+    assert!(images.leaving.is_empty());
+    images.writing = None;
+    for _ in 0..SILENCES_MAX {
+        images.gave_up();
+    }
+    let due = images.is_due(now_ns, false, false);
+    assert!(!due, "the fault may be the follower's");
+    for _ in 0..SILENCES_MAX {
+        images.gave_up();
+    }
+    assert!(
+        images.is_due(now_ns, false, false),
+        "or this disk's once more"
+    );
+}
+
+/// Found by reading: only a follower's silence cast doubt on a snapshot. A server under repair, which asks on and
+/// on, was offered the same damaged one for as long as nobody wrote.
+#[test]
+fn an_image_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
+    let mut images = images(u64::MAX, 100);
+    let fetch = ImageFetch {
+        index: Index(5),
+        term: Term(1),
+        ..ImageFetch::default()
+    };
+    for _ in 0..10 {
+        images.offered(0, ServerId(2));
+    }
+    for _ in 0..SILENCES_MAX {
+        assert!(!images.is_due(0, false, false));
+        images.serve(0, ServerId(2), &fetch, &mut Effects::default());
+        images.offered(0, ServerId(2));
+    }
+    assert!(images.is_due(0, false, false));
+}
+
+/// Found by reading. Of a snapshot that went while a peer pulled it, that peer was told "byte 4096 of 0 bytes": it
+/// refused the frame and ended the connection, with all that raft had under way on it.
+#[test]
+fn the_word_that_an_image_is_gone_can_be_read() {
+    let fetch = ImageFetch {
+        index: Index(4),
+        term: Term(1),
+        offset: 4096,
+        length: 100,
+    };
+    let mut effects = Effects::default();
+    images(1, 0).serve(0, ServerId(2), &fetch, &mut effects);
+    let [(_, _, Transfer::ImageChunk(chunk, _))] = &effects.transfers[..] else {
+        panic!("one answer")
+    };
+    assert!(ImageChunk::decode(&chunk.encode()).unwrap().missing);
+}
+
+#[test]
+fn a_follower_that_pulls_an_image_keeps_the_log_behind_it() {
+    let mut images = images(1, 0);
+    images.count_applied(10, 10);
+    images.offered(1000, ServerId(2));
+    assert!(!images.is_due(1000, false, false));
+    assert_eq!(images.take_idle(1000 + 6_000_000_000), [ServerId(2)]);
+    assert!(images.is_due(6_000_001_100, false, false));
+}

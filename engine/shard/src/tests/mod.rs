@@ -1,0 +1,762 @@
+//! Three servers in one thread, under a clock, a network and disks that misbehave.
+//!
+//! The shipped turn, consensus, log, state machine and snapshots; one seed decides everything else:
+//! delays, losses, crashes that tear what was not flushed. Judged by what clients were told:
+//! an acknowledged write is found on every server at the end, one that was refused as "nothing
+//! happened" on none, and all states are equal. A failure prints its seed; `SEED=n cargo test -p
+//! engine --lib shard::tests` replays it, and `SEEDS=n` tries the first `n`.
+
+mod blocking;
+mod full;
+mod reads;
+mod repairing;
+mod watching;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use curia_consensus::Configuration;
+use curia_io::{Disk, LogDone, LogOp, mem::MemDisk};
+use curia_wal::{Log, LogConfig, LogIdentity};
+use wire::{
+    ClusterId, Command, FailureKind, KvCommand, KvVerb, Member as Server, Query, QueryBody,
+    RaftEnvelope, ReadMode, ServerId, ShardId, Uuid,
+};
+
+use super::{
+    Core, CoreConfig, Effects, Event, Notice, ReadBody, Reply, Request, ShardSettings,
+    SnapshotConfig, Ticket, Transfer, bootstrap_log, open_shards,
+};
+
+const SHARD: ShardId = ShardId(0);
+const CLUSTER: ClusterId = Uuid([9; 16]);
+const MS: u64 = 1_000_000;
+const TICK_NS: u64 = 10 * MS;
+const ELECTION_TICKS: usize = 10;
+
+/// SplitMix64: enough to draw faults from, and replayable.
+struct Draw(u64);
+
+impl Draw {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        z ^ (z >> 31)
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.next() % bound
+    }
+
+    fn chance(&mut self, percent: u64) -> bool {
+        self.below(100) < percent
+    }
+}
+
+enum Parcel {
+    Raft(RaftEnvelope),
+    Transfer(Transfer),
+}
+
+/// A log write that was issued; a crash tears it.
+type Begun = Result<curia_io::mem::Begun, LogDone>;
+
+#[derive(Default)]
+struct Node {
+    log_disk: MemDisk,
+    image_disk: MemDisk,
+    core: Option<Core>,
+    events: Vec<Event>,
+    writing: Vec<(u64, Begun)>,
+    later: Vec<(u64, Event)>,
+    down_until: u64,
+    installs: u64,
+}
+
+struct World {
+    seed: u64,
+    draw: Draw,
+    now: u64,
+    nodes: Vec<Node>,
+    configuration: Configuration,
+    wire: Vec<(u64, usize, usize, Parcel)>,
+    asked: BTreeMap<(usize, u64), String>,
+    /// Blocking queries under way: the index they wait with, and until when.
+    waiting: BTreeMap<(usize, u64), (Query, u64)>,
+    /// Answers to them.
+    answers: Vec<(Ticket, Result<Reply, wire::Failure>)>,
+    next_ticket: u64,
+    next_key: u64,
+    acknowledged: BTreeSet<String>,
+    refused: BTreeSet<String>,
+    leaders: BTreeMap<u64, usize>,
+    loss_percent: u64,
+    image_threshold: u64,
+    history_bytes: usize,
+}
+
+fn identity(node: usize) -> LogIdentity {
+    LogIdentity {
+        log_id: node as u64 + 1,
+        salt: 77 + node as u64,
+    }
+}
+
+fn log_config() -> LogConfig {
+    LogConfig {
+        segment_bytes: 256 << 10,
+        batch_bytes_max: 64 << 10,
+        ..LogConfig::default()
+    }
+}
+
+impl World {
+    fn new(seed: u64, servers: usize, loss_percent: u64, image_threshold: u64) -> Self {
+        let member = |node: usize| Server {
+            raft_id: ServerId(node as u64 + 1),
+            node_id: Uuid([node as u8; 16]),
+            name: format!("s{node}"),
+            address: format!("10.0.0.{node}:8300"),
+            voter: true,
+            leader: false,
+        };
+        let members = (0..servers).map(member).collect();
+        let configuration = Configuration::new(CLUSTER, 1, members);
+        let mut world = Self {
+            seed,
+            draw: Draw(seed),
+            now: MS,
+            nodes: (0..servers).map(|_| Node::default()).collect(),
+            configuration,
+            wire: Vec::new(),
+            asked: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            answers: Vec::new(),
+            next_ticket: 0,
+            next_key: 0,
+            acknowledged: BTreeSet::new(),
+            refused: BTreeSet::new(),
+            leaders: BTreeMap::new(),
+            loss_percent,
+            image_threshold,
+            history_bytes: 64 << 10,
+        };
+        for node in 0..servers {
+            let disk = &world.nodes[node].log_disk;
+            let mut log = Log::create(disk, log_config(), identity(node)).unwrap();
+            bootstrap_log(&mut log, &[SHARD], &world.configuration);
+            log.flush_blocking(disk, 0).unwrap();
+            drop(log);
+            world.start(node, false);
+        }
+        world
+    }
+
+    fn start(&mut self, at: usize, restarted: bool) {
+        let now = self.now;
+        let node = &mut self.nodes[at];
+        let (log, recovered) = Log::recover(&node.log_disk, log_config(), identity(at), false)
+            .unwrap_or_else(|error| {
+                panic!("SEED={}: server {at} does not recover: {error}", self.seed)
+            });
+        assert!(
+            recovered.shards[&SHARD].gaps.is_empty(),
+            "SEED={}: a crash is no corruption",
+            self.seed
+        );
+        assert!(
+            !recovered.shards[&SHARD].hard_state_in_doubt,
+            "SEED={}",
+            self.seed
+        );
+        let settings = ShardSettings {
+            id: ServerId(at as u64 + 1),
+            cluster_id: CLUSTER,
+            tick_ns: TICK_NS,
+            heartbeat_ticks: 2,
+            election_ticks: ELECTION_TICKS,
+            seed: self.seed,
+            cache_bytes_max: 16 << 10,
+            uncommitted_bytes_max: 1 << 20,
+            restarted,
+            images: SnapshotConfig {
+                threshold_bytes: self.image_threshold,
+                slice_bytes: 4 << 10,
+                idle_ns_max: 200 * MS,
+                threshold_entries: u64::MAX,
+                interval_ns: 100 * MS,
+            },
+            trailing_entries_max: 100,
+            history_bytes_max: self.history_bytes,
+        };
+        let members = open_shards(
+            &settings,
+            &[SHARD],
+            &log,
+            &recovered,
+            &node.log_disk,
+            &node.image_disk,
+            now,
+        )
+        .unwrap_or_else(|error| panic!("SEED={}: server {at} does not open: {error}", self.seed));
+        let config = CoreConfig {
+            tick_ns: TICK_NS,
+            election_ticks: ELECTION_TICKS as u64,
+        };
+        node.core = Some(Core::new(config, log, members, now));
+    }
+
+    fn crash(&mut self, at: usize, for_ms: u64) {
+        let draw = &mut self.draw;
+        let node = &mut self.nodes[at];
+        node.core = None;
+        node.events.clear();
+        node.writing.clear();
+        node.later.clear();
+        node.down_until = self.now + for_ms * MS;
+        node.log_disk.crash(&mut || draw.next());
+        node.image_disk.crash(&mut || draw.next());
+        self.wire
+            .retain(|(_, from, to, _)| *from != at && *to != at);
+        self.asked.retain(|(node, _), _| *node != at);
+        self.waiting.retain(|(node, _), _| *node != at);
+    }
+
+    /// One millisecond.
+    fn step(&mut self) {
+        self.now += MS;
+        self.deliver();
+        for at in 0..self.nodes.len() {
+            if self.nodes[at].core.is_none() {
+                if self.now >= self.nodes[at].down_until {
+                    self.start(at, true);
+                }
+                continue;
+            }
+            self.complete(at);
+            self.turn(at);
+        }
+    }
+
+    fn deliver(&mut self) {
+        let now = self.now;
+        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.wire)
+            .into_iter()
+            .partition(|p| p.0 <= now);
+        self.wire = later;
+        for (_, from, to, parcel) in due {
+            if self.nodes[to].core.is_none() {
+                continue;
+            }
+            let from = ServerId(from as u64 + 1);
+            let event = match parcel {
+                Parcel::Raft(envelope) => Event::Peer {
+                    from,
+                    shard: SHARD,
+                    messages: vec![envelope],
+                },
+                Parcel::Transfer(Transfer::ImageFetch(fetch)) => Event::ImageFetch {
+                    from,
+                    shard: SHARD,
+                    fetch,
+                },
+                Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => Event::ImageChunk {
+                    from,
+                    shard: SHARD,
+                    chunk,
+                    bytes,
+                },
+                Parcel::Transfer(Transfer::EntriesChunk(_)) => continue,
+            };
+            self.nodes[to].events.push(event);
+        }
+    }
+
+    fn complete(&mut self, at: usize) {
+        let now = self.now;
+        let node = &mut self.nodes[at];
+        let (done, writing): (Vec<_>, Vec<_>) = std::mem::take(&mut node.writing)
+            .into_iter()
+            .partition(|(when, _)| *when <= now);
+        node.writing = writing;
+        for (_, begun) in done {
+            let done = node.log_disk.finish(begun);
+            node.events.push(Event::Log(done));
+        }
+        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut node.later)
+            .into_iter()
+            .partition(|(when, _)| *when <= now);
+        node.later = later;
+        node.events.extend(due.into_iter().map(|(_, event)| event));
+    }
+
+    fn turn(&mut self, at: usize) {
+        let mut effects = Effects::default();
+        let mut events = std::mem::take(&mut self.nodes[at].events);
+        events.push(Event::Wake);
+        let core = self.nodes[at].core.as_mut().expect("it is up");
+        core.turn(self.now, &mut events, &mut effects);
+        if let Some(why) = &effects.fatal {
+            panic!("SEED={}: server {at} stopped: {why}", self.seed);
+        }
+        self.perform(at, effects);
+    }
+
+    fn perform(&mut self, at: usize, effects: Effects) {
+        for notice in effects.notices {
+            match notice {
+                Notice::Leader { leads: true, .. } => {
+                    let term = self.member_term(at);
+                    let first = *self.leaders.entry(term).or_insert(at);
+                    assert_eq!(first, at, "SEED={}: two leaders in term {term}", self.seed);
+                }
+                Notice::Configuration(_) => self.nodes[at].installs += 1,
+                _ => {}
+            }
+        }
+        for (to, _, envelope) in effects.raft {
+            self.check_append(at, &envelope);
+            self.send(at, to, Parcel::Raft(envelope));
+        }
+        for (to, _, transfer) in effects.transfers {
+            self.send(at, to, Parcel::Transfer(transfer));
+        }
+        for op in effects.log {
+            let delay = self.draw.below(3) * MS;
+            let when = self.now + delay;
+            let node = &mut self.nodes[at];
+            match op {
+                LogOp::Write { .. } => node.writing.push((when, node.log_disk.begin(op))),
+                other => node
+                    .later
+                    .push((when, Event::Log(node.log_disk.execute(other)))),
+            }
+        }
+        for op in effects.files {
+            let delay = self.draw.below(4) * MS;
+            let done = self.nodes[at].image_disk.execute_file(op);
+            // Background work is in order: later answers do not overtake earlier ones.
+            let after = self.nodes[at]
+                .later
+                .iter()
+                .map(|(when, _)| *when)
+                .max()
+                .unwrap_or(0);
+            let when = after.max(self.now + delay);
+            self.nodes[at].later.push((when, Event::File(done)));
+        }
+        for answered in effects.answers {
+            self.answered(at, answered.ticket, answered.result);
+        }
+    }
+
+    /// Found here on the first day (seed 3): raft-rs's `batch_append` adds entries to an *empty*
+    /// append that is already queued, whatever index that one was for. The follower then
+    /// acknowledged an entry that it did not have, and the leader believed it.
+    fn check_append(&self, at: usize, envelope: &RaftEnvelope) {
+        let message = &envelope.message;
+        if message.get_msg_type() == raft::eraftpb::MessageType::MsgAppend {
+            let follows = message
+                .entries
+                .first()
+                .is_none_or(|first| first.index == message.index + 1);
+            assert!(
+                follows && message.log_term != 0,
+                "SEED={}: at {} ms server {at} sends {message:?}; positions {:?}",
+                self.seed,
+                self.now / MS,
+                self.positions()
+            );
+        }
+    }
+
+    fn send(&mut self, from: usize, to: ServerId, parcel: Parcel) {
+        if !self.draw.chance(self.loss_percent) {
+            let when = self.now + self.draw.below(4) * MS;
+            self.wire.push((when, from, to.0 as usize - 1, parcel));
+        }
+    }
+
+    fn answered(&mut self, at: usize, ticket: Ticket, result: Result<Reply, wire::Failure>) {
+        let Some(key) = self.asked.remove(&(at, ticket.0)) else {
+            return self.returned(at, ticket, result);
+        };
+        match result {
+            Ok(Reply::Written { ok, .. }) => {
+                assert!(ok);
+                self.acknowledged.insert(key);
+            }
+            Ok(_) => {
+                unreachable!("only plain writes go through tickets here")
+            }
+            Err(failure) if failure.kind == FailureKind::OutcomeUnknown => {}
+            Err(_) => {
+                self.refused.insert(key);
+            }
+        }
+    }
+
+    fn member_term(&self, at: usize) -> u64 {
+        let core = self.nodes[at].core.as_ref().expect("it is up");
+        core.member(SHARD).expect("one shard").replica().term().0
+    }
+
+    fn write(&mut self) {
+        let at = self.draw.below(self.nodes.len() as u64) as usize;
+        if self.nodes[at].core.is_none() {
+            return;
+        }
+        self.next_key += 1;
+        self.next_ticket += 1;
+        let key = format!("key/{:06}", self.next_key);
+        let value = vec![b'v'; 50 + self.draw.below(400) as usize];
+        let command = Command::Kv(KvCommand {
+            verb: KvVerb::Set,
+            key: key.as_bytes(),
+            value: &value,
+            flags: self.next_key,
+            index: 0,
+            session: b"",
+        })
+        .encode();
+        self.asked.insert((at, self.next_ticket), key);
+        self.nodes[at].events.push(Event::Request {
+            ticket: Ticket(self.next_ticket),
+            shard: SHARD,
+            request: Request::Write(command),
+        });
+    }
+
+    /// Faults stop; everyone must agree within a bounded time.
+    fn settle(&mut self) {
+        self.loss_percent = 0;
+        for at in 0..self.nodes.len() {
+            self.nodes[at].down_until = self.now;
+        }
+        for round in 0..20_000 {
+            self.step();
+            if round % 50 == 0 && round > 500 && self.agreed() {
+                return;
+            }
+        }
+        panic!(
+            "SEED={}: the servers do not agree: {:?}",
+            self.seed,
+            self.positions()
+        );
+    }
+
+    fn positions(&self) -> Vec<(u64, u64, u64, bool)> {
+        self.nodes
+            .iter()
+            .filter_map(|node| node.core.as_ref())
+            .map(|core| {
+                let member = core.member(SHARD).expect("one shard");
+                let replica = member.replica();
+                (
+                    replica.applied_index().0,
+                    replica.last_index().0,
+                    replica.term().0,
+                    replica.is_leader(),
+                )
+            })
+            .collect()
+    }
+
+    fn agreed(&self) -> bool {
+        let positions = self.positions();
+        positions.len() == self.nodes.len()
+            && positions
+                .iter()
+                .all(|p| p.0 == positions[0].0 && p.1 == positions[0].0)
+            && positions.iter().filter(|p| p.3).count() == 1
+            && self.asked.is_empty()
+    }
+
+    fn judge(&self) {
+        let mut digests = BTreeSet::new();
+        for (at, node) in self.nodes.iter().enumerate() {
+            let fsm = node
+                .core
+                .as_ref()
+                .expect("all are up")
+                .member(SHARD)
+                .expect("one shard")
+                .fsm();
+            digests.insert(fsm.digest());
+            let mut found = BTreeSet::new();
+            let mut list = fsm.store().kv_list(b"", b"", 0);
+            loop {
+                let mut rows = Vec::new();
+                let unfinished = list.next_rows(100, usize::MAX, &mut rows);
+                found.extend(
+                    rows.iter()
+                        .map(|row| String::from_utf8_lossy(row.key()).into_owned()),
+                );
+                if !unfinished {
+                    break;
+                }
+            }
+            let lost: Vec<_> = self.acknowledged.difference(&found).collect();
+            assert!(
+                lost.is_empty(),
+                "SEED={}: server {at} lost acknowledged writes: {lost:?}",
+                self.seed
+            );
+            let phantom: Vec<_> = self.refused.intersection(&found).collect();
+            assert!(
+                phantom.is_empty(),
+                "SEED={}: refused, yet there: {phantom:?}",
+                self.seed
+            );
+        }
+        assert_eq!(digests.len(), 1, "SEED={}: states differ", self.seed);
+    }
+}
+
+fn seeds(count: u64) -> Vec<u64> {
+    match std::env::var("SEED") {
+        Ok(seed) => vec![seed.parse().expect("SEED is a number")],
+        Err(_) => {
+            let more = std::env::var("SEEDS")
+                .ok()
+                .map(|seeds| seeds.parse().expect("SEEDS is a number"));
+            (1..=more.unwrap_or(count)).collect()
+        }
+    }
+}
+
+/// Writes for a while under crashes and losses. Returns how many images were installed.
+fn torment(seed: u64, servers: usize, image_threshold: u64, acknowledged: &mut usize) -> u64 {
+    let mut draw = Draw(seed ^ 0xFEED);
+    let mut world = World::new(seed, servers, draw.below(6), image_threshold);
+    let (crash_per_mille, write_percent) = (draw.below(8), 20 + draw.below(60));
+    for _ in 0..3_000 {
+        world.step();
+        if world.draw.chance(write_percent) {
+            world.write();
+            world.wait_somewhere();
+        }
+        if world.draw.below(1000) < crash_per_mille {
+            let at = world.draw.below(servers as u64) as usize;
+            if world.nodes[at].core.is_some() {
+                let for_ms = 1 + world.draw.below(600);
+                world.crash(at, for_ms);
+            }
+        }
+    }
+    world.settle();
+    world.judge();
+    world.outwait();
+    *acknowledged += world.acknowledged.len();
+    world.nodes.iter().map(|node| node.installs).sum()
+}
+
+#[test]
+fn three_servers_keep_what_they_acknowledged_through_crashes_and_losses() {
+    let mut acknowledged = 0;
+    for seed in seeds(40) {
+        torment(seed, 3, u64::MAX, &mut acknowledged);
+    }
+    assert!(
+        acknowledged > 1_000,
+        "only {acknowledged} writes were acknowledged: the test tests little"
+    );
+}
+
+/// Among what it found: a snapshot of this server's own that was being written while a newer one was
+/// installed, and then took the log's checkpoint back.
+#[test]
+fn with_small_images_lagging_followers_are_brought_up_and_nothing_is_lost() {
+    let mut acknowledged = 0;
+    let installs: u64 = seeds(40)
+        .into_iter()
+        .map(|seed| torment(seed, 3, 40 << 10, &mut acknowledged))
+        .sum();
+    assert!(
+        installs > 0 || std::env::var("SEED").is_ok(),
+        "no image was ever installed: the test tests nothing"
+    );
+}
+
+#[test]
+fn one_two_and_five_servers_do_too() {
+    for servers in [1, 2, 5] {
+        let mut acknowledged = 0;
+        for seed in seeds(10) {
+            torment(seed, servers, 60 << 10, &mut acknowledged);
+        }
+        assert!(
+            acknowledged > 100,
+            "{servers} servers acknowledged only {acknowledged} writes"
+        );
+    }
+}
+
+/// etcd #14370: a one-node cluster acknowledged before its log was durable, because with one
+/// voter an entry is committed in the very step that first shows it.
+#[test]
+fn a_lone_server_does_not_answer_before_its_disk_does() {
+    let mut world = World::new(1, 1, 0, u64::MAX);
+    for _ in 0..50 {
+        world.step();
+    }
+    world.write();
+    let mut effects = Effects::default();
+    let mut events = std::mem::take(&mut world.nodes[0].events);
+    let now = world.now + MS;
+    let core = world.nodes[0].core.as_mut().unwrap();
+    core.turn(now, &mut events, &mut effects);
+    assert_eq!(
+        effects
+            .log
+            .iter()
+            .filter(|op| matches!(op, LogOp::Write { .. }))
+            .count(),
+        1
+    );
+    assert!(
+        effects.answers.is_empty(),
+        "answered before the write was durable"
+    );
+    let op = effects.log.remove(0);
+    let done = world.nodes[0].log_disk.execute(op);
+    let core = world.nodes[0].core.as_mut().unwrap();
+    let mut effects = Effects::default();
+    core.turn(now + MS, &mut vec![Event::Log(done)], &mut effects);
+    assert_eq!(effects.answers.len(), 1);
+}
+
+/// Found by the bench on its first day: a ready that carried entries *and* a moved commit index
+/// was taken for one with a new vote, so the leader's appends "required" the batch that they
+/// were to travel in parallel with, and the assertion at the door stopped the server.
+#[test]
+fn a_leaders_appends_leave_while_its_own_disk_is_still_writing() {
+    let mut world = World::new(3, 3, 0, u64::MAX);
+    for _ in 0..600 {
+        world.step();
+    }
+    let leader = world
+        .positions()
+        .iter()
+        .position(|p| p.3)
+        .expect("a leader was elected");
+    for round in 0..20 {
+        for _ in 0..3 {
+            let key = format!("pipeline/{round}");
+            let command = Command::Kv(KvCommand {
+                verb: KvVerb::Set,
+                key: key.as_bytes(),
+                value: b"v",
+                flags: 0,
+                index: 0,
+                session: b"",
+            })
+            .encode();
+            world.next_ticket += 1;
+            let (ticket, request) = (Ticket(world.next_ticket), Request::Write(command));
+            world.nodes[leader].events.push(Event::Request {
+                ticket,
+                shard: SHARD,
+                request,
+            });
+        }
+        let before = world.wire.len();
+        world.turn(leader);
+        let appends = world.wire[before..].iter().filter(|(.., parcel)| {
+            matches!(parcel, Parcel::Raft(envelope) if !envelope.message.entries.is_empty())
+        });
+        assert!(
+            appends.count() >= 2 || round > 0,
+            "appends wait for the leader's own disk"
+        );
+        world.step();
+    }
+}
+
+#[test]
+fn reads_are_answered_by_their_mode() {
+    let mut world = World::new(5, 3, 0, u64::MAX);
+    for _ in 0..600 {
+        world.step();
+    }
+    let leader = world
+        .positions()
+        .iter()
+        .position(|p| p.3)
+        .expect("a leader was elected");
+    let follower = (leader + 1) % 3;
+    let mut ask = |at: usize, mode: ReadMode, steps: usize| {
+        let query = Query {
+            mode,
+            min_index: wire::Index(0),
+            wait: wire::Wait::default(),
+            body: QueryBody::KvGet {
+                key: Bytes::from_static(b"k"),
+            },
+        };
+        let mut events = std::mem::take(&mut world.nodes[at].events);
+        events.push(Event::Request {
+            ticket: Ticket(999),
+            shard: SHARD,
+            request: Request::Read(query),
+        });
+        let mut effects = Effects::default();
+        world.now += MS;
+        let now = world.now;
+        world.nodes[at]
+            .core
+            .as_mut()
+            .unwrap()
+            .turn(now, &mut events, &mut effects);
+        for _ in 0..steps {
+            if !effects.answers.is_empty() {
+                break;
+            }
+            world.perform(at, std::mem::take(&mut effects));
+            world.now += MS;
+            world.deliver();
+            for node in 0..3 {
+                world.complete(node);
+                if node == at {
+                    let mut events = std::mem::take(&mut world.nodes[at].events);
+                    let now = world.now;
+                    world.nodes[at]
+                        .core
+                        .as_mut()
+                        .unwrap()
+                        .turn(now, &mut events, &mut effects);
+                } else {
+                    world.turn(node);
+                }
+            }
+        }
+        let answer = effects.answers.pop().map(|answer| answer.result);
+        world.perform(at, effects);
+        answer
+    };
+    let row_missing = |answer: Option<Result<Reply, wire::Failure>>| matches!(answer, Some(Ok(Reply::Read(read))) if matches!(read.body, ReadBody::Row(None)));
+    assert!(
+        row_missing(ask(leader, ReadMode::Default, 0)),
+        "under the lease: at once"
+    );
+    assert!(
+        ask(leader, ReadMode::Consistent, 0).is_none(),
+        "consistent: not without a quorum"
+    );
+    assert!(
+        row_missing(ask(leader, ReadMode::Consistent, 40)),
+        "consistent: after a round"
+    );
+    assert!(
+        row_missing(ask(follower, ReadMode::Stale, 0)),
+        "stale: anywhere, at once"
+    );
+    for mode in [ReadMode::Default, ReadMode::Consistent] {
+        let refused = ask(follower, mode, 0).expect("at once").unwrap_err();
+        assert_eq!(refused.kind, FailureKind::NotLeader);
+        assert_eq!(refused.leader, format!("10.0.0.{leader}:8300"));
+    }
+}

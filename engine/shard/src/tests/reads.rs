@@ -1,0 +1,274 @@
+//! When reads are answered, where one turn more or less makes the difference.
+
+use wire::{TxnOp, TxnOps, TxnVerb, WatchFrom};
+
+use super::*;
+
+/// Whoever asks here; no other request of a test comes to this number.
+const ASKED: Ticket = Ticket(999_999_999);
+
+/// Asks `at` in a turn of its own; the answer if there is one at the end of it.
+fn ask(world: &mut World, at: usize, mode: ReadMode) -> Option<Result<Reply, wire::Failure>> {
+    let query = Query {
+        mode,
+        min_index: wire::Index(0),
+        wait: wire::Wait::default(),
+        body: QueryBody::KvGet {
+            key: Bytes::from_static(b"k"),
+        },
+    };
+    let request = Request::Read(query);
+    world.nodes[at].events.push(Event::Request {
+        ticket: ASKED,
+        shard: SHARD,
+        request,
+    });
+    answer_of_turn(world, at)
+}
+
+fn answer_of_turn(world: &mut World, at: usize) -> Option<Result<Reply, wire::Failure>> {
+    let mut events = std::mem::take(&mut world.nodes[at].events);
+    events.push(Event::Wake);
+    let mut effects = Effects::default();
+    let core = world.nodes[at].core.as_mut().expect("it is up");
+    core.turn(world.now, &mut events, &mut effects);
+    let mut answers = effects.answers.iter();
+    let at_answer = answers.position(|answer| answer.ticket == ASKED);
+    let answer = at_answer.map(|place| effects.answers.remove(place).result);
+    world.perform(at, effects);
+    answer
+}
+
+fn has_row(answer: Option<Result<Reply, wire::Failure>>) -> Option<bool> {
+    match answer?.expect("a read that is answered") {
+        Reply::Read(read) => Some(matches!(read.body, ReadBody::Row(Some(_)))),
+        _ => unreachable!("a read was asked"),
+    }
+}
+
+/// Found by `curia-bench nemesis --faults kill,full,power,throttle --seed 3`: the leader's disk was
+/// slow, its two followers' were not. They held the entry durably, so it was committed, and they
+/// applied it; a client read the new value from one of them (a watch would have told it as well),
+/// asked the leader with mode `default`, and got the old one: the leader may not apply what it has
+/// not on its own disk, and its lease allowed it to answer at once.
+#[test]
+fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
+    let mut world = World::new(7, 3, 0, u64::MAX);
+    for _ in 0..600 {
+        world.step();
+    }
+    let leader = world
+        .positions()
+        .iter()
+        .position(|position| position.3)
+        .expect("a leader was elected");
+    let follower = (leader + 1) % 3;
+    let command = Command::Kv(KvCommand {
+        verb: KvVerb::Set,
+        key: b"k",
+        value: b"v",
+        flags: 0,
+        index: 0,
+        session: b"",
+    })
+    .encode();
+    world.nodes[leader].events.push(Event::Request {
+        ticket: Ticket(998),
+        shard: SHARD,
+        request: Request::Write(command),
+    });
+    world.asked.insert((leader, 998), "k".into());
+    world.turn(leader);
+    for _ in 0..40 {
+        // The leader's disk takes its time.
+        for (when, _) in &mut world.nodes[leader].writing {
+            *when = u64::MAX;
+        }
+        world.step();
+    }
+    let shown = ask(&mut world, follower, ReadMode::Stale);
+    assert_eq!(
+        has_row(shown),
+        Some(true),
+        "committed without the leader's disk"
+    );
+    let early = ask(&mut world, leader, ReadMode::Default);
+    assert_eq!(
+        has_row(early),
+        None,
+        "answered with less than a follower has shown"
+    );
+    for (when, _) in &mut world.nodes[leader].writing {
+        *when = 0;
+    }
+    world.complete(leader);
+    let late = answer_of_turn(&mut world, leader);
+    assert_eq!(has_row(late), Some(true), "and as soon as its disk is done");
+}
+
+/// Found by a tester who killed two servers of three: the third, which had led them, refused stale reads if
+/// it had followed nobody before, and else told the time since it had, which `max_stale` then refused.
+#[test]
+fn a_leader_that_lost_its_quorum_answers_stale_reads_with_their_age() {
+    let mut world = World::new(7, 3, 0, u64::MAX);
+    for _ in 0..600 {
+        world.step();
+    }
+    let leads = |world: &World| world.positions().iter().position(|position| position.3);
+    let leader = leads(&world).expect("a leader was elected");
+    for other in (0..3).filter(|at| *at != leader) {
+        world.crash(other, 1_000_000);
+    }
+    let mut silent_ms = 0;
+    while leads(&world).is_some() {
+        world.step();
+        silent_ms += 1;
+        assert!(silent_ms < 10_000, "it leads for ever");
+    }
+    for passed_ms in [0, 500] {
+        for _ in 0..passed_ms {
+            world.step();
+        }
+        let Some(Ok(Reply::Read(read))) = ask(&mut world, leader, ReadMode::Stale) else {
+            panic!("a stale read is answered");
+        };
+        assert!(!read.known_leader);
+        let age = read.last_contact_ms;
+        let since_ms = silent_ms + passed_ms;
+        assert!(age.abs_diff(since_ms) < 100, "{age} of {since_ms} ms");
+    }
+}
+
+/// Found by reading: with the first heartbeat after hours without its leader a server's old state was of age 0
+/// to `?cached`, whatever `max-age` was given.
+#[test]
+fn who_was_cut_off_is_behind_until_it_has_what_it_missed() {
+    let mut world = World::new(7, 3, 0, u64::MAX);
+    for _ in 0..600 {
+        world.step();
+    }
+    let leader = world.positions().iter().position(|position| position.3);
+    let cut_off = (leader.expect("a leader was elected") + 1) % 3;
+    world.crash(cut_off, 300);
+    for _ in 0..250 {
+        world.write();
+        world.step();
+    }
+    let missed = world.positions().iter().map(|position| position.0).max();
+    let mut was_behind = false;
+    for _ in 0..5_000 {
+        world.write();
+        world.step();
+        let Some(core) = &world.nodes[cut_off].core else {
+            continue;
+        };
+        let replica = core.member(SHARD).expect("one shard").replica();
+        if replica.last_contact_ns() == 0 {
+            continue;
+        }
+        if !replica.is_behind() {
+            assert!(was_behind && Some(replica.applied_index().0) >= missed);
+            return;
+        }
+        was_behind = true;
+    }
+    panic!("it does not catch up: {:?}", world.positions());
+}
+
+/// A reading transaction, and a watch that began, right after a snapshot was installed told the index of
+/// the state before it, until the snapshot was durable: a client that goes by indexes took new rows for
+/// old ones, and the watch was told to begin anew.
+#[test]
+fn what_is_read_from_a_new_image_has_its_index() {
+    let get = TxnOp {
+        verb: TxnVerb::GetTree,
+        key: b"key/",
+        value: b"",
+        flags: 0,
+        index: 0,
+        session: b"",
+    };
+    let watch = |from| QueryBody::KvWatch {
+        prefix: Bytes::from_static(b"key/"),
+        from,
+    };
+    let bodies = [
+        QueryBody::Txn(Command::Txn(TxnOps::new(&[get])).encode()),
+        watch(WatchFrom::Now),
+        watch(WatchFrom::Rows),
+    ];
+    let mut looked = 0;
+    for seed in 1..=5 {
+        let mut world = World::new(seed, 3, 0, 40 << 10);
+        let mut installs = [0; 3];
+        for step in 0..4_000 {
+            world.step();
+            world.write();
+            if step % 1_000 == 500 {
+                world.crash(seed as usize % 3, 400);
+            }
+            for (at, known) in installs.iter_mut().enumerate() {
+                let before = std::mem::replace(known, world.nodes[at].installs);
+                let Some(core) = world.nodes[at].core.as_ref().filter(|_| before != *known) else {
+                    continue;
+                };
+                // Found by reading: without a snapshot to offer it could not have led a follower that lacks
+                // what came before.
+                let replica = core.member(SHARD).expect("it is up").replica();
+                assert!(replica.image_entry().0.0 + 1 >= replica.store().first().0);
+                for body in &bodies {
+                    let query = Query {
+                        mode: ReadMode::Stale,
+                        min_index: wire::Index(0),
+                        wait: wire::Wait::default(),
+                        body: body.clone(),
+                    };
+                    let request = Request::Read(query);
+                    world.nodes[at].events.push(Event::Request {
+                        ticket: ASKED,
+                        shard: SHARD,
+                        request,
+                    });
+                    world.now += 1;
+                    let Some(Ok(Reply::Read(answer))) = answer_of_turn(&mut world, at) else {
+                        panic!("SEED={seed}: a stale read is answered at once");
+                    };
+                    let (applied, _) = world.member(at).fsm().applied();
+                    assert_eq!(answer.index, applied, "SEED={seed}: {body:?}");
+                    looked += 1;
+                }
+            }
+        }
+    }
+    assert!(looked > 0, "no image was installed: the test tests nothing");
+}
+
+/// A read that wanted an index which never came waited for ever, without a place among those that
+/// wait: sixteen thousand of them, from one client, and the native door was shut for everyone, also
+/// when that client had gone.
+#[test]
+fn a_read_does_not_wait_for_ever_for_an_index_that_never_comes() {
+    let mut world = World::new(7, 1, 0, u64::MAX);
+    for _ in 0..600 {
+        world.step();
+    }
+    let query = Query {
+        mode: ReadMode::Stale,
+        min_index: wire::Index(wire::limits::INDEX_MAX),
+        wait: wire::Wait::default(),
+        body: QueryBody::Status,
+    };
+    world.nodes[0].events.push(Event::Request {
+        ticket: ASKED,
+        shard: SHARD,
+        request: Request::Read(query),
+    });
+    assert!(answer_of_turn(&mut world, 0).is_none());
+    world.now += crate::reads::INDEX_PATIENCE_NS / 2;
+    assert!(answer_of_turn(&mut world, 0).is_none());
+    world.now += crate::reads::INDEX_PATIENCE_NS;
+    let refused = answer_of_turn(&mut world, 0)
+        .expect("an answer")
+        .unwrap_err();
+    assert_eq!(refused.kind, wire::FailureKind::Busy);
+}

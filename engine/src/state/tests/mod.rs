@@ -1,7 +1,0 @@
-//! The store against plain models.
-
-mod gadgets;
-mod kv_reads;
-mod lookups;
-mod records;
-mod transactions;

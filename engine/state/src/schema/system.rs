@@ -1,0 +1,47 @@
+//! Facts about the cluster, counts, and what is being restored.
+
+use super::{UNIQUE, UNIQUE_PREFIX};
+use crate::{
+    index::{DeclaredIndex, Field, FunctionalIndex, Write},
+    records::{RecordRow, RestorePiece, SystemMetadata, Usage},
+};
+
+record_table! {
+    /// Facts about the cluster. Consul: `system-metadata`.
+    SystemMetadatas: SystemMetadata = 17 "system-metadata", by SYSTEM_METADATA_ID, and []
+}
+
+/// `system-metadata.id`: its name.
+pub const SYSTEM_METADATA_ID: DeclaredIndex<RecordRow<SystemMetadata>> = DeclaredIndex {
+    name: "id",
+    attributes: UNIQUE_PREFIX,
+    fields: &[Field::Lower(|fact| &fact.key)],
+};
+
+record_table! {
+    /// Counts. Consul: `usage`.
+    Usages: Usage = 18 "usage", by USAGE_ID, and []
+}
+
+/// `usage.id`: what is counted.
+pub const USAGE_ID: DeclaredIndex<RecordRow<Usage>> = DeclaredIndex {
+    name: "id",
+    attributes: UNIQUE_PREFIX,
+    fields: &[Field::Lower(|usage| &usage.id)],
+};
+
+record_table! {
+    /// Pieces of an archive that is being restored. Ours.
+    RestorePieces: RestorePiece = 19 "restore-pieces", by RESTORE_PIECES_ID, and []
+}
+
+/// `restore-pieces.id`: the number.
+pub const RESTORE_PIECES_ID: FunctionalIndex<RecordRow<RestorePiece>, u64> = FunctionalIndex {
+    name: "id",
+    attributes: UNIQUE,
+    read: |number, key| {
+        key.unsigned(*number);
+    },
+    write: Write::One(|piece, key| !key.unsigned(piece.number).as_bytes().is_empty()),
+    prefix: None,
+};

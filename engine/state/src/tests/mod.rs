@@ -1,0 +1,7 @@
+//! The store against plain models.
+
+mod example_tables;
+mod kv_reads;
+mod lookups;
+mod records;
+mod transactions;

@@ -1,0 +1,475 @@
+//! How is HCL 1 read?
+//!
+//! The well-kept parser of Rust reads HCL 2, a stricter language: it refuses two blocks on a line, as
+//! every shell one-liner has them, two attributes in a block on one line, commas between them, and
+//! `${…}` in a name. HCL 1 is so small that it is read here:
+//!
+//! ```text
+//! items   = { item [","] }
+//! item    = key { key } block | key "=" value
+//! key     = identifier | string
+//! block   = "{" items "}"
+//! value   = string | heredoc | block | list | number | "true" | "false" | "null"
+//! list    = "[" [ value { "," value } [","] ] "]"
+//! comment = "#" … | "//" … | "/*" … "*/"
+//! ```
+//!
+//! `null` is JSON's, so that whatever can be said there can be said here. Inside `${…}` of a string
+//! quotes do not end the string, as in HCL 1; the text is kept as it is.
+
+use serde_json::Number;
+
+use super::Node;
+
+/// Blocks and lists inside each other. The deepest of a real file are ten or so; each is a call of
+/// the reader, and of whoever forgets the tree.
+const NESTING_MAX: usize = 64;
+
+/// Reads a whole text.
+pub(super) fn parse(text: &str) -> Result<Vec<(String, Node)>, String> {
+    let mut reader = Reader {
+        text,
+        at: 0,
+        nesting: 0,
+    };
+    let items = reader.items()?;
+    match reader.peek()? {
+        None => Ok(items),
+        Some(_) => Err(reader.wrong("a name is needed")),
+    }
+}
+
+struct Reader<'a> {
+    text: &'a str,
+    /// Offset of the next byte, always between two characters.
+    at: usize,
+    nesting: usize,
+}
+
+impl Reader<'_> {
+    fn items(&mut self) -> Result<Vec<(String, Node)>, String> {
+        let mut items = Vec::new();
+        while let Some(key) = self.key()? {
+            let value = match self.take(b'=')? {
+                true => self.value()?,
+                false => self.labelled()?,
+            };
+            self.take(b',')?;
+            items.push((key, value));
+        }
+        Ok(items)
+    }
+
+    /// A block behind further keys, each of which holds the rest.
+    fn labelled(&mut self) -> Result<Node, String> {
+        let mut labels = Vec::new();
+        while let Some(label) = self.key()? {
+            labels.push(label);
+            if self.nesting + labels.len() > NESTING_MAX {
+                return Err(self.wrong("nested too deeply"));
+            }
+        }
+        if !self.take(b'{')? {
+            return Err(self.wrong("\"=\" or \"{\" is needed"));
+        }
+        let block = self.block()?;
+        let hold = |inner, label| Node::Object(vec![(label, inner)]);
+        Ok(labels.into_iter().rev().fold(block, hold))
+    }
+
+    /// A block whose brace was taken.
+    fn block(&mut self) -> Result<Node, String> {
+        self.deeper()?;
+        let items = self.items()?;
+        if !self.take(b'}')? {
+            return Err(self.wrong("a name or \"}\" is needed"));
+        }
+        self.nesting -= 1;
+        Ok(Node::Object(items))
+    }
+
+    fn list(&mut self) -> Result<Node, String> {
+        self.deeper()?;
+        let mut list = Vec::new();
+        while !self.take(b']')? {
+            list.push(self.value()?);
+            if !self.take(b',')? && self.peek()? != Some(b']') {
+                return Err(self.wrong("\",\" or \"]\" is needed"));
+            }
+        }
+        self.nesting -= 1;
+        Ok(Node::List(list))
+    }
+
+    fn deeper(&mut self) -> Result<(), String> {
+        self.nesting += 1;
+        match self.nesting > NESTING_MAX {
+            true => Err(self.wrong("nested too deeply")),
+            false => Ok(()),
+        }
+    }
+
+    fn value(&mut self) -> Result<Node, String> {
+        match self.peek()? {
+            Some(b'"') => Ok(Node::Text(self.string()?)),
+            Some(b'{') => {
+                self.at += 1;
+                self.block()
+            }
+            Some(b'[') => {
+                self.at += 1;
+                self.list()
+            }
+            Some(b'<') => self.heredoc().map(Node::Text),
+            Some(b'-' | b'0'..=b'9') => self.number(),
+            _ => self.named_value(),
+        }
+    }
+
+    fn named_value(&mut self) -> Result<Node, String> {
+        let begun = self.at;
+        match self.key()?.as_deref() {
+            Some("true") => Ok(Node::Flag(true)),
+            Some("false") => Ok(Node::Flag(false)),
+            Some("null") => Ok(Node::Null),
+            Some(word) => {
+                self.at = begun;
+                Err(self.wrong(&format!("{word} is no value: texts stand in quotes")))
+            }
+            None => Err(self.wrong("a value is needed")),
+        }
+    }
+
+    fn number(&mut self) -> Result<Node, String> {
+        let begun = self.at;
+        let word = self.word(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'+' | b'.'));
+        number(&word).map(Node::Number).ok_or_else(|| {
+            self.at = begun;
+            self.wrong(&format!(
+                "{word} is no number: texts, and durations such as \"30s\", stand in quotes"
+            ))
+        })
+    }
+
+    /// `<<MARK`, lines, and MARK alone on the last one. After `<<-MARK` the lines lose the
+    /// indentation of the last one, if all have it.
+    fn heredoc(&mut self) -> Result<String, String> {
+        let rest = &self.text[self.at..];
+        let (first, body) = rest.split_once('\n').unwrap_or((rest, ""));
+        let marked = first.trim_end().strip_prefix("<<").unwrap_or_default();
+        let (mark, cut) = match marked.strip_prefix('-') {
+            Some(mark) => (mark, true),
+            None => (marked, false),
+        };
+        if mark.is_empty() || !mark.chars().all(|c| c.is_alphanumeric() || c == '_') {
+            return Err(self.wrong("a text over several lines begins with <<MARK and a new line"));
+        }
+        let mut at = self.at + first.len() + 1;
+        let mut lines = Vec::new();
+        for (line, whole) in body.lines().zip(body.split_inclusive('\n')) {
+            let Some(indent) = line.strip_suffix(mark).filter(|before| is_blank(before)) else {
+                lines.push(line);
+                at += whole.len();
+                continue;
+            };
+            self.at = at + line.len();
+            let cut = cut && lines.iter().all(|line| line.starts_with(indent));
+            let skipped = if cut { indent.len() } else { 0 };
+            return Ok(lines
+                .iter()
+                .flat_map(|line| [&line[skipped..], "\n"])
+                .collect());
+        }
+        Err(self.wrong(&format!(
+            "this text is not ended by a line with {mark} alone"
+        )))
+    }
+
+    fn key(&mut self) -> Result<Option<String>, String> {
+        match self.peek()? {
+            Some(b'"') => self.string().map(Some),
+            Some(b) if b.is_ascii_alphabetic() || b == b'_' => {
+                let word =
+                    self.word(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'));
+                Ok(Some(word))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn word(&mut self, belongs: impl Fn(u8) -> bool) -> String {
+        let rest = &self.text.as_bytes()[self.at..];
+        let length = rest.iter().take_while(|b| belongs(**b)).count();
+        let word = &self.text[self.at..self.at + length];
+        self.at += length;
+        word.to_owned()
+    }
+
+    fn string(&mut self) -> Result<String, String> {
+        let opened = self.at;
+        self.at += 1;
+        let mut out = String::new();
+        let mut braces = 0_usize;
+        let unended = |reader: &mut Self| {
+            reader.at = opened;
+            Err(reader.wrong("this text is not ended on its line"))
+        };
+        while let Some(next) = self.text[self.at..].chars().next() {
+            self.at += next.len_utf8();
+            match next {
+                '"' if braces == 0 => return Ok(out),
+                '\n' if braces == 0 => return unended(self),
+                '\\' if braces == 0 => {
+                    let escaped = self.escaped()?;
+                    out.push(escaped);
+                    continue;
+                }
+                '{' if braces > 0 || out.ends_with('$') => braces += 1,
+                '}' if braces > 0 => braces -= 1,
+                _ => {}
+            }
+            out.push(next);
+        }
+        unended(self)
+    }
+
+    /// What stands behind a backslash.
+    fn escaped(&mut self) -> Result<char, String> {
+        let next = self.text[self.at..].chars().next();
+        let next = next.ok_or_else(|| self.wrong("an escape is not ended"))?;
+        self.at += next.len_utf8();
+        let digits = match next {
+            'a' => return Ok('\u{7}'),
+            'b' => return Ok('\u{8}'),
+            'f' => return Ok('\u{c}'),
+            'n' => return Ok('\n'),
+            'r' => return Ok('\r'),
+            't' => return Ok('\t'),
+            'v' => return Ok('\u{b}'),
+            '"' | '\\' => return Ok(next),
+            'u' => 4,
+            'U' => 8,
+            _ => return Err(self.wrong("no such escape")),
+        };
+        let number = self.text.get(self.at..self.at + digits);
+        let number = number.filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
+        let number = number.and_then(|digits| u32::from_str_radix(digits, 16).ok());
+        self.at += number.map_or(0, |_| digits);
+        number
+            .and_then(char::from_u32)
+            .ok_or_else(|| self.wrong("no such character"))
+    }
+
+    /// Takes the sign if it comes next.
+    fn take(&mut self, sign: u8) -> Result<bool, String> {
+        let comes = self.peek()? == Some(sign);
+        self.at += usize::from(comes);
+        Ok(comes)
+    }
+
+    /// The first byte of what comes next, behind blanks and comments.
+    fn peek(&mut self) -> Result<Option<u8>, String> {
+        loop {
+            let rest = &self.text[self.at..];
+            let blank = rest.len() - rest.trim_start().len();
+            self.at += blank;
+            let rest = &rest[blank..];
+            if rest.starts_with('#') || rest.starts_with("//") {
+                self.at += rest.find('\n').unwrap_or(rest.len());
+            } else if let Some(comment) = rest.strip_prefix("/*") {
+                match comment.find("*/") {
+                    Some(end) => self.at += 2 + end + 2,
+                    None => return Err(self.wrong("this comment is not ended")),
+                }
+            } else {
+                return Ok(rest.bytes().next());
+            }
+        }
+    }
+
+    fn wrong(&self, why: &str) -> String {
+        let before = &self.text[..self.at];
+        let line = before.matches('\n').count() + 1;
+        let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+        let hint = match self.text[self.at..].chars().next() {
+            Some(quote @ ('\u{2018}'..='\u{201f}')) => {
+                format!("; {quote} is what word processors make of a quotation mark: write \"")
+            }
+            _ => String::new(),
+        };
+        format!("line {line}, column {column}: {why}{hint}")
+    }
+}
+
+fn is_blank(text: &str) -> bool {
+    text.chars().all(char::is_whitespace)
+}
+
+/// A number as Go reads it: whole ones also with `0x`, or in octal behind a zero.
+fn number(word: &str) -> Option<Number> {
+    let digits = word.strip_prefix('-').unwrap_or(word);
+    let (digits, radix) = match digits.as_bytes() {
+        [b'0', b'x' | b'X', ..] => (&digits[2..], 16),
+        [b'0', _, ..] if digits.bytes().all(|b| b.is_ascii_digit()) => (&digits[1..], 8),
+        [b'0'..=b'9', ..] => (digits, 10),
+        _ => return None,
+    };
+    if radix == 10 && !digits.bytes().all(|b| b.is_ascii_digit()) {
+        return Number::from_f64(word.parse().ok()?);
+    }
+    // A sign among the digits would be read as one.
+    let digits = Some(digits).filter(|digits| !digits.contains(['-', '+']))?;
+    let size = i128::from_str_radix(digits, radix).ok()?;
+    let value = if word.starts_with('-') { -size } else { size };
+    let positive = || u64::try_from(value).map(Number::from);
+    i64::try_from(value)
+        .map(Number::from)
+        .or_else(|_| positive())
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn one(value: Node) -> Vec<(String, Node)> {
+        vec![("a".into(), value)]
+    }
+
+    fn text(text: &str) -> Node {
+        Node::Text(text.into())
+    }
+
+    #[test]
+    fn what_hcl_1_allows_is_read() {
+        for (source, node) in [
+            ("a = \"b\"", text("b")),
+            ("\"a\" = \"b\",", text("b")),
+            (
+                r#"a="\"\\\n\u00e9\U0001F600""#,
+                text("\"\\\n\u{e9}\u{1F600}"),
+            ),
+            ("a = \"${x[\"y\"]}\"", text("${x[\"y\"]}")),
+            (
+                "a = -1.5e+3",
+                Node::Number(Number::from_f64(-1500.0).unwrap()),
+            ),
+            ("a=-7", Node::Number((-7).into())),
+            ("a = 0x1F", Node::Number(31.into())),
+            ("a = 0644", Node::Number(0o644.into())),
+            ("a = 18446744073709551615", Node::Number(u64::MAX.into())),
+            ("a = true // yes", Node::Flag(true)),
+            ("a = null", Node::Null),
+            (
+                "a = [\"b\", \"c\",]",
+                Node::List(vec![text("b"), text("c")]),
+            ),
+            ("a = <<E\n b\n\n  E", text(" b\n\n")),
+            ("a = <<-E\r\n  b\r\n   c E\r\n  E\r\n", text("b\n c E\n")),
+            ("a = <<-E\n  b\n c\n  E\n", text("  b\n c\n")),
+            ("a = <<E\nE\n", text("")),
+            ("a { }", Node::Object(vec![])),
+            ("a = { }", Node::Object(vec![])),
+            (
+                "a \"b\" { c = \"d\" c=\"e\", }",
+                Node::Object(vec![(
+                    "b".into(),
+                    Node::Object(vec![("c".into(), text("d")), ("c".into(), text("e"))]),
+                )]),
+            ),
+        ] {
+            assert_eq!(parse(source), Ok(one(node)), "{source}");
+        }
+        let two = parse("a { } /* and */ a = \"b\" # end").unwrap();
+        assert_eq!(two.len(), 2);
+    }
+
+    #[test]
+    fn what_is_wrong_has_its_line_and_column() {
+        for (source, why) in [
+            ("a", "line 1, column 2: \"=\" or \"{\" is needed"),
+            (
+                "a \"b\" = \"c\"",
+                "line 1, column 7: \"=\" or \"{\" is needed",
+            ),
+            (
+                "a {\n b = \"c\"\n",
+                "line 3, column 1: a name or \"}\" is needed",
+            ),
+            (
+                "a = \"b\n\"",
+                "line 1, column 5: this text is not ended on its line",
+            ),
+            (
+                "a = \"b",
+                "line 1, column 5: this text is not ended on its line",
+            ),
+            ("a = \"\\x\"", "line 1, column 8: no such escape"),
+            ("a = \"\\ud800\"", "line 1, column 12: no such character"),
+            ("a = \"\\u00\"", "line 1, column 8: no such character"),
+            ("a = ", "line 1, column 5: a value is needed"),
+            (
+                "a = b",
+                "line 1, column 5: b is no value: texts stand in quotes",
+            ),
+            (
+                "a = 30s",
+                "line 1, column 5: 30s is no number: texts, and durations such as \"30s\", stand in quotes",
+            ),
+            (
+                "a = <<E\nEE\n",
+                "line 1, column 5: this text is not ended by a line with E alone",
+            ),
+            (
+                "a = <<\n",
+                "line 1, column 5: a text over several lines begins with <<MARK and a new line",
+            ),
+            ("a = [1 2]", "line 1, column 8: \",\" or \"]\" is needed"),
+            (
+                "a = \u{201c}b\u{201d}",
+                "line 1, column 5: a value is needed; \u{201c} is what word processors make of a quotation mark: write \"",
+            ),
+            ("é = 1", "line 1, column 1: a name is needed"),
+            ("a {} }", "line 1, column 6: a name is needed"),
+            ("/* a", "line 1, column 1: this comment is not ended"),
+        ] {
+            assert_eq!(parse(source), Err(why.into()), "{source}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_number_is_none() {
+        for word in [
+            "-",
+            "-inf",
+            "0x",
+            "0x-1",
+            "089",
+            "1.2.3",
+            "1_000",
+            "99999999999999999999",
+        ] {
+            assert_eq!(number(word), None, "{word}");
+        }
+    }
+
+    #[test]
+    fn nesting_is_bounded() {
+        let nested = |depth| format!("a = {}{}", "[".repeat(depth), "]".repeat(depth));
+        assert!(parse(&nested(NESTING_MAX)).is_ok());
+        let error = parse(&nested(NESTING_MAX + 1)).unwrap_err();
+        assert!(error.ends_with("nested too deeply"), "{error}");
+        assert!(parse(&"a {".repeat(100_000)).is_err());
+    }
+
+    /// Each label of a block is a level too: `a a a … {}`, well within the longest policy, made a
+    /// tree so deep that forgetting it overflowed the executor's stack and ended the server. (Found
+    /// by reading, while the fuzz target `rules_text` was written.)
+    #[test]
+    fn labels_are_nesting_too() {
+        let labels = |count| format!("{}{{}}", "a ".repeat(count));
+        assert!(parse(&labels(NESTING_MAX)).is_ok());
+        let error = parse(&labels(128 * 1024 - 1)).unwrap_err();
+        assert!(error.ends_with("nested too deeply"), "{error}");
+    }
+}
