@@ -1,8 +1,8 @@
-//! How is a flatbuffer verified and read, the same way for every table?
+//! Functions that verify, read and build flatbuffers, shared by all tables.
 //!
-//! Verification happens once, with limits of our own instead of the library's defaults (which
-//! would let a frame describe gigabytes). After it, the typed decoders still check ranges: the
-//! verifier knows the shape of a table, not its meaning.
+//! A buffer is verified once, with our own limits instead of the library's defaults, which would let a
+//! frame describe gigabytes. The typed decoders then still check ranges: the verifier knows the shape of
+//! a table, not its meaning.
 
 use std::cell::Cell;
 
@@ -105,7 +105,7 @@ pub(crate) fn text(
     Ok(text.to_owned())
 }
 
-/// At most `max` bytes of a sentence that somebody else wrote.
+/// At most `max` bytes of a message text from another source.
 pub(crate) fn cut(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }

@@ -1,11 +1,11 @@
-//! What may a log entry ask of the state machine?
+//! Commands: the operations that log entries carry to the state machine.
 //!
-//! A command is encoded once, where it enters the cluster, and its bytes are what travels, what
-//! the log keeps and what the state machine reads.
+//! A command is encoded once, where it enters the cluster. The same bytes are replicated, stored in the
+//! log and read by the state machine.
 //!
-//! A command carries the version it was written in and a mark that says whether a server that
-//! does not know it may skip it. Without the mark an unknown command is an error, on every
-//! replica alike: applying a log in which one entry was silently left out would be worse.
+//! A command carries its format version and a flag that says whether a server that does not know it may
+//! skip it. Without the flag an unknown command is an error on every replica, because silently skipping
+//! an entry of the log would be worse.
 
 use bytes::{Bytes, BytesMut};
 use flatbuffers::FlatBufferBuilder;

@@ -1,8 +1,8 @@
-//! How does whoever takes a long answer tell its maker to go on?
+//! Credit messages: flow control for long forwarded replies.
 //!
-//! Each forwarded answer has a window: its maker may be [`limits::REPLY_WINDOW_PIECES`] pieces
-//! ahead. The taker gives them back as it takes them, so that a slow client of one server costs
-//! neither that server nor the leader more than the window.
+//! Each forwarded reply has a window: the sender may be [`limits::REPLY_WINDOW_PIECES`] pieces ahead. The
+//! receiver returns credit as it consumes pieces, so a slow client of one server costs neither that
+//! server nor the leader more than the window.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::{WireError, codec, generated::wire as fb, limits};
 /// Pieces of an answer that were taken; the answer is named by the frame's request id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Credit {
-    /// How many, at most [`limits::REPLY_WINDOW_PIECES`]. 0: no more are wanted, the asker is gone.
+    /// How many, at most [`limits::REPLY_WINDOW_PIECES`]. 0: no more are wanted, the requester is gone.
     pub pieces: u32,
 }
 

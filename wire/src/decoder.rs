@@ -1,6 +1,6 @@
-//! How does a byte stream, split anywhere, become frames without trusting what it announces?
+//! Decodes frames from a byte stream that is split anywhere, without trusting announced lengths.
 //!
-//! One receive buffer, refilled in place. Its growth follows the bytes that came, never the
+//! There is one receive buffer, refilled in place. It grows with the bytes received, never with the
 //! length that a header announces: it doubles only when it is full.
 //!
 //! ```text
@@ -11,11 +11,11 @@
 //!   +---------+-----------+------------+     start = 0 and len <= that frame's length
 //! ```
 //!
-//! *Frames up to the buffer's size* are copied out, all that are complete in one allocation of
-//! exactly their size. A frame's views live as long as its slowest entry, and must not pin a
-//! half-empty receive buffer meanwhile. (Giving the buffer itself away would cost as much: the
-//! next one has to be zeroed.) *Longer frames* are given away with the buffer they arrived in,
-//! which ends exactly where they end.
+//! *Frames up to the buffer's size* are copied out: all complete ones into one allocation of exactly
+//! their size. A frame's views live as long as its longest-lived entry, and must not pin a half-empty
+//! receive buffer meanwhile. (Handing over the buffer itself would cost as much, because the next one has
+//! to be zeroed.) *Longer frames* are handed over with the buffer they arrived in, which ends exactly
+//! where they end.
 
 use bytes::{Buf, Bytes};
 
@@ -41,7 +41,7 @@ pub struct FrameDecoder {
 }
 
 impl Default for FrameDecoder {
-    /// A decoder with the limit of links between servers.
+    /// A decoder with the limit of connections between servers.
     fn default() -> Self {
         Self::new(limits::FRAME_BYTES_MAX)
     }

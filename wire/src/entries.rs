@@ -1,8 +1,8 @@
-//! How do log entries travel beside a flatbuffer?
+//! Encodes log entries in a frame's blob, with their headers in the flatbuffer.
 //!
-//! Their bytes are the frame's blob, as they are; the flatbuffer holds one fixed-size header for
-//! each. So entries are neither copied nor verified one by one, and the same bytes serve the log,
-//! every peer's frame and the state machine.
+//! The entries' bytes form the blob unchanged; the flatbuffer holds one fixed-size header for each. So
+//! entries are not copied or passed through the flatbuffer verifier one by one, and the same bytes serve
+//! the log, every peer's frame and the state machine.
 //!
 //! ```text
 //! EntryHeader, 32 bytes, little-endian

@@ -1,4 +1,4 @@
-//! What can be wrong with bytes from outside?
+//! The error type for invalid input.
 
 /// Why bytes were refused. Nothing of them took effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

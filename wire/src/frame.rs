@@ -1,4 +1,4 @@
-//! Where does one message end and the next begin, and did it arrive whole?
+//! The frame format, which delimits and checksums each message on a connection.
 //!
 //! ```text
 //!  0        4     5     6        8           16          20          24      28        32
@@ -9,7 +9,7 @@
 //! ```
 //! Little-endian. The CRC32C covers bytes 0..28, payload and blob.
 //!
-//! The lengths are believed only as far as bytes have come: see [`crate::FrameDecoder`].
+//! The announced lengths are trusted only as far as bytes have arrived: see [`crate::FrameDecoder`].
 
 use std::iter;
 
@@ -99,7 +99,7 @@ pub struct Frame {
     pub kind: FrameKind,
     /// Which shard it concerns.
     pub shard: ShardId,
-    /// Ties an answer to its question; 0 where there is none.
+    /// Matches a reply to its request; 0 where there is none.
     pub request: RequestId,
     /// `FLAG_*` bits; unknown ones are ignored.
     pub flags: u32,
@@ -114,7 +114,7 @@ impl Frame {
     ///
     /// # Panics
     ///
-    /// If it is longer than [`limits::FRAME_BYTES_MAX`]: whoever made it did not keep its bounds.
+    /// If it is longer than [`limits::FRAME_BYTES_MAX`]: the caller must keep to that limit.
     pub fn encode(&self, out: &mut BytesMut) {
         let head = FrameHead {
             kind: self.kind,

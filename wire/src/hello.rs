@@ -1,7 +1,7 @@
-//! Who is at the other end, and may we talk? Also the three messages that form a cluster.
+//! The Hello handshake, and the three messages that bootstrap a cluster.
 //!
-//! A Hello of another protocol version is read all the same, as far as its tables allow, so that
-//! the receiver can refuse it by name instead of as garbage.
+//! A Hello of another protocol version is still decoded as far as its tables allow, so the receiver can
+//! reject it as a version mismatch and not as malformed input.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ pub enum Role {
     /// A client of the native protocol.
     #[default]
     Client = 0,
-    /// Another server's link for raft messages, forwarded requests, snapshots and repair.
+    /// Another server's connection for Raft messages, forwarded requests, snapshots and repair.
     Peer = 1,
     /// Another server that only asks who we are, before any cluster exists.
     Probe = 2,
@@ -48,7 +48,7 @@ pub struct Hello {
     pub datacenter: String,
     /// Sender's cluster; nil before bootstrap and for clients.
     pub cluster_id: ClusterId,
-    /// Which executor's link this is.
+    /// Which executor's connection this is.
     pub lane: u16,
     /// How many executors the sender has.
     pub lanes: u16,

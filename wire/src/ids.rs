@@ -1,7 +1,7 @@
-//! What is this number the number of?
+//! Newtypes for indexes, terms and identifiers.
 //!
-//! Every quantity that crosses a module boundary has its own type, so that an index can never
-//! be passed where a term is meant. They are plain copies with no behaviour but ordering and text.
+//! Every quantity that crosses a module boundary has its own type, so an index can never be passed where
+//! a term is expected. They are `Copy` types with no behaviour except ordering and text conversion.
 
 use std::fmt;
 

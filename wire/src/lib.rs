@@ -1,7 +1,7 @@
-//! What do curia's servers and clients say to each other, byte for byte?
+//! The wire format of curia's native protocol, between servers and between clients and servers.
 //!
-//! Frames carry flatbuffers; bytes become types once, at the socket, and are trusted inside.
-//! The lowest step of the staircase: it knows no socket, clock, file or thread.
+//! Frames carry flatbuffers. Bytes are parsed into types once, at the socket, and are trusted afterwards.
+//! This crate is the lowest layer: it uses no socket, clock, file or thread.
 
 mod codec;
 mod command;

@@ -1,4 +1,4 @@
-//! How much is too much? Every bound of the system, in one table, with its unit in its name.
+//! The system's limits in one table, each with its unit in its name.
 //!
 //! A test of the repository checks that each constant here is named by a test that reaches it.
 
@@ -18,10 +18,10 @@ pub const COMMAND_BYTES_MAX: usize = 768 * 1024;
 pub const TXN_OPS_MAX: usize = 1024;
 /// Longest body of a command on records, bytes.
 pub const RECORD_BYTES_MAX: usize = 640 * 1024;
-/// Longest question about records, bytes.
+/// Longest query on records, bytes.
 pub const QUESTION_BYTES_MAX: usize = 64 * 1024;
-/// Longest JSON document about records that is made or needed as a whole, bytes: it is made in one go on
-/// the shard's executor, which answers nobody else meanwhile. Lists have any length.
+/// Longest JSON result on records that is built or needed in one piece, bytes: it is built in one step on
+/// the shard's executor, which serves no other request meanwhile. Lists have any length.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Rows that a transaction may answer with, bytes: they travel in one frame.
 pub const TXN_ROWS_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -1,6 +1,6 @@
-//! Who is in the cluster, as servers tell each other and their clients?
+//! The peer set and cluster status, as servers report them to each other and to clients.
 //!
-//! The peer set travels in Hello, in what forms a cluster, and in the answer to a status query.
+//! The peer set is sent in Hello, in the bootstrap messages and in the reply to a status query.
 
 use std::time::Duration;
 

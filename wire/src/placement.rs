@@ -1,8 +1,8 @@
-//! Which shard does a key belong to?
+//! Maps keys to shards.
 //!
-//! Every server and every client must give the same answer for the life of a cluster, so the hash
-//! is a published one with a fixed seed, and the answers are golden-tested. All keys below one
-//! first path segment lie together: most listings and recursive deletes then concern one shard.
+//! Every server and client must compute the same shard for the lifetime of a cluster, so the hash is a
+//! published one with a fixed seed, and a golden test pins the results. All keys with the same first path
+//! segment are in one shard, so most listings and recursive deletes involve only one shard.
 
 use xxhash_rust::xxh64::xxh64;
 

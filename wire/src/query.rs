@@ -1,8 +1,8 @@
-//! What may be read, and how fresh must the answer be?
+//! Queries and their consistency modes.
 //!
-//! Byte fields of a decoded query are views of the frame it came in: a read waits for at most a
-//! quorum round, so it may keep its frame alive that long. One that waits for a change may wait
-//! for minutes, and is [detached](Query::detached) first.
+//! Byte fields of a decoded query are views of its frame: a read waits for at most one quorum round, so
+//! it may keep the frame alive that long. A blocking query may wait for minutes, so it is
+//! [detached](Query::detached) first.
 
 use bytes::Bytes;
 
@@ -92,7 +92,7 @@ pub enum QueryBody {
     Status,
     /// A transaction that only reads: an encoded [`Command::Txn`](crate::Command::Txn).
     Txn(Bytes),
-    /// A question about the tables beside the KV table: MessagePack, which the shard reads.
+    /// A query on the tables other than the KV table: MessagePack, which the shard reads.
     Record(Bytes),
     /// What becomes of the rows with a prefix.
     KvWatch {
@@ -194,8 +194,8 @@ impl Wait {
 }
 
 impl QueryBody {
-    /// The limit of names for an asker who may see every key under the prefix: it waits on while keys come
-    /// to a folder that is there already.
+    /// The limit of names for a caller that may see every key under the prefix: its blocking query keeps
+    /// waiting while keys are added to a folder that already exists.
     pub const ALL_NAMES: u64 = u64::MAX;
 
     fn read(bytes: &Bytes, query: &fb::Query<'_>) -> Result<Self, WireError> {
@@ -239,10 +239,7 @@ impl QueryBody {
             let command = codec::shared(bytes, read.command());
             return match Command::decode(&command)? {
                 Command::Txn(ops) if ops.reads_only() => Ok(Self::Txn(command)),
-                _ => Err(codec::malformed(
-                    WHAT,
-                    "it is no transaction that only reads",
-                )),
+                _ => Err(codec::malformed(WHAT, "it is not a read-only transaction")),
             };
         }
         if let Some(read) = query.body_as_record_read() {

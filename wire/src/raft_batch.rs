@@ -1,10 +1,10 @@
-//! How does a turn's worth of raft messages for one peer and shard become one frame?
+//! Encodes and decodes a batch of Raft messages for one peer and shard as one frame.
 //!
-//! Entry payloads are appended to the frame as a blob, as they are; the flatbuffer carries only
-//! headers. On the receiving side every `Entry.data` is a slice of the frame: no copies.
+//! Entry payloads are appended to the frame unchanged, as its blob; the flatbuffer carries only headers.
+//! On the receiving side every `Entry.data` is a slice of the frame, not a copy.
 //!
-//! raft-rs trusts the messages that it is stepped with and aborts the process on some that make
-//! no sense, so what can be seen from a message alone is checked here ([`crate::raft_checks`]).
+//! raft-rs trusts the messages that it is given and aborts the process on some invalid ones, so
+//! everything that can be checked from a message alone is checked here ([`crate::raft_checks`]).
 
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{Entry, Message, MessageType, Snapshot};

@@ -1,8 +1,8 @@
-//! Which raft messages may raft-rs see?
+//! Validates Raft messages before they reach raft-rs.
 //!
-//! raft-rs 0.7 treats a message that cannot come from a correct peer as a broken invariant and
-//! aborts, or takes it for a local one (term 0 skips every term check). One bad frame must cost a
-//! connection, not the server. These rules follow its `raft.rs`, `raft_log.rs` and `confchange/`.
+//! raft-rs 0.7 treats a message that no correct peer would send as a broken invariant and aborts, or
+//! takes it for a local message (term 0 skips every term check). A bad frame must close a connection, not
+//! stop the server. These rules follow raft-rs's `raft.rs`, `raft_log.rs` and `confchange/`.
 
 use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 
@@ -87,7 +87,7 @@ fn check_numbers(message: &Message) -> Result<(), WireError> {
         ));
     }
     if !is_read && (message.log_term > message.term || message.commit_term > message.term) {
-        return wrong("it speaks of a later term than its own");
+        return wrong("it refers to a later term than its own");
     }
     Ok(())
 }

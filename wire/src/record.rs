@@ -1,10 +1,10 @@
-//! What may be asked of the tables beside the KV table: catalog, sessions, ACL, configuration?
+//! Commands for the tables other than the KV table: catalog, sessions, ACL and configuration.
 //!
-//! Their objects are small, many-fielded and grow new fields with each version, so a command
-//! carries one as MessagePack with field names, as Consul's own log does, under Consul's number for
-//! the kind of command. Frames see the body as bytes; the state machine reads it, and whoever takes
-//! a command from a client has it read once before the log (`fsm::records`), so that nothing that
-//! cannot be applied is ever proposed.
+//! Their objects are small, have many fields and gain new ones with each version. So a command carries
+//! one as MessagePack with field names, as Consul's log does, under Consul's number for the kind of
+//! command. Frames treat the body as bytes, and the state machine decodes it. A server that receives a
+//! command from a client also decodes it before proposing it (`curia_fsm::records`), so a command that
+//! cannot be applied is never proposed.
 
 use crate::{
     WireError,

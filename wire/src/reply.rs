@@ -1,8 +1,7 @@
-//! What does a server answer?
+//! Replies and failures that a server returns.
 //!
-//! A long answer goes out in pieces of bounded size under one request id, so that neither side
-//! ever holds all of it. Rows are encoded from wherever they lie, straight into the connection's
-//! send buffer.
+//! A long reply is sent in pieces of limited size under one request id, so neither side has to hold all
+//! of it. Rows are encoded from where they are stored directly into the connection's send buffer.
 
 use bytes::{Bytes, BytesMut};
 use flatbuffers::{ForwardsUOffset, UnionWIPOffset, Vector, WIPOffset};
@@ -199,7 +198,7 @@ pub enum ReplyBody {
     Status(Box<ClusterStatus>),
     /// What a transaction came to.
     Txn(TxnResult),
-    /// A JSON document, or with [`Reply::more`] the next piece of one.
+    /// A JSON result, or with [`Reply::more`] the next piece of one.
     Document(Bytes),
     /// What a watch is told.
     Changes(KvChanges),
@@ -216,7 +215,7 @@ pub struct Reply {
     pub last_contact_ms: u64,
     /// Further pieces follow under the same request id.
     pub more: bool,
-    /// Rows were left out, in this piece or an earlier one, that the asker's token may not see.
+    /// Rows were left out, in this piece or an earlier one, that the caller's token may not see.
     pub filtered: bool,
     /// The answer.
     pub body: ReplyBody,
@@ -233,7 +232,7 @@ pub struct ReplyMeta {
     pub last_contact_ms: u64,
     /// Further pieces follow under the same request id.
     pub more: bool,
-    /// Rows were left out that the asker's token may not see.
+    /// Rows were left out that the caller's token may not see.
     pub filtered: bool,
 }
 

@@ -1,8 +1,8 @@
-//! Is the checked-in generated code that of the checked-in schema?
+//! Tests that the checked-in generated code matches the checked-in schema.
 //!
-//! `flatc` is not needed to build or test, so nothing regenerates on its own. Instead a digest of
-//! the schema's tokens is kept beside the generated file and compared by a plain `cargo test`;
-//! comments and layout may change freely.
+//! `flatc` is not needed to build or test, so nothing is regenerated automatically. Instead a digest of
+//! the schema's tokens is stored beside the generated file and compared by a plain `cargo test`; comments
+//! and layout may change freely.
 
 use std::{env, fs, path::Path};
 

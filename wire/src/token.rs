@@ -1,9 +1,9 @@
-//! Who asks?
+//! The ACL token that identifies the caller of a request.
 //!
-//! A client shows its token in its Hello, for the whole connection, or beside a single request, as
-//! the blob of its Propose or Query frame. The payload of a Propose goes into the log and to other
-//! servers, and the blob goes nowhere: so the token of a request ends where it is judged. It cannot be
-//! printed either.
+//! A client sends its token in its Hello, for the entire connection, or with a single request, as the
+//! blob of its Propose or Query frame. The payload of a Propose goes into the log and to other servers,
+//! but the blob does not, so a request's token goes no further than the server that authorizes it. A
+//! token cannot be printed either.
 
 use std::{fmt, str};
 

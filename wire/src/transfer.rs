@@ -1,7 +1,7 @@
-//! How do a snapshot's chunks and a damaged log's missing entries travel?
+//! Messages that transfer snapshot chunks and the entries missing from a damaged log.
 //!
-//! Both are pulled by the one that needs them, piece by piece, so that neither can crowd out
-//! raft's own messages. Their bytes are the frame's blob.
+//! The server that needs the data pulls it piece by piece, so neither transfer can crowd out Raft's own
+//! messages. The data is the frame's blob.
 
 use bytes::Bytes;
 
@@ -53,13 +53,13 @@ pub struct EntriesFetch {
     pub next_index: Index,
     /// Its term.
     pub next_term: Term,
-    /// Which round of questions this belongs to; the answer repeats it.
+    /// Which round of requests this belongs to; the answer repeats it.
     pub round: u64,
     /// A snapshot that reaches `first` is wanted, whatever the peer's log holds. One that has none
     /// makes one.
     pub image: bool,
-    /// The asker's commit index: what its gap held up to here is what is committed anywhere. 0 from servers
-    /// that do not say.
+    /// The requester's commit index: what its gap held up to here is what is committed anywhere. 0 from
+    /// servers that do not send it.
     pub commit: Index,
 }
 
@@ -99,7 +99,7 @@ pub struct EntriesChunk {
     pub image_term: Term,
     /// Its log reaches further back than the gap and does not hold the entry behind it.
     pub other_history: bool,
-    /// The round of the question.
+    /// The round of the request.
     pub round: u64,
     /// It is under repair itself, and may have forgotten a later term than `term`.
     pub in_doubt: bool,
@@ -147,7 +147,7 @@ impl ImageChunk {
         let chunk = codec::root::<fb::ImageChunk>(Self::WHAT, bytes)?;
         let (offset, total) = (chunk.offset(), chunk.total());
         if offset > total {
-            let why = format_args!("byte {offset} of an image of {total} bytes");
+            let why = format_args!("byte {offset} of a snapshot of {total} bytes");
             return Err(codec::malformed(Self::WHAT, why));
         }
         Ok(Self {
@@ -166,7 +166,7 @@ impl ImageChunk {
         codec::at_most(Self::WHAT, blob.len(), limits::IMAGE_CHUNK_BYTES_MAX)?;
         if blob.len() as u64 > self.total - self.offset.min(self.total) {
             let (length, offset, total) = (blob.len(), self.offset, self.total);
-            let why = format_args!("{length} bytes at {offset} of an image of {total} bytes");
+            let why = format_args!("{length} bytes at {offset} of a snapshot of {total} bytes");
             return Err(codec::malformed(Self::WHAT, why));
         }
         if crc32c::crc32c(blob) != self.crc {
@@ -212,7 +212,7 @@ impl EntriesFetch {
             commit: codec::index(WHAT, fetch.commit())?,
         };
         if read.first.0 == 0 || (read.last.0 != 0 && read.last < read.first) {
-            let why = format_args!("entries {} to {} are no range", read.first, read.last);
+            let why = format_args!("entries {} to {} are not a range", read.first, read.last);
             return Err(codec::malformed(WHAT, why));
         }
         Ok(read)

@@ -1,8 +1,8 @@
-//! What may a transaction do, and what does it answer?
+//! The operations and results of a KV transaction.
 //!
-//! Up to [`limits::TXN_OPS_MAX`] operations on keys, all of them or none (Consul `/v1/txn`). They
-//! travel as KV commands with verbs of their own behind [`KvVerb`]'s. Decoding checks every
-//! operation and copies none: they are read where they lie, when they are applied.
+//! A transaction applies up to [`limits::TXN_OPS_MAX`] operations on keys, all or none (Consul
+//! `/v1/txn`). They are encoded as KV commands, with additional verbs numbered after those of [`KvVerb`].
+//! Decoding checks every operation and copies none: they are read in place when they are applied.
 
 use bytes::Bytes;
 use flatbuffers::{ForwardsUOffset, Vector, WIPOffset};

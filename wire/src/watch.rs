@@ -1,9 +1,9 @@
-//! What has changed since, and where does one go on from?
+//! The cursors and change lists of a watch.
 //!
-//! A watch asks for the changes behind a [`Cursor`], and each answer gives the cursor for the next
-//! question. The changes are those of committed entries, in the order of the log, so a cursor
-//! means the same on every server of the cluster: an asker may go on at another one. What is asked
-//! of a server is a query like any other ([`WatchFrom`]), so it keeps no memory of who watches.
+//! A watch requests the changes after a [`Cursor`], and each reply carries the cursor for the next query.
+//! The changes are those of committed entries, in log order, so a cursor means the same on every server
+//! of the cluster, and a client may resume at another server. A watch request is an ordinary query
+//! ([`WatchFrom`]), so a server keeps no state about watchers between queries.
 
 use bytes::Bytes;
 use flatbuffers::{UnionWIPOffset, WIPOffset};

@@ -1,4 +1,4 @@
-//! Does memory follow the bytes that came, and does the hot path stay away from the allocator?
+//! Tests of memory use: it is proportional to the bytes received, and the hot path avoids allocation.
 //!
 //! Counts every allocation of the thread that runs the test.
 

@@ -1,8 +1,8 @@
-//! Does every frame still look as it always did, and is every damaged one refused?
+//! Tests of frames against golden files, and of the rejection of damaged frames.
 //!
-//! The files in `golden/` are one frame of each kind. A build that writes them differently cannot
-//! talk to servers that run the previous one, nor read their logs. After a deliberate change of
-//! format (with a new version), write them anew: `WIRE_GOLDEN=write cargo test -p wire --test golden`.
+//! The files in `golden/` are one frame of each kind. A build that encodes them differently cannot talk
+//! to servers that run the previous build, nor read their logs. After a deliberate format change (with a
+//! new version), regenerate them: `WIRE_GOLDEN=write cargo test -p wire --test golden`.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Is each bound of `limits` reached: is the greatest allowed value accepted, and the next refused?
+//! Tests of each limit in `limits`: the greatest allowed value is accepted, and the next is rejected.
 
 mod common;
 

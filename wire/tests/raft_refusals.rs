@@ -1,4 +1,4 @@
-//! Is every raft message refused that raft-rs would abort on?
+//! Tests that every Raft message on which raft-rs would abort is rejected.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Does what was sent arrive, for every value of every type and any split of the stream?
+//! Tests of encoding round trips, for every type and any split of the stream.
 
 mod common;
 

@@ -1,5 +1,7 @@
-//! One sample of every frame kind, strategies for arbitrary values of every type, and a reader
-//! that treats a frame as the sockets do: by its kind.
+//! Shared test support: sample frames, value strategies and a frame reader.
+//!
+//! There is one sample of every frame kind, and a strategy for arbitrary values of every type. The reader
+//! decodes a frame by its kind, as a connection does.
 
 #![allow(dead_code, reason = "each test binary uses its part")]
 

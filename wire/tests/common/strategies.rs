@@ -1,4 +1,4 @@
-//! Arbitrary valid values of every type that travels.
+//! Strategies that generate arbitrary valid values of every wire type.
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::select};
