@@ -1,12 +1,12 @@
-//! Would what hardly ever happens go well if it happened all the time?
+//! Lets the simulator force rare but correct choices (FoundationDB's `BUGGIFY`).
 //!
-//! Much of this code decides by bounds that a short run never comes to: a batch is full, a cache
-//! forgets, a queue has no room. So at some places the simulator may make the rare choice, one that
-//! the code could have made by itself (FoundationDB's `BUGGIFY`). Whatever is chosen here must
-//! be *right*, only unusual; what is wrong is a mutant (`crate::mutant`).
+//! Many code paths depend on limits that a short run never reaches: a full batch, a cache eviction, a
+//! full queue. At marked points the simulator may therefore make a rare choice that the code could have
+//! made by itself. Every such choice must be *correct*, only unusual; incorrect behaviour is a mutant
+//! (`crate::mutant`).
 //!
-//! Which points are armed, and the draws, come from the simulator's seed, thread by thread. They
-//! exist only with the feature `simulation`: without it `buggify!` is the constant `false`.
+//! The armed points and the random draws come from the simulator's seed, per thread. They exist only with
+//! the feature `simulation`: without it `buggify!` is the constant `false`.
 
 #[cfg(feature = "simulation")]
 mod points;

@@ -1,4 +1,4 @@
-//! Where are the rare choices, and which of them are made?
+//! The list of buggify points, and the per-thread state that arms them.
 
 use std::cell::Cell;
 
@@ -33,15 +33,15 @@ points! {
     MarkEarly: 2, "The last batch is named durable at once, not after a rest.";
     // Consensus.
     CacheForgets: 2, "No applied entry is kept in memory.";
-    NothingTrails: 2, "No entry is kept behind an image.";
+    NothingTrails: 2, "No entry is kept behind a snapshot.";
     AppendSplit: 4, "An append message holds one entry.";
     CommitUntold: 2, "Followers hear later what is committed.";
     ElectionsCollide: 8, "A server waits no longer for its leader than any other may.";
     AppliedSingly: 2, "Committed entries are handed out one at a time.";
     // Snapshots.
-    ImageEarly: 4, "An image is made of a state that has hardly changed.";
-    SliceShort: 4, "An image is written a row at a time.";
-    PieceShort: 4, "A follower is given a few bytes of an image at a time.";
+    ImageEarly: 4, "A snapshot is made of a state that has hardly changed.";
+    SliceShort: 4, "A snapshot is written a row at a time.";
+    PieceShort: 4, "A follower is given a few bytes of a snapshot at a time.";
     // The state machine. All servers must agree on it: armed, it strikes always.
     DigestsOften: 1, "The digest of the state is noted every few entries.";
     // Requests, and followers that are behind.

@@ -1,12 +1,12 @@
-//! Would the harness notice if this code were wrong?
+//! Mutants: planted faults that show whether the simulator detects bugs.
 //!
-//! A test that cannot fail proves nothing, and neither does a simulator. So there are *mutants*:
-//! faults that are planted at the very places where the code does the right thing, each a slip that
-//! somebody could make. The simulator must find every one of them (`curia-bench mutants`).
+//! A simulator that cannot fail proves nothing. Each *mutant* is a plausible programming mistake, planted
+//! at the place where the code does the correct thing. The simulator must detect every one of them
+//! (`curia-bench mutants`).
 //!
-//! They exist only with the cargo feature `simulation`, which no release has: without it `mutant!` is
-//! the constant `false`, and what stands behind it is not compiled. With it, a thread
-//! chooses the one that is active on it, and none is unless it does.
+//! Mutants exist only with the cargo feature `simulation`, which no release has: without it `mutant!` is
+//! the constant `false`, and the faulty code is not in the binary. With it, each thread selects its
+//! active mutant; by default none is active.
 
 #[cfg(feature = "simulation")]
 mod planted;

@@ -1,7 +1,7 @@
-//! Which mutants are there, and which is active?
+//! The list of mutants, and the per-thread selection of the active one.
 //!
-//! The text of each says what the code does wrong; the promise that this breaks is a row of the
-//! table in the report. Each is planted at one place, found by its name.
+//! Each mutant's text says what the code does wrong, and the guarantee that it breaks appears in the
+//! report's table. Each is planted in one place, which a search for its name finds.
 
 use std::cell::Cell;
 
@@ -68,10 +68,10 @@ mutants! {
     VoteFreedWithSegment: "one vote in a term", "The head of a segment does not repeat the hard states, which go with older segments.";
     SegmentFreedEarly: "what is needed is kept", "Segments are freed before the checkpoint that frees them is durable.";
     CutForgotten: "log matching", "Recovery keeps entries that a checkpoint has cut off.";
-    ConflictKeptBehindImage: "log matching", "An installed image leaves the entries of another history behind it.";
+    ConflictKeptBehindImage: "log matching", "An installed snapshot leaves the entries of another history behind it.";
     DoubtForgotten: "a damaged server does not vote", "A server takes part although its hard state is in doubt.";
     RepairFromAnyLeader: "a repair restores what was acknowledged", "A deposed leader's log repairs a damaged tail.";
-    LateAnswerTaken: "a repair restores what was acknowledged", "A shard that is whole again takes a leader's late answer for its tail.";
+    LateAnswerTaken: "a repair restores what was acknowledged", "A shard that is repaired takes a leader's late answer for its tail.";
     DamagedGiveNothing: "repaired where a good copy exists", "A server under repair gives no entries to another one.";
     // Consensus.
     VoteBeforeFlush: "one vote in a term", "A vote leaves before it is durable.";
@@ -86,8 +86,8 @@ mutants! {
     CacheUnbounded: "bounds are kept", "The entry cache keeps entries that are applied, beyond its bound.";
     VoteInSilence: "no stale read", "A server votes right after its start, although it may have promised a lease.";
     PromiseForgotten: "no stale read", "A follower forgets its promise not to vote when it hears of a later term.";
-    NoCheckQuorum: "who leads has a quorum", "A leader that no quorum answers leads on.";
-    NoPreVote: "who returns disturbs nobody", "A server stands for election without asking who would vote for it.";
+    NoCheckQuorum: "a leader has a quorum", "A leader that no quorum answers leads on.";
+    NoPreVote: "a returning server is not disruptive", "A server stands for election without asking who would vote for it.";
     LeaseTooLong: "no stale read", "The lease lasts for two election timeouts.";
     LeaseFromReceipt: "no stale read", "The lease counts from when the answer came, not from when the heartbeat went.";
     LeaseKeptAcrossTerms: "no stale read", "What was echoed in one term counts in the next.";
@@ -99,12 +99,12 @@ mutants! {
     ReadBeforeOwnTerm: "no stale read", "A new leader answers before it has applied an entry of its own term.";
     FollowerAnswersDefault: "no stale read", "A follower answers reads of mode default.";
     // Snapshots.
-    ImageNamedEarly: "an image is whole before it counts", "The checkpoint is written before the image has its name.";
-    ImageNotFlushed: "an image is whole before it counts", "An image gets its name without a flush.";
-    ImageAheadOfItself: "an image holds what it claims", "An image claims to hold the last entry of the log.";
-    AppliedIndexBehindState: "nothing is applied twice", "An image claims to hold one entry less than it does.";
-    ImageMissesRow: "an image holds what it claims", "A table of one row is left out of images.";
-    InstallAckedEarly: "an image is whole before it counts", "An image is acknowledged before its checkpoint is durable.";
+    ImageNamedEarly: "a snapshot is complete before use", "The checkpoint is written before the snapshot has its name.";
+    ImageNotFlushed: "a snapshot is complete before use", "A snapshot gets its name without a flush.";
+    ImageAheadOfItself: "a snapshot holds what it claims", "A snapshot claims to hold the last entry of the log.";
+    AppliedIndexBehindState: "nothing is applied twice", "A snapshot claims to hold one entry less than it does.";
+    ImageMissesRow: "a snapshot holds what it claims", "A table of one row is left out of snapshots.";
+    InstallAckedEarly: "a snapshot is complete before use", "A snapshot is acknowledged before its checkpoint is durable.";
     // What clients are told.
     TicketTermIgnored: "acknowledged is decided", "A write is acknowledged when any entry is applied at its index.";
     UnknownSaidRefused: "refused is not done", "A deposed leader says of what it has proposed that nothing happened.";
@@ -124,7 +124,7 @@ mutants! {
     SessionEndsEarly: "sessions live for their TTL", "A session ends after half its TTL.";
     LockDelayIgnored: "lock-delay", "A key can be locked again at once after its holder was lost.";
     TxnNotUndone: "linearizable", "A transaction that fails is not undone.";
-    RestoreKeepsKeys: "an archive is restored whole", "A restore leaves the keys behind the archive's last one.";
+    RestoreKeepsKeys: "a restore is complete", "A restore leaves the keys behind the archive's last one.";
     TombstoneNotWritten: "indexes never fall", "A deletion leaves no tombstone.";
 }
 
