@@ -1,16 +1,16 @@
-//! Where do bytes wait for direct I/O?
+//! Aligned buffers for direct I/O.
 //!
-//! `O_DIRECT` wants the address, the offset and the length of a transfer aligned; a `Vec<u8>`
-//! promises only the length. [`AlignedBuf`] is a fixed-size, zero-initialised allocation at a
-//! multiple of [`BLOCK_BYTES`]. It may carry a *slot*: the number under which a ring has
-//! registered its memory, so that the kernel need not pin the pages anew for each write.
+//! `O_DIRECT` requires the address, offset and length of a transfer to be aligned; a `Vec<u8>` can
+//! guarantee only the length. [`AlignedBuf`] is a fixed-size, zero-initialised allocation at a multiple
+//! of [`BLOCK_BYTES`]. It may carry a *slot*: the index under which a ring has registered its memory, so
+//! that the kernel need not pin the pages again for each write.
 //!
-//! Reading a log or starting one takes a buffer for a moment, and to clear 128 KiB takes longer than
-//! to fill most of them. So each thread keeps a few that were dropped, for those who take one as it is
+//! Reading or opening a log needs buffers briefly, and zeroing 128 KiB takes longer than filling most of
+//! them. So each thread keeps a few dropped buffers for callers that accept stale contents
 //! ([`AlignedBuf::used`]).
 //!
-//! Invariant: the memory never moves and lives as long as the value, so a kernel that holds the
-//! address of a buffer that is kept alive holds a valid address.
+//! Invariant: the memory never moves and lives as long as the value, so an address given to the kernel
+//! stays valid while the buffer is alive.
 
 use std::{
     alloc,

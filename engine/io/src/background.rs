@@ -1,11 +1,12 @@
-//! File work that may take long: preparing segments, and snapshots.
+//! Background threads for slow file operations: segment preparation and snapshot files.
 //!
-//! Two plain threads do it, so that no executor ever waits for a file system: one the segments, the other
-//! the snapshots, since to flush a large snapshot takes seconds and the log needs its next segment meanwhile.
-//! Requests go in by a channel each, answers come back by another; an eventfd says that there are some.
+//! Two plain threads do this work, so that no executor ever waits for a file system. One handles segments
+//! and the other snapshots, because flushing a large snapshot takes seconds and the log needs its next
+//! segment meanwhile. Each thread has a request channel. Results return through another channel, and an
+//! eventfd signals that there are some.
 //!
-//! Invariant: the answers of each kind come in the order of the requests, one each, also for what was
-//! asked just before the lane is dropped.
+//! Invariant: every request gets one result, in request order within its kind. This includes requests
+//! made just before the [`BackgroundLane`] is dropped.
 
 use std::{
     fs::{File, OpenOptions},
@@ -21,15 +22,15 @@ use bytes::Bytes;
 
 use crate::{Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, perform, publish};
 
-/// Requests of each kind that wait at most. The log has one under way and each shard's snapshot work a few;
-/// one who asks for more waits for the lane.
+/// Most requests of each kind that may be queued. The log has one under way and each shard's snapshot work
+/// a few; a caller that sends more blocks.
 pub const LANE_OPS_MAX: usize = 256;
 
 /// A snapshot is flushed each time that so many bytes more were written, or the last flush would hold up
 /// everyone else's writes.
 const FLUSH_BYTES: u64 = 16 << 20;
 
-/// An answer of the lane.
+/// A result from a background thread.
 #[derive(Debug)]
 pub enum BackgroundDone {
     /// To a [`LogOp::Prepare`] or [`LogOp::Remove`].
@@ -38,7 +39,7 @@ pub enum BackgroundDone {
     File(FileDone),
 }
 
-/// The background threads of one executor. Dropping the lane waits until all requests are done.
+/// The background threads of one executor. Dropping this value waits until all requests are done.
 #[derive(Debug)]
 pub struct BackgroundLane {
     log: Worker<LogOp>,
@@ -303,8 +304,8 @@ mod tests {
         assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
     }
 
-    /// Found by reading: one thread did both, in order. While it flushed a large snapshot, which takes seconds, the
-    /// log got no segment, and writes were refused as if the disk were full.
+    /// Flushing a large snapshot takes seconds and must not delay the log's next segment, or writes would
+    /// be refused as if the disk were full.
     #[test]
     fn a_segment_does_not_wait_for_an_image() {
         let place = tempfile::tempdir().unwrap();
@@ -318,7 +319,7 @@ mod tests {
             0,
         )
         .unwrap();
-        // It is not open before somebody writes to it.
+        // Opening it blocks until a writer opens it too.
         lane.file(FileOp::Read {
             name: "slow".into(),
             offset: 0,

@@ -1,12 +1,13 @@
-//! A real directory as a [`Disk`].
+//! Implements [`Disk`] on a real directory.
 //!
-//! Plain blocking file operations: for recovery, offline tools and the background lane, never on
-//! an executor that serves. Files are opened for each call: these paths move megabytes at a time.
+//! These are plain blocking file operations for recovery, offline tools and the background threads; an
+//! executor that is serving never calls them. Files are opened for each call, since these paths move
+//! megabytes at a time.
 //!
-//! Whole aligned blocks, which is how segments are formatted, are written past the page cache: a
-//! cached segment would have to be evicted page by page under the log's direct writes, and
-//! flushing 64 MiB at once would hold up a commit. Reads go through the cache, for its readahead
-//! (three times as fast for a recovery; the kernel keeps both views coherent).
+//! Writes of complete aligned blocks, which is how segments are formatted, bypass the page cache: the
+//! log's direct writes would have to evict a cached segment page by page, and flushing 64 MiB at once
+//! would delay a commit. Reads use the cache for its readahead, which makes recovery three times as fast;
+//! the kernel keeps both views coherent.
 
 use std::{
     fs,
@@ -139,8 +140,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: executors share the folder of snapshots, and one that listed it while another removed a
-    /// leftover ended the start.
+    /// Executors share the snapshot folder, so listing it must not fail while another executor removes a
+    /// file.
     #[test]
     fn files_may_go_while_they_are_listed() {
         let place = tempfile::tempdir().unwrap();

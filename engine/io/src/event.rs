@@ -1,7 +1,7 @@
-//! How does a completion wake a sleeping executor?
+//! An eventfd that wakes a sleeping executor when an operation completes.
 //!
-//! Through an eventfd: the kernel rings it for the log's ring, the background lane for its own
-//! answers, and the executor awaits one read of it.
+//! The kernel signals it for the log's ring, and the background threads signal it for their results. The
+//! executor awaits one read of it.
 
 use std::{
     io,
@@ -39,12 +39,12 @@ impl Event {
         Ok(Self { fd })
     }
 
-    /// Gives up the handle, to somebody who awaits it in a ring of their own and then closes it.
+    /// Gives up the handle to a caller that awaits it in its own ring and then closes it.
     pub fn into_fd(self) -> OwnedFd {
         self.fd
     }
 
-    /// Rings: whoever waits wakes.
+    /// Signals the event, which wakes the waiting thread.
     pub fn ring(&self) {
         let one = 1u64.to_ne_bytes();
         // SAFETY: eight readable bytes. It can fail only when 2^64 - 2 rings are unread.

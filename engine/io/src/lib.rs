@@ -1,8 +1,9 @@
 //! Disk and socket I/O: traits, the io_uring implementation and an in-memory disk.
 //!
-//! Three things: blocking file operations ([`Disk`], at start-up and on the background lane),
-//! durable log writes that complete later ([`LogOp`] → [`LogDone`]), and buffers that direct I/O
-//! accepts ([`AlignedBuf`]). Time is always passed in as nanoseconds; sockets live in `server`.
+//! The main parts are blocking file operations ([`Disk`], at startup and on the background threads),
+//! durable log writes that complete asynchronously ([`LogOp`] → [`LogDone`]), and buffers for direct I/O
+//! ([`AlignedBuf`]). Time is always passed in as nanoseconds. [`Readiness`] polls sockets; the sockets
+//! themselves are in `curia-runtime`.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -39,8 +40,8 @@ pub const BLOCK_BYTES: usize = 4096;
 /// How much of a new segment is formatted and written at a time, bytes.
 const FORMAT_PIECE_BYTES: usize = 1024 * 1024;
 
-/// One directory of files, by name. Blocking: used by recovery before a server serves, by the
-/// offline tools, and on the background lane. Production: [`dir::Dir`]; in memory: [`mem::MemDisk`].
+/// One directory of files, by name. Blocking: used by recovery before a server serves, by the offline
+/// tools, and on the background threads. Production: [`dir::Dir`]; in memory: [`mem::MemDisk`].
 pub trait Disk {
     /// Names and lengths of all files, in name order.
     fn list(&self) -> io::Result<Vec<(String, u64)>>;
@@ -188,8 +189,8 @@ pub enum LogOp {
         /// Returned in the answer.
         token: u64,
     },
-    /// Background lane: makes segment `segment` exist at full length, formatted or recycled
-    /// from `recycle`, durable, under its name (see [`prepare_segment`]).
+    /// On a background thread: makes segment `segment` exist at full length, formatted or recycled from
+    /// `recycle`, durable, under its name (see [`prepare_segment`]).
     Prepare {
         /// The segment to be.
         segment: SegmentNo,
@@ -202,7 +203,7 @@ pub enum LogOp {
         /// Returned in the answer.
         token: u64,
     },
-    /// Background lane: removes a freed segment that is not needed for recycling.
+    /// On a background thread: removes a freed segment that is not needed for recycling.
     Remove {
         /// The freed segment.
         segment: SegmentNo,

@@ -1,6 +1,6 @@
-//! How is an op carried out by a plain thread?
+//! Executes I/O operations synchronously on a blocking disk.
 //!
-//! The blocking counterpart of the ring: for start-up, tools, the background lane and tests.
+//! This is the blocking counterpart of the ring, for startup, tools, the background threads and tests.
 
 use std::io;
 
@@ -8,8 +8,9 @@ use curia_fault::mutant;
 
 use crate::{Disk, LogDone, LogOp, prepare_segment};
 
-/// Gives a snapshot its final name ([`FileOp::Publish`](crate::FileOp::Publish)): whatever a power cut leaves
-/// under that name is whole. The background lane, the simulator and the proofs all do it here.
+/// Gives a snapshot its final name ([`FileOp::Publish`](crate::FileOp::Publish)): after a power failure, a
+/// file with that name is complete. The background thread, the simulator and the fault tests all use this
+/// function.
 ///
 /// # Errors
 /// What the disk reports.

@@ -1,8 +1,8 @@
-//! Which durable writes can this filesystem do?
+//! Probes which kinds of durable write a file system supports.
 //!
-//! The fast way is one request per batch: a direct write that is durable when it completes
-//! (`O_DIRECT` and `RWF_DSYNC`). Not every filesystem has both, and a log write must never be
-//! tried twice, so a scratch file answers the question before the first one.
+//! The fastest kind takes one request per batch: a direct write that is durable on completion (`O_DIRECT`
+//! and `RWF_DSYNC`). Not every file system supports both, and a log write must never be retried, so a
+//! scratch file is used to test them before the first log write.
 
 use std::{
     fs,

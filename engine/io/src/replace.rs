@@ -1,7 +1,7 @@
-//! How is a small file changed so that a crash leaves the old content or the new one?
+//! Replaces a small file atomically, so that a crash leaves either the old or the new content.
 //!
-//! The new content is written beside it, flushed, and moved over it; then the directory is
-//! flushed. Nothing of the old file is touched before all of the new one is durable.
+//! The new content is written to a temporary file, flushed and renamed over the old file; then the
+//! directory is flushed. The old file is not touched until all of the new one is durable.
 
 use std::io;
 

@@ -1,18 +1,17 @@
-//! What does an executor's thread sleep in while it is busy?
+//! The io_uring in which a busy executor waits for disk and socket events.
 //!
-//! One io_uring per executor, made and used on its thread (`IORING_SETUP_SINGLE_ISSUER |
-//! COOP_TASKRUN`): the log's writes complete in it, and the sockets of frames and of HTTP are
-//! watched by it. One `io_uring_enter` submits all that has gathered and sleeps until something
-//! happens; glommio's own reactor needs about ten for the same, which on a replicated commit costs
-//! more than the disk does. Whoever drives the ring (`server::reactor`) sleeps in glommio only once
-//! nothing has happened for a while; an [`Event`] rings then.
+//! Each executor has one ring, created and used on its thread
+//! (`IORING_SETUP_SINGLE_ISSUER | COOP_TASKRUN`). It completes the log's writes and polls the native and
+//! HTTP sockets. One `io_uring_enter` submits everything queued and sleeps until the next event.
+//! glommio's reactor needs about ten calls for the same work, which on a replicated commit costs more
+//! than the disk write. The task that drives the ring (`curia_runtime::reactor`) sleeps in glommio only
+//! after a period without events; an [`Event`] then wakes it.
 //!
-//! Not `DEFER_TASKRUN`, which looks made for this: some kernels ring the event of such a ring only after
-//! an RCU grace period, which takes 13 ms or more on a machine that has little to do
-//! (`perf-reports/findings/2026-12-18-late-events-of-deferring-rings.md`).
+//! `DEFER_TASKRUN` looks suitable but is not used: some kernels signal the eventfd of such a ring only
+//! after an RCU grace period, which takes 13 ms or more on a mostly idle machine.
 //!
-//! Invariants: a completion reaches whoever submitted it, told apart by the upper bits of its user
-//! data; nothing is ever awaited here without the queued submissions having been handed over.
+//! Invariants: a completion reaches its submitter, identified by the upper bits of its user data; queued
+//! submissions are always handed to the kernel before a wait.
 
 use std::{
     cell::{Cell, RefCell},
@@ -75,9 +74,9 @@ pub struct Ring {
     log_waker: RefCell<Option<Waker>>,
     /// Scratch for [`Self::route`].
     wakers: Cell<Vec<Waker>>,
-    /// Whoever drives the ring and found nothing to do.
+    /// The task that drives the ring, when it has found nothing to do.
     driver: RefCell<Option<Waker>>,
-    /// Whoever has something to do when nothing else is.
+    /// The task that has work to do when the executor is idle.
     idler: RefCell<Option<Waker>>,
     rests: Cell<u64>,
     stirred: Cell<bool>,
@@ -165,7 +164,7 @@ impl Ring {
         }
         // SAFETY: the caller's promise.
         let pushed = unsafe { self.uring.borrow_mut().submission().push(entry) };
-        pushed.map_err(|_| io::Error::other("io_uring takes no submissions"))?;
+        pushed.map_err(|_| io::Error::other("io_uring accepts no submissions"))?;
         self.stir();
         Ok(())
     }
@@ -183,7 +182,7 @@ impl Ring {
         }
     }
 
-    /// Takes what has completed, without waiting, and wakes whoever waits for it. Makes no system
+    /// Takes what has completed, without waiting, and wakes the tasks that wait for it. Makes no system
     /// call when nothing has. Returns how many completions there were.
     ///
     /// # Errors
@@ -284,7 +283,7 @@ impl Ring {
         ready
     }
 
-    /// Something of this executor is under way: whoever drives the ring looks again before it
+    /// Notes that this executor has work under way: the task that drives the ring checks again before it
     /// sleeps.
     pub fn stir(&self) {
         self.stirred.set(true);

@@ -1,9 +1,8 @@
-//! How does a sector on disk prove itself?
+//! The stamp that makes each sector of a log segment verifiable on its own.
 //!
-//! A disk tears a write at sector boundaries: after a power cut each 512-byte sector holds either
-//! all of its new bytes or all of its old ones. So the sector is the unit that must be able to
-//! say which write it belongs to, and that it is whole. Each sector of a log segment therefore
-//! ends in a *stamp*:
+//! A disk tears a write at sector boundaries: after a power failure each 512-byte sector holds either all
+//! of its new bytes or all of its old ones. So each sector must show which write it belongs to and that
+//! it is intact. Each sector of a log segment therefore ends in a *stamp*:
 //!
 //! ```text
 //!   0                                                496      504         508    512
@@ -16,15 +15,14 @@
 //!           sector's place in its segment
 //! ```
 //!
-//! The seed makes a sector that was written to the wrong place, or that belongs to another log,
-//! as invalid as one with a flipped bit. A segment is *formatted*, not zero-filled: a sector that
-//! was never written carries a valid stamp of batch 0, so nothing is ever inferred from zeros.
+//! Because of the seed, a sector that was written to the wrong position, or that belongs to another log,
+//! is as invalid as one with a flipped bit. A segment is *formatted*, not zero-filled: a sector that was
+//! never written carries a valid stamp of batch 0, so nothing is ever inferred from zeros.
 //!
-//! No byte of a stamp comes from a client, so no value can contain what passes for the head of a
-//! batch, wherever it falls.
+//! No byte of a stamp comes from a client, so no value can pass for the head of a batch, at any offset.
 //!
-//! Every sector is thus exactly one of: written by batch *n* of incarnation *i*, blank, or
-//! damaged. A torn write leaves only whole sectors, old and new; damage is never mistaken for it.
+//! Every sector is thus exactly one of: written by batch *n* of incarnation *i*, blank, or damaged. A
+//! torn write leaves only intact sectors, old and new, so damage is never mistaken for a torn write.
 
 use curia_fault::mutant;
 

@@ -1,7 +1,7 @@
-//! When are bytes lost, that a read did not give?
+//! Decides when a failed read means that the data is lost.
 //!
-//! Invariant: whoever asks through here gives nothing up over one failed read, nor over a failure that
-//! says nothing about the bytes (no permission, no memory, no file descriptor).
+//! Invariant: a caller that reads through this module never gives data up after a single failed read, or
+//! after an error that says nothing about the data (no permission, no memory, no file descriptor).
 
 use std::io;
 

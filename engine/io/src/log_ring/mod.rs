@@ -1,15 +1,15 @@
-//! How do a log's writes reach the device?
+//! Submits the log's reads and writes through the executor's io_uring.
 //!
-//! Through the executor's [`Ring`]: one submission and one completion per batch, a direct write with
-//! `RWF_DSYNC` from a registered buffer into a registered file.
+//! Each batch takes one submission and one completion on the [`Ring`]: a direct write with `RWF_DSYNC`
+//! from a registered buffer to a registered file.
 //!
-//! What the machine lacks is done without: each with one warning and a flag for the metrics
-//! ([`Fallbacks`]); `require_direct` refuses instead.
+//! Each feature that the host lacks has a fallback, with one warning and a flag for the metrics
+//! ([`Fallbacks`]). With `require_direct`, a missing `O_DIRECT` or `RWF_DSYNC` is an error instead.
 //!
-//! Invariants: a buffer stays in the ring's hands from submission to completion, whatever
-//! happens, also when the ring is dropped; a failed write is answered as failed and never tried
-//! again here. So that none fails for want of a descriptor, a segment is opened as part of its
-//! preparation, which is tried again, and the youngest stay open.
+//! Invariants: the ring owns a buffer from submission to completion in all cases, also when the ring is
+//! dropped; a failed write is reported as failed and never retried here. So that no write fails for lack
+//! of a file descriptor, a segment is opened as part of its preparation, which is retried, and the newest
+//! segments stay open.
 
 use std::{
     collections::VecDeque,
@@ -122,7 +122,7 @@ pub struct LogRing {
     segments: Vec<Option<Segment>>,
     /// Slots in the order of their last use, the latest last.
     used: VecDeque<usize>,
-    /// The segment that the background lane prepares, and the token of its answer.
+    /// The segment that the background thread is preparing, and the token of its answer.
     preparing: Option<(SegmentNo, u64)>,
     flights: Vec<Option<Flight>>,
     in_flight: usize,
@@ -224,7 +224,7 @@ impl LogRing {
     /// Puts a write or a read into the submission queue; [`flush`](Self::flush) hands it over.
     ///
     /// # Panics
-    /// For other ops, which are the background lane's.
+    /// For other ops, which belong on the background threads.
     pub fn submit(&mut self, op: LogOp) {
         let (segment, offset, buf, length, token, kind) = match op {
             LogOp::Write {
@@ -242,7 +242,7 @@ impl LogRing {
                 token,
             } => (segment, offset, buf, length, token, Kind::Read),
             LogOp::Prepare { .. } | LogOp::Remove { .. } => {
-                panic!("the background lane does this: {op:?}")
+                panic!("this op belongs on a background thread: {op:?}")
             }
         };
         let slot = match self.slot(segment) {
@@ -291,7 +291,7 @@ impl LogRing {
         self.reap(done);
         while done.is_empty() && self.in_flight() > 0 {
             if let Err(error) = self.ring.wait(None) {
-                log::error!(target: "agent.io.log_ring", "log: io_uring refuses to be entered: {error}");
+                log::error!(target: "agent.io.log_ring", "log: io_uring_enter failed: {error}");
                 return;
             }
             self.reap(done);
@@ -310,12 +310,12 @@ impl LogRing {
         }
     }
 
-    /// The background lane is asked to prepare `segment`, and answers with `token`.
+    /// Notes that the background thread is asked to prepare `segment`, and will answer with `token`.
     pub fn preparing(&mut self, segment: SegmentNo, token: u64) {
         self.preparing = Some((segment, token));
     }
 
-    /// Takes part in the lane's answers: a segment is prepared when its file is open, too.
+    /// Completes a background thread's answer: a segment counts as prepared only when its file is open too.
     pub fn prepared(&mut self, done: &mut LogDone) {
         let answered = self
             .preparing

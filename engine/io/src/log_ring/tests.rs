@@ -1,4 +1,4 @@
-//! The ring on real files: every write path, more files than slots, errors, and its end.
+//! Tests of the log ring on real files: every write path, more files than slots, errors and shutdown.
 
 use std::{io::Read, path::Path};
 
@@ -167,8 +167,8 @@ fn more_segments_than_slots_and_recycled_ones() {
 
 #[test]
 fn a_forgotten_segment_gives_its_space_back() {
-    // The descriptor of a removed file kept 64 MiB on a full disk: the log waited for space that
-    // its own ring held.
+    // The descriptor of a removed file must be closed. Otherwise, on a full disk, the log would wait for
+    // space that its own ring holds.
     let place = tempfile::tempdir().unwrap();
     let (mut ring, _) =
         LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
@@ -186,8 +186,8 @@ fn a_forgotten_segment_gives_its_space_back() {
     assert!(!open());
 }
 
-/// Found by reading: a prepared segment was opened at its first write. Once clients had taken all descriptors,
-/// that write failed, which is final, and the server ended.
+/// A segment is opened when it is prepared, not at its first write. If clients had taken all descriptors by
+/// then, that write would fail, which is final and stops the server.
 #[test]
 fn a_prepared_segment_is_open_before_its_first_write_and_stays_so() {
     let place = tempfile::tempdir().unwrap();
@@ -328,8 +328,8 @@ fn dropping_the_ring_waits_for_its_writes() {
 
 #[test]
 fn no_completion_is_left_behind() {
-    // A server on tmpfs stood still: a write had completed, the event had been taken, and the
-    // completion was still waiting for the kernel's deferred work to be run.
+    // Once the event is signalled, the completion must be available and not still wait for the kernel's
+    // deferred work. Otherwise a server on tmpfs stalls.
     let places = [
         tempfile::tempdir().unwrap(),
         tempfile::tempdir_in("/dev/shm").unwrap(),
@@ -377,7 +377,7 @@ fn no_completion_is_left_behind() {
     }
 }
 
-/// Without this a server whose segment file had vanished never heard of it, and hung.
+/// Otherwise a server whose segment file has vanished would never see the error, and would hang.
 #[test]
 fn a_refused_op_wakes_whoever_waits_for_completions() {
     struct Flag(std::sync::atomic::AtomicBool);

@@ -1,9 +1,10 @@
-//! How is a block of a disk in memory kept?
+//! Sparse storage for one block of the in-memory disk.
 //!
-//! Without its zeros. Most of a log is padding or blank, and a simulated cluster writes and reads more of it
-//! than a processor's cache holds: kept whole, allocating and copying blocks was a seventh of the simulator's time.
+//! Zeros are not stored. Most of a log is padding or blank, and a simulated cluster reads and writes more
+//! of it than fits into the CPU cache: with dense blocks, allocation and copying take a seventh of the
+//! simulator's time.
 //!
-//! Invariant: `kept` has a line for each bit of `present`, in order; all other lines are zeros.
+//! Invariant: `kept` has one line for each set bit of `present`, in order; all other lines are zeros.
 
 use std::{ops::Range, sync::Arc};
 

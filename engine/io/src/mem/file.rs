@@ -1,12 +1,12 @@
-//! What does a file hold, and what of it would a power cut leave?
+//! A file of the in-memory disk: its current contents, and what survives a power failure.
 //!
-//! Contents are shared blocks, so that a copy of a disk costs pointers and not bytes: a crash
-//! model takes one at every write. Beside what a reader sees now a file keeps what is durable and
-//! the writes in between, in order. Each of them is kept as the whole sectors that it made, since
-//! a disk writes sectors: of a sector that two writes changed, a power cut leaves the state before
-//! both, after the first or after both.
+//! Contents are shared blocks, so a copy of a disk copies pointers and not bytes; crash tests take a copy
+//! at every write. Besides what a reader sees now, a file keeps its durable contents and the writes since
+//! then, in order. Each write is kept as the complete sectors that it produced, because a disk writes
+//! sectors: if two writes changed a sector, a power failure leaves its state before both, after the first
+//! or after both.
 //!
-//! Invariant: `durable` with all of `pending` applied in order is `now`, unless something was lost.
+//! Invariant: `durable` with all of `pending` applied in order equals `now`, unless a write was lost.
 
 use std::{ops::Range, sync::Arc};
 

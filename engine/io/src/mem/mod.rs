@@ -1,17 +1,16 @@
-//! What would a disk do that forgets, tears, fails and rots, and that remembers the truth?
+//! An in-memory disk that simulates lost writes, torn writes, I/O errors and bit rot.
 //!
-//! [`MemDisk`] is a directory in memory for tests and simulation. Until a file is made durable,
-//! each write since, and each 512-byte sector of it, may or may not survive a
-//! [`crash`](MemDisk::crash); names survive in the order in which they were made, up to some
-//! point, and all of them once the directory was made durable. Any operation can be made to fail,
-//! space can run out, places can become unreadable and bits can flip.
+//! [`MemDisk`] is a directory in memory for tests and simulation. Until a file is flushed, each write to
+//! it, and each 512-byte sector of that write, may or may not survive a [`crash`](MemDisk::crash). A
+//! prefix of the directory changes survives, in order, and all of them once the directory is flushed. Any
+//! operation can be made to fail, space can run out, ranges can become unreadable and bits can flip.
 //!
-//! It answers log ops and file ops too: an op that was [`executed`](MemDisk::execute) is durable, one that was
-//! only [begun](MemDisk::begin) is torn by a crash.
+//! It also executes log ops and file ops: an op that was [executed](MemDisk::execute) is durable, and one
+//! that was only [begun](MemDisk::begin) is torn by a crash.
 //!
 //! A copy shares its bytes with the original and costs about a microsecond, so a disk can
-//! [`record`](MemDisk::record) itself at every write, flush, rename and removal: each such
-//! *moment* is a disk of its own, to crash in every way.
+//! [`record`](MemDisk::record) itself at every write, flush, rename and removal. Each such *moment* is an
+//! independent disk that a test can crash in every way.
 
 mod block;
 mod file;
@@ -357,7 +356,7 @@ impl MemDisk {
         }
     }
 
-    /// Does a file op, as the background lane does.
+    /// Does a file op, as the background thread does.
     pub fn execute_file(&self, op: FileOp) -> FileDone {
         let token = match op {
             FileOp::Write { token, .. }

@@ -1,7 +1,7 @@
-//! Which names does a directory hold, and which would a power cut leave?
+//! The directory entries of the in-memory disk, and which of them survive a power failure.
 //!
-//! Changes that were not flushed survive in the order in which they were made, up to some point:
-//! a filesystem's journal keeps that order.
+//! A prefix of the unflushed changes survives, in the order in which they were made, because a file
+//! system's journal keeps that order.
 
 use std::{collections::BTreeMap, sync::Arc};
 

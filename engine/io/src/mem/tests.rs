@@ -1,4 +1,4 @@
-//! The disk in memory keeps its own promises: what a crash may leave, which operation fails.
+//! Tests of the in-memory disk: what a crash may leave, and which operation fails.
 
 use super::*;
 

@@ -1,10 +1,10 @@
-//! When is a descriptor ready?
+//! Waits for a file descriptor to become readable or writable.
 //!
-//! [`Readiness`] is one direction of one descriptor on the executor's ring: a one-shot
-//! `IORING_OP_POLL_ADD`, armed when somebody waits, and the waker of whoever does.
+//! [`Readiness`] watches one direction of one descriptor on the executor's ring. It consists of a
+//! one-shot `IORING_OP_POLL_ADD`, armed when a task waits, and that task's waker.
 //!
-//! Invariant: a watch that is dropped while it is armed is cancelled, since the kernel holds the
-//! descriptor's file open for it; its slot is used again only after the kernel has let go of it.
+//! Invariant: a poll that is dropped while armed is cancelled, because the kernel keeps the descriptor's
+//! file open for it. Its slot is reused only after the kernel has released it.
 
 use std::{
     os::fd::RawFd,
@@ -171,7 +171,7 @@ impl Drop for Readiness {
             .user_data(Owner::Nobody.tag(0));
         // SAFETY: the entry refers to no memory.
         if unsafe { self.ring.queue(&entry) }.is_err() {
-            log::error!(target: "agent.io.watch", "io_uring takes no submissions: a closed connection lingers");
+            log::error!(target: "agent.io.watch", "io_uring accepts no submissions: a closed connection stays open");
         }
     }
 }

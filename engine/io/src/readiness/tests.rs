@@ -1,4 +1,4 @@
-//! Watches on real sockets: readiness, its end, and the kernel's hold on what is watched.
+//! Tests of readiness polls on real sockets: wake-ups, cancellation and release of the polled file.
 
 use std::{
     io::{Read, Write},
@@ -56,7 +56,7 @@ fn a_watch_fires_once_and_wakes_whoever_asked_last() {
     assert!(!readiness.is_armed());
     let cx = &mut Context::from_waker(&last_waker);
     assert!(readiness.poll(fd, cx).is_ready());
-    // The next question arms it anew; there still is something to read.
+    // The next poll arms it again; there still is something to read.
     assert!(readiness.poll(fd, cx).is_pending());
     assert_eq!(ring.wait(PATIENCE).unwrap(), 1);
     assert!(readiness.poll(fd, cx).is_ready());
@@ -75,8 +75,8 @@ fn the_end_of_a_connection_is_readiness() {
     assert_eq!(count.get(), 1);
 }
 
-/// The kernel keeps a watched file open: a connection that was dropped while somebody waited for
-/// it would never have ended for its peer.
+/// The kernel keeps a polled file open: unless the poll is cancelled, a connection that is dropped while a
+/// task waits for it never ends for its peer.
 #[test]
 fn a_dropped_watch_lets_the_connection_end() {
     for handed_over in [false, true] {
