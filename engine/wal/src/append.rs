@@ -1,12 +1,12 @@
-//! What happens between "append" and "issue"?
+//! Appends entries, hard states and checkpoints to the open batch.
 //!
-//! Everything that is appended goes into the one open batch, of whatever shard. A batch closes
-//! when the device is free to take it, or when the next record does not fit: then it *spills*,
-//! and if what stood in the way was the end of the segment it *closes the segment* (a flag in its
-//! header), so that recovery always knows where the next batch must be.
+//! Records of all shards go into the one open batch. A batch closes when the device is free to take it,
+//! or when the next record does not fit and *spills* into a new batch. If the end of the segment was the
+//! reason, the batch *closes the segment* (a flag in its header), so recovery always knows where the next
+//! batch must be.
 //!
-//! Hard states are kept aside and written as the last records of the batch that closes next: of
-//! several updates only the newest costs bytes. A commit-only update never opens a batch.
+//! Hard states are held back and written as the last records of the batch that closes next, so of several
+//! updates only the newest takes space. An update of only the commit index never opens a batch.
 //!
 //! Invariant: the open batch always has room for a hard state of every shard ([`KEPT_BYTES`]), so
 //! closing cannot fail.

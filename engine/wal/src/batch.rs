@@ -1,10 +1,10 @@
-//! How does what is appended become one durable write?
+//! Encodes appended records into a batch, which is one durable write.
 //!
-//! Records are encoded straight into the aligned buffer that the kernel will read from: the one
-//! copy of a payload on its way to disk. Number and place of a batch are known when it opens, so
-//! entries can be found by their final place from the start. Its header names what was durable at
-//! the moment of *issue* and the digest of its predecessor, so the header is written, and all
-//! sectors are sealed, when it is issued; that is the only other pass over the bytes.
+//! Records are encoded directly into the aligned buffer that the kernel reads from: this is the only copy
+//! of a payload on its way to disk. A batch's number and position are known when it opens, so entries are
+//! indexed by their final position from the start. Its header records what was durable when the batch was
+//! *issued*, and the digest of its predecessor. So the header is written and all sectors are sealed at
+//! issue; that is the only other pass over the bytes.
 
 use curia_io::{
     AlignedBuf, BLOCK_BYTES, SectorKey, SegmentNo, sector,

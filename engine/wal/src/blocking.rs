@@ -1,4 +1,4 @@
-//! Running a log without a ring: before a server serves, and in tools and tests.
+//! Flushes a log synchronously, without a ring: at startup, and in tools and tests.
 
 use curia_io::{Disk, perform};
 use wire::Lsn;
@@ -54,8 +54,8 @@ mod tests {
     use super::*;
     use crate::{EntryRef, LogConfig, LogIdentity, SEGMENT_BYTES_MIN};
 
-    /// Found by the simulator: a log whose next segment found no space on the disk was flushed for
-    /// ever. The server that repaired itself so never said a word, and used up a core.
+    /// A flush returns an error if the disk has no space for the next segment. Retrying for ever would use
+    /// a core and report nothing.
     #[test]
     fn a_flush_on_a_full_disk_ends_and_says_so() {
         let disk = MemDisk::new();

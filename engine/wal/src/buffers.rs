@@ -1,8 +1,8 @@
-//! Where do batch buffers come from?
+//! The pool of batch buffers.
 //!
-//! From those that came back: a ring registers a few with the kernel once
-//! ([`give_buffers`](crate::Log::give_buffers)) and they go round for ever. A batch that outgrows
-//! them moves to a longer buffer, of which a few are kept too.
+//! A ring registers a few buffers with the kernel once ([`give_buffers`](crate::Log::give_buffers)), and
+//! they are reused indefinitely. A batch that outgrows its buffer moves to a longer one; a few of those
+//! are kept too.
 //!
 //! Invariant: a registered buffer is never dropped while the log lives.
 

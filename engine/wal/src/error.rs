@@ -1,9 +1,9 @@
-//! In which ways can the log fail, and who must know?
+//! Errors of the log.
 //!
-//! Three kinds that never turn into one another. [`LogFailure`]: the device failed while
-//! running, and the log is dead until restart. [`LogError`]: opening, reading or repairing was
-//! refused. [`CorruptAt`]: bytes on disk that should be whole are not; it always carries the file
-//! and the offset, and nothing converts it into "end of log".
+//! There are three kinds, and none converts into another. [`LogFailure`]: the device failed at run time,
+//! and the log is unusable until a restart. [`LogError`]: opening, reading or repairing the log was
+//! refused. [`CorruptAt`]: bytes on disk that should be intact are not; it always carries the file and
+//! the offset, and is never converted into "end of log".
 
 use std::{fmt, io};
 
@@ -63,14 +63,14 @@ pub enum LogError {
         source: io::Error,
     },
     /// `create` in a directory that holds segments.
-    #[error("log: cannot create a log where {file} exists; this directory has been a log before")]
+    #[error("log: cannot create a log where {file} exists; this directory already holds a log")]
     Exists {
         /// A segment.
         file: String,
     },
     /// `recover` where there are no segments at all.
     #[error(
-        "log: no segment files, although this data directory has been a log; they were removed or the wrong directory is mounted. Refusing to start as an empty server: restore the files, or wipe the whole data directory and join as a new server"
+        "log: no segment files, although this data directory has held a log; they were removed or the wrong directory is mounted. Refusing to start as an empty server: restore the files, or wipe the whole data directory and join as a new server"
     )]
     Empty,
     /// Segments of another log.
@@ -101,7 +101,7 @@ pub enum LogError {
     #[error("log: {0}")]
     Config(String),
     /// A lone server found something missing that no peer can give back.
-    #[error("log: {at}. This server has no peers to fetch the data from, and will not guess. Restore {file} from a backup, or as a last resort run `curia log repair --cut-tail`, which keeps the bytes from there on aside and ends the log at offset {offset}", file = at.file, offset = at.offset)]
+    #[error("log: {at}. This server has no peers to fetch the data from. Restore {file} from a backup, or as a last resort run `curia log repair --cut-tail`, which saves the remaining bytes separately and ends the log at offset {offset}", file = at.file, offset = at.offset)]
     Undecided {
         /// Where.
         at: CorruptAt,
@@ -111,7 +111,7 @@ pub enum LogError {
     Corrupt(CorruptAt),
     /// The batches are whole, but they do not continue one another: segments of two histories.
     #[error(
-        "log: {0}; the segment files are not of one history (was a single file restored from a backup?)"
+        "log: {0}; the segment files come from different histories (was a single file restored from a backup?)"
     )]
     Spliced(CorruptAt),
     /// The entry is no longer in the log.

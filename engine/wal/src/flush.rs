@@ -1,13 +1,13 @@
-//! When is a batch written, and when is it durable?
+//! Issues batches to the device and tracks which of them are durable.
 //!
 //! [`take_ops`](Log::take_ops) issues what the device may take now; [`done`](Log::done) takes the
-//! answers. While a write is in flight the next batch gathers, so batches grow with the load and
-//! a lone writer never waits for a timer. Writes may be answered out of order; durability
-//! advances in order, since a batch counts only with everything before it.
+//! completions. While a write is in flight the next batch fills, so batches grow with the load and a
+//! single writer never waits for a timer. Writes may complete out of order, but durability advances in
+//! order: a batch counts only together with all batches before it.
 //!
-//! A failed or short write is final (`fsync` has no second chance): the log issues nothing more
-//! and every answer from then on is the failure. A failed *preparation* of a segment is not: it
-//! is tried again, and until it succeeds [`space`](Log::space) asks the caller to refuse entries.
+//! A failed or short write is final, because a failed `fsync` cannot be retried: the log issues nothing
+//! more and returns that failure from then on. A failed *preparation* of a segment is retried, and until
+//! it succeeds [`space`](Log::space) tells the caller to refuse entries.
 
 use curia_fault::{buggify, mutant};
 use curia_io::{LogDone, LogOp};
@@ -222,7 +222,7 @@ impl Log {
         self.in_flight.front().map(|write| write.issued_ns)
     }
 
-    /// Whether nothing is gathered, waiting or in flight (the background lane aside).
+    /// Whether nothing is gathered, waiting or in flight (not counting background operations).
     pub fn is_idle(&self) -> bool {
         self.open.is_none() && self.closed.is_empty() && self.in_flight.is_empty()
     }

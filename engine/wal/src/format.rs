@@ -1,12 +1,11 @@
-//! What do the bytes of a segment mean?
+//! The byte layout of a log segment.
 //!
-//! A segment file is a row of *batches*, each a whole number of 4 KiB blocks, each one durable
-//! write. Physically a batch is a row of 512-byte sectors that end in a 16-byte stamp
-//! ([`sector`](curia_io::sector)); what is left of them, 496 bytes each, put together, is the
-//! batch's *payload*, and the diagrams below are of that. Records simply continue across stamps:
-//! the payload is *gapped* where the design first thought of displacing bytes into the header.
-//! It is the same bytes on disk, with no table of displaced ones to keep, and a record's physical
-//! place follows from its payload place by arithmetic alone.
+//! A segment file is a sequence of *batches*. Each is a whole number of 4 KiB blocks and one durable
+//! write. Physically a batch is a sequence of 512-byte sectors that end in a 16-byte stamp
+//! ([`sector`](curia_io::sector)). The other 496 bytes of each sector, concatenated, are the batch's
+//! *payload*, which the diagrams below show. Records continue across stamps. Unlike moving the displaced
+//! bytes into the header, this needs no table of them, and a record's physical position follows from its
+//! payload position by arithmetic alone.
 //!
 //! ```text
 //! batch payload (all integers little-endian)
@@ -43,21 +42,22 @@
 //!   +----------+----------+----------+----------+---------------+
 //! ```
 //!
-//! Gaps are not stored: an index between snapshot and last of which no live segment holds the
-//! entry *is* a gap. The doubt bits are (1: hard state, 2: entries at the tail), or a doubt would
-//! be forgotten when the segment with the damage is freed.
+//! Gaps are not stored: an index between snapshot and last whose entry is in no live segment *is* a gap.
+//! The doubt bits (1: hard state, 2: entries at the tail) are stored, because a doubt would otherwise be
+//! forgotten when the damaged segment is freed.
 //!
-//! *durable lsn* is the highest batch that was durable when this one was issued. *oldest segment*
-//! is the first that was still needed then. The three masks have bit `shard % 64` set for shards
-//! with entries, with a term or vote, and with another end (entries truncated, or a snapshot in the
-//! place of all) in the batch: when the records are damaged but the header is whole, they bound what
-//! was lost.
+//! *durable lsn* is the highest batch that was durable when this one was issued. *oldest segment* is the
+//! first segment that was still needed then. The three masks have bit `shard % 64` set for shards that in
+//! this batch have entries, a term or vote, or a changed end of log (entries truncated, or all replaced
+//! by a snapshot). When the records are damaged but the header is intact, the masks limit what can have
+//! been lost.
 //!
-//! Version 1 is read as well. Its *cut shards* leave out a shard without entries that a snapshot moved,
-//! which changed its hard state too: there the state mask stands for both.
+//! Version 1 is read as well. Its *cut shards* mask omits a shard without entries whose end a snapshot
+//! moved. That changed the shard's hard state too, so in version 1 the state mask stands for both.
 //!
-//! There is no checksum of the batch as a whole: a batch is whole when each of its sectors passes
-//! its own check and carries the batch's stamp. The digest chains batches by folding the checks.
+//! There is no checksum over an entire batch: a batch is intact when each of its sectors passes its own
+//! check and carries the batch's stamp. The digest, which folds the sector checks together, chains the
+//! batches.
 
 use curia_io::{
     BLOCK_BYTES, SegmentNo,

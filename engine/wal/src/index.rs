@@ -1,9 +1,9 @@
-//! Where in the log is an entry, and what is known of its shard without reading?
+//! The in-memory index of a shard: the positions of its entries, and its metadata.
 //!
-//! One [`ShardIndex`] per shard, kept by the same methods while appending and while recovering,
-//! so that what recovery believes is what the running log believed. Entries are found through
-//! *extents*: runs of consecutive entries within one batch, at most about
-//! [`EXTENT_BYTES_MAX`] long, so that reading one entry never reads a megabyte.
+//! There is one [`ShardIndex`] per shard. Appending and recovery update it through the same methods, so
+//! recovery reconstructs the state that the running log had. Entries are located through *extents*: runs
+//! of consecutive entries within one batch, at most about [`EXTENT_BYTES_MAX`] long, so that reading one
+//! entry never reads a megabyte.
 //!
 //! Invariants: extents are in index order and do not overlap; each index in
 //! `snapshot_index + 1 ..= last_index` is either in exactly one extent or in exactly one gap.

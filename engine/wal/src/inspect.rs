@@ -1,8 +1,8 @@
-//! What is in a log, and is it whole? Offline.
+//! Prints and verifies a log offline, for `curia log inspect`.
 //!
-//! `curia log inspect` walks exactly as recovery does and prints what it sees: each batch with
-//! its place and verdict, each record if asked for, each shard's state at the end, the files.
-//! It changes nothing, and it must not run beside a server that writes.
+//! It walks the log exactly as recovery does and prints each batch with its position and verdict, each
+//! record if requested, each shard's final state, and the files. It changes nothing, and must not run
+//! while a server writes to the log.
 
 use std::{io, io::Write};
 
@@ -222,7 +222,7 @@ fn print_summary(inspection: &Inspection, out: &mut dyn Write) -> io::Result<()>
         writeln!(out, "damaged: {at}")?;
     }
     match missing {
-        None if corrupt.is_empty() => writeln!(out, "the log is whole"),
+        None if corrupt.is_empty() => writeln!(out, "the log is intact"),
         None => writeln!(out, "nothing that is needed is missing"),
         Some(at) => writeln!(
             out,

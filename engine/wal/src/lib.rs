@@ -1,37 +1,37 @@
 //! The segmented write-ahead log.
 //!
-//! One log per executor, for all its shards: a row of *batches* in *segment* files, each batch one
-//! durable write of everything that waited. The log is sans-io. It names no file descriptor, ring,
-//! clock or thread: [`Log::take_ops`] hands out [`LogOp`](curia_io::LogOp)s, [`Log::done`] takes
-//! their answers, time is passed in; recovery, inspection and repair run over a blocking
-//! [`Disk`]. The executor's ring and the simulator drive the same code.
+//! Each executor has one log for all its shards: a sequence of *batches* in *segment* files. Each batch
+//! is one durable write of all records that were waiting. The log is sans-io and uses no file descriptor,
+//! ring, clock or thread: [`Log::take_ops`] returns [`LogOp`](curia_io::LogOp)s, [`Log::done`] takes
+//! their completions, and time is passed in. Recovery, inspection and repair run on a blocking [`Disk`].
+//! The executor's ring and the simulator drive the same code.
 //!
 //! ```text
 //!   append ─┐                       ┌─ LogOp::Write ──▶ ring ──▶ device
 //!   put_*  ─┼─▶ open batch ─▶ closed ┤                                  │
-//!   fill   ─┘   (gathers while one  └─ LogOp::Prepare ─▶ lane           │
+//!   fill   ─┘   (gathers while one  └─ LogOp::Prepare ─▶ background     │
 //!               is in flight)                                           ▼
 //!   acknowledge ◀── Progress::Durable(lsn) ◀────── in order ◀─────── done
 //! ```
 //!
-//! | file | its question |
+//! | file | purpose |
 //! |---|---|
-//! | `types`, `error`, `stats` | what goes in and comes out |
-//! | `format`, `gapped`, `batch` | what the bytes mean, and how they are encoded |
-//! | `gather`, `drive`, `buffers` | from append to durable |
-//! | `segments` | which files exist, and their recycling |
-//! | `carry` | old entries that hold back a log full of votes |
-//! | `index`, `terms` | what is known without reading |
+//! | `types`, `error`, `stats` | inputs and outputs |
+//! | `format`, `sector_cursor`, `batch` | the byte layout and its encoding |
+//! | `append`, `flush`, `buffers`, `blocking` | the write path, from append to durable |
+//! | `segments` | segment files and their recycling |
+//! | `relocate` | moves old entries that pin a log full of votes |
+//! | `index`, `terms` | the in-memory index |
 //! | `read` | verified reads |
-//! | `scan`, `walk`, `verdict`, `replay`, `recovery` | opening after anything |
+//! | `scan`, `walk`, `verdict`, `replay`, `recovery` | recovery after a crash or corruption |
 //! | `inspect`, `repair` | the offline tools |
 //!
-//! What is assumed of a device, every crash case, the formats as diagrams and the limitations
-//! are in `README.md` beside this file.
+//! `docs/internals/wal.md` has the assumptions about the device, every crash case, the format diagrams
+//! and the limitations.
 //!
-//! Invariants: a block that held an acknowledged byte is never written again, but in a recycled
-//! segment; nothing is acknowledged before it and everything before it is durable; nothing that
-//! may have been acknowledged is dropped.
+//! Invariants: a block that held an acknowledged byte is never written again, except in a recycled
+//! segment; nothing is acknowledged until it and everything before it is durable; nothing that may have
+//! been acknowledged is dropped.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

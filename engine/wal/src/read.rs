@@ -1,9 +1,9 @@
-//! How does an old entry come back from disk?
+//! Reads entries back from disk.
 //!
-//! By its extent, verified sector by sector on every read: each sector carries its own check and
-//! the stamp of its batch, so a part of a batch can be read and trusted without the rest of it.
-//! The same plan and the same decoder serve the running log (an op and its answer) and the replay
-//! at start-up (blocking).
+//! An entry is located by its extent and verified sector by sector on every read. Each sector carries its
+//! own check and the stamp of its batch, so part of a batch can be read and trusted without the rest. The
+//! running log (asynchronously, through an op) and the replay at startup (blocking) use the same read
+//! plan and decoder.
 
 use std::{io, ops::Range};
 

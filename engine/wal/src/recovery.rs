@@ -1,18 +1,16 @@
-//! How does a log open after anything may have happened to it?
+//! Opens an existing log after a shutdown, a crash or corruption.
 //!
-//! 1. Walk all segments that may be needed, in order, in bounded memory: positions are kept, not
-//!    payloads ([`walk`](crate::walk)), and each place gets its verdict
-//!    ([`verdict`](crate::verdict)).
-//! 2. Apply what counts; note what is missing ([`replay`](crate::replay)).
-//! 3. With something missing, a lone server refuses: nobody could give it back.
-//! 4. Make every segment durable that bytes were accepted from: what reads back after a kill may
-//!    still be only in a cache, and nothing may be voted, acknowledged or campaigned upon it.
-//! 5. Continue under a new incarnation, in the block after the last batch. After a corrupt tail
-//!    continue in a new segment instead: nothing is ever written over bytes in doubt.
+//! 1. Walk all segments that may be needed, in order and in bounded memory: positions are kept, not
+//!    payloads ([`walk`](crate::walk)). Each position gets a verdict ([`verdict`](crate::verdict)).
+//! 2. Apply the accepted batches and note what is missing ([`replay`](crate::replay)).
+//! 3. If anything is missing, a server without peers refuses to start, because no peer can restore it.
+//! 4. Flush every segment from which bytes were accepted. Data that reads back after a kill may still be
+//!    only in a cache, and no vote, acknowledgement or campaign may depend on such data.
+//! 5. Continue under a new incarnation, in the block after the last batch. After a corrupt tail continue
+//!    in a new segment instead: bytes in doubt are never overwritten.
 //!
-//! Recovery changes nothing on disk until it has succeeded in reading (and then only makes
-//! durable, prepares a segment, and removes leftovers), so a crash during recovery is a crash
-//! before it.
+//! Recovery changes nothing on disk until reading has succeeded, and then it only flushes, prepares a
+//! segment and removes leftover files. So a crash during recovery is equivalent to a crash before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -430,10 +428,9 @@ mod tests {
         log.flush_blocking(disk, 0).unwrap();
     }
 
-    /// Found by the simulator (a flipped bit in the batch of a checkpoint): later batches had given
-    /// up the segments that the checkpoint made needless. Recovery went back to the checkpoint
-    /// before, kept the entries behind it in its index, and recycled their segment all the same: the
-    /// server could not read its own log a moment later.
+    /// If the batch of a checkpoint is damaged, recovery falls back to the previous checkpoint and keeps
+    /// the entries after it. Their segments must not be recycled, although later batches gave them up;
+    /// otherwise the server could not read its own log.
     #[test]
     fn entries_that_count_again_since_a_checkpoint_was_lost_keep_their_segment() {
         let disk = MemDisk::new();

@@ -1,20 +1,22 @@
-//! What if a few old entries hold back a log full of votes?
+//! Relocates old entries that keep a log full of votes from freeing its segments.
 //!
-//! Segments are freed in order, so an entry that no snapshot holds keeps its segment and all behind it.
-//! Elections that end without a commit write a vote each, and nothing that could ever be compacted:
-//! they would fill the log, and a server that cannot write its vote cannot end them. So once the log
-//! is nearly as long as it may be, and two segments of it or more are needed by nobody, the entries
-//! of the oldest segment are *carried*: read, and written again at the end, as records that fill a
-//! gap. That is what they do for a recovery that does not find the segment any more.
+//! Segments are freed in order, so an entry that no snapshot covers pins its segment and all later ones.
+//! Each election that ends without a commit writes a vote and nothing that could be compacted. Such
+//! elections would fill the log, and a server that cannot write its vote cannot end them. So when the log
+//! is near its size limit and at least two segments' worth of it is unneeded, the entries of the oldest
+//! segment are *relocated* (`carry` in identifiers): read, and written again at the end as fill records.
+//! For a recovery that no longer finds the old segment, those records fill the gap.
 //!
-//! For each segment of other records at most one log's length is carried, and a segment's worth for
-//! each snapshot, so that a log which is full of what it needs does not turn round and round.
+//! At most one log's length is relocated for each segment of other records, and one segment's worth for
+//! each snapshot, so that a log full of needed entries does not rewrite itself endlessly.
 //!
-//! Half a segment carried frees nothing. So carrying takes of the reserve only if all the rest fits into it;
-//! otherwise it waits for the next segment, and leaves a full disk's reserve to the votes and checkpoints.
+//! Relocating half a segment frees nothing. So relocation uses the reserve only if all remaining entries
+//! fit into it. Otherwise it waits for the next segment and leaves the reserve of a full disk to votes
+//! and checkpoints.
 //!
-//! Invariants: an entry is looked for in its old place until the new one is durable, and the old one
-//! is not given up before. What is written never waits for a segment: all that came after it would wait too.
+//! Invariants: an entry is read from its old position until the new one is durable, and the old one is
+//! not freed before that. A relocated record never waits for a segment, because all later records would
+//! wait too.
 
 use std::collections::VecDeque;
 
@@ -28,8 +30,8 @@ use crate::{
     index::{Extent, RecordAt},
 };
 
-/// What carrying leaves of a reserve, blocks: for the hard states that ride along, the batch that says that a
-/// segment is free, and a vote or two meanwhile.
+/// What relocation leaves of a reserve, blocks: for the hard states written with it, the batch that says
+/// that a segment is free, and a vote or two meanwhile.
 const SPARE_BLOCKS: u64 = 4;
 
 /// Entries under way to the end of the log.
@@ -41,14 +43,14 @@ pub(crate) struct Carry {
     next: (ShardId, u64),
     /// The read under way.
     pub reading: Option<u64>,
-    /// The last read failed. It is tried once more: in a full log nothing else may begin the carrying again.
+    /// The last read failed. It is tried once more: in a full log nothing else may restart the relocation.
     read_failed: bool,
-    /// It has no room, and wants the next segment however long the log is. It looks again when the background
-    /// lane has answered.
+    /// It has no room, and wants the next segment however long the log is. It checks again when the
+    /// background thread has answered.
     pub waiting: bool,
     /// Written again, and not durable yet.
     written: VecDeque<Written>,
-    /// What may still be carried, bytes; other records add to it.
+    /// What may still be relocated, bytes; other records add to it.
     allowance: u64,
 }
 
@@ -68,8 +70,8 @@ impl Carry {
         }
     }
 
-    /// A batch is complete. What carries something adds nothing to the allowance, nor do the heads of segments
-    /// and the marks that carrying brings about.
+    /// A batch is complete. Relocated entries add nothing to the allowance, nor do the segment heads and
+    /// marks that relocation causes.
     pub fn batch_closed(&mut self, config: &LogConfig, batch: &Batch) {
         let newest = self.written.back().map(|written| written.at.stamp);
         if batch.has_news() && newest != Some(batch.stamp) {
@@ -90,8 +92,9 @@ impl Log {
         self.carry_if_short();
     }
 
-    /// Begins with the oldest segment, if the log is nearly full and carrying would free it. This walks all
-    /// extents then, so it is for when a segment ends or is emptied, a snapshot is made, or the log is opened.
+    /// Begins with the oldest segment, if the log is nearly full and relocation would free it. This walks
+    /// all extents then, so it is for when a segment ends or is emptied, a snapshot is made, or the log is
+    /// opened.
     pub(crate) fn carry_if_short(&mut self) {
         let two_segments = 2 * self.config.segment_bytes;
         let live = self.segments.live_bytes_from(self.oldest);
@@ -108,7 +111,7 @@ impl Log {
         }
     }
 
-    /// Reads what is to be carried next.
+    /// Reads what is to be relocated next.
     pub(crate) fn read_to_carry(&mut self, ops: &mut Vec<LogOp>) {
         let (Some(from), None) = (self.carry.from, self.carry.reading) else {
             return;
@@ -193,7 +196,7 @@ impl Log {
         }
     }
 
-    /// More is durable: what was carried is looked for in its new place from now on.
+    /// More is durable: relocated entries are read from their new position from now on.
     pub(crate) fn settle_carried(&mut self) {
         while let Some(written) = self.carry.written.front()
             && written.at.stamp.lsn <= self.durable

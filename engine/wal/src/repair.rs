@@ -1,12 +1,12 @@
-//! The last resort of a server that has no peers.
+//! Truncates a damaged log offline: the last resort for a server without peers.
 //!
-//! `curia log repair --cut-tail` ends the log where something is missing, so that it opens
-//! again. Everything from there on is gone from the log, which may have been acknowledged: so it
-//! is kept aside first, byte for byte, and the operator is told. Where several places are
-//! damaged the log is cut at the latest one before which nothing is missing.
+//! `curia log repair --cut-tail` ends the log where data is missing, so that it opens again. Everything
+//! from there on is removed from the log although it may have been acknowledged, so it is first saved
+//! byte for byte, and the command reports that. If several positions are damaged, the log is cut at the
+//! latest one before which nothing is missing.
 //!
-//! Each step can be interrupted and run again: copies are durable before anything is
-//! overwritten, and segments are set aside by renaming, the last first.
+//! Each step can be interrupted and run again: copies are durable before anything is overwritten, and
+//! segments are set aside by renaming, the last one first.
 
 use curia_io::{
     BLOCK_BYTES, Disk, SegmentNo, insist, is_unreadable, prepare_segment, sector,

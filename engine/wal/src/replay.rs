@@ -1,13 +1,13 @@
-//! What do the accepted batches add up to, and what is missing from them?
+//! Rebuilds the shards' state from the accepted batches and determines what is missing.
 //!
-//! The records of each batch are applied to the same [`ShardIndex`] that the running log keeps.
-//! What a corrupt batch may have held is *pending* until later records settle it:
+//! The records of each batch are applied to the same [`ShardIndex`] that the running log keeps. What a
+//! corrupt batch may have held is *pending* until later records settle it:
 //!
-//! - A later entry carries the term of its predecessor. When the log has that predecessor with
-//!   that term, then by Raft's log matching everything before it is right as well, and nothing of
-//!   the shard was lost. Otherwise the entries before it are a gap. If the lost batch may have
-//!   *replaced* entries, the gap begins above the last commit known before, also where there was a
-//!   gap already: committed entries are never replaced.
+//! - A later entry carries the term of its predecessor. If the log has that predecessor with that term,
+//!   then by Raft's log matching everything before it is correct too, and the shard lost nothing.
+//!   Otherwise the entries before it are a gap. If the lost batch may have *replaced* entries, the gap
+//!   begins above the last commit index known before the loss, even if there already was a gap: committed
+//!   entries are never replaced.
 //! - A later hard state or checkpoint is complete in itself, doubt bits included.
 //! - What is still pending at the end stays in doubt.
 

@@ -1,9 +1,9 @@
-//! How are segments read from end to end in bounded memory?
+//! Reads segments sequentially in bounded memory.
 //!
-//! Through one window that slides forward. What cannot be read (a read error, a file that is too
-//! short) is filled with a pattern that fails every check: to the log, a sector that the device
-//! will not give back, asked again, is a damaged sector, no more and no less. Other failures (no
-//! permission, no file descriptor) say nothing about the bytes and are errors.
+//! Segments are read through one window that slides forward. What cannot be read (a read error, a file
+//! that is too short) is filled with a pattern that fails every check: a sector that is still unreadable
+//! on a retry is treated exactly like a damaged one. Other failures (no permission, no file descriptor)
+//! say nothing about the data and are returned as errors.
 
 use std::collections::BTreeMap;
 

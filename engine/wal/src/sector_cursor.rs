@@ -1,8 +1,7 @@
-//! How does one read and write through the stamps?
+//! Reads and writes a batch's payload, skipping the sector stamps.
 //!
-//! A batch's payload is contiguous to everybody but this file: physically there are 16 bytes of
-//! stamp after every 496. Positions here are *physical*, bytes from the start of a buffer that
-//! begins at a sector boundary.
+//! All other files treat the payload as contiguous, but on disk 16 bytes of stamp follow every 496 bytes.
+//! Positions here are *physical*: bytes from the start of a buffer that begins at a sector boundary.
 //!
 //! Invariant: a position between operations is never inside a stamp; one that would be is moved
 //! to the start of the next sector.

@@ -1,4 +1,4 @@
-//! Which segment files exist, and what becomes of them?
+//! Tracks the segment files of a log, and prepares, recycles and removes them.
 //!
 //! ```text
 //!   free (may be recycled)   live (hold something needed)     prepared (ahead of need)
@@ -6,13 +6,13 @@
 //!                            oldest              active
 //! ```
 //!
-//! A segment is *prepared* on the background lane before it is needed: its file is formatted (or
-//! is a freed one, renamed) and durable under its name before the first batch is written to it.
-//! So running out of space happens there and only there, where it can wait and be tried again.
+//! A segment is *prepared* on a background thread before it is needed: its file is formatted (or a freed
+//! one is renamed) and is durable under its name before the first batch is written to it. So the disk can
+//! run out of space only during preparation, which can wait and be retried.
 //!
-//! Freed files keep their names until they are recycled or removed, always the lowest first and
-//! one at a time: the files of a log are a contiguous run of numbers at every instant, so a hole
-//! is a lost file and not an interrupted clean-up.
+//! Freed files keep their names until they are recycled or removed, always the lowest first and one at a
+//! time. The files of a log therefore have contiguous numbers at all times, so a missing number means a
+//! lost file and not an interrupted cleanup.
 
 use std::collections::VecDeque;
 
@@ -152,8 +152,8 @@ impl Segments {
         }
     }
 
-    /// Adds what the background lane should do now, at most one op at a time. `urgent`: a batch
-    /// waits for the next segment, or entries that are to be carried.
+    /// Adds what the background thread should do now, at most one op at a time. `urgent`: a batch waits for
+    /// the next segment, or entries that are to be relocated do.
     pub fn take_ops(
         &mut self,
         config: &LogConfig,
@@ -335,10 +335,9 @@ mod tests {
     use super::*;
     use crate::LogIdentity;
 
-    /// Found by the simulator (seed 4063): a batch that had to be written took the log one segment over its
-    /// bound; then a snapshot freed nearly all of it. None of the freed segments was used again, since the log
-    /// was over its bound, and none was removed, since the next one was wanted first. The server took no
-    /// writes until it was started again.
+    /// A batch that must be written may take the log one segment over its limit. When a snapshot then frees
+    /// segments, they are recycled although the log is over its limit; otherwise the server would accept no
+    /// writes until a restart.
     #[test]
     fn a_log_over_its_bound_recycles_what_was_freed() {
         let config = LogConfig {

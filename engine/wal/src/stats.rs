@@ -1,4 +1,4 @@
-//! What has the log done so far?
+//! Counters of the log's activity.
 
 /// Counters since the log was opened. Bytes are those handed to the device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,11 +1,10 @@
-//! In which term was an entry proposed?
+//! Maps entry indexes to terms in memory.
 //!
-//! Raft asks for terms several times per proposal, so the answer must not touch the disk. Terms
-//! change rarely: one run `(first index, term)` per change is enough. A run of term 0 covers
-//! entries that are missing.
+//! Raft looks up terms several times per proposal, so a lookup must not touch the disk. Terms change
+//! rarely, so one run `(first index, term)` per change is enough. A run of term 0 covers missing entries.
 //!
-//! Invariant: runs are in index order, neighbours differ, and the last one goes on for ever; the
-//! index above knows where the log ends.
+//! Invariant: runs are in index order, adjacent runs differ, and the last run is open-ended; the shard's
+//! index knows where the log ends.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,6 @@
-//! What goes into the log, and what comes back out of it?
+//! The configuration and data types of the log's interface.
 //!
-//! The nouns of the log's interface, without behaviour. Raft's own words where it has one.
+//! They use Raft's terms where Raft has one.
 
 use bytes::Bytes;
 use curia_io::{BLOCK_BYTES, SectorKey};

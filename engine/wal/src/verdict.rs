@@ -1,19 +1,19 @@
-//! Torn, corrupt, or simply the end?
+//! Classifies a position in the log as an intact batch, a torn write, corruption or the end.
 //!
-//! Recovery walks the log batch by batch. Where the next batch must begin (the place is always
-//! determined: the block after the last batch, or the start of the next segment when that batch
-//! *closes* its segment) it gathers evidence, and [`judge`] turns the evidence into a verdict.
-//! This table is the contract; it has a test per row, and nothing else decides.
+//! Recovery walks the log batch by batch. The position of the next batch is always determined: the block
+//! after the last batch, or the start of the next segment if that batch *closes* its segment. Recovery
+//! collects evidence there, and [`judge`] turns the evidence into a verdict. This table is the contract;
+//! it has a test per row, and nothing else decides.
 //!
-//! The rule behind every row: *a batch may be dropped only if it cannot have been acknowledged.*
-//! An acknowledged batch has every one of its sectors on disk. So an intact older sector in the
-//! place of a newer one proves that the write did not finish, unless a later batch names it
-//! durable; a damaged sector proves nothing, and where nothing is proven nothing is dropped.
+//! The rule behind every row: *a batch may be dropped only if it cannot have been acknowledged.* An
+//! acknowledged batch has all of its sectors on disk. So an intact older sector in place of a newer one
+//! proves that the write did not finish, unless a later batch names it durable. A damaged sector proves
+//! nothing, and without proof nothing is dropped.
 //!
 //! | # | sector at the place    | rest of the batch            | later batches      | verdict |
 //! |---|------------------------|------------------------------|--------------------|---------|
-//! | 1 | next batch's header    | all its sectors current      | any                | whole |
-//! | 2 | next batch's header    | damage only after its records| any                | whole, damage reported |
+//! | 1 | next batch's header    | all its sectors current      | any                | intact |
+//! | 2 | next batch's header    | damage only after its records| any                | intact, damage reported |
 //! | 3 | next batch's header    | damage within its records    | any                | corrupt: damaged |
 //! | 4 | next batch's header    | sectors of a later batch of the same incarnation | any | corrupt: overwritten |
 //! | 5 | next batch's header    | current, but records make no sense | any          | corrupt: malformed |
@@ -24,20 +24,21 @@
 //! |10 | older, or blank        |                              | some, none names it | torn |
 //! |11 | older, or blank        |                              | nothing newer      | end |
 //! |12 | a newer batch's sector, not the next one's header |   | any                | corrupt: out of place |
-//! |13 | whole, but written for another place |                | any                | corrupt: misdirected |
+//! |13 | intact, but written for another place |               | any                | corrupt: misdirected |
 //! |14 | damaged or unreadable  |                              | any                | corrupt: damaged |
 //! |15 | no such file           |                              | any                | corrupt: missing segment |
 //! |16 | next batch's header    | as in row 6, and written by a later start than what lies before it | any | the batch *before* is corrupt: lost write |
 //! |17 | as in rows 8 and 10    |                              | one whose header is damaged | corrupt: lost write |
 //! |18 | as in rows 8 and 10    |                              | one of a later start has this place's number, or a lower one | corrupt: lost write |
 //!
-//! Row 16: a device that loses a write may show what an earlier start had written there, and that
-//! start's batch may be whole and have the right number. What follows knows better.
+//! Row 16: a device that loses a write may return what an earlier start of the server wrote there, and
+//! that batch may be intact and have the right number. The following batch reveals the loss.
 //!
-//! Row 17: the header that cannot be read may be the one that named it durable. An older sector beside it
-//! shows that its own write was torn, and then it counts for as little as one that was never written.
+//! Row 17: the unreadable header may be the one that named the batch durable. If an older sector lies
+//! beside it, its own write was torn, and it is treated as never written.
 //!
-//! Row 18: as row 16, but the earlier start's batch is shorter than the lost one, and leads to a wrong place.
+//! Row 18: as row 16, but the earlier start's batch is shorter than the lost one and leads to a wrong
+//! position.
 
 use std::fmt;
 
@@ -163,8 +164,8 @@ pub(crate) fn judge(head: Head, later: Later) -> Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Whole => f.write_str("whole"),
-            Self::WholePaddingDamaged => f.write_str("whole (padding damaged)"),
+            Self::Whole => f.write_str("intact"),
+            Self::WholePaddingDamaged => f.write_str("intact (padding damaged)"),
             Self::End => f.write_str("end of log"),
             Self::Torn => f.write_str("torn write, never acknowledged"),
             Self::Corrupt(cause) => write!(f, "corrupt: {cause}"),

@@ -1,12 +1,12 @@
-//! Batch by batch, what is there?
+//! Walks a log batch by batch and gives each position its verdict.
 //!
-//! [`Walk`] goes from one determined place to the next, gathers the evidence that
-//! [`judge`] wants, and says what to make of it. It knows positions and headers, not shards:
-//! recovery, inspection and repair are three listeners to the same walk.
+//! [`Walk`] goes from one determined position to the next, collects the evidence that [`judge`] needs,
+//! and returns the result. It knows positions and headers, not shards. Recovery, inspection and repair
+//! all use the same walk.
 //!
-//! After something corrupt the walk goes on only at a batch of a run that *names the lost one
-//! durable*. A later batch that does not may be the remains of writes that an earlier recovery
-//! has dropped; taking it for the continuation would bring back what was never acknowledged.
+//! After corruption the walk resumes only at a batch of a run that *names the lost batch durable*. A
+//! later batch that does not may be left over from writes that an earlier recovery dropped; treating it
+//! as the continuation would bring back data that was never acknowledged.
 
 use curia_fault::mutant;
 use curia_io::{

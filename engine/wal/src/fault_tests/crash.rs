@@ -1,12 +1,12 @@
-//! Does every disk that a power cut can leave recover to what was acknowledged?
+//! Fault test: every crash image of a log recovers to what was acknowledged.
 //!
-//! At every write boundary of a life (each write begun, each flush, each file made, renamed or
-//! removed) the disk is taken as it is then, and the power fails in every way of [`Survival`]; or
-//! only the process dies, and all that was written reads back although nobody flushed it. A lone
-//! server must open each, without a doubt, and find the recorded log up to some batch that is
-//! neither below the last acknowledged one nor beyond the last one issued: nothing lost, nothing
-//! phantom, nothing reordered. Then the power fails again at a boundary of that recovery; and some
-//! of the recovered logs live on, in the torn places, through further crashes.
+//! At every write boundary of a workload (each write begun, each flush, each file created, renamed or
+//! removed) the disk is copied. Then the power fails in every way of [`Survival`], or only the process
+//! dies and all writes read back although they were not flushed. A server without peers must open each
+//! image with nothing in doubt. It must find the recorded log up to some batch between the last
+//! acknowledged and the last issued one, with nothing lost, invented or reordered. Then the power fails
+//! again at a boundary of that recovery. Some recovered logs continue, overwrite the torn positions and
+//! crash again.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ struct Explorer {
     tally: Tally,
 }
 
-/// What a life was, to judge its disks by.
+/// The record of a workload, against which its disks are checked.
 struct Past {
     config: LogConfig,
     recorder: Recorder,

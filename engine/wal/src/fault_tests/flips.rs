@@ -1,9 +1,9 @@
-//! Is every flipped bit of a log found, placed, and mended where a peer has the bytes?
+//! Fault test: every flipped bit of a log is detected, located, and repaired if a peer has the data.
 //!
-//! One bit of a log at rest is flipped, and the log recovered. Alone it refuses and names the
-//! batch that the bit is in, or has everything and reports the batch as damaged; a bit of unused
-//! space changes nothing. With peers it opens, offers nothing that is wrong, and once it was
-//! given what it misses, as a follower is by its leader, it is the log that it was.
+//! One bit of an idle log is flipped and the log is recovered. Without peers, recovery either refuses and
+//! names the batch that holds the bit, or has all data and reports the batch as damaged; a bit of unused
+//! space changes nothing. With peers the log opens and returns no wrong data. Once it has received the
+//! missing entries, as a follower does from its leader, it equals the original log.
 
 use std::ops::Range;
 
@@ -135,7 +135,7 @@ impl Target {
         self.segments * self.config.segment_bytes * 8
     }
 
-    /// Flips each of these bits on its own; every `mend_every`-th (1: all) is mended as well.
+    /// Flips each of these bits on its own; every `mend_every`-th (1: all) is repaired as well.
     ///
     /// Counts: `flips`, of which `refused alone`, `harmless` (in padding, or in a batch of which
     /// nothing is needed) and `unused`; `mended`.
@@ -229,7 +229,7 @@ impl Target {
             .map_err(|what| format!("mended: {what}"))
     }
 
-    /// The same log with a flipped bit that its judge does not know of: it must be found out.
+    /// The same log with a flipped bit that the checker does not know of, which it must detect.
     pub fn with_hidden_flip(self, bit: u64) -> Self {
         self.disk.flip(&SegmentNo(1).file_name(), bit);
         self

@@ -1,19 +1,19 @@
-//! How is it shown that what was acknowledged survives?
+//! Fault tests that check that acknowledged writes survive.
 //!
-//! By driving the shipped log over [`MemDisk`], which remembers what it was told, and comparing
-//! what recovery believes with a recorder that knows what was acknowledged. The tests run short
-//! versions of what is here, `curia-bench images`, `flips` and `nth-fault` long ones; the feature
-//! `simulation` makes it available to them. It adds code and changes none.
+//! They run the production log on a [`MemDisk`] and compare the result of recovery with a recorder that
+//! knows what was acknowledged. The unit tests run short versions; `curia-bench images`, `flips` and
+//! `nth-fault` run long ones. The module is always compiled and is hidden from the documentation. It adds
+//! code and changes none.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | [`workload`] | a random life of a log, and the recorder |
-//! | [`crash`] | at every write boundary of a life: every way in which the power can fail |
-//! | [`repair`] | the same while a damaged log is restored from its peers |
-//! | [`flips`] | every bit of a log flipped, found, and mended by peers |
+//! | [`workload`] | a random workload on a log, and the recorder |
+//! | [`crash`] | every kind of power failure at every write boundary of a workload |
+//! | [`repair`] | the same while a damaged log is repaired from its peers |
+//! | [`flips`] | every bit of a log flipped, detected, and repaired from peers |
 //! | [`nth_fault`] | the N-th operation fails, for every N |
 //!
-//! Invariant: the truth is kept apart from the log: nothing here asks the log what it should hold.
+//! Invariant: the expected state is recorded separately and is never derived from the log under test.
 
 pub mod crash;
 pub mod flips;

@@ -1,9 +1,9 @@
-//! What if the N-th operation fails, for every N?
+//! Fault test: the N-th disk operation fails, for every N.
 //!
-//! A script runs on a disk of which one operation fails: while writing, then while recovering.
-//! The log either dies, names file and reason, and issues nothing more; or what failed was done
-//! aside, is tried again, and the script ends as if nothing had been. In both cases the process is
-//! then killed or the power fails, and what was acknowledged is there, and nothing else.
+//! A script runs on a disk on which one operation fails: first during writing, then during recovery.
+//! Either the log fails, names the file and the cause, and issues nothing more; or the operation was a
+//! background one, is retried, and the script ends normally. In both cases the process is then killed or
+//! the power fails. Recovery must find what was acknowledged, and nothing else.
 
 use bytes::Bytes;
 use curia_io::{
@@ -283,7 +283,7 @@ fn act(rig: &mut Rig, models: &mut Models, turn: u64) {
     }
 }
 
-/// An image up to five entries before the end takes the place of what is before it.
+/// A snapshot up to five entries before the end replaces what is before it.
 fn compact(rig: &mut Rig, shard: ShardId, model: &mut ShardModel) {
     let at = model.last().saturating_sub(5);
     if at <= model.snapshot.0 {

@@ -1,9 +1,9 @@
-//! What may a damaged log offer, and does it stay mended?
+//! Fault test: a damaged log returns no wrong data, and its repair is durable.
 //!
-//! A log that lost something opens with peers: what it offers is right, or it says that it is in
-//! doubt. Then its leader gives it what it misses. Also in the middle of that the power may fail,
-//! at every write boundary: what was given and acknowledged is not missing again, and a doubt that
-//! was settled is not raised again.
+//! A log that has lost data opens with peers: what it returns is correct, or is reported as in doubt.
+//! Then its leader supplies the missing entries. The power may also fail at every write boundary of the
+//! repair: entries that were supplied and acknowledged must not go missing again, and a settled doubt
+//! must not return.
 
 use curia_io::{
     Disk, SegmentNo,
@@ -101,7 +101,7 @@ pub fn mend(rig: &mut Rig, models: &Models, step: &mut dyn FnMut(&mut Rig)) {
 fn mend_shard(rig: &mut Rig, shard: ShardId, truth: &ShardModel, step: &mut dyn FnMut(&mut Rig)) {
     let known = rig.log.recovered(shard);
     let snapshot = known.map(|known| known.checkpoint.snapshot_index.0);
-    // A shard of which nothing is known, or whose image is newer than all that is known.
+    // A shard of which nothing is known, or whose snapshot is newer than all that is known.
     if snapshot.is_none_or(|at| at < truth.snapshot.0) && *truth != ShardModel::default() {
         // The lost batches may have held all of it, its vote too.
         if snapshot.is_none() {
@@ -150,7 +150,7 @@ fn entry_of(truth: &ShardModel, index: u64) -> Option<Entry> {
     })
 }
 
-/// What must hold of a log that is being mended.
+/// What must hold of a log that is being repaired.
 #[derive(Clone, Debug, Default)]
 struct Given {
     /// Entries that were given and are durable, or were never missing.
@@ -200,8 +200,8 @@ impl Given {
     }
 }
 
-/// A life at rest is damaged in one place, recovered with peers and mended; the power fails at
-/// every boundary of that, and the rest is mended then.
+/// An idle log is damaged in one place, recovered with peers and repaired; the power fails at every
+/// boundary of that, and the repair is then completed.
 ///
 /// Counts: `images`, `mended lives`, and `harmless` damage.
 ///

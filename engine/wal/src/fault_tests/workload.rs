@@ -1,8 +1,8 @@
-//! What may happen to a log, and what must then be in it?
+//! A random workload for a log, and a model of what the log must contain.
 //!
-//! A life appends, votes, commits, compacts, installs and idles at random; its writes are begun,
-//! finished or held back at random. The [`Recorder`] notes in which batch each change went, so
-//! that it can say what the log must be as of any batch.
+//! A workload ([`Life`]) appends, votes, commits, compacts, installs snapshots and idles at random; its
+//! writes are begun, finished or delayed at random. The [`Recorder`] notes the batch of each change, so
+//! it can give the expected state of the log as of any batch.
 
 use std::collections::BTreeMap;
 
@@ -159,7 +159,7 @@ pub struct Life {
     pub facts: Vec<Fact>,
     /// Writes that were issued.
     pub issued: u64,
-    /// For showing that a judge can fail: acknowledge writes that are not durable.
+    /// For showing that the checker can fail: acknowledge writes that are not durable.
     pub acknowledge_early: bool,
     begun: Vec<Result<Begun, LogDone>>,
 }
@@ -170,8 +170,8 @@ impl Life {
         Self::within(seed, 32)
     }
 
-    /// A life in a log of so many segments. In a short one old entries are carried along, and writes
-    /// wait for space.
+    /// A workload in a log of so many segments. In a short log old entries are relocated, and writes wait
+    /// for space.
     pub fn within(seed: u64, segments: u64) -> Self {
         let mut rng = Rng(seed);
         let big = rng.below(6) == 0;
@@ -209,7 +209,7 @@ impl Life {
         self.note_facts();
     }
 
-    /// The latest moments, and those that the last step made, are judged by what holds now.
+    /// The latest moments, and those that the last step made, are checked against what holds now.
     fn note_facts(&mut self) {
         let fact = Fact {
             acknowledged: self.rig.log.durable_lsn().0,
@@ -309,7 +309,7 @@ impl Life {
                 let term = self.recorder.now[&shard].term(index);
                 self.checkpoint(shard, state, index, term);
             }
-            // An installed image beyond the log, or one that contradicts it.
+            // An installed snapshot beyond the log, or one that contradicts it.
             4 if self.rng.below(4) == 0 => {
                 let index = commit + 1 + self.rng.below(last - commit + 3);
                 self.checkpoint(shard, state, index, term + 1);

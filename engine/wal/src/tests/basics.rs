@@ -1,4 +1,4 @@
-//! What goes in comes out: at once, after a restart, across segments and shards.
+//! Tests of appending and reading back: immediately, after a restart, and across segments and shards.
 
 use super::*;
 
@@ -88,7 +88,7 @@ fn a_commit_only_hard_state_never_starts_a_batch() {
         recovered.shards[&S0].checkpoint.hard_state,
         hard_state(1, 7, 1)
     );
-    // A vote is never only carried along.
+    // A vote always starts a batch.
     rig.log.put_hard_state(S0, hard_state(2, 9, 1), false);
     assert!(rig.log.open_lsn() > rig.log.durable_lsn());
 }

@@ -1,8 +1,8 @@
-//! Nothing that is damaged is ever believed, and nothing that is whole is given up silently.
+//! Tests of corruption: damaged data is never accepted, and intact data is never dropped silently.
 //!
-//! Every bit of a log is flipped once; random lives end in random damage of every kind. What
-//! recovery believes is compared with what the recorder knows: each entry that it offers is
-//! right, or the shard says that it is in doubt.
+//! Every bit of a log is flipped once, and random workloads end in random damage of every kind. The
+//! result of recovery is compared with the recorder: each entry that the log returns is correct, or the
+//! shard is reported as in doubt.
 
 use std::ops::Range;
 
@@ -45,7 +45,7 @@ fn every_flipped_bit_of_a_log_is_detected_and_located_and_a_sample_mended() {
 
 #[test]
 fn the_judge_of_flips_finds_a_log_that_is_not_what_was_written() {
-    // A second flip that the judge does not know of.
+    // A second flip that the checker does not know of.
     let target = Target::new(64 * 1024).with_hidden_flip(5 * 4096 * 8 + 77);
     let judged = target.flip_each(0..1, 1, &mut || {});
     assert!(judged.is_err(), "{judged:?}");
@@ -90,8 +90,8 @@ fn damage(life: &mut Life) -> String {
             disk.edit(&name, |file| file[here.clone()].fill(0));
             format!("{here:?} of {name} zeroed")
         }
-        // The same place of another segment may hold what a lost write would have left here, which
-        // only a mark can tell (README, limitation 2).
+        // The same place of another segment may hold what a lost write would have left here, which only a
+        // mark can tell (see the limitations in `docs/internals/wal.md`).
         4 if here.start != there.start => {
             let length = here.len().min(there.len());
             let source = disk.contents(&other);

@@ -1,4 +1,4 @@
-//! Crash images: what the power can leave at each write boundary, recovered and compared.
+//! Tests of crash images: what a power failure can leave at each write boundary is recovered and compared.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -139,7 +139,7 @@ fn long_lives_lose_nothing_and_invent_nothing() {
     for seed in first.map_or(0..seeds, |seed| seed..seed + 1) {
         let lived = std::panic::catch_unwind(|| long_life(seed, 12));
         issued += lived.unwrap_or_else(|panic| {
-            eprintln!("replay with: LOG_SEED={seed} cargo test -p engine --lib log::tests::crash");
+            eprintln!("replay with: LOG_SEED={seed} cargo test -p curia-wal --lib tests::crash");
             std::panic::resume_unwind(panic);
         });
     }

@@ -1,5 +1,4 @@
-//! The log on a real directory, through the ring and the background lane, as an executor drives
-//! it.
+//! Tests of the log on a real directory, through the ring and the background threads, as on an executor.
 
 use std::path::Path;
 

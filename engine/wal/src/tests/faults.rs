@@ -1,4 +1,4 @@
-//! Every operation fails once; space runs out and returns.
+//! Tests of I/O faults: every operation fails once, and disk space runs out and returns.
 
 use curia_io::{BLOCK_BYTES, Disk, LogDone, SegmentNo};
 
@@ -84,9 +84,8 @@ fn recovery_without_descriptors_or_permission_says_so() {
     }
 }
 
-/// Found by the simulator (seed 597803). Beside a sector that was unreadable for good, recovery read block by block, and
-/// one of those reads failed once. Its block counted as damaged, which put the votes of a second server of three in
-/// doubt: the cluster did not come back.
+/// Beside a permanently unreadable sector recovery reads block by block. A block whose read fails only once
+/// does not count as damaged, which would needlessly put the server's votes in doubt.
 #[test]
 fn a_read_that_fails_once_beside_a_bad_sector_is_no_damage() {
     let mut rig = Rig::new(small());
@@ -222,7 +221,7 @@ fn the_log_is_bounded_names_who_pins_it_and_is_freed_by_their_snapshots() {
         assert!(index < 1000);
         rig.append(S0, index, 1, &data(index, 1, 3000));
         rig.run();
-        // One more while what the oldest segment holds is carried to the end, so that it can go.
+        // One more while the entries of the oldest segment are relocated, so that it can be freed.
         let most = config.log_bytes_max + config.segment_bytes;
         assert!(rig.log.stats().disk_bytes <= most);
     }
@@ -233,7 +232,7 @@ fn the_log_is_bounded_names_who_pins_it_and_is_freed_by_their_snapshots() {
     assert_eq!(rig.log.pinned(), [S0, S1]);
     rig.log
         .put_checkpoint(S0, checkpoint(hard_state(1, 1, index), index, 1));
-    // Until its entry has been carried, or is in a snapshot too.
+    // Until its entry has been relocated, or is in a snapshot too.
     assert_eq!(rig.log.pinned(), [S1]);
     rig.log
         .put_checkpoint(S1, checkpoint(hard_state(1, 1, 1), 1, 1));
@@ -247,9 +246,9 @@ fn the_log_is_bounded_names_who_pins_it_and_is_freed_by_their_snapshots() {
     assert_eq!(recovered.shards[&S1].first_index, Index(2));
 }
 
-/// Found by reading: the turn that filled the last segment let ordinary entries into the one that is meant for
-/// votes and checkpoints, and the next turns filled that one too. The checkpoint that would have freed segments
-/// then waited behind them for a segment that there could not be, until a restart.
+/// Even if one turn spills entries into the segment meant for votes and checkpoints, later turns must not
+/// fill it. Otherwise the checkpoint that frees segments would wait behind them, until a restart, for a
+/// segment that cannot be created.
 #[test]
 fn the_checkpoint_that_frees_segments_never_waits_for_them() {
     let config = LogConfig {
@@ -331,8 +330,8 @@ fn a_failed_write_is_final_and_names_its_place() {
 
 #[test]
 fn entries_are_refused_before_the_preparation_that_they_would_wait_for_has_failed() {
-    // A slow disk was full: a segment was still being formatted when the active one ran out. The
-    // entries accepted meanwhile waited for it, it failed, and their clients were never answered.
+    // On a slow, full disk a segment may still be being formatted when the active one runs out. Entries
+    // accepted meanwhile would wait for it, and if it fails their clients would never get an answer.
     let mut rig = Rig::new(small());
     let mut preparation = None;
     let mut index = 0;
@@ -388,10 +387,10 @@ impl Disk for Cached<'_> {
 
 #[test]
 fn a_restart_does_not_believe_pages_that_a_failed_flush_left_in_the_cache() {
-    // Where the log has no direct I/O its writes go through the page cache. A flush failed, the log
-    // died, and the server was started again: the kernel still showed the batch that it had not
-    // written, and called the next flush of it a success. Recovery believed the batch, a leader was
-    // told that its entry is durable here, and the next power cut took it away.
+    // Without direct I/O, log writes go through the page cache. After a failed flush and a restart, the
+    // kernel still shows the batch that it has not written, and reports its next flush as a success.
+    // Recovery must not accept that batch: a leader would be told that its entry is durable here, and the
+    // next power failure would lose it.
     for cached in [true, false] {
         let mut rig = Rig::new(small());
         rig.append(S0, 1, 1, b"durable");

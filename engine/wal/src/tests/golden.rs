@@ -1,5 +1,7 @@
-//! The bytes on disk, as of each format version. A log written today must be readable by every later
-//! version, so a change of these bytes is a new format version with a golden file of its own.
+//! Tests of the bytes on disk against a golden file for each format version.
+//!
+//! Every later version must be able to read a log written today, so a change of these bytes is a new
+//! format version with its own golden file.
 
 use std::{fs, path::PathBuf};
 

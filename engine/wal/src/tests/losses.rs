@@ -1,4 +1,4 @@
-//! What may a log believe of a shard when a batch with records of it is lost?
+//! Tests of what recovery concludes about a shard when a batch with its records is lost.
 
 use curia_io::BLOCK_BYTES;
 
@@ -17,10 +17,9 @@ fn with_peers(rig: &Rig) -> (Rig, Recovered) {
     Rig::reopen(rig.disk.clone(), small(), false).unwrap()
 }
 
-/// Found by the fuzzer `log_lives`. A snapshot that was installed in a shard without entries moved its
-/// end, and the header of its batch did not say so. With the records of that batch damaged and a
-/// later vote whole, the server believed the end that the log had before: it could vote for somebody
-/// who lacks committed entries.
+/// A snapshot that is installed in a shard without entries moves the shard's end, and the batch header must
+/// say so. Otherwise, with that batch's records damaged and a later vote intact, the server would assume
+/// the earlier end and could vote for a candidate that lacks committed entries.
 #[test]
 fn a_lost_image_of_a_shard_without_entries_leaves_its_end_in_doubt() {
     let mut rig = Rig::new(small());
@@ -43,9 +42,8 @@ fn a_lost_image_of_a_shard_without_entries_leaves_its_end_in_doubt() {
     assert_eq!(shard.gaps.last().map(|gap| gap.last), Some(None));
 }
 
-/// Found by reading, after the one above. A batch that replaced entries was lost where a gap already
-/// was behind them: what followed could not be compared with what was missing, and the replaced entries
-/// before the gap were believed.
+/// A batch that replaced entries is lost, and there already is a gap after those entries. What follows
+/// cannot be compared with what is missing, so the replaced entries before the gap must not be accepted.
 #[test]
 fn replaced_entries_before_an_older_gap_are_not_believed() {
     let mut rig = Rig::new(small());
@@ -78,10 +76,9 @@ fn replaced_entries_before_an_older_gap_are_not_believed() {
     assert_eq!(recovered.shards[&S0].gaps, [gap]);
 }
 
-/// Found by the simulator (seed 4661), once a server that starts was held against its votes. A server
-/// under repair was damaged again, so that all that was left of a shard was an entry which its peers had
-/// given back. That made the shard known, and nothing of it in doubt: a log without entries, of term 0.
-/// It would have voted for anybody, in any term.
+/// A server under repair is damaged again, so that all that remains of a shard is an entry that its peers
+/// restored. The shard must be in doubt: as an empty log of term 0 it would vote for any candidate in any
+/// term.
 #[test]
 fn of_a_shard_that_only_a_restored_entry_tells_of_nothing_is_believed() {
     let mut rig = Rig::new(small());
@@ -119,9 +116,9 @@ fn of_a_shard_that_only_a_restored_entry_tells_of_nothing_is_believed() {
     assert!(shard.hard_state_in_doubt, "{shard:?}");
 }
 
-/// Found by the simulator (seed 42203). A server that had lost its last entries was given the first of them, and
-/// then lost the head of a segment, where alone its doubt was written down. The entry was taken for the end of the
-/// log: the server voted without a committed entry that it had acknowledged.
+/// A server that lost its last entries is given the first of them, and then loses the segment head that
+/// records its doubt. That entry must not be taken for the end of the log, or the server would vote without
+/// a committed entry that it had acknowledged.
 #[test]
 fn an_entry_of_a_repair_that_is_not_over_ends_no_doubt() {
     let mut rig = Rig::new(small());
@@ -151,9 +148,9 @@ fn an_entry_of_a_repair_that_is_not_over_ends_no_doubt() {
     assert_eq!(recovered.shards[&S0].gaps, [missing]);
 }
 
-/// Found by reading. The first batch of the last segment, which lists every shard, was damaged; the segment
-/// before still had all of it, so that a lone server opened. Then a snapshot freed that one, and the only
-/// record of an idle shard's vote went with it before the next list was written.
+/// The first batch of the last segment, which lists every shard, is damaged; the previous segment still has
+/// all of it, so a server without peers opens. A snapshot must not free that segment before the next list
+/// is written, because it holds the only record of an idle shard's vote.
 #[test]
 fn the_last_list_of_all_shards_that_can_be_read_is_kept() {
     let mut rig = Rig::new(small());
@@ -189,7 +186,7 @@ fn the_last_list_of_all_shards_that_can_be_read_is_kept() {
     assert_eq!(recovered.shards[&S1].checkpoint.hard_state.vote, 7);
 }
 
-/// Version 1 of the format had the first of these mistakes in its bytes.
+/// In format version 1, a batch header does not show that a snapshot moved the end of an empty shard.
 #[test]
 fn of_an_older_log_every_lost_state_may_have_been_another_end() {
     use crate::format::{BatchHeader, FORMAT_VERSION};

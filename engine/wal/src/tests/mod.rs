@@ -1,4 +1,4 @@
-//! Tests of the log against [`MemDisk`]: what is promised, row by row and model by model.
+//! Tests of the log's guarantees on a [`MemDisk`], and their shared functions.
 
 mod basics;
 mod corruption;

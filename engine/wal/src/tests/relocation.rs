@@ -1,4 +1,4 @@
-//! Old entries are carried when that frees the log, and carrying comes to an end.
+//! Tests of relocation: old entries are moved when that frees the log, and relocation terminates.
 
 use curia_io::{BLOCK_BYTES, mem::Fault};
 
@@ -62,14 +62,14 @@ fn hold_back(rig: &mut Rig, entries: u64) {
     }
 }
 
-/// A few entries that nobody could commit held back a log that elections without a commit filled with
-/// votes, until it had no space for the vote that would have ended them.
+/// A few uncommitted entries must not pin a log that elections without a commit fill with votes, or it
+/// would have no space for the vote that ends them.
 #[test]
 fn elections_without_a_commit_do_not_fill_the_log() {
     elect_in_vain(true);
 }
 
-/// A start allows a log's length of carrying, which hid whether votes earn any.
+/// A start allows one log's length of relocation, which would hide whether votes add to the allowance.
 #[test]
 fn votes_earn_the_carrying_that_they_need() {
     elect_in_vain(false);
@@ -111,8 +111,8 @@ fn elect_in_vain(restarts: bool) {
     }
 }
 
-/// Found by the fuzzer `log_lives`: long entries wasted two segments however they were carried, and the heads
-/// of the segments that carrying began allowed more of it. A log at rest wrote itself again for ever.
+/// Long entries may waste two segments wherever they are relocated. The heads of the segments that
+/// relocation begins add nothing to its allowance, or an idle log would rewrite itself for ever.
 #[test]
 fn a_log_that_carrying_makes_no_shorter_comes_to_rest() {
     for bytes in [4_000, 9_000, 13_000] {
@@ -123,12 +123,12 @@ fn a_log_that_carrying_makes_no_shorter_comes_to_rest() {
     }
 }
 
-/// Found by reading: carrying was thought of only when a segment ended, and in a full log none does. One shard
-/// filled the log, and its snapshot made nearly all of it needless; but another had one entry in the oldest
-/// segment that it could not commit. The server took no writes until it was started again.
+/// A snapshot also starts relocation, because in a full log no segment ends. Here one shard fills the log
+/// and its snapshot makes nearly all of it unneeded, but another shard has one uncommitted entry in the
+/// oldest segment. The log must accept writes again without a restart.
 #[test]
 fn an_image_frees_a_full_log_that_an_entry_of_another_shard_holds_back() {
-    // With the long ones, all that was allowed has been carried in vain by then.
+    // With the long entries, the allowance has been used up without effect by then.
     for (segments, bytes) in [(6, 3_000), (16, 9_000)] {
         let mut rig = Rig::new(of_segments(segments));
         rig.append(S1, 1, 1, b"never committed");
@@ -158,7 +158,7 @@ fn full(disk_bytes: Option<u64>, entries: u64) -> Rig {
     let mut rig = Rig::new(LogConfig {
         segment_bytes: SHORTEST_SEGMENT_BYTES,
         log_bytes_max: 4 * SHORTEST_SEGMENT_BYTES,
-        // Marks would waste enough of it for carrying to begin before the snapshot.
+        // Marks would waste enough of it for relocation to begin before the snapshot.
         idle_mark_ns: u64::MAX / 2,
         ..LogConfig::default()
     });
@@ -178,8 +178,8 @@ fn vote(rig: &mut Rig, term: u64) {
     assert!(rig.log.durable_lsn() >= lsn, "the vote of {term} waits");
 }
 
-/// Found by reading: carrying took the reserve of a full disk, and then waited for a segment that could not be
-/// made. Behind it waited every vote, and the checkpoint that would have freed the log.
+/// Relocation must not use the reserve of a full disk and then wait for a segment that cannot be created.
+/// Every vote would wait behind it, and so would the checkpoint that frees the log.
 #[test]
 fn carrying_leaves_a_full_disk_its_reserve() {
     let mut rig = on_a_full_disk(MANY);
@@ -191,7 +191,7 @@ fn carrying_leaves_a_full_disk_its_reserve() {
     assert_eq!(rig.log.space(), Space::Ok);
 }
 
-/// Whatever their number, entries are either carried and free the log, or leave it as it was.
+/// Whatever their number, entries are either relocated and free the log, or leave it as it was.
 #[test]
 fn as_many_entries_as_fit_into_the_reserve_free_a_log_on_a_full_disk() {
     let frees = |entries| {
@@ -247,8 +247,8 @@ fn carrying_goes_on_when_a_full_disk_has_room_again() {
     assert_eq!(rig.restart().0.entries(S1), held_back(MANY));
 }
 
-/// Found by reading, after seed 597803: carrying gave up at the first read that failed, and in a full log nothing
-/// began it again. An entry that cannot be read at all still holds the log back, and is not read without end.
+/// Relocation retries a failed read, because in a full log nothing else restarts it. An entry that cannot
+/// be read at all still pins the log, and is not read endlessly.
 #[test]
 fn a_read_that_fails_once_does_not_end_the_carrying() {
     for (failures, frees) in [(1, true), (u32::MAX, false)] {

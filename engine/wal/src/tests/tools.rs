@@ -1,4 +1,4 @@
-//! `curia log inspect` and `curia log repair --cut-tail`, as functions.
+//! Tests of the functions behind `curia log inspect` and `curia log repair --cut-tail`.
 
 use curia_io::{Disk, SegmentNo, mem::Fault};
 
@@ -38,11 +38,11 @@ fn inspect_prints_what_is_there_and_changes_nothing() {
         "    shard 0 entry 7 term 1 after term 1 kind 0 bytes 900\n",
         "    shard 0 hard state term 2 vote 8 commit 20\n",
         "    segment head, 65536 bytes\n",
-        " closes  whole\n",
-        " mark  whole\n",
+        " closes  intact\n",
+        " mark  intact\n",
         "shard 0: entries 1..=20 snapshot 0/0 term 2 vote 8 commit 20\n",
         "0000000000000003.segment  65536 bytes  prepared\n",
-        "the log is whole\n",
+        "the log is intact\n",
     ] {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
@@ -190,8 +190,8 @@ fn an_interrupted_repair_is_run_again() {
     }
 }
 
-/// Found by reading, after seed 597803. Beside a bad sector what is cut off is copied sector by sector, and one whose
-/// read failed once was kept as zeros before its original was overwritten.
+/// Beside a bad sector, what is cut off is copied sector by sector. A sector whose read fails only once
+/// must not be saved as zeros, because its original is then overwritten.
 #[test]
 fn what_is_kept_aside_survives_a_read_that_fails_once() {
     let rig = filled(20);

@@ -1,4 +1,4 @@
-//! The verdict table, row by row: what recovery makes of it, with peers and alone.
+//! Tests of recovery for each row of the verdict table, with and without peers.
 
 use curia_io::{
     BLOCK_BYTES, SegmentNo, sector,
@@ -367,9 +367,9 @@ fn row_9_a_whole_batch_lost() {
     corrupt_in_the_middle(&rig.disk, Cause::LostWrite);
 }
 
-/// Found by the simulator, once sectors rotted under running servers. A device lost the write of a vote, and a bit
-/// fell over in the header of the only batch that named it durable. Both were dropped as torn, and the server
-/// started without a doubt, ready to vote again.
+/// A device loses the write of a vote, and a bit flips in the header of the only batch that names it
+/// durable. If both were dropped as torn, the server would start with nothing in doubt and could vote
+/// again.
 #[test]
 fn row_17_a_lost_write_whose_witness_is_damaged() {
     for lost in [0..8, 1..2] {
@@ -554,7 +554,7 @@ fn row_15_a_missing_segment() {
     refuse(&[1, 2, 3]);
 }
 
-/// Such a log was refused for good as one of two histories, also where peers had everything.
+/// Such a log must not be refused as spliced from two histories: peers can restore it.
 #[test]
 fn row_16_a_lost_write_that_shows_a_whole_batch_of_an_earlier_start() {
     // Of the same term the batch held the same entry, which what follows proves.
@@ -582,7 +582,7 @@ fn row_16_a_lost_write_that_shows_a_whole_batch_of_an_earlier_start() {
     }
 }
 
-/// Found by reading: the place behind the shorter batch was blank, and all that followed was dropped as torn.
+/// The position after the shorter batch is blank, but what follows must not be dropped as torn.
 #[test]
 fn row_18_a_lost_write_that_shows_a_shorter_batch_of_an_earlier_start() {
     let rig = batches(3);
@@ -600,9 +600,9 @@ fn row_18_a_lost_write_that_shows_a_shorter_batch_of_an_earlier_start() {
     assert_eq!(rig.log.gaps(S0).last().map(|gap| gap.last), Some(None));
 }
 
-/// Found by the simulator (seed 579190). The first write of a start, a vote, went over a torn batch, and the device
-/// lost it. The torn batch's header showed again, with the right number, and was believed: it knew of no vote. The
-/// server started in an older term without a doubt, and could have voted twice.
+/// The first write after a start, a vote, overwrites a torn batch, and the device loses it. The torn
+/// batch's header reappears, with the right number and without the vote. If it were trusted, the server
+/// would start in an older term with nothing in doubt and could vote twice.
 #[test]
 fn a_lost_write_is_not_bounded_by_the_header_of_a_torn_batch_under_it() {
     let rig = batches(3);
@@ -740,9 +740,8 @@ fn a_batch_copied_into_a_value_is_not_believed() {
     }
 }
 
-/// Headers and file names whose segment had the last number of all were believed, and the segment after
-/// it was counted: an overflow where overflows are checked, and segment 0 where not. (Fuzz target
-/// `log_bytes`, which seals what it writes.)
+/// Headers and file names with the greatest possible segment number are not accepted: computing the next
+/// number would panic where overflows are checked, and give segment 0 elsewhere.
 #[test]
 fn numbers_that_no_log_comes_to_are_none_of_a_logs() {
     let last = SegmentNo(u64::MAX);
