@@ -1,12 +1,12 @@
-//! Is a snapshot there in whole or not at all, and is every flipped bit of one noticed?
+//! Fault tests of snapshots: a snapshot is complete or absent, and every flipped bit is detected.
 //!
-//! Snapshots are written as a shard does it: pieces into a file with a temporary name while the state
-//! moves on, then a flush, the final name, the checkpoint in the log, and only then the removal of
-//! the snapshot before. Some are installed: taken from a server that is ahead. At every write boundary
-//! of this the power fails in every way; then the log is recovered, the snapshot that it names is
-//! loaded, the entries behind it are applied, and the state must be the one of some index between
-//! what was acknowledged and what was appended. A file with a final name must be a whole snapshot,
-//! whenever it is looked at. And each single operation of writing, naming and loading a snapshot fails.
+//! Snapshots are written as a shard writes them: pieces go into a temporary file while the state changes,
+//! followed by a flush, the rename, the checkpoint in the log, and only then the removal of the previous
+//! snapshot. Some are installed from a server that is ahead. At every write boundary the power fails in
+//! every way. Then the log is recovered, the snapshot that it names is loaded, and the entries after it
+//! are applied. The state must be that of some index between the last acknowledged and the last appended
+//! entry. A file with a final name must be a complete snapshot at all times. In addition, each single
+//! operation of writing, renaming and loading a snapshot is made to fail.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -165,7 +165,7 @@ struct Server {
     image: Option<SnapshotName>,
 }
 
-/// All crashes of a server that writes and installs images.
+/// All crashes of a server that writes and installs snapshots.
 ///
 /// Counts: `boundaries`, `images` (disks recovered and compared, those of a crash within recovery
 /// included), `loaded` (snapshot files that were loaded), `installed`.
@@ -241,8 +241,8 @@ impl Server {
         }
     }
 
-    /// What the last operations made is judged by what was acknowledged before them, but for the
-    /// last of them.
+    /// The moments that the last operations recorded, except the last one, are checked against what was
+    /// acknowledged before those operations.
     fn acknowledge(&mut self, index: u64) {
         let opened = *self.digests.keys().next_back().expect("0 is there");
         let acknowledged = self.acknowledged;
@@ -459,7 +459,7 @@ fn write_keys(fsm: &mut Fsm) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes a snapshot and gives it its name, as the background lane does.
+/// Writes a snapshot and gives it its name, as the background thread does.
 fn store(disk: &MemDisk, fsm: &Fsm) -> std::io::Result<SnapshotName> {
     let mut writer = writer(fsm);
     let name = name_of(writer.meta());
@@ -534,8 +534,8 @@ mod tests {
         assert!(tally.get("installed") > 20, "{tally:?}");
     }
 
-    /// Found by reading, after seed 597803. Any failed read of its snapshot at a start, once or for want of a descriptor,
-    /// sent a server to its peers for another. If none of them could make one, it waited beside a whole snapshot for ever.
+    /// A read that fails once, or for lack of a descriptor, does not make a snapshot count as lost.
+    /// Otherwise a starting server would ask its peers for another, and wait for ever if none can make one.
     #[test]
     fn a_read_that_fails_once_does_not_lose_an_image() {
         let (disk, mut fsm) = (MemDisk::new(), Fsm::new());
@@ -556,7 +556,7 @@ mod tests {
         assert_eq!(load(1, libc::EIO), Err(true));
     }
 
-    /// Found by reading: only operations of the log were made to fail, each on its own.
+    /// Each single operation on a snapshot is made to fail, like those of the log.
     #[test]
     fn the_nth_operation_of_an_image_fails_for_every_n_and_one_image_is_always_there() {
         let mut tally = Tally::default();

@@ -1,9 +1,9 @@
 //! The file format of Raft snapshots.
 //!
-//! As an [`format`]: all rows of all tables, verified to the last bit, written from a view
-//! in slices while the state moves on, and read back in slices. [`names`] say which file
-//! is which, and [`stored`] reads one back. The same bytes are the snapshot behind which the log is cut, what a follower that
-//! fell behind is sent, and (later) what a user archives.
+//! A snapshot ([`mod@format`]) holds all rows of all tables, and every bit of it is verified. It is
+//! written in slices from a view while the state changes, and is read back in slices. [`names`] defines
+//! the file names, and [`stored`] lists and loads the files. The same bytes allow the log to be compacted
+//! and are sent to a follower that has fallen behind.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

@@ -1,9 +1,9 @@
-//! Which file holds which snapshot?
+//! The names of snapshot files.
 //!
-//! The name says what is inside, so that the newest snapshot of a shard is found without opening
-//! one: `<shard, 4 hex digits>-<last index, 16>-<term, 16>.image`. Names sort by shard and index.
-//! A snapshot that is being written has [`TEMPORARY_SUFFIX`] behind its name and is renamed once it
-//! is durable; a file that still has it at start was never finished.
+//! The name describes the content, so the newest snapshot of a shard is found without opening a file:
+//! `<shard, 4 hex digits>-<last index, 16>-<term, 16>.image`. Names sort by shard and index. A snapshot
+//! that is being written has [`TEMPORARY_SUFFIX`] appended and is renamed once it is durable; a file that
+//! still has the suffix at startup was never finished.
 
 use wire::{Index, ShardId, Term};
 

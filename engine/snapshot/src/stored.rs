@@ -1,6 +1,6 @@
-//! Which snapshots lie in a folder, and is this one whole?
+//! Lists the snapshot files in a directory, and loads and verifies one.
 //!
-//! Invariant: what [`load`] gives is the snapshot that its name speaks of, verified to the last byte.
+//! Invariant: [`load`] returns only the snapshot that the file name describes, with every byte verified.
 
 use std::io;
 
@@ -29,7 +29,7 @@ pub enum StoredError {
     #[error("{0}")]
     Image(#[from] SnapshotError),
     /// It is whole, and another one.
-    #[error("it holds shard {0} up to index {1} of term {2}, and is named otherwise")]
+    #[error("it holds shard {0} up to index {1} of term {2}, which does not match its file name")]
     Misnamed(ShardId, Index, Term),
 }
 

@@ -1,4 +1,4 @@
-//! How is a snapshot's header written and read?
+//! Encodes and decodes the header of a snapshot.
 
 use bytes::Bytes;
 use wire::{ClusterId, Index, ShardId, Term};
@@ -90,7 +90,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, Vec<(u16, u64)>), Sn
     let tables = usize::from(u16_at(bytes, 62));
     let configuration = u32_at(bytes, 64) as usize;
     if HEADER_BYTES + tables * HEADER_TABLE_BYTES + configuration != bytes.len() {
-        return Err(malformed("its parts are not as long as it is"));
+        return Err(malformed("its parts do not add up to its length"));
     }
     let (listed, configuration) = bytes[68..bytes.len() - 4].split_at(tables * HEADER_TABLE_BYTES);
     let tables = listed

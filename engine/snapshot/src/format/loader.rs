@@ -1,11 +1,11 @@
-//! How does a snapshot become a state, and what if a bit of it is wrong?
+//! Verifies a snapshot and builds the state from it.
 //!
-//! Bytes are pushed in pieces split anywhere, from a disk or from the network. A chunk is looked
-//! at once it is complete and its checksum holds, and its rows go straight into the tables being
-//! built. Anything that is not exactly as a writer writes it is an error, and an error is final:
-//! what was built so far is worth nothing.
+//! Bytes are pushed in pieces that may be split anywhere, from a disk or from the network. A chunk is
+//! parsed once it is complete and its checksum matches, and its rows go directly into the tables being
+//! built. Any deviation from what the writer produces is an error. An error is final: the partly built
+//! state is unusable.
 //!
-//! Invariant: never holds more than one incomplete header, chunk or footer beside the rows.
+//! Invariant: besides the rows, the loader holds at most one incomplete header, chunk or footer.
 
 use curia_fsm::{FEATURE_LEVEL, Fsm};
 use curia_state::{Store, Tables, schema::TablesBuilder};
@@ -233,7 +233,7 @@ impl SnapshotLoader {
                 (length <= rest.len()).then(|| rest.split_at(length))
             });
             let Some((row, rest)) = row else {
-                return Err(self.malformed("chunk", "a row reaches beyond it".to_owned()));
+                return Err(self.malformed("chunk", "a row runs past its end".to_owned()));
             };
             self.builder
                 .push(table, row)
@@ -241,7 +241,7 @@ impl SnapshotLoader {
             payload = rest;
         }
         if !payload.is_empty() {
-            return Err(self.malformed("chunk", "bytes behind its last row".to_owned()));
+            return Err(self.malformed("chunk", "bytes after its last row".to_owned()));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What is in a snapshot, byte for byte?
+//! The byte layout of a snapshot.
 //!
 //! ```text
 //! snapshot   header | chunk 0 | chunk 1 | … | footer
@@ -26,15 +26,17 @@
 //!         |        | u32          |            |          |          |            |                      | u32          |         |
 //!         +--------+--------------+------------+----------+----------+------------+----------------------+--------------+---------+
 //! ```
-//! Little-endian. Each CRC32C covers all other bytes of its header, chunk (payload included) or
-//! footer. Rows are the canonical bytes of [`curia_state::row`], in ascending key order within a
-//! table; tables are in the schema's order, those without rows left out. The configuration is raft's, opaque here. The footer
-//! is found from the end of the file, and the offsets in it let a reader begin at any chunk.
 //!
-//! The digest in the header is the one that the state machine kept as it went; the one in the
-//! footer was taken from the rows as they were written. A loader computes a third. All three
-//! must agree, so that a snapshot from which the state cannot be had again is noticed before the log
-//! behind it is cut, and not after.
+//! All integers are little-endian. Each CRC32C covers all other bytes of its header, chunk (payload
+//! included) or footer. Rows are the canonical bytes of [`curia_state::row`], in ascending key order
+//! within a table. Tables are in schema order; empty ones are omitted. The configuration is Raft's and is
+//! opaque here. The footer is found from the end of the file, and its offsets let a reader start at any
+//! chunk.
+//!
+//! The digest in the header is the one that the state machine maintained incrementally. The digest in the
+//! footer is computed from the rows as they are written, and the loader computes a third. All three must
+//! agree, so that a snapshot that cannot reproduce the state is detected before the log is compacted up
+//! to it.
 
 mod header;
 mod loader;
@@ -100,16 +102,18 @@ pub struct SnapshotMeta {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// It does not begin like a snapshot.
-    #[error("not an image: it does not begin with 'CURIAIMG'")]
+    #[error("not a snapshot: it does not begin with 'CURIAIMG'")]
     NotAnImage,
     /// A snapshot of another version of the format.
-    #[error("image format version {found} is not supported (this build reads {IMAGE_VERSION})")]
+    #[error("snapshot format version {found} is not supported (this build reads {IMAGE_VERSION})")]
     Version {
         /// The version in the header.
         found: u32,
     },
     /// A state that uses features of a later build.
-    #[error("image of feature level {found}; this build knows up to {known}: start a newer build")]
+    #[error(
+        "snapshot of feature level {found}; this build knows up to {known}: start a newer build"
+    )]
     FeatureLevel {
         /// The level in the header.
         found: u32,
@@ -117,7 +121,7 @@ pub enum SnapshotError {
         known: u32,
     },
     /// Bytes changed since they were written.
-    #[error("image damaged: checksum of the {what} at byte {offset} does not match")]
+    #[error("snapshot damaged: checksum of the {what} at byte {offset} does not match")]
     Checksum {
         /// Header, chunk or footer.
         what: &'static str,
@@ -125,7 +129,7 @@ pub enum SnapshotError {
         offset: u64,
     },
     /// Something that no writer writes.
-    #[error("image damaged: the {what} at byte {offset} is malformed: {why}")]
+    #[error("snapshot damaged: the {what} at byte {offset} is malformed: {why}")]
     Malformed {
         /// Header, chunk or footer.
         what: &'static str,
@@ -135,20 +139,20 @@ pub enum SnapshotError {
         why: String,
     },
     /// It ends too early.
-    #[error("image incomplete: it ends at byte {length}, before its footer does")]
+    #[error("snapshot incomplete: it ends at byte {length}, before the end of its footer")]
     Truncated {
         /// How many bytes there are.
         length: u64,
     },
     /// It goes on after its end.
-    #[error("image damaged: bytes follow its footer, which ends at byte {offset}")]
+    #[error("snapshot damaged: bytes follow its footer, which ends at byte {offset}")]
     Trailing {
         /// Where the footer ends.
         offset: u64,
     },
     /// All bytes are as written, but the rows are not the state that the header speaks of.
     #[error(
-        "image does not hold the state it names: digest {found:016x} of the rows, {named:016x} in the {place}"
+        "snapshot digest mismatch: digest {found:016x} of the rows, {named:016x} in the {place}"
     )]
     Digest {
         /// Header or footer.

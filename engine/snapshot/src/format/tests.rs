@@ -1,4 +1,4 @@
-//! Snapshots round-trip, and no damage goes unnoticed.
+//! Tests of the snapshot format: round trips and detection of damage.
 
 use bytes::Bytes;
 use curia_fsm::{FEATURE_LEVEL, Fsm, catalog::RegisterRequest, records::RecordOp};
@@ -45,9 +45,8 @@ fn small() -> Fsm {
     fsm
 }
 
-/// A row without what its primary index needs (a session without an id) was taken from a snapshot whose
-/// checksums and digests were right, and stood in a table that its own check then refused. (Fuzz
-/// target `image`, which seals its edits.)
+/// A row that lacks what its primary index needs (a session without an id) is rejected, even if the
+/// snapshot's checksums and digests are correct. The table would otherwise fail its own check.
 #[test]
 fn a_row_without_its_primary_key_is_refused() {
     let session = curia_state::records::Session::default();
@@ -171,8 +170,8 @@ fn an_image_gives_records_back() {
     assert_eq!(tables.max_index(&["service.web"]), Index(fsm.applied().0.0));
 }
 
-/// Found by reading. The kind of a service, which names a row, could be longer than what is read back: no
-/// server could load any snapshot that was taken after it, and none could start again.
+/// The kind of a service is part of a row's key and must not be longer than the loader accepts. Otherwise
+/// no server could load a later snapshot, and none could restart.
 #[test]
 fn no_registration_makes_an_image_that_cannot_be_loaded() {
     let mut fsm = small();
@@ -203,7 +202,8 @@ fn no_registration_makes_an_image_that_cannot_be_loaded() {
         ..Service::default()
     };
     assert_eq!(register(service(limits::KEY_BYTES_MAX, 1), 0), digest);
-    // Each check repeats the tags of its service: a small request would have made a state of gigabytes.
+    // Each check repeats the tags of its service: a small request could otherwise make a state of
+    // gigabytes.
     assert_eq!(register(service(1, 100_000), 20), digest);
     assert_ne!(register(service(1, 100_000), 2), digest);
     load(&image(&fsm, 1000)).expect("whole");

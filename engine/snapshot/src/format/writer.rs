@@ -1,7 +1,7 @@
-//! How is a snapshot written while the state it shows is being changed?
+//! Writes a snapshot incrementally while the live state keeps changing.
 //!
-//! From views, a chunk at a time: the caller asks for the next piece when it has time, and appends
-//! the pieces to a file or sends them. Nothing here waits, and nothing is held of the live state.
+//! The writer reads from views, one chunk at a time. The caller requests the next piece when it has time,
+//! and appends it to a file or sends it. Nothing here blocks or borrows the live state.
 
 use std::collections::VecDeque;
 
