@@ -1,8 +1,8 @@
-//! Who is in the peer set, and under which raft id?
+//! The Raft configuration: the peer set and each member's Raft id.
 //!
-//! The replicated configuration maps raft ids (one per incarnation of a data directory) to node
-//! ids, names and addresses. It travels in checkpoints and snapshots as the bytes of a
-//! [`wire::Bootstrap`] table, so that forming a cluster and remembering it share one format.
+//! The replicated configuration maps Raft ids (one per incarnation of a data directory) to node ids,
+//! names and addresses. Checkpoints and snapshots store it as the bytes of a [`wire::Bootstrap`] table,
+//! so bootstrap and persistence share one format.
 
 use bytes::Bytes;
 use raft::eraftpb::ConfState;

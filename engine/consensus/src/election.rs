@@ -1,8 +1,9 @@
-//! When does a follower give up on its leader, and how is that drawn?
+//! Computes reproducible election timeouts and converts elapsed time to Raft ticks.
 //!
-//! raft-rs draws election timeouts from the thread's generator, which nobody can replay. Ours is
-//! a pure function of seed, server, term and elections seen, and overwrites raft-rs's draw after
-//! every call that may have redrawn it (it is idempotent, so there is no need to know which did).
+//! raft-rs draws election timeouts from the thread's random generator, which cannot be replayed. Here the
+//! timeout is a pure function of seed, server, term and number of campaigns. It overwrites raft-rs's
+//! value after every call that may have redrawn it; this is idempotent, so there is no need to know which
+//! call did.
 
 use xxhash_rust::xxh3::xxh3_64;
 

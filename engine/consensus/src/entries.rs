@@ -1,9 +1,9 @@
-//! What does raft-rs see of the log, without ever waiting for a disk?
+//! The storage that raft-rs reads: a view of the log that never waits for the disk.
 //!
-//! raft-rs reads its storage synchronously and aborts on an error it does not expect. So:
-//! entries above the applied index are always in memory; terms of the whole retained log are
-//! runs, looked up without I/O; only what a lagging follower needs may be on disk alone, and
-//! raft-rs asks for it in the one form that may answer "later" ([`WantedEntries`]).
+//! raft-rs reads its storage synchronously and aborts on an error that it does not expect. So entries
+//! above the applied index are always in memory, and the terms of the entire retained log are kept as
+//! runs and looked up without I/O. Only entries that a lagging follower needs may be on disk alone;
+//! raft-rs requests them through the one call that can be answered asynchronously ([`WantedEntries`]).
 
 use std::{
     cell::{Cell, RefCell},

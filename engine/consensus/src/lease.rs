@@ -1,15 +1,15 @@
-//! Until when can nobody else have become leader?
+//! The leader lease: the time until which no other server can have become leader.
 //!
-//! Every append and heartbeat carries the leader's clock at send; a peer that accepted it at the
-//! leader's term echoes that stamp. A follower that accepted a message at time `t` (which is not
-//! before it was sent) grants no vote for one election timeout after. So a quorum that echoed
-//! stamps ≥ `s` rules out another leader until `s` + election timeout, on clocks that drift
-//! apart by no more than the margin (design §5). The clock counts suspension (`CLOCK_BOOTTIME`),
-//! and is read again just before an answer leaves.
+//! Every append and heartbeat carries a timestamp of the leader's clock at send; a peer that accepts the
+//! message in the leader's term echoes that stamp. A follower that accepted a message at time `t` (which
+//! is not before it was sent) grants no vote for one election timeout afterwards. So a quorum that echoed
+//! stamps ≥ `s` rules out another leader until `s` + election timeout, provided that the clocks drift
+//! apart by no more than the margin. The clock includes suspended time (`CLOCK_BOOTTIME`), and is read
+//! again just before a reply is sent.
 //!
-//! The same stamps confirm `consistent` reads without any assumption on clocks between servers:
-//! a quorum that echoed a stamp not older than the read's arrival had no newer leader after it
-//! arrived (ReadIndex, Raft thesis §6.4).
+//! The same stamps confirm `consistent` reads without any assumption about clock drift: a quorum that
+//! echoed a stamp no older than the read's arrival had no newer leader when the read arrived (ReadIndex,
+//! Raft thesis §6.4).
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl QuorumClock {
     }
 
     /// The newest stamp that a quorum has echoed, the leader itself counting as echoing `now_ns`.
-    /// `None` when no quorum has echoed anything. `is_quorum` judges a set of voters.
+    /// `None` when no quorum has echoed anything. `is_quorum` tests a set of voters.
     pub fn quorum_stamp_ns(
         &self,
         own: u64,
@@ -75,8 +75,8 @@ impl QuorumClock {
 /// by server: a leader must not rely on a promise that a follower with shorter ones does not make.
 pub const LEASE_TICK_NS_MAX: u64 = 50_000_000;
 
-/// Length of the lease: (election ticks − 1) × tick ÷ 1.2 (design §5). The lost tick is the
-/// follower's rounding, the divisor the 10 % that either clock may be off.
+/// Length of the lease: (election ticks − 1) × tick ÷ 1.2. The lost tick is the follower's rounding, the
+/// divisor the 10 % that either clock may be off.
 pub fn lease_ns(election_ticks: u64, tick_ns: u64) -> u64 {
     let tick_ns = tick_ns.min(LEASE_TICK_NS_MAX);
     if mutant!(LeaseTooLong) {
@@ -136,8 +136,8 @@ mod tests {
         );
     }
 
-    /// Found by reading: while `raft_multiplier` went from 5 to 1, followers first, a leader answered `default`
-    /// reads for more than a second after the others could have elected another.
+    /// While `raft_multiplier` is lowered server by server, followers first, a leader's lease must end
+    /// before those followers can elect another leader.
     #[test]
     fn a_lease_does_not_rely_on_the_ticks_of_its_leader() {
         let (ticks, shortest) = (10, 50_000_000);

@@ -1,16 +1,17 @@
 //! The sans-io driver around raft-rs.
 //!
-//! A small sans-io driver around raft-rs: inputs are messages, proposals, ticks and "durable up
-//! to here"; outputs are messages that may leave, entries to apply and bytes in the open log
-//! batch. It names no socket, clock, thread or runtime; time and randomness are passed in.
+//! Its inputs are messages, proposals, ticks and durability notifications. Its outputs are messages that
+//! may be sent, entries to apply and bytes in the open log batch. It uses no socket, clock, thread or
+//! runtime; time and randomness are passed in.
 //!
-//! Invariants, each held by a test:
-//! - a message leaves only when what it promises is durable ([`Outgoing::requires`]);
-//! - the leader's disk works in parallel with the network (Raft thesis §10.2.1);
-//! - a read under the lease is answered only while a quorum cannot have elected anyone else
+//! Invariants, each checked by a test:
+//!
+//! - a message is sent only when the state that it promises is durable ([`Outgoing::requires`]);
+//! - the leader writes to its disk in parallel with replication (Raft thesis §10.2.1);
+//! - a read under the lease is answered only while a quorum cannot have elected another leader
 //!   ([`QuorumClock`]), and never before an entry of the leader's own term is applied;
-//! - entries that are not yet applied stay in memory, so that raft-rs never needs the disk
-//!   where it cannot wait.
+//! - entries that are not yet applied stay in memory, so raft-rs never needs the disk where it cannot
+//!   wait.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

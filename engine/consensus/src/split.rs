@@ -1,10 +1,10 @@
-//! How long may one append message be?
+//! Splits append messages that exceed the size limit.
 //!
-//! raft-rs keeps each message it makes to `max_size_per_msg`, but with `batch_append` it then adds
-//! whatever is sent next to the same peer to a message that still waits, without looking at its
-//! length: a follower that comes back far behind is sent all it lacks as one message, longer than
-//! any frame. Here such a message becomes several that follow one another, which is what it was
-//! before. Each stands for itself (Raft paper §5.3): its own predecessor, its own entries.
+//! raft-rs limits each message that it creates to `max_size_per_msg`. With `batch_append`, however, it
+//! adds later entries for the same peer to a message that is still queued, without checking its length. A
+//! follower that is far behind would get everything it lacks in one message, longer than any frame. This
+//! module splits such a message into consecutive ones. Each is valid on its own (Raft paper §5.3), with
+//! its own predecessor and its own entries.
 
 use std::collections::VecDeque;
 
@@ -85,8 +85,8 @@ mod tests {
         );
     }
 
-    /// A leader stopped itself when a follower came back that lacked more than 8 MiB: all of it
-    /// was one message, longer than the longest frame.
+    /// A follower that lacks more than 8 MiB gets several messages. One message would exceed the longest
+    /// frame and stop the leader.
     #[test]
     fn what_is_too_long_for_a_frame_goes_in_pieces() {
         let pieces: Vec<_> = split_append(append(&[100_000; 250])).collect();

@@ -1,4 +1,4 @@
-//! One replica, spoken to by hand.
+//! Tests of one replica, driven by scripted messages.
 
 use bytes::Bytes;
 use curia_io::mem::MemDisk;
@@ -135,8 +135,8 @@ impl Rig {
         }
         self.hear(MessageType::MsgRequestPreVoteResponse, 2, 0);
         self.drain();
-        // A vote that an earlier process asked for was counted, and elected a server that had
-        // forgotten its candidacy, beside the one that the voter chose when it had forgotten too.
+        // A vote that an earlier process asked for must not count. If candidate and voter have both
+        // forgotten it, the voter may have voted again, and two leaders could be elected.
         self.vote_for(SEED + 1);
         assert!(!self.replica.is_leader());
         self.vote_for(SEED);
@@ -239,8 +239,8 @@ fn what_raft_rs_would_abort_on_or_believe_is_left_out() {
     assert_eq!(follower.replica.commit(), Index(1));
 }
 
-/// A message of its own for every commit cost each follower a wake-up and the leader another for
-/// the answer; without any, a follower would apply the last write only with the next heartbeat.
+/// A separate message for every commit would cost each follower a wake-up and the leader another for the
+/// answer; without any, a follower would apply the last write only with the next heartbeat.
 #[test]
 fn followers_are_told_what_is_committed_once_and_when_the_leader_rests() {
     let mut rig = Rig::new(2);
@@ -265,9 +265,8 @@ fn followers_are_told_what_is_committed_once_and_when_the_leader_rests() {
     }
 }
 
-/// Found by the simulator, once it looked at the appends that leave: what a leader had queued when it was
-/// deposed left as raft-rs had made it, for another place than its entries were of, and longer than a
-/// message may be.
+/// Appends that a leader had queued when it was deposed must not be sent as raft-rs made them: their
+/// predecessor may not match their entries, and they may exceed the size limit.
 #[test]
 fn a_deposed_leader_sends_no_appends() {
     let mut rig = Rig::new(2);
@@ -318,9 +317,9 @@ fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     entry
 }
 
-/// Found by reading. A follower that had just answered its leader, and so promised not to vote for a
-/// while, heard a candidate refuse a pre-vote at a later term. raft-rs then forgot whom it followed, and
-/// the promise with it: another leader could be elected while the first still answered reads.
+/// A follower that has answered its leader keeps its promise not to vote, even if a pre-vote rejection of a
+/// later term makes raft-rs forget that leader. Otherwise another leader could be elected while the first
+/// still answers reads.
 #[test]
 fn a_promise_not_to_vote_outlives_the_word_of_a_later_term() {
     let mut rig = Rig::new(3);
@@ -337,9 +336,8 @@ fn a_promise_not_to_vote_outlives_the_word_of_a_later_term() {
     assert_eq!(rig.told_by(3, asked), granted);
 }
 
-/// Found by reading. The commit index was written before the entries that it speaks of. Where those did
-/// not fit into the same batch, a power cut between the two left a log that took other, older entries for
-/// committed, and applied them.
+/// The commit index is written after the entries that it covers. If they need several batches, a power
+/// failure between two would otherwise leave a log that takes older entries for committed and applies them.
 #[test]
 fn a_commit_index_is_never_on_disk_before_its_entries() {
     let mut rig = Rig::new(3);
@@ -374,8 +372,8 @@ fn a_commit_index_is_never_on_disk_before_its_entries() {
     assert_eq!((term, commit), (Some(Term(2)), Index(1)));
 }
 
-/// Found by reading. A leader's snapshot and the first entry of the next leader could come in one turn; the
-/// entry was written first, and the server stopped itself.
+/// A leader's snapshot and the next leader's first entry may arrive in one turn. The entry must not be
+/// written first, which would stop the server.
 #[test]
 fn an_append_in_the_turn_of_an_image_waits() {
     let mut rig = Rig::new(3);
@@ -393,8 +391,8 @@ fn an_append_in_the_turn_of_an_image_waits() {
     assert_eq!(rig.replica.last_index(), Index(5));
 }
 
-/// Found by reading: with a `raft_multiplier` of 3 or more heartbeats were further apart than servers may be silent
-/// to autopilot, and a healthy cluster that rested was told to be ill for part of the time.
+/// With a `raft_multiplier` of 3 or more, heartbeats are further apart than autopilot allows a server to be
+/// silent. That interval does not count as silence, or an idle cluster would be reported as unhealthy.
 #[test]
 fn nobody_is_silent_for_want_of_heartbeats() {
     for multiplier in [1, 3, 5, 10] {
@@ -422,8 +420,8 @@ fn nobody_is_silent_for_want_of_heartbeats() {
     }
 }
 
-/// Found by the simulator. A follower whose disk had lost its last writes threw away each heartbeat that named
-/// them, so that its leader never sent it anything again.
+/// A follower whose disk has lost its last writes answers a heartbeat that names them. Otherwise its leader
+/// would never send it anything again.
 #[test]
 fn a_heartbeat_beyond_the_log_is_answered() {
     let mut heartbeat = of_kind(MessageType::MsgHeartbeat, 1, 0, 0);
@@ -432,8 +430,8 @@ fn a_heartbeat_beyond_the_log_is_answered() {
     assert_eq!(answers, [MessageType::MsgHeartbeatResponse]);
 }
 
-/// Found by the simulator. The election timer of a follower ran out while the checkpoint of its new snapshot waited
-/// for the disk: raft-rs looked for entries that the snapshot had replaced, and stopped the server.
+/// A follower does not campaign while the checkpoint of its new snapshot waits for the disk: raft-rs would
+/// look for entries that the snapshot has replaced, and stop the server.
 #[test]
 fn nobody_stands_for_election_before_an_image_is_durable() {
     let mut rig = Rig::new(3);

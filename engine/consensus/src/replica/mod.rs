@@ -1,8 +1,8 @@
-//! One server's part in one raft group.
+//! One server's replica of one Raft group.
 //!
-//! A thin shell around raft-rs's `RawNode`: what raft-rs leaves to its user is here, and nothing
-//! else. That is: which bytes go into the log batch and which messages wait for them; seeded
-//! election timeouts; the lease; and the silence after a start.
+//! A thin wrapper around raft-rs's `RawNode` that adds only what raft-rs leaves to its user: which bytes
+//! go into the log batch and which messages wait for them, seeded election timeouts, the lease, and the
+//! period after a start in which the server grants no vote.
 
 mod ready;
 
@@ -317,9 +317,9 @@ impl Replica {
         if kind == MessageType::MsgAppend && self.has_pending_image() {
             return;
         }
-        // A vote counts only for the process that asked for it. A server whose log was damaged may
-        // have forgotten that it ever stood in this term, and the voter that it voted
-        // (`server/repair/votes.rs`).
+        // A vote counts only for the process that asked for it. A server whose log was damaged may have
+        // forgotten that it ever stood in this term, and the voter that it voted (see
+        // `curia_shard::repair::votes`).
         if kind == MessageType::MsgRequestVoteResponse
             && !message.reject
             && echo != self.config.seed
@@ -553,12 +553,12 @@ impl Replica {
         Term(self.node.raft.term)
     }
 
-    /// What this leader knows of its followers, in raft-rs's words: for whoever looks for a fault.
+    /// What this leader knows of its followers, in raft-rs's terms; for debugging.
     pub fn followers_in_words(&self) -> String {
         let progress = self.node.raft.prs().iter();
         let progress = progress.map(|(id, progress)| {
             format!(
-                "{id}: {} matched {} next {} pending image {}",
+                "{id}: {} matched {} next {} pending snapshot {}",
                 progress.state, progress.matched, progress.next_idx, progress.pending_snapshot
             )
         });
@@ -660,7 +660,7 @@ impl Replica {
 }
 
 /// Message types a peer may send. Local ones and forwarded proposals and reads are not among them:
-/// forwarding is the business of `server`, which can tell what became of a request.
+/// `curia-server` does the forwarding, because it can tell what became of a request.
 fn acceptable(kind: MessageType) -> bool {
     use MessageType::*;
     matches!(

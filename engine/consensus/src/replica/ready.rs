@@ -1,8 +1,10 @@
-//! What does raft-rs have ready, and what must be durable before it may leave?
+//! Processes raft-rs's `Ready` and holds messages back until their state is durable.
 //!
-//! Bytes go into the log's open batch; a leader's messages leave at once (Raft thesis §10.2.1), all others wait.
+//! Entries and hard state go into the log's open batch. A leader's messages are sent immediately (Raft
+//! thesis §10.2.1); all others wait.
 //!
-//! Invariant: each message names the batch that holds what it promises, and is held until that is durable.
+//! Invariant: each message names the batch that holds the state it promises, and is held until that batch
+//! is durable.
 
 use curia_fault::mutant;
 use curia_wal::{EntryRef, HardState, Log};
