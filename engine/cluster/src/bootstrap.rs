@@ -1,34 +1,37 @@
-//! When may empty servers form a cluster, and of whom?
+//! Decides when empty servers may bootstrap a cluster, and with which members.
 //!
-//! Pure decisions; `server::forming` does the talking. The worst that can happen is two clusters of one
-//! set of servers, each with writes of its own. So this is Consul's `-bootstrap-expect` with rules:
+//! The decisions are pure; `curia_server::startup::bootstrap` does the networking. The worst outcome is
+//! that one set of servers forms two clusters, each with its own writes. So this is Consul's
+//! `-bootstrap-expect` with additional rules:
 //!
-//! 1. Who knows of a server with raft state neither forms a cluster nor promises to, for as long as it
-//!    runs: the other may be restarting. It adopts that cluster if it is listed there, at its address, and
-//!    otherwise says that it is not in the peer set. Empty servers tell each other of clusters. Nobody
-//!    promises before it has asked all whom it was told to join, nor proposes before it has also asked
-//!    whomever others have heard from. Once is enough: a dead address blocks nothing. A name that no name
-//!    server answers for does, for its server may be anywhere.
-//! 2. A cluster is proposed by the lowest raft id among exactly `expect` empty servers that agree
-//!    on `expect` and shards, no two of them with one address, name or data directory. Those of another
-//!    datacenter do not count, whatever they say.
-//! 3. Every other member must itself promise to join, while the proposer holds the connection. A promise
-//!    goes to one proposal at a time.
-//! 4. The cluster exists once the *proposer* has made it durable. Members that miss the decision
-//!    find the proposer by rule 1, listed in it.
-//! 5. When that connection ends before the decision came, only the proposer knows whether the cluster
-//!    exists. The member joins no other proposal but one that lists this proposer: its promise there
-//!    says that nothing came of its own.
+//! 1. A server that knows of a server with Raft state neither forms a cluster nor promises to join one
+//!    for as long as it runs, because the other may be restarting. It adopts that cluster if it is listed
+//!    there at its own address, and otherwise reports that it is not in the peer set. Empty servers tell
+//!    each other about clusters. A server promises only after it has tried all its join addresses, and
+//!    proposes only after it has also tried every server that the others have heard from. One attempt is
+//!    enough, so a dead address blocks nothing. A host name for which no name server answers does block,
+//!    because its server may be anywhere.
+//! 2. The proposer is the server with the lowest Raft id among exactly `expect` empty servers that agree
+//!    on `expect` and the number of shards, no two of which share an address, name or data directory.
+//!    Servers of another datacenter are ignored, whatever they report.
+//! 3. Every other member must itself promise to join, while the proposer keeps the connection open. A
+//!    server promises to one proposal at a time.
+//! 4. The cluster exists once the *proposer* has made it durable. A member that misses the decision finds
+//!    the proposer by rule 1, and finds itself listed.
+//! 5. If that connection ends before the decision arrives, only the proposer knows whether the cluster
+//!    exists. The member then joins only a proposal that lists this proposer: the proposer's promise to
+//!    it shows that its own proposal failed.
 //!
-//! So no two clusters have a member in common. For if T promised X and then Y, by rule 5 Y lists the
-//! proposer of X, which has promised Y only if there is no X. Two can still form
+//! So no two clusters have a member in common: if T promised X and then Y, by rule 5 Y lists the proposer
+//! of X, which has promised Y only if X does not exist. Two clusters can still form
 //!
-//! - of twice `expect` servers, if one half does not reach the other. With `-bootstrap`, which says that a
-//!   server is to be alone, it is enough that two start at the same moment, as in Consul;
-//! - if the servers of the first are down, and nobody that runs has heard of it.
+//! - from twice `expect` servers, if one half cannot reach the other. With `-bootstrap`, which tells a
+//!   server to form a cluster alone, it is enough that two start at the same moment, as in Consul;
+//! - if the servers of the first cluster are down and no running server has heard of it.
 //!
-//! Promises and what was heard are not on disk. A restart forgets them, which is how an operator says
-//! that a server or a cluster is gone for good. Who says so while it is not may split what is left.
+//! Promises and knowledge of other servers are not stored on disk. A restart clears them, which is how an
+//! operator declares that a server or a cluster is permanently gone. If it is not gone, that restart may
+//! split the remaining servers.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +69,7 @@ pub enum Step {
         /// The cluster.
         cluster_id: ClusterId,
     },
-    /// The servers found cannot form one cluster before somebody has mended this.
+    /// The servers found cannot form one cluster until an operator has fixed this.
     Conflict(String),
 }
 
@@ -173,7 +176,7 @@ impl Seen {
         }
         if found > expect {
             return Step::Wait(format!(
-                "found {found} servers but -bootstrap-expect={expect}: stop those that are too many, or raise it on all"
+                "found {found} servers but -bootstrap-expect={expect}: too many; stop the extra servers, or raise it on all"
             ));
         }
         members.sort_by_key(|member| member.raft_id);
@@ -226,7 +229,7 @@ fn existing(own: &Own, fresh: &[&Hello]) -> Option<Step> {
             // The others look for it there.
             if listed.address != own.member.address {
                 return Some(Step::Conflict(format!(
-                    "cluster {} has {}, whose data directory, or a copy of it, {} was started with: start it at that address, or remove the copy",
+                    "cluster {} has member {}, but {} was started with that member's data directory or a copy of it: start it at the member's address, or remove the copy",
                     hello.cluster_id,
                     named(listed),
                     named(&own.member)
@@ -306,7 +309,7 @@ fn uncounted(fresh: &[&Hello]) -> String {
     match names.is_empty() {
         true => String::new(),
         false => format!(
-            "; not counted, for want of -bootstrap-expect: {}",
+            "; not counted, started without -bootstrap-expect: {}",
             names.join(", ")
         ),
     }
@@ -332,18 +335,18 @@ impl Promise {
         if let Some(given) = self.given.as_ref().filter(|given| *given != proposal) {
             let to = proposer(given).map(named).unwrap_or_default();
             return Some(format!(
-                "{own} has promised itself to another proposal, of {to}"
+                "{own} has already accepted another proposal, from {to}"
             ));
         }
         let mut undecided = self.undecided.iter();
         let absent = undecided.find(|proposer| !lists(&proposal.members, proposer.raft_id))?;
         Some(format!(
-            "{own} has promised itself to {}, which may have formed a cluster: start that one again or, if it is gone for good, restart {own}",
+            "{own} has accepted a proposal from {}, which may have formed a cluster: start that server again or, if it is gone for good, restart {own}",
             named(absent)
         ))
     }
 
-    /// Judges a proposal (rule 3).
+    /// Accepts or rejects a proposal (rule 3).
     pub fn judge(&mut self, own: &Own, proposal: &Bootstrap) -> BootstrapAnswer {
         let refuse = |reason: String| BootstrapAnswer {
             accepted: false,
@@ -354,18 +357,20 @@ impl Promise {
             return refuse(why);
         }
         if !proposal.members.contains(&own.member) {
-            return refuse(format!("the proposal does not list {name} as it is"));
+            return refuse(format!(
+                "the proposal's entry for {name} is missing or wrong"
+            ));
         }
         let (servers, shards) = (proposal.members.len(), proposal.shards);
         if usize::from(own.expect) != servers {
             return refuse(format!(
-                "the proposal is of {servers} servers, and {name} expects {}",
+                "the proposal lists {servers} servers, but {name} expects {}",
                 own.expect
             ));
         }
         if shards != own.shards {
             return refuse(format!(
-                "the proposal is of -shards={shards}, and {name} was started with {}",
+                "the proposal has -shards={shards}, but {name} was started with {}",
                 own.shards
             ));
         }
@@ -496,8 +501,8 @@ mod tests {
         );
     }
 
-    /// Found by reading: three servers that all named the same one to join formed a cluster only if that one
-    /// happened to have the lowest raft id. Only it had heard from all.
+    /// Servers that all join through the same one learn of each other from it, so they form a cluster even
+    /// if that one does not have the lowest Raft id.
     #[test]
     fn who_is_named_by_all_tells_them_of_each_other() {
         let named = seen(&[hello(1, 3), hello(2, 3)]);
@@ -539,8 +544,8 @@ mod tests {
         ));
     }
 
-    /// Found by reading: an empty server with -bootstrap formed a cluster of its own in the same moment in which
-    /// the only one that it was told to join named it a server of the running cluster.
+    /// An empty server with -bootstrap does not form its own cluster before it has tried the servers that
+    /// others have heard from: one of them may belong to a running cluster.
     #[test]
     fn nobody_decides_before_it_has_asked_whom_others_have_heard_from() {
         let mut answer = hello(2, 1);
@@ -552,8 +557,8 @@ mod tests {
         assert!(matches!(decide(&[member(3).address]), Step::Propose(_)));
     }
 
-    /// Found by reading: the last server of a cluster restarted, and three empty ones that knew of it had forgotten
-    /// it after three seconds. They formed a new cluster, and both took writes.
+    /// Empty servers never forget a cluster that they have heard of. Otherwise they would form a second one
+    /// while its last server restarts, and both would accept writes.
     #[test]
     fn a_cluster_is_not_forgotten_while_its_servers_are_away() {
         let late = SEEN_NS_MAX * 100;
@@ -584,8 +589,8 @@ mod tests {
         );
     }
 
-    /// Found by reading: one wrong -retry-join entry, of a server in another datacenter, kept a whole new cluster
-    /// from forming; an empty server there that asked for others ended those that it asked.
+    /// A server of another datacenter, reached through a wrong -retry-join entry, neither blocks the
+    /// bootstrap nor causes a conflict.
     #[test]
     fn who_is_of_another_datacenter_does_not_matter() {
         let elsewhere = |hello: Hello| Hello {
@@ -619,8 +624,8 @@ mod tests {
         );
     }
 
-    /// Found by reading: a server that was wiped and started again within three seconds was counted twice. Two
-    /// machines formed a cluster of three, of which one member was gone for good.
+    /// A server that is wiped and restarted within three seconds is not counted twice. Otherwise two
+    /// machines would form a cluster of three with one member that no longer exists.
     #[test]
     fn a_server_that_was_wiped_counts_once() {
         let again = Hello {
@@ -643,8 +648,8 @@ mod tests {
         ));
     }
 
-    /// Found by reading: servers that were cloned with an identity did not see each other. They found "1 of 3" for
-    /// ever, and one with -bootstrap formed a cluster beside that of the server that it was told to join.
+    /// Servers that were cloned with their identity report a conflict. Otherwise they would wait for ever,
+    /// or one with -bootstrap would form a cluster beside that of the server that it should join.
     #[test]
     fn a_copied_data_directory_is_seen() {
         let copy = |of: Hello| Hello {
@@ -671,7 +676,7 @@ mod tests {
         assert!(seen.forbids(&own, late).is_some());
     }
 
-    /// Found by reading: nothing said why servers that had found each other went on waiting.
+    /// The reason for waiting names the servers that were found but not counted.
     #[test]
     fn who_waits_to_be_added_is_named() {
         let seen = seen(&[hello(2, 3), hello(3, 0)]);
@@ -708,8 +713,8 @@ mod tests {
         assert!(promise.give(&proposal(3)).is_err());
     }
 
-    /// Found by reading: 1 had formed a cluster with 2 and 3, and died before it said so. They promised themselves to
-    /// 4, which died as well. Both came back; 2 found the one and 3 the other, and each cluster had a majority.
+    /// Server 1 forms a cluster with 2 and 3 and dies before it tells them. They must not promise to join 4
+    /// without 1: if 2 later adopted one cluster and 3 the other, each cluster would have a majority.
     #[test]
     fn who_missed_a_decision_joins_nothing_without_its_proposer() {
         let mut promise = Promise::default();

@@ -1,10 +1,10 @@
-//! Whose data directory is this?
+//! Stores the identity of a data directory and locks the directory.
 //!
-//! `identity.json` is written once when the directory is made and once more when its cluster
-//! forms, each time beside the old file, flushed, renamed and the directory flushed. It holds
-//! what must survive everything but the directory itself: the raft id of this incarnation (so
-//! that a wiped server cannot vote twice), the log's id and salt, and which cluster it is of.
-//! A lock on the directory keeps a second process out.
+//! `identity.json` is written when the directory is created and again when its cluster is bootstrapped.
+//! Each time a new file is written, flushed and renamed over the old one, and the directory is flushed.
+//! It holds what must last exactly as long as the directory: the Raft id of this incarnation (so that a
+//! wiped server cannot vote twice), each log's id and salt, and the cluster id. A lock on the directory
+//! keeps a second process out.
 
 use std::{
     fs,
@@ -46,7 +46,7 @@ pub enum IdentityError {
     },
     /// Not what was written.
     #[error(
-        "{path} is damaged: {why}; restore it from a backup of this very directory, or start this server with an empty -data-dir"
+        "{path} is damaged: {why}; restore it from a backup of this same directory, or start this server with an empty -data-dir"
     )]
     Damaged {
         /// The file.
@@ -104,7 +104,7 @@ pub struct Identity {
     pub raft_id: u64,
     /// Datacenter it was made for.
     pub datacenter: String,
-    /// One log per lane; shard `s` is in log `s mod logs`.
+    /// One log per executor; shard `s` is in log `s mod logs`.
     pub logs: Vec<LogName>,
     /// Cluster it belongs to, canonical text; absent before the cluster formed.
     pub cluster_id: Option<String>,
@@ -224,7 +224,7 @@ impl DataDir {
         log_path(&self.path, lane)
     }
 
-    /// Folder of the images.
+    /// Folder of the snapshots.
     pub fn images_path(&self) -> PathBuf {
         self.path.join("images")
     }

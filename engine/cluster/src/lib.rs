@@ -1,6 +1,7 @@
 //! Data directory identity and cluster bootstrap rules.
 //!
-//! The identity of a data directory, and the decision of empty servers to form one cluster.
+//! [`identity`] records which server and cluster a data directory belongs to. [`bootstrap`] decides when
+//! empty servers form one cluster.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
