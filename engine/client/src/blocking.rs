@@ -1,7 +1,7 @@
-//! The native client without an executor: for command-line tools and tests.
+//! A blocking client of the native protocol, for command-line tools and tests.
 //!
-//! The same session and route over a plain socket, one request at a time; each call blocks its
-//! thread for at most the request timeout.
+//! It uses the same session and routing over a plain socket, without an executor, one request at a time.
+//! Each call blocks its thread for at most the request timeout.
 
 use std::{
     io,
@@ -223,7 +223,7 @@ impl Client {
         };
         let lost = match self.route.follow(&leader, Instant::now()) {
             true => Lost::Elsewhere,
-            false => Lost::Refused("this server does not lead, and knows no other".into()),
+            false => Lost::Refused("this server does not lead and knows no leader".into()),
         };
         self.lose(&lost);
     }

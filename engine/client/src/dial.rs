@@ -1,7 +1,7 @@
-//! How is a connection opened without waiting for it?
+//! Opens a TCP connection without blocking.
 //!
-//! The socket is bound (glommio's own `connect` cannot) and its connecting begun; whether it came
-//! about shows with the first send, which is the Hello.
+//! The socket is bound to a local address (glommio's `connect` cannot do that) and the connect is
+//! started. The first send, which is the Hello, shows whether it succeeded.
 
 use std::{
     io,

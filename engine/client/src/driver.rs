@@ -1,7 +1,7 @@
-//! The client's one task: finds the leader, then moves bytes until the connection is lost.
+//! The client's I/O task: finds the leader, then sends and receives until the connection is lost.
 //!
-//! One task polls both directions of the socket, so nothing is shared between a reader and a
-//! writer, and whatever was asked during a turn leaves in one send.
+//! One task polls both directions of the socket, so no state is shared between a reader and a writer, and
+//! all requests made during one executor turn go out in one send.
 
 use std::{
     cell::Cell,
@@ -130,7 +130,7 @@ async fn run(
                 if route.follow(&leader, Instant::now()) {
                     break Lost::Elsewhere;
                 }
-                break Lost::Refused("this server does not lead, and knows no other".into());
+                break Lost::Refused("this server does not lead and knows no leader".into());
             }
             Next::Turn(Err(lost)) => break lost,
         }

@@ -1,6 +1,6 @@
-//! What can a caller do about a request that failed?
+//! Errors of the native client.
 //!
-//! One variant for each different answer to "did it happen, and should I try again?".
+//! The variants tell the caller whether the request took effect and whether it may be retried.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! What may a fuzzer reach of the native client? Only with the feature `fuzzing`.
+//! Entry points into the native client for fuzz targets.
 //!
-//! The session of a client without its socket and clock: requests go in with a ticket each, and how
-//! each ends comes out.
+//! Exposes a client's session without its socket and clock: each request goes in with an id, and its
+//! outcome comes out.
 
 use std::time::{Duration, Instant};
 

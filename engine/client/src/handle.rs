@@ -1,8 +1,8 @@
-//! The client of a glommio executor: what its callers hold.
+//! The asynchronous client handle, for use on a glommio executor.
 //!
-//! A call encodes its frame straight from the caller's bytes into the session's buffer, wakes the
-//! driver and waits. The driver runs once per turn of the executor however many calls were made,
-//! so their frames leave in one send.
+//! A call encodes its frame directly from the caller's bytes into the session's buffer, wakes the driver
+//! and waits. The driver runs once per executor turn, however many calls were made, so their frames go
+//! out in one send.
 
 use std::{
     cell::RefCell,
@@ -330,7 +330,7 @@ impl ClientOptions {
             return wrong(&format!("the token has {bytes} bytes; the limit is {max}"));
         }
         if self.connect_timeout.is_zero() || self.request_timeout.is_zero() {
-            return wrong("connect_timeout and request_timeout must be more than nothing");
+            return wrong("connect_timeout and request_timeout must be greater than zero");
         }
         Ok(())
     }

@@ -1,25 +1,26 @@
 //! The client of the native protocol.
 //!
-//! The native client: many requests in flight on one connection to the leader, those of one turn
-//! in one send. It finds the leader by itself and reconnects when it loses it.
+//! The client keeps many requests in flight on one connection to the leader, and sends those of one
+//! executor turn together. It finds the leader by itself and reconnects when the connection is lost.
 //!
 //! The documentation of `engine::client` has an example.
 //!
-//! | file | its job |
+//! | file | purpose |
 //! |---|---|
-//! | `session` | sans-io: frames out, frames in, what is in flight, what may be sent again |
-//! | `route` | sans-io: which server next |
-//! | `requests` | requests as frames, replies as results |
-//! | `shell` | the [`Client`] on a glommio executor |
-//! | `driver` | its one task: connects, sends, receives |
-//! | [`blocking`] | the same over a plain socket, one request at a time |
+//! | `session` | sans-io: frames in and out, requests in flight, which of them may be retried |
+//! | `route` | sans-io: selects the next server |
+//! | `requests` | encodes requests as frames, converts replies to results |
+//! | `handle` | the [`Client`] on a glommio executor |
+//! | `driver` | its I/O task: connects, sends, receives |
+//! | [`blocking`] | the same client over a plain socket, one request at a time |
 //!
-//! Where ACLs are on, [`ClientOptions::token`] says who asks, or [`Client::with_token`] for single
-//! requests. A refusal is [`ClientError::Refused`] with `FailureKind::Forbidden` and Consul's words.
+//! When ACLs are enabled, [`ClientOptions::token`] identifies the caller; [`Client::with_token`]
+//! overrides it for single requests. A denied request returns [`ClientError::Refused`] with
+//! `FailureKind::Forbidden` and Consul's message.
 //!
-//! *The promise about writes*: a write whose bytes have left is never sent again. It ends in its
-//! reply, or in [`ClientError::OutcomeUnknown`]. What has not left yet, and every read, follows
-//! the client to the next server until the request's time is up.
+//! *Guarantee for writes*: the client never resends a write whose outcome it does not know. A write that
+//! was sent ends with its reply or with [`ClientError::OutcomeUnknown`]. Unsent writes and all reads are
+//! retried on the next server until the request times out.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

@@ -1,7 +1,7 @@
-//! How do requests become frames, and replies results?
+//! Encodes requests as frames and converts replies to results.
 //!
-//! Checked here, before anything is sent: what a server would refuse costs no round trip, and
-//! what would not fit a frame never reaches the encoder.
+//! Requests are validated before they are sent: one that a server would reject costs no round trip, and
+//! one that would not fit into a frame never reaches the encoder.
 
 use bytes::{Bytes, BytesMut};
 use wire::{
@@ -131,7 +131,7 @@ impl Encoded<false> {
             }
             // Records live in the system shard.
             QueryBody::Status | QueryBody::Record(_) => ShardId(0),
-            // Its keys' shards are the servers' to judge.
+            // The servers check which shards its keys belong to.
             QueryBody::Txn(_) => ShardId(0),
         };
         Ok(Self {
@@ -177,7 +177,7 @@ fn spanning(what: &str) -> ClientError {
     ClientError::Refused(Failure {
         kind: FailureKind::SpansShards,
         message: format!(
-            "{what} needs a prefix with a whole first path segment: shorter ones span shards"
+            "{what} needs a prefix with a complete first path segment: shorter ones span shards"
         ),
         leader: String::new(),
         retry_after_ms: 0,
@@ -313,5 +313,5 @@ pub(crate) fn cluster(reply: Reply) -> Result<ClusterStatus, ClientError> {
 
 /// A read was answered with something else than was asked for.
 fn misfit() -> ClientError {
-    ClientError::Invalid("the server answered another question than was asked".into())
+    ClientError::Invalid("the server's reply does not match the request".into())
 }

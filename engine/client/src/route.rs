@@ -1,9 +1,9 @@
-//! Which server next?
+//! Selects the server that the client connects to next.
 //!
-//! Sans-io. The leader is tried first, then the members that servers named, then the seeds; each
-//! once per round, with growing pauses between rounds. A leader that has just failed is not gone
-//! back to on the word of a server that has not noticed: that server is stayed with, since it
-//! forwards, and asked again later.
+//! Sans-io. The client tries the leader first, then the members that servers reported, then the seeds;
+//! each once per round, with growing pauses between rounds. If a server still reports a leader that has
+//! just failed, the client does not go back to that leader. It stays with the reporting server, which
+//! forwards requests, and asks it again later.
 
 use std::{
     net::{IpAddr, SocketAddr},

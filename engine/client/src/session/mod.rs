@@ -1,8 +1,8 @@
-//! What is in flight, and what may be sent again when the connection is lost?
+//! Tracks the requests in flight and decides which may be retried after a connection is lost.
 //!
-//! Sans-io: bytes out, bytes in, time passed in. One session outlives its connections. Requests
-//! become frames at once and wait in one buffer; positions in that stream of frames, counted over
-//! the session's life, tell which of them have begun to leave.
+//! Sans-io: bytes in, bytes out, time passed in. A session outlives its connections. Requests are encoded
+//! immediately and queued in one buffer. Their positions in that stream of frames, counted over the
+//! session's lifetime, show which of them have been sent at least in part.
 //!
 //! ```text
 //!            sent                    queued         positions in the stream
@@ -11,10 +11,9 @@
 //!   ----------+-----------------------+
 //! ```
 //!
-//! When a connection is lost, a write that has left ends in `OutcomeUnknown`, a read that has left
-//! is handed back to be made again, and what has not left stays where it is for the next
-//! connection. A request whose time is up before it left is cut out of the buffer: its caller is
-//! told that nothing happened, so it must never leave.
+//! When a connection is lost, a sent write ends in `OutcomeUnknown`, a sent read is returned for a retry,
+//! and unsent requests stay queued for the next connection. A request that times out before it is sent is
+//! removed from the buffer: its caller is told that nothing happened, so it must never be sent.
 
 use std::{
     collections::VecDeque,

@@ -1,4 +1,4 @@
-//! The session against a model of what a server sees.
+//! Tests of the session against a model of what a server receives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +7,8 @@ use wire::{Failure, Index, KvRow};
 
 use super::*;
 
-/// A server that greets at once, before our Hello has left whole, was sent the rest of it never: the
-/// first request stood in the middle of the Hello, and the server closed the connection on it. (Fuzz
-/// target `session`.)
+/// If a server greets before our Hello is sent completely, the rest of the Hello still goes out before the
+/// first request. A request in the middle of it would make the server close the connection.
 #[test]
 fn a_hello_is_finished_whatever_the_server_says_meanwhile() {
     let mut session = Session::new(&Hello::default(), 1 << 20);
@@ -34,7 +33,7 @@ fn a_hello_is_finished_whatever_the_server_says_meanwhile() {
     assert_eq!(far.open.len(), 1);
 }
 
-/// A request that carries its ticket, so that the server's side can tell who it was.
+/// A request that carries its id, so that the server's side can identify it.
 struct Ask<const WRITE: bool> {
     ticket: u32,
     padding: usize,
@@ -66,7 +65,7 @@ impl<const WRITE: bool> Request for Ask<WRITE> {
 #[derive(Default)]
 struct Far {
     decoder: FrameDecoder,
-    /// Requests seen whole and not answered: number and ticket.
+    /// Requests received completely and not answered: frame number and the id that they carry.
     open: Vec<(RequestId, u32)>,
 }
 
@@ -230,9 +229,9 @@ struct Known {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
-    /// Over any history: a request ends once; a write is seen at most once unless its caller was
-    /// told to make it again after a server said that nothing happened; whoever is told that
-    /// nothing happened is right; an unknown outcome is told only where a byte left.
+    /// Over any history: a request ends once; a write is seen at most once, unless its caller was told to
+    /// retry after a server said that nothing happened; a caller is told that nothing happened only if that
+    /// is true; an outcome is unknown only if a byte was sent.
     #[test]
     fn the_promise_about_writes(steps in steps()) {
         let start = Instant::now();
