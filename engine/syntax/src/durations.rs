@@ -1,6 +1,6 @@
-//! How does Go read and print durations?
+//! Parses and formats durations as Go does.
 //!
-//! Records keep them as Go writes them, and Consul's archives as nanoseconds.
+//! Records store durations in Go's text form; Consul's snapshot archives store nanoseconds.
 
 /// Nanoseconds of Go's duration units.
 pub(crate) const UNITS: [(&str, u64); 8] = [

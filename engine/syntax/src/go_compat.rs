@@ -1,7 +1,7 @@
-//! How does Go read and print numbers, durations and strings?
+//! Parses and formats numbers, durations and strings as Go does.
 //!
-//! Consul's parameters are read by Go's `strconv` and `time.ParseDuration`, and its error texts
-//! come from there; clients match on them.
+//! Consul parses parameters with Go's `strconv` and `time.ParseDuration` and returns their error
+//! messages, which clients match on.
 
 use std::fmt::Write;
 
@@ -186,9 +186,8 @@ mod tests {
         }
     }
 
-    /// Read as floating-point numbers, `1.000001ms` was 1,000,000 ns, `1.001s` a nanosecond short,
-    /// and the longest durations that Go has were refused or rounded. (Fuzz target `http_lines`,
-    /// which reads what was printed: `0000000000001000001ns`.)
+    /// Durations are parsed with integer arithmetic. Floating point would turn `1.000001ms` into
+    /// 1,000,000 ns, make `1.001s` a nanosecond short, and reject or round Go's longest durations.
     #[test]
     fn durations_are_exact() {
         for (text, nanos) in [

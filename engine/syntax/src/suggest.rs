@@ -1,6 +1,6 @@
-//! Which known word was probably meant?
+//! Finds the known word that is closest to a misspelt one.
 //!
-//! For "did you mean": flags, configuration keys and query parameters that nobody knows.
+//! Used for "did you mean" hints on unknown flags, configuration keys and query parameters.
 
 /// The nearest known word, within a third of its length in edits, and two at least, so that
 /// swapped letters are found; `None` when nothing is near enough to be worth a guess.

@@ -1,7 +1,7 @@
-//! Does an expression fit its rows, and what exactly is to be looked at?
+//! Type-checks a filter expression against the shape of its rows and compiles it.
 //!
-//! Selectors become paths of steps, values become values of the field's type, and regular
-//! expressions are compiled: once for a request, not once for a row.
+//! Selectors become paths of steps, values are converted to the field's type, and regular expressions
+//! are compiled. This happens once per request, not once per row.
 
 use regex::{Regex, RegexBuilder};
 
@@ -127,7 +127,7 @@ impl Binder<'_> {
             regex: text.to_owned(),
             why: match &error {
                 regex::Error::CompiledTooBig(_) => {
-                    format!("compiled it takes more than {FILTER_REGEX_BYTES_MAX} bytes")
+                    format!("its compiled size exceeds {FILTER_REGEX_BYTES_MAX} bytes")
                 }
                 // The crate draws the place into several lines; the last says what it is.
                 other => {

@@ -1,8 +1,8 @@
-//! What is wrong with an expression, and where?
+//! Errors in filter expressions, with their positions.
 //!
-//! Consul's clients see these texts with status 500; the beginning and the texts about selectors,
-//! operators and values are go-bexpr's. Its syntax errors list every token that would have been
-//! possible at some place; ours say what was expected, in its format of positions.
+//! Consul's clients see these messages with status 500. The common prefix and the messages about
+//! selectors, operators and values are go-bexpr's. Its syntax errors list every token that is possible
+//! at a position; ours say what was expected, and use its position format.
 
 use std::fmt;
 
@@ -92,7 +92,7 @@ pub enum FilterError {
     },
     /// Longer than [`FILTER_BYTES_MAX`].
     #[error(
-        "{} it has {bytes} bytes, and {} are the most",
+        "{} the filter has {bytes} bytes (limit: {} bytes)",
         BEGINNING,
         FILTER_BYTES_MAX
     )]

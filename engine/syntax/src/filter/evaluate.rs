@@ -1,7 +1,7 @@
-//! Does a row pass?
+//! Evaluates a compiled filter on a row.
 //!
-//! The test knows the type of what it looks at, so a field that is left out, or `null`, is its
-//! type's empty value. Only a key that a map lacks is nothing at all.
+//! Each test knows the type of its field, so a field that is omitted or `null` has its type's zero
+//! value. Only a key that is missing from a map has no value.
 
 use serde_json::Value;
 

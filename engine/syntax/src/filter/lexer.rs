@@ -1,7 +1,7 @@
-//! What are the words of an expression?
+//! Splits a filter expression into tokens.
 //!
-//! A selector with all its parts is one token, so that a name after a dot is never taken for a
-//! keyword. Keywords are not told from other names here: where a value is expected, `in` is one.
+//! A selector with all its parts is one token, so a name after a dot is never taken for a keyword. The
+//! lexer does not distinguish keywords from other names: where a value is expected, `in` is a value.
 
 use super::{FilterError, Position};
 
@@ -122,13 +122,10 @@ impl<'a> Lexer<'a> {
             '-' | '0'..='9' => self.number(),
             'a'..='z' | 'A'..='Z' => self.word(),
             '=' => Err(self.error(self.at, "equality is \"==\"")),
-            '\'' => Err(self.error(
-                self.at,
-                "strings stand in \"double quotes\" or `back ticks`",
-            )),
+            '\'' => Err(self.error(self.at, "put strings in \"double quotes\" or `back ticks`")),
             other => Err(self.error(
                 self.at,
-                format!("{other:?} cannot stand here; values with it need quotes"),
+                format!("{other:?} is not allowed here; put such values in quotes"),
             )),
         }
     }
@@ -169,7 +166,7 @@ impl<'a> Lexer<'a> {
                 parts.push(self.index()?);
             } else if let Some(c) = rest.chars().next().filter(|c| runs_on(*c)) {
                 let what = format!(
-                    "{c:?} cannot stand in a name: select with [\"…\"], and put values in quotes"
+                    "{c:?} is not allowed in a name: select with [\"…\"], and put values in quotes"
                 );
                 return Err(self.error(self.at, what));
             } else {

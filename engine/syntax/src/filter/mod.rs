@@ -1,7 +1,7 @@
-//! Which rows does a `filter` expression let through?
+//! The language of the `filter` parameter, which selects rows of a listing.
 //!
-//! Listings of the catalog, of health and of the agent take an expression in the language of
-//! Consul's go-bexpr (0.1.2, which Consul has used since 1.5):
+//! Catalog, health and agent listings take an expression in the language of Consul's go-bexpr (0.1.2,
+//! which Consul has used since 1.5):
 //!
 //! ```text
 //! Service.Tags contains "v2" and not (Node.Meta.rack == "7" or Checks.Status != passing)
@@ -16,21 +16,20 @@
 //! value       = string | number | selector         string = "…" with Go's escapes | `…` as it is
 //! ```
 //!
-//! What it means is decided by the [`Shape`] of the rows, not by what a row happens to hold: Consul
-//! leaves empty fields out of its JSON, and a field that is left out has its type's empty value.
-//! Operators that a field's type does not have, and values that it cannot take, are errors before
-//! the first row is looked at. A selector that goes through a list of structs holds if it holds for
-//! any of them, also when negated. A key that a map does not have equals nothing, holds nothing,
-//! matches nothing and is empty. (Consul 1.21 lets `matches` hold for such a key, by oversight;
-//! go-bexpr has mended that since, and so do we.)
+//! The [`Shape`] of the rows determines the meaning, not the contents of a particular row: Consul omits
+//! empty fields from its JSON, and an omitted field has its type's zero value. An operator or a value
+//! that does not fit a field's type is an error before the first row is evaluated. A selector that
+//! passes through a list of structs matches if it matches any of them, also when negated. A missing map
+//! key equals nothing, contains nothing, matches nothing and is empty. (In Consul 1.21 `matches` is
+//! true for such a key. That is a bug which go-bexpr has since fixed, and curia follows the fix.)
 //!
-//! Two more things are kinder than Consul's: blanks are needed only where words would run together,
-//! and `\"` may stand in a string. Regular expressions are those of the `regex` crate: RE2's but for
-//! `\Q…\E` and `\C`, and `\w`, `\d`, `\s` and `\b` know Unicode.
+//! The syntax is more lenient than Consul's in two ways: whitespace is needed only where words would
+//! run together, and a string may contain `\"`. Regular expressions are those of the `regex` crate: RE2
+//! without `\Q…\E` and `\C`, and with Unicode-aware `\w`, `\d`, `\s` and `\b`.
 //!
-//! Invariant: a filter costs what its text allows, and that is bounded: its length, its nesting
-//! (nothing here recurses deeper), the number and the size of its regular expressions, which the
-//! crate runs in time linear in the row.
+//! Invariant: the cost of a filter is limited by limits on its text: its length, its nesting (nothing
+//! here recurses deeper), and the number and size of its regular expressions, which run in time linear
+//! in the row.
 
 mod bind;
 mod error;

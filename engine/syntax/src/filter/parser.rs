@@ -1,7 +1,7 @@
-//! How do the words of an expression hang together?
+//! Parses the tokens of a filter expression into a syntax tree.
 //!
-//! Chains of `and` and of `or` are lists and runs of `not` are counted, so that only parentheses
-//! nest, and what nests is bounded. Nothing is known here about the rows.
+//! Chains of `and` and of `or` become lists and runs of `not` are counted, so only parentheses nest,
+//! and their depth is limited. The parser knows nothing about the rows.
 
 use super::{
     FILTER_NESTING_MAX, FilterError,

@@ -1,7 +1,7 @@
-//! Which selectors do the rows of an endpoint have, and of what type is what they select?
+//! Describes the selectors that an endpoint's rows have, and their types.
 //!
-//! Shapes are tables in [`shapes`](super::shapes), made before the program runs. A shape names the
-//! fields as Consul's filters do, which is nearly always as its JSON does.
+//! Shapes are static tables in [`shapes`](super::shapes). A shape names fields as Consul's filters do,
+//! which is nearly always as its JSON does.
 
 use serde_json::Value;
 

@@ -1,7 +1,8 @@
-//! What can be selected in the rows of each endpoint?
+//! The selectable fields of each endpoint's rows.
 //!
-//! The fields are those of Consul 1.21's filters. A few that its JSON has cannot be selected there
-//! either (indexes, `Proxy.Config`, `Definition`), so that a filter that works here works there.
+//! The fields are those of Consul 1.21's filters. A few fields of its JSON cannot be selected there
+//! (indexes, `Proxy.Config`, `Definition`) and cannot be here either, so a filter that works here works
+//! there.
 
 use super::shape::{
     Field, Kind,

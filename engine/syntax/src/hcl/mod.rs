@@ -1,11 +1,11 @@
-//! How does a text in HCL or JSON become one tree?
+//! Parses HCL 1 or JSON into one kind of syntax tree.
 //!
-//! Policies and configuration files are texts that people have kept for years, and that come back
-//! from archives: they must mean here what they mean to Consul, which reads HCL 1, and JSON where a
-//! text opens with a brace. The tree keeps the order and every repetition: to a map,
-//! `"a": deny, "a": write` would be a grant, and of two `service` blocks one would be lost.
+//! Existing policies and configuration files, including policies restored from snapshot archives, must
+//! mean the same here as in Consul, which reads HCL 1, or JSON if the text starts with a brace. The
+//! tree keeps the order of keys and all duplicates: in a map, `"a": deny, "a": write` would be a grant,
+//! and one of two `service` blocks would be lost.
 //!
-//! Both readers bound their nesting and say where they stopped.
+//! Both parsers limit nesting and report the position of an error.
 
 mod reader;
 
@@ -39,9 +39,9 @@ impl Node {
     pub fn what(&self) -> &'static str {
         match self {
             Self::Null => "null",
-            Self::Flag(_) => "a truth value",
+            Self::Flag(_) => "a boolean",
             Self::Number(_) => "a number",
-            Self::Text(_) => "a text",
+            Self::Text(_) => "a string",
             Self::List(_) => "a list",
             Self::Object(_) => "a block",
         }

@@ -1,8 +1,8 @@
-//! How is HCL 1 read?
+//! The HCL 1 parser.
 //!
-//! The well-kept parser of Rust reads HCL 2, a stricter language: it refuses two blocks on a line, as
-//! every shell one-liner has them, two attributes in a block on one line, commas between them, and
-//! `${…}` in a name. HCL 1 is so small that it is read here:
+//! The maintained Rust parser reads HCL 2, a stricter language. It rejects two blocks on one line
+//! (common in shell one-liners), two attributes of a block on one line, commas between them, and `${…}`
+//! in a name. HCL 1 is small enough to parse here:
 //!
 //! ```text
 //! items   = { item [","] }
@@ -14,15 +14,15 @@
 //! comment = "#" … | "//" … | "/*" … "*/"
 //! ```
 //!
-//! `null` is JSON's, so that whatever can be said there can be said here. Inside `${…}` of a string
-//! quotes do not end the string, as in HCL 1; the text is kept as it is.
+//! `null` is taken from JSON, so that everything JSON can express can be written in HCL too. As in HCL
+//! 1, quotes inside `${…}` do not end a string; the text is kept unchanged.
 
 use serde_json::Number;
 
 use super::Node;
 
-/// Blocks and lists inside each other. The deepest of a real file are ten or so; each is a call of
-/// the reader, and of whoever forgets the tree.
+/// Maximum nesting of blocks and lists. Real files reach about ten. Each level costs a stack frame in
+/// the parser, and another when the tree is dropped.
 const NESTING_MAX: usize = 64;
 
 /// Reads a whole text.
@@ -134,7 +134,7 @@ impl Reader<'_> {
             Some("null") => Ok(Node::Null),
             Some(word) => {
                 self.at = begun;
-                Err(self.wrong(&format!("{word} is no value: texts stand in quotes")))
+                Err(self.wrong(&format!("{word} is not a value: put strings in quotes")))
             }
             None => Err(self.wrong("a value is needed")),
         }
@@ -146,7 +146,7 @@ impl Reader<'_> {
         number(&word).map(Node::Number).ok_or_else(|| {
             self.at = begun;
             self.wrong(&format!(
-                "{word} is no number: texts, and durations such as \"30s\", stand in quotes"
+                "{word} is not a number: quote strings, and durations such as \"30s\""
             ))
         })
     }
@@ -162,7 +162,7 @@ impl Reader<'_> {
             None => (marked, false),
         };
         if mark.is_empty() || !mark.chars().all(|c| c.is_alphanumeric() || c == '_') {
-            return Err(self.wrong("a text over several lines begins with <<MARK and a new line"));
+            return Err(self.wrong("a heredoc must start with <<MARK followed by a newline"));
         }
         let mut at = self.at + first.len() + 1;
         let mut lines = Vec::new();
@@ -181,7 +181,7 @@ impl Reader<'_> {
                 .collect());
         }
         Err(self.wrong(&format!(
-            "this text is not ended by a line with {mark} alone"
+            "unterminated heredoc: end it with a line that has {mark} alone"
         )))
     }
 
@@ -212,7 +212,7 @@ impl Reader<'_> {
         let mut braces = 0_usize;
         let unended = |reader: &mut Self| {
             reader.at = opened;
-            Err(reader.wrong("this text is not ended on its line"))
+            Err(reader.wrong("unterminated string: close it on the same line"))
         };
         while let Some(next) = self.text[self.at..].chars().next() {
             self.at += next.len_utf8();
@@ -236,7 +236,7 @@ impl Reader<'_> {
     /// What stands behind a backslash.
     fn escaped(&mut self) -> Result<char, String> {
         let next = self.text[self.at..].chars().next();
-        let next = next.ok_or_else(|| self.wrong("an escape is not ended"))?;
+        let next = next.ok_or_else(|| self.wrong("unterminated escape sequence"))?;
         self.at += next.len_utf8();
         let digits = match next {
             'a' => return Ok('\u{7}'),
@@ -249,7 +249,7 @@ impl Reader<'_> {
             '"' | '\\' => return Ok(next),
             'u' => 4,
             'U' => 8,
-            _ => return Err(self.wrong("no such escape")),
+            _ => return Err(self.wrong("unknown escape sequence")),
         };
         let number = self.text.get(self.at..self.at + digits);
         let number = number.filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
@@ -257,7 +257,7 @@ impl Reader<'_> {
         self.at += number.map_or(0, |_| digits);
         number
             .and_then(char::from_u32)
-            .ok_or_else(|| self.wrong("no such character"))
+            .ok_or_else(|| self.wrong("invalid Unicode escape"))
     }
 
     /// Takes the sign if it comes next.
@@ -279,7 +279,7 @@ impl Reader<'_> {
             } else if let Some(comment) = rest.strip_prefix("/*") {
                 match comment.find("*/") {
                     Some(end) => self.at += 2 + end + 2,
-                    None => return Err(self.wrong("this comment is not ended")),
+                    None => return Err(self.wrong("unterminated comment: close it with */")),
                 }
             } else {
                 return Ok(rest.bytes().next());
@@ -293,7 +293,7 @@ impl Reader<'_> {
         let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
         let hint = match self.text[self.at..].chars().next() {
             Some(quote @ ('\u{2018}'..='\u{201f}')) => {
-                format!("; {quote} is what word processors make of a quotation mark: write \"")
+                format!("; {quote} is a typographic quotation mark: write \"")
             }
             _ => String::new(),
         };
@@ -398,40 +398,46 @@ mod tests {
             ),
             (
                 "a = \"b\n\"",
-                "line 1, column 5: this text is not ended on its line",
+                "line 1, column 5: unterminated string: close it on the same line",
             ),
             (
                 "a = \"b",
-                "line 1, column 5: this text is not ended on its line",
+                "line 1, column 5: unterminated string: close it on the same line",
             ),
-            ("a = \"\\x\"", "line 1, column 8: no such escape"),
-            ("a = \"\\ud800\"", "line 1, column 12: no such character"),
-            ("a = \"\\u00\"", "line 1, column 8: no such character"),
+            ("a = \"\\x\"", "line 1, column 8: unknown escape sequence"),
+            (
+                "a = \"\\ud800\"",
+                "line 1, column 12: invalid Unicode escape",
+            ),
+            ("a = \"\\u00\"", "line 1, column 8: invalid Unicode escape"),
             ("a = ", "line 1, column 5: a value is needed"),
             (
                 "a = b",
-                "line 1, column 5: b is no value: texts stand in quotes",
+                "line 1, column 5: b is not a value: put strings in quotes",
             ),
             (
                 "a = 30s",
-                "line 1, column 5: 30s is no number: texts, and durations such as \"30s\", stand in quotes",
+                "line 1, column 5: 30s is not a number: quote strings, and durations such as \"30s\"",
             ),
             (
                 "a = <<E\nEE\n",
-                "line 1, column 5: this text is not ended by a line with E alone",
+                "line 1, column 5: unterminated heredoc: end it with a line that has E alone",
             ),
             (
                 "a = <<\n",
-                "line 1, column 5: a text over several lines begins with <<MARK and a new line",
+                "line 1, column 5: a heredoc must start with <<MARK followed by a newline",
             ),
             ("a = [1 2]", "line 1, column 8: \",\" or \"]\" is needed"),
             (
                 "a = \u{201c}b\u{201d}",
-                "line 1, column 5: a value is needed; \u{201c} is what word processors make of a quotation mark: write \"",
+                "line 1, column 5: a value is needed; \u{201c} is a typographic quotation mark: write \"",
             ),
             ("é = 1", "line 1, column 1: a name is needed"),
             ("a {} }", "line 1, column 6: a name is needed"),
-            ("/* a", "line 1, column 1: this comment is not ended"),
+            (
+                "/* a",
+                "line 1, column 1: unterminated comment: close it with */",
+            ),
         ] {
             assert_eq!(parse(source), Err(why.into()), "{source}");
         }
@@ -462,9 +468,8 @@ mod tests {
         assert!(parse(&"a {".repeat(100_000)).is_err());
     }
 
-    /// Each label of a block is a level too: `a a a … {}`, well within the longest policy, made a
-    /// tree so deep that forgetting it overflowed the executor's stack and ended the server. (Found
-    /// by reading, while the fuzz target `rules_text` was written.)
+    /// Each label of a block counts as a level. Otherwise `a a a … {}`, well within the size limit of a
+    /// policy, makes a tree so deep that dropping it overflows the executor's stack.
     #[test]
     fn labels_are_nesting_too() {
         let labels = |count| format!("{}{{}}", "a ".repeat(count));

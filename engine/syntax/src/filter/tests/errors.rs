@@ -1,4 +1,4 @@
-//! Bad expressions are refused with what is wrong, where, in Consul's words where it has them.
+//! Tests of filter errors: cause and position, with Consul's messages where it has them.
 
 use crate::filter::{Filter, shapes};
 
@@ -197,11 +197,11 @@ fn what_is_no_expression_is_refused_with_its_place() {
         ),
         (
             "Node.ID == 'a'",
-            "1:12 (11): strings stand in \"double quotes\" or `back ticks`".to_owned(),
+            "1:12 (11): put strings in \"double quotes\" or `back ticks`".to_owned(),
         ),
         (
             "Node.Meta.os-version == 1",
-            "1:13 (12): '-' cannot stand in a name: select with [\"…\"], and put values in quotes"
+            "1:13 (12): '-' is not allowed in a name: select with [\"…\"], and put values in quotes"
                 .to_owned(),
         ),
         (
@@ -218,12 +218,12 @@ fn what_is_no_expression_is_refused_with_its_place() {
         ),
         (
             "Node.ID == 1 & Node.ID == 2",
-            "1:14 (13): '&' cannot stand here; values with it need quotes".to_owned(),
+            "1:14 (13): '&' is not allowed here; put such values in quotes".to_owned(),
         ),
         // Lines, and columns in characters.
         (
             "Node.ID == \"é\" and\n Node.ID == ü",
-            "2:13 (32): 'ü' cannot stand here; values with it need quotes".to_owned(),
+            "2:13 (32): 'ü' is not allowed here; put such values in quotes".to_owned(),
         ),
     ] {
         if text.is_empty() {

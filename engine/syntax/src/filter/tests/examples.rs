@@ -1,4 +1,4 @@
-//! Examples as Consul's documentation gives them, and the corners of go-bexpr.
+//! Tests of filters with the examples of Consul's documentation and the edge cases of go-bexpr.
 
 use serde_json::{Value, json};
 

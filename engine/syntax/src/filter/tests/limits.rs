@@ -1,4 +1,4 @@
-//! Each bound of an expression is reached, and what is beyond it is refused.
+//! Tests of filter limits: each can be reached, and an expression beyond it is rejected.
 
 use crate::filter::{
     FILTER_BYTES_MAX, FILTER_NESTING_MAX, FILTER_REGEX_BYTES_MAX, FILTER_REGEX_NESTING_MAX,
@@ -20,7 +20,7 @@ fn length() {
     assert!(
         error
             .to_string()
-            .ends_with("it has 16385 bytes, and 16384 are the most")
+            .ends_with("the filter has 16385 bytes (limit: 16384 bytes)")
     );
 }
 
@@ -70,7 +70,7 @@ fn regular_expressions() {
         FilterError::TooManyRegexes
     );
     let error = Filter::parse("Node matches `(?:\\w{100}){100}`", &NODE).unwrap_err();
-    let text = format!("compiled it takes more than {FILTER_REGEX_BYTES_MAX} bytes");
+    let text = format!("its compiled size exceeds {FILTER_REGEX_BYTES_MAX} bytes");
     assert!(error.to_string().ends_with(&text), "{error}");
     let nested = |depth: usize| {
         let regex = format!("{}a{}", "(".repeat(depth), ")".repeat(depth));

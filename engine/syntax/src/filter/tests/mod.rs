@@ -1,4 +1,4 @@
-//! What do filters promise?
+//! Tests of filter expressions.
 
 mod errors;
 mod examples;

@@ -1,5 +1,4 @@
-//! Random expressions on random rows, compared with rows that are plain structs and expressions
-//! that are plain Rust.
+//! Tests of random filters on random rows, against a model of plain structs and plain Rust.
 
 use std::collections::BTreeMap;
 
