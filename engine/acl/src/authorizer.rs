@@ -1,12 +1,12 @@
-//! May it, with all of a token's policies together?
+//! Decides what a token may do, from all of its policies together.
 //!
-//! Consul's order: the rule for exactly this name, else that of the longest prefix, else what
-//! happens where no rule speaks. Several grants for the same name or prefix are merged first
-//! ([`Access::merged`]).
+//! Precedence is Consul's: the exact rule for the name, else the rule with the longest prefix, else the
+//! default policy. Several grants for the same name or prefix are merged first ([`Access::merged`]).
 //!
-//! Prefixes lie in order, each with the number of the longest other one that it begins with. The
-//! last that is not after a name, or one that it begins with, is then the longest prefix of the
-//! name: whatever lies between a prefix of the name and the name begins with that prefix.
+//! Prefixes are sorted, and each holds the position of the longest other prefix that it starts with.
+//! The longest prefix of a name is the last prefix that does not sort after the name, or one reached
+//! from it through those positions: everything that sorts between a prefix of the name and the name
+//! starts with that prefix.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,6 @@
-//! Which policies and tokens does every cluster with ACLs have?
+//! The built-in policies and tokens of every cluster with ACLs.
 //!
-//! Their ids and names are Consul's: tools create tokens by them.
+//! Their ids and names are Consul's, because tools refer to them when they create tokens.
 
 /// A policy that is always there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
-//! What may a service or a node do in its own name?
+//! The rules that service identities and node identities grant.
 //!
-//! A token with an identity has the rules that a service with its sidecar, or a node's agent,
-//! needs, without a policy for each name (Consul `ACLServiceIdentity`, `ACLNodeIdentity`).
+//! A token with an identity has the rules that a service with its sidecar, or a node's agent, needs,
+//! without a policy for each name (Consul `ACLServiceIdentity`, `ACLNodeIdentity`).
 
 use crate::{Access, Resource, Rule, Rules, Scope};
 

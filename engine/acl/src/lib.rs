@@ -6,13 +6,12 @@
 //! built-in policies ──builtin─────────────┘
 //! ```
 //!
-//! A policy's text is read once, when it is stored; a token's policies are compiled into one
-//! [`Authorizer`] once, when the token is first seen, so that a decision is a lookup by name.
-//! Nothing here knows a socket, a clock or a table: whoever asks says which policies count, and
-//! what happens where no rule speaks.
+//! A policy's text is parsed when it is stored. A token's policies are compiled into one [`Authorizer`]
+//! when the token is first seen, so that a decision is a lookup by name. This crate uses no socket,
+//! clock or table: the caller supplies the policies and the default policy.
 //!
-//! Invariant: what is not granted is refused. A text that cannot be understood to its last word is
-//! an error and never a policy with a rule less.
+//! Invariant: what is not granted is denied. A text that cannot be parsed completely is an error, never
+//! a policy with a rule missing.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

@@ -1,18 +1,18 @@
-//! What does a policy's text grant?
+//! Parses the text of a policy into rules.
 //!
 //! ```text
-//! acl = "write"                                      one rule for the whole
+//! acl = "write"                                      one rule for the entire resource
 //! key "a/b"        { policy = "read" }               a rule for this name
-//! key_prefix "a/"  { policy = "list" }               a rule for all names that begin so
+//! key_prefix "a/"  { policy = "list" }               a rule for all names with this prefix
 //! service "web"    { policy = "write"  intentions = "read" }
 //! {"key": {"a/b": {"policy": "read"}}}               the same in JSON
 //! ```
 //!
-//! As in Consul, words and levels are read in any case, and a whole resource or intentions without a
-//! level, as templates leave them, are no rule.
+//! As in Consul, keywords and access levels are case-insensitive. An empty level for an entire resource
+//! or for intentions, as templates produce it, yields no rule.
 //!
-//! Unlike Consul, which passes over words that it does not know, an unknown word is an error: a
-//! misspelt `key_prefix "" { policy = "deny" }` would otherwise grant what it was to refuse.
+//! Consul ignores unknown keywords; here they are errors. A misspelt
+//! `key_prefix "" { policy = "deny" }` would otherwise grant what it was meant to deny.
 
 use curia_syntax::{hcl, hcl::Node};
 
@@ -215,14 +215,14 @@ fn resource(given: &str) -> Result<(Resource, bool), String> {
 fn unknown<'a>(place: &str, word: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let known: Vec<&str> = known.into_iter().collect();
     format!(
-        "{place}: {word:?} has no meaning here, known are {}",
+        "{place}: {word:?} is not a known key, expected one of: {}",
         known.join(", ")
     )
 }
 
 fn level(resource: Resource, place: &str, node: Node) -> Result<Access, String> {
     let Node::Text(text) = node else {
-        return Err(format!("{place}: {} where a text is needed", node.what()));
+        return Err(format!("{place}: {} where a string is needed", node.what()));
     };
     match text.to_ascii_lowercase().as_str() {
         "deny" => Ok(Access::Deny),
@@ -235,7 +235,7 @@ fn level(resource: Resource, place: &str, node: Node) -> Result<Access, String> 
                 _ => "",
             };
             Err(format!(
-                "{place}: {text:?} is none of deny, read{list}, write"
+                "{place}: {text:?} is not one of deny, read{list}, write"
             ))
         }
     }

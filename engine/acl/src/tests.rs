@@ -1,7 +1,7 @@
-//! Does an authorizer decide as a plain reading of the rules does?
+//! Tests of rule parsing, and of the authorizer against a plain model.
 //!
-//! The model keeps the rules as a list and looks through all of them for each question, by the
-//! words of Consul's documentation; the names are few and short, so that they collide.
+//! The model keeps the rules in a list and scans all of them for each decision, as Consul's
+//! documentation describes. Names are few and short, so that they collide.
 
 use proptest::prelude::*;
 
@@ -81,8 +81,8 @@ fn texts_of_users_are_understood() {
     assert_eq!(parsed("{}"), Rules::default());
 }
 
-/// Found beside Consul 1.8.7: `policy = "Read"`, `Key_Prefix` and `operator = ""` were refused, and with
-/// them policies that Consul's users have had for years.
+/// Consul 1.8.7 accepts `policy = "Read"`, `Key_Prefix` and `operator = ""`, so existing policies may
+/// contain them.
 #[test]
 fn words_are_read_in_any_case_and_open_levels_are_no_rule() {
     let plain =
@@ -96,10 +96,10 @@ fn words_are_read_in_any_case_and_open_levels_are_no_rule() {
         assert_eq!(parsed(text), plain, "{text}");
     }
     for (text, why) in [
-        ("key \"a\" { policy = \"\" }", "\"\" is none of deny"),
+        ("key \"a\" { policy = \"\" }", "\"\" is not one of deny"),
         (
             r#"{"key": {"a": {"policy": null}}}"#,
-            "policy: null where a text",
+            "policy: null where a string",
         ),
         ("Acl = \"read\" acl = \"write\"", "acl is given twice"),
     ] {
@@ -112,26 +112,26 @@ fn what_is_wrong_is_said_with_its_place() {
     for (text, why) in [
         (
             "key \"a\" { policy = \"wirte\" }",
-            "key \"a\": policy: \"wirte\" is none of deny, read, list, write",
+            "key \"a\": policy: \"wirte\" is not one of deny, read, list, write",
         ),
         (
             "node \"a\" { policy = \"list\" }",
-            "node \"a\": policy: \"list\" is none of deny, read, write",
+            "node \"a\": policy: \"list\" is not one of deny, read, write",
         ),
         (
             "acl = \"list\"",
-            "acl: \"list\" is none of deny, read, write",
+            "acl: \"list\" is not one of deny, read, write",
         ),
-        ("acl = true", "acl: a truth value where a text is needed"),
+        ("acl = true", "acl: a boolean where a string is needed"),
         (
             "acl { policy = \"read\" }",
-            "acl: a block where a text is needed",
+            "acl: a block where a string is needed",
         ),
         (
             "acl_prefix \"\" { policy = \"read\" }",
-            "acl_prefix: \"acl_prefix\" has no meaning here",
+            "acl_prefix: \"acl_prefix\" is not a known key",
         ),
-        ("key = \"read\"", "key: a text where a block is needed"),
+        ("key = \"read\"", "key: a string where a block is needed"),
         ("key \"a\" { }", "key \"a\" has no policy"),
         (
             "service \"a\" { intentions = \"read\" }",
@@ -143,19 +143,19 @@ fn what_is_wrong_is_said_with_its_place() {
         ),
         (
             "key \"a\" { polcy = \"read\" }",
-            "key \"a\": polcy: \"polcy\" has no meaning here, known are policy, intentions",
+            "key \"a\": polcy: \"polcy\" is not a known key, expected one of: policy, intentions",
         ),
         (
             "key \"a\" { policy = \"read\"\n intentions = \"read\" }",
-            "key \"a\": intentions: \"intentions\" has no meaning here",
+            "key \"a\": intentions: \"intentions\" is not a known key",
         ),
         (
             "key_prfix \"a\" { policy = \"deny\" }",
-            "key_prfix: \"key_prfix\" has no meaning here",
+            "key_prfix: \"key_prfix\" is not a known key",
         ),
         (
             "intention \"a\" { policy = \"read\" }",
-            "intention: \"intention\" has no meaning here",
+            "intention: \"intention\" is not a known key",
         ),
         ("namespace \"a\" { }", "namespaces are not supported"),
         (
@@ -257,8 +257,8 @@ fn identities_may_act_in_their_own_name_only() {
     assert!(!valid_identity_name(&"a".repeat(257)));
 }
 
-/// Found by reading. The catalog knows names in any case, rules knew them in one: whoever was denied
-/// `vault` changed it as `VAULT`.
+/// Catalog names are case-insensitive, so rules on them must be too: a token that is denied `vault`
+/// cannot change it as `VAULT`.
 #[test]
 fn another_spelling_is_no_other_name() {
     let rules = parsed(

@@ -1,4 +1,4 @@
-//! What tokens are drawn, and in what manners are their policies written?
+//! Generates random tokens and writes their policies in varied HCL and JSON styles.
 
 use std::fmt::Write;
 

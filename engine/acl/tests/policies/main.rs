@@ -1,12 +1,12 @@
-//! Does the shipped authorizer decide a million random policies as the documentation does?
+//! Tests of the authorizer on random policies, against a reference based on Consul's documentation.
 //!
-//! (Reliability promise 22.) Tokens are drawn with policies, written out as HCL and as JSON in many
-//! manners, and identities; the shipped reader and authorizer decide on them, and so does the
-//! reference (`policies/reference`), which was written apart, from what Consul documents, for
-//! clearness and not for speed. Names are few and short, so that rules collide.
+//! Each random token has identities, and policies written as HCL and as JSON in many styles. The
+//! production parser and authorizer decide on it, and so does the reference (`reference.rs`), which is
+//! written separately from Consul's documentation, for clarity and not for speed. Names are few and
+//! short, so that rules collide.
 //!
-//! `POLICIES=1000000 cargo test -p engine --test doors policies` tries a million; a failure prints its
-//! seed, and `SEED=n cargo test -p engine --test doors policies` tries that one token again.
+//! `POLICIES=1000000 cargo test -p curia-acl --test policies` tries a million policies. A failure
+//! prints its seed, and `SEED=n cargo test -p curia-acl --test policies` replays that token.
 
 mod drawn;
 mod reference;
@@ -17,7 +17,7 @@ use reference::{Level, Reference};
 
 /// Policies that are tried when nobody says how many.
 const POLICIES: u64 = 5_000;
-/// Questions about each token.
+/// Authorization checks per token.
 const QUESTIONS: usize = 24;
 
 fn number(name: &str) -> Option<u64> {
@@ -57,7 +57,7 @@ struct Counts {
     granted: u64,
 }
 
-/// Draws a token, and questions about it, and compares the answers.
+/// Generates a token and authorization checks for it, and compares the decisions.
 fn try_token(seed: u64) -> Counts {
     let mut draw = Draw::new(seed);
     let token = Token::drawn(&mut draw);

@@ -1,10 +1,10 @@
-//! Who may do what, read off the documentation.
+//! A reference authorizer that follows Consul's documentation directly.
 //!
-//! A token's rules lie in a list, as they were drawn: no text was read and nothing was compiled.
-//! A question about one name looks for the rules that are for exactly this name, else for those
-//! with the longest prefix of it, else asks the default policy. A question about all or any names
-//! under a prefix is asked of names: of every one that a rule speaks of, and of one beneath it that
-//! no rule speaks of. That is enough, since a name is decided by the rules for it and its prefixes.
+//! A token's rules are kept in a list, as generated: nothing is parsed or compiled. A decision on one
+//! name uses the exact rules for it, else those with the longest prefix, else the default policy. A
+//! decision on all or any names under a prefix tests individual names: each one that a rule mentions,
+//! and one below it that no rule mentions. That is enough, since only the rules for a name and for its
+//! prefixes affect the name.
 
 use crate::drawn::{Said, Token};
 
