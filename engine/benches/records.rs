@@ -1,9 +1,9 @@
-//! What do a registration, a transaction and a change that others wait for cost?
+//! Benchmarks a registration, a transaction, and a change that blocking queries wait for.
 //!
 //!     cargo bench -p engine --bench records
 //!
-//! A change is looked up among those who wait for something else (which must cost next to nothing,
-//! however many they are), and among those who wait for this very key.
+//! A change is matched against blocked queries that wait for other keys (which must cost almost
+//! nothing, however many there are), and against those that wait for the changed key.
 
 use std::{hint::black_box, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What do the state store's operations cost at a million keys, beside a plain `BTreeMap`?
+//! Benchmarks the state store at a million keys, against a plain `BTreeMap`.
 //!
 //! Keys of 64 bytes with long common prefixes, values of 256 bytes, random order, one thread. The
 //! targets are ratios within one run: a get at most 0.4, a batched set with all its indexes at

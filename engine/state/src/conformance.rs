@@ -1,8 +1,8 @@
-//! Does every table of the schema keep what its declaration promises?
+//! Tests of every table in the schema against its declaration.
 //!
-//! For each table: objects go in, are found by each of their indexes, are changed, are found by
-//! the new keys and not by the old, and go out, with all indexes checked in between. The schema's
-//! macro makes one test per table, so a new table that names no samples does not compile.
+//! For each table, objects are inserted, found through each index, changed, found by the new keys and
+//! not by the old ones, and removed, with all indexes checked between the steps. The schema's macro
+//! generates one test per table, so a new table without samples does not compile.
 
 use std::{fs, path::Path};
 

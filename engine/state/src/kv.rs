@@ -1,17 +1,17 @@
-//! What do Consul's KV reads answer, and with which `X-Consul-Index`?
+//! KV reads with Consul's semantics, and their `X-Consul-Index`.
 //!
-//! The index is what a blocking query waits on, so it must never be lower than the modify index
-//! of a row in the answer, and everything that changes the answer later must raise it:
+//! A blocking query waits on the index, so the index must never be lower than the modify index of a row
+//! in the result, and every later change to the result must raise it:
 //!
 //! | read | index |
 //! |---|---|
 //! | one key that exists | its modify index |
 //! | one key that does not | greatest of the tables `kvs` and `tombstones` |
-//! | a prefix | greatest of the matching rows and of the tombstones under the prefix; if there are neither, of the tables |
+//! | a prefix | greatest of the matching rows and the tombstones under it; if there are none, of the tables |
 //! | the empty prefix | greatest of the tables |
 //!
-//! and 1 where that would be 0. It is known before the first row of a listing is read, because the
-//! trees keep maxima of their subtrees. A limit changes the rows, not the index.
+//! An index of 0 is reported as 1. The index is known before the first row of a listing is read,
+//! because the trees keep the maxima of their subtrees. A limit changes the rows, not the index.
 
 use bytes::Bytes;
 use wire::Index;

@@ -1,14 +1,14 @@
 //! The in-memory state store: tables, indexes and transactions.
 //!
-//! After Consul's memdb-based state store: [tables](schema) with [indexes](index) declared in one
-//! place, changed by [transactions](txn), read at one point in time. Where memdb keeps an
-//! immutable radix tree per index and gives every node a channel, here a table is a
-//! [copy-on-write tree](tree) by primary key, a [hash index](point) for single keys, and a tree
-//! of entries for each other index; one thread owns it all, so nothing is locked.
+//! Modelled on Consul's memdb-based state store: [tables](schema) with [indexes](index) are declared in
+//! one place, changed by [transactions](txn), and read at one point in time. memdb keeps an immutable
+//! radix tree per index and gives every node a channel. Here a table is a [copy-on-write tree](tree) by
+//! primary key, a [hash index](point) for single keys, and a tree of entries for each other index. One
+//! thread owns all of it, so there are no locks.
 //!
-//! From the bottom: `tree` and `point` hold rows; `row` and `records` say what rows are; `index`
-//! and `secondary` find them by other keys; `table` keeps one table's parts in step; `schema`
-//! lists the tables; `txn` changes them; `kv` reads them as Consul's KV endpoints do.
+//! From the bottom: `tree` and `point` hold rows; `row` and `records` define them; `index` and
+//! `secondary` find them by other keys; `table` keeps one table's parts consistent; `schema` lists the
+//! tables; `txn` changes them; `kv` reads them as Consul's KV endpoints do.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

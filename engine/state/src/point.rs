@@ -1,14 +1,14 @@
-//! How is one key found without walking down a tree?
+//! A hash index beside the tree, for lookups of single keys.
 //!
-//! A hash index beside the tree: one probe and one comparison, where the tree takes four nodes.
-//! It is cut into a thousand small tables by bits of the hash, so that growth moves a thousandth of
-//! the rows at a time, and it keeps each row's hash, so that moving a row does not touch it. The
-//! tables get unequal shares of the rows, the first twice as many as the last: equal ones would
-//! all double within a few percent of growth, and be half empty together afterwards.
+//! A lookup is one probe and one comparison, where the tree visits four nodes. The index is split by
+//! bits of the hash into about a thousand small tables, so growth moves a thousandth of the rows at a
+//! time. It stores each row's hash, so moving a row does not read it. The tables get unequal shares of
+//! the rows, the first twice as many as the last: equal tables would all double within a few percent of
+//! growth, and then all be half empty.
 //!
-//! It knows the present only (views read the tree), it is never iterated (its order differs
-//! between servers), and it always holds every row of its tree; after a prefix was removed, for a
-//! while, rows that are gone as well (see [`crate::table`]).
+//! The index holds only the current state (views read the tree), is never iterated (its order differs
+//! between servers), and always holds every row of its tree. For a while after a prefix is removed it
+//! also holds removed rows (see [`crate::table`]).
 
 use ahash::RandomState;
 use hashbrown::{HashTable, hash_table::Entry};

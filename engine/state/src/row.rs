@@ -1,10 +1,10 @@
-//! What do a table's rows have in common, and what is a KV row made of?
+//! The interface common to all rows, and the layout of KV rows.
 //!
-//! A row is immutable and shared: tables, indexes and views hold references to one allocation. Its
-//! canonical bytes ([`Row::encode`]) are what snapshots keep and what the state digest is taken of;
-//! they are a format, the same on every server and in every version that knows the table.
+//! A row is immutable and shared: tables, indexes and views hold references to one allocation.
+//! Snapshots store its canonical bytes ([`Row::encode`]), and the state digest is computed from them.
+//! They are a format, identical on every server and in every version that knows the table.
 //!
-//! A [`KvRow`] *is* its canonical bytes, behind their digest, little-endian:
+//! A [`KvRow`] is stored as its digest followed by its canonical bytes, which are little-endian:
 //!
 //! ```text
 //!  0       8              16             24           32          34             35         36
@@ -13,9 +13,10 @@
 //! | u64   | u64          | u64          | u64        | u16       | u8           |          |     |         |       |
 //! +-------+--------------+--------------+------------+-----------+--------------+----------+-----+---------+-------+
 //! ```
-//! so that a million rows of 64 + 256 bytes take a million allocations of 380 bytes, and loading
-//! a snapshot is a copy per row. The digest is taken once, when a row is made: a row that is replaced
-//! leaves the state's digest without its bytes, cold by then, being read again.
+//!
+//! A million rows of 64 + 256 bytes therefore take a million allocations of 380 bytes, and loading a
+//! snapshot is one copy per row. The digest is computed once, when the row is created, so a replaced
+//! row is subtracted from the state digest without reading its cache-cold bytes again.
 
 use std::{fmt, rc::Rc};
 

@@ -1,7 +1,7 @@
 //! Example objects of every table, for the conformance test and the golden rows.
 //!
-//! The first sample of a table has a value of its own in every field, so that its golden shows
-//! them all.
+//! The first sample of a table has a distinct value in every field, so that its golden file shows them
+//! all.
 
 use wire::{Index, KvRowRef};
 

@@ -1,15 +1,16 @@
-//! How is a row found by something that is not its primary key?
+//! Secondary indexes, which find rows by something other than the primary key.
 //!
-//! A tree of entries {index key, primary key}, ordered by both. Entries hold no row: a write that
-//! leaves the index key as it was does not touch the index at all, which for KV rows without a
-//! session is every write.
+//! An index is a tree of entries {index key, primary key}, ordered by both. Entries hold no row, so a
+//! write that leaves the index key unchanged does not touch the index. For KV rows without a session
+//! that is every write.
 //!
 //! ```text
 //! +-----------+-------------+------------+
 //! | index key | primary key | length u32 |     length: of the index key, big-endian
 //! +-----------+-------------+------------+
 //! ```
-//! The length also keeps entries apart whose two keys read the same when put together.
+//!
+//! The length also distinguishes entries whose two keys concatenate to the same bytes.
 
 use std::rc::Rc;
 

@@ -1,17 +1,17 @@
-//! How do a table and its indexes stay one thing?
+//! A table: its rows and indexes, kept consistent with each other.
 //!
-//! A table is its rows in a [`Tree`] by primary key, beside it where worthwhile a [`PointIndex`],
-//! and a tree of entries for each further index. Every change goes through [`Table::put`],
-//! [`Table::remove`] or [`Table::remove_prefix`], which check everything that can be refused
-//! before they change anything, and keep rows and indexes in step.
+//! A table has its rows in a [`Tree`] by primary key, a [`PointIndex`] where that pays off, and a tree
+//! of entries for each further index. Every change goes through [`Table::put`], [`Table::remove`] or
+//! [`Table::remove_prefix`], which run every check that can fail before they change anything, and
+//! update rows and indexes together.
 //!
-//! Removing a prefix is the one thing that the point index does not follow at once: taking a
-//! million rows out of it would stall the server for half a second. The rows leave the tree by a
-//! cut; the prefix is noted as a cut, keys under it are looked up in the tree for the time
-//! being, and every write (and an idle owner) sweeps some of the cut's rows out of the point index.
+//! Only the removal of a prefix reaches the point index lazily: removing a million rows from it would
+//! stall the server for half a second. The rows are cut out of the tree and the prefix is recorded as a
+//! cut. Keys under it are looked up in the tree until the cut is swept: every write (and the owner,
+//! when idle) removes some of the cut's rows from the point index.
 //!
-//! Invariant ([`Table::check`]): every index holds exactly the keys of the table's rows, but for
-//! the point index's rows under a prefix that is still being swept.
+//! Invariant ([`Table::check`]): every index holds exactly the keys of the table's rows, except for the
+//! point index's rows under a prefix that is still being swept.
 
 use std::collections::VecDeque;
 
@@ -144,7 +144,7 @@ impl<D: TableDef> Table<D> {
         Ok(old)
     }
 
-    /// [`Self::put`] for who has just looked: `old` is what [`Self::get`] finds under the row's key.
+    /// [`Self::put`] without the lookup: `old` must be what [`Self::get`] returns for the row's key.
     pub fn put_over(&mut self, old: Option<&D::Row>, row: D::Row) -> Result<(), IndexError> {
         debug_assert!(match (old, self.get(row.key())) {
             (Some(old), Some(held)) => old.is(held),

@@ -1,12 +1,12 @@
-//! How does a run of commands change the state all at once, and one of them not at all?
+//! State transactions: a run of commands commits atomically, and each command can be rolled back.
 //!
-//! A transaction changes the tables in place and keeps, for each change, the row that was there
-//! before. That list is the undo log (back to a [`Savepoint`], or all of it when the transaction
-//! is dropped), and at the commit it is what watches will be woken by: [`Txn::changes`].
-//! Readers run between transactions and hold views, so nobody sees half of one.
+//! A transaction changes the tables in place and records the previous row for each change. That list is
+//! the undo log (back to a [`Savepoint`], or completely when the transaction is dropped), and at commit
+//! it is what wakes blocking queries and watches: [`Txn::changes`]. Readers run between transactions
+//! and hold views, so they never see a partial one.
 //!
-//! The greatest modify index per table, and of whatever else the index table has rows for, is
-//! gathered here and written once per run ([`Txn::settle`]), not once per command.
+//! The greatest modify index per table, and for every other row of the index table, is collected here
+//! and written once per run ([`Txn::settle`]), not once per command.
 
 use arrayvec::ArrayVec;
 use wire::Index;
@@ -83,7 +83,7 @@ impl<'s> Txn<'s> {
         self.put_over::<D>(old, row)
     }
 
-    /// [`Self::put`] for who has just looked: `old` is what [`Self::get`] finds under the row's key.
+    /// [`Self::put`] without the lookup: `old` must be what [`Self::get`] returns for the row's key.
     pub fn put_over<D: InSchema>(
         &mut self,
         old: Option<D::Row>,

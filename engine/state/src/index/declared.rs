@@ -1,8 +1,8 @@
-//! How is an index declared by naming fields?
+//! Indexes that are declared as a list of fields.
 //!
-//! Consul's generic indexers find a field by its name at run time; here a field is its accessor,
-//! so that a misspelt one does not compile. Encodings are Consul's: strings end in NUL, in lower
-//! case where wanted; UUIDs are 16 bytes.
+//! Consul's generic indexers look a field up by name at run time. Here a field is its accessor, so a
+//! misspelt one does not compile. Encodings are Consul's: strings end in NUL and are optionally
+//! lower-cased; UUIDs are 16 bytes.
 
 use wire::Uuid;
 

@@ -1,8 +1,8 @@
-//! How is an index declared by functions?
+//! Indexes that are defined by functions.
 //!
-//! For keys that no list of fields describes: derived from several fields at once, or queried by
-//! a type of their own. The functions are plain `fn`s (closures that capture nothing), so that an
-//! index is a constant and its use costs a call.
+//! For keys that a list of fields cannot describe: derived from several fields at once, or queried by a
+//! type of their own. The functions are plain `fn`s (closures that capture nothing), so an index is a
+//! constant and using it costs one call.
 
 use super::{Attributes, IndexDef, IndexError, Key, Keys, Lookup, Writer};
 

@@ -1,4 +1,4 @@
-//! How do values become bytes that sort and part as the values do?
+//! Encodes values as index keys that preserve their order and the boundaries between them.
 
 use wire::Uuid;
 

@@ -1,15 +1,14 @@
-//! Under which keys can an object be found?
+//! Index definitions: the keys under which an object can be found.
 //!
-//! Two styles, as Consul's state store has them. *Declarative* ([`DeclaredIndex`]): a list of
-//! fields, each with its encoding; one field is a plain index, several are a compound, and a
-//! list-valued field makes it a multi-value index. *Functional* ([`FunctionalIndex`]): typed
-//! closures; `read` makes the key of a query, `write` those of an object, `prefix` that of a
-//! query by prefix. Both are constants of the schema module, and both are queried by their own
-//! type, so that asking an index for the wrong thing does not compile (functional) or is an error
-//! that names it (declarative).
+//! There are two styles, as in Consul's state store. *Declarative* ([`DeclaredIndex`]): a list of
+//! fields, each with its encoding; one field is a plain index, several are a compound index, and a
+//! list-valued field makes a multi-value index. *Functional* ([`FunctionalIndex`]): typed closures;
+//! `read` makes the key of a query, `write` the keys of an object, `prefix` the key of a prefix query.
+//! Both are constants of the schema module and are queried by their own type, so a query of the wrong
+//! type does not compile (functional) or is an error that names the index (declarative).
 //!
-//! Keys are built so that one is never a prefix of another by accident: strings end in NUL,
-//! everything else has a fixed length.
+//! No key is accidentally a prefix of another: strings end in NUL, and everything else has a fixed
+//! length.
 
 mod declared;
 mod functional;

@@ -1,7 +1,7 @@
-//! Who may do what?
+//! ACL records: tokens, policies and roles.
 //!
-//! Times of tokens are wall-clock times that their creators chose and clients read: ns since 1970,
-//! 0 for none. What has expired is decided before the log and never while a command is applied.
+//! Token times are wall-clock times that the creator sets and clients read: ns since 1970, 0 for none.
+//! Expiry is decided before a command enters the log, never while it is applied.
 
 use serde::{Deserialize, Serialize};
 use wire::Index;

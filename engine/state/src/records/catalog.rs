@@ -1,4 +1,4 @@
-//! What does the catalog know of a node, a service and a check?
+//! Catalog records: nodes, services and checks.
 
 use std::collections::BTreeMap;
 

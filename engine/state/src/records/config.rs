@@ -1,4 +1,4 @@
-//! What configuration does the cluster itself hold?
+//! Records of cluster configuration: config entries, prepared queries and autopilot settings.
 
 use serde::{Deserialize, Serialize};
 use wire::Index;

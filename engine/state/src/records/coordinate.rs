@@ -1,4 +1,4 @@
-//! Where is a node, by the round trips to it?
+//! The record of a node's network coordinate, which models round-trip times.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,7 @@
-//! How is a part of an object kept that nothing here needs to understand?
+//! Opaque JSON fields of records.
 //!
-//! As the JSON text it came as: it goes out the same way. It is checked once, where it comes in.
+//! Such a field is stored and returned as the JSON text that was received. It is validated once, on
+//! input.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -1,11 +1,11 @@
-//! How are the rows of all tables but `kvs` kept?
+//! Records: the rows of all tables except `kvs`, and their canonical encoding.
 //!
-//! As ordinary structs with Consul's field names. Their rows are small and few compared with keys
-//! and values, so they share one kind of row, [`RecordRow`]: primary key, canonical bytes and
-//! decoded struct, made once and shared.
+//! Records are ordinary structs with Consul's field names. They are small and few compared with KV
+//! rows, so they share one row type, [`RecordRow`]: primary key, canonical bytes and decoded struct,
+//! built once and shared.
 //!
-//! The canonical bytes are MessagePack maps with Go's field names, the shape in which Consul's own
-//! log and snapshots keep these objects. They are a format, version [`RECORDS_VERSION`]:
+//! The canonical bytes are MessagePack maps with Go's field names, the form in which Consul's own log
+//! and snapshots store these objects. They are a format, version [`RECORDS_VERSION`]:
 //!
 //! ```text
 //! +-----------------------+----------------------+-----------------------+-----
@@ -14,20 +14,19 @@
 //! +-----------------------+----------------------+-----------------------+-----
 //! ```
 //!
-//! Every server must have the same bytes for the same object, since digests are taken of them:
+//! Digests are computed from these bytes, so every server must encode an object identically:
 //!
-//! - numbers take their shortest form, maps are sorted (`BTreeMap`, never a hash map);
-//! - bytes are accepted only if encoding what they say gives them back ([`Row::decode`]), so there
-//!   is one form of each object, and what a later version added is refused and not lost;
-//! - a field that a later version adds goes to the end of its struct, and is *skipped while it has
-//!   its default* (`#[serde(default, skip_serializing_if = …)]`), so that the digests of servers
-//!   of two versions agree for as long as nobody uses the field. A field is never removed,
-//!   renamed, or given another type.
+//! - numbers take their shortest form, and maps are sorted (`BTreeMap`, never a hash map);
+//! - bytes are accepted only if re-encoding the decoded object reproduces them ([`Row::decode`]), so
+//!   each object has one form, and a field from a later version is rejected, not lost;
+//! - a field that a later version adds goes at the end of its struct and is *skipped while it has its
+//!   default* (`#[serde(default, skip_serializing_if = …)]`), so that the digests of two versions agree
+//!   as long as the field is unused. A field is never removed, renamed or given another type.
 //!
-//! The same structs are parts of commands in the log, so all refuse unknown fields: a server that
-//! would drop a later version's field must stop instead of going on with another state.
+//! The same structs are parts of commands in the log, so all of them reject unknown fields: a server
+//! that would drop a later version's field must stop instead of diverging.
 //!
-//! Goldens of every table's rows: `engine/golden/rows`, checked by the conformance test.
+//! The conformance test checks every table against its golden row in `engine/state/golden/rows`.
 
 mod acl;
 pub mod catalog;
@@ -237,7 +236,8 @@ mod tests {
         .expect("short")
     }
 
-    /// The rule of the module text: two versions agree until somebody uses what one of them lacks.
+    /// The module's compatibility rule: two versions agree until a field that one of them lacks is
+    /// used.
     #[test]
     fn a_field_that_is_added_changes_nothing_until_it_is_used() {
         let row = RecordRow::new(now()).expect("short");

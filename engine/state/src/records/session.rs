@@ -1,8 +1,7 @@
-//! What is a session, what is it bound to, and what does it leave behind?
+//! Session records: sessions, the checks they are bound to, and lock-delays.
 //!
-//! Times here are of the cluster's lease clock: a number of milliseconds in the replicated state,
-//! advanced by logged elapsed durations, so that every server agrees on it. No wall-clock time is
-//! stored.
+//! Times here are readings of the cluster's lease clock: milliseconds in the replicated state, advanced
+//! by logged elapsed durations, so that every server agrees on them. No wall-clock time is stored.
 
 use curia_fault::mutant;
 use serde::{Deserialize, Serialize};

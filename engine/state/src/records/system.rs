@@ -1,4 +1,4 @@
-//! What does the state know of itself?
+//! System records: cluster metadata, usage counts and the staged pieces of a restore.
 
 use serde::{Deserialize, Serialize};
 use wire::Index;
@@ -37,7 +37,7 @@ pub struct RestorePiece {
     pub restore: String,
     /// Its place.
     pub number: u64,
-    /// Rows, cut anywhere (`fsm::restore`).
+    /// Rows, split at arbitrary offsets (`curia_fsm::restore`).
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }

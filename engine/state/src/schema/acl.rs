@@ -1,4 +1,4 @@
-//! Tokens, policies and roles.
+//! Declares the tables of tokens, policies and roles.
 
 use super::{SOME, SOME_MULTI, UNIQUE, UNIQUE_PREFIX};
 use crate::{

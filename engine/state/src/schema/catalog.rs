@@ -1,4 +1,4 @@
-//! Nodes, services, checks and coordinates.
+//! Declares the tables of nodes, services, checks and coordinates.
 
 use super::{SOME, SOME_MULTI, UNIQUE, UNIQUE_PREFIX};
 use crate::{

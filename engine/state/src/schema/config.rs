@@ -1,4 +1,4 @@
-//! Configuration entries, prepared queries, and autopilot's configuration.
+//! Declares the tables of config entries, prepared queries and the autopilot configuration.
 
 use super::{SOME, UNIQUE, UNIQUE_PREFIX};
 use crate::{

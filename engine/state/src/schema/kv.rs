@@ -1,4 +1,4 @@
-//! Keys and values, what of them was deleted, and when each table last changed.
+//! Declares the KV table, its tombstones, and the index table, which records when each table changed.
 
 use super::{SOME, UNIQUE, UNIQUE_PREFIX};
 use crate::{

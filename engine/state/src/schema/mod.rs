@@ -1,13 +1,12 @@
-//! Which tables are there, and by what are their rows found?
+//! The schema: all tables and their indexes.
 //!
-//! This module is the whole answer: the list at its end names every table, and the files beside
-//! it declare each with its indexes, one file per family. To add a table: its row (a
-//! [`Record`](crate::records::Record), or a layout of its own), its indexes as constants, its
-//! [`TableDef`], and one line in `tables!`. Transactions, undo, digest, snapshots, checks and the
-//! conformance test follow from that line.
+//! The list at the end of this file names every table, and the sibling files declare each with its
+//! indexes, one file per family. A new table needs its row type (a [`Record`](crate::records::Record),
+//! or a layout of its own), its indexes as constants, its [`TableDef`], and one line in `tables!`.
+//! Transactions, undo, digest, snapshots, checks and the conformance test are generated from that line.
 //!
-//! Tables and indexes are named as Consul's, without the prefix that its catalog indexes have for
-//! the peer a row was imported from, and without the indexes that only its mesh needs.
+//! Tables and indexes have Consul's names, without the prefix that its catalog indexes have for the
+//! peer a row was imported from, and without the indexes that only its service mesh needs.
 
 use wire::{Index, Uuid};
 

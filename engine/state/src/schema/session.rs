@@ -1,4 +1,4 @@
-//! Sessions, the checks they are bound to, and the delays they leave behind.
+//! Declares the tables of sessions, the checks they are bound to, and lock-delays.
 
 use super::{UNIQUE, UNIQUE_PREFIX};
 use crate::{

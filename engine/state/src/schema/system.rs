@@ -1,4 +1,4 @@
-//! Facts about the cluster, counts, and what is being restored.
+//! Declares the tables of cluster metadata, usage counts and the staged pieces of a restore.
 
 use super::{UNIQUE, UNIQUE_PREFIX};
 use crate::{

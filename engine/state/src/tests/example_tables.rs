@@ -1,4 +1,4 @@
-//! A table that uses everything an index can be declared with, against lists that are searched.
+//! Tests of an example table that uses every kind of index declaration, against linear searches.
 
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};

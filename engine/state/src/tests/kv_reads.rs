@@ -1,4 +1,4 @@
-//! KV reads against a scan of a sorted map.
+//! Tests of KV reads against a scan of a sorted map.
 
 use std::collections::{BTreeMap, BTreeSet};
 

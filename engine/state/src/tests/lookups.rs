@@ -1,7 +1,7 @@
-//! Does an index find by a query what a search through its table finds?
+//! Tests of index queries against a scan of the table.
 //!
-//! The conformance test asks every index for the keys that the index itself made of its rows. Here the
-//! tables that `records` leaves out are asked as the state machine asks them.
+//! The conformance test queries each index with the keys that the index itself derived from its rows.
+//! Here the tables that `records` does not cover are queried as the state machine queries them.
 
 use wire::{Index, KvRowRef, Uuid};
 

@@ -1,4 +1,4 @@
-//! The store against plain models.
+//! Tests of the store against plain models.
 
 mod example_tables;
 mod kv_reads;

@@ -1,4 +1,4 @@
-//! The tables of the catalog, sessions and tokens, against lists that are searched.
+//! Tests of the catalog, session and token tables against linear searches.
 
 use std::collections::BTreeMap;
 

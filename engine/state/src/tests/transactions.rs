@@ -1,4 +1,4 @@
-//! A transaction is all or nothing, over all tables, and so is each part of it.
+//! Tests of atomicity across all tables, for a transaction and for each part of it.
 
 use std::collections::BTreeMap;
 

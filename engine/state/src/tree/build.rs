@@ -1,7 +1,7 @@
-//! How does a snapshot become a tree in one pass?
+//! Builds a tree from the rows of a snapshot in one pass.
 //!
-//! Rows arrive in key order, so leaves are filled one after the other and the levels above are
-//! laid on them at the end: no search, no split, no copy.
+//! Rows arrive in key order, so leaves are filled one after the other and the upper levels are built at
+//! the end, without searches, splits or copies.
 
 use std::rc::Rc;
 

@@ -1,9 +1,9 @@
-//! How do all keys with a prefix go at once?
+//! Removes all keys with a prefix from the tree in one operation, called a cut.
 //!
-//! They are neighbours, so only the nodes on the way to the first and to the last of them change;
-//! every subtree in between is unlinked whole. A view taken before keeps all of it: that is how
-//! the caller walks what was removed, how a transaction undoes it (the old root goes back), and
-//! why nothing is freed here.
+//! The keys are adjacent, so only the nodes on the paths to the first and the last of them change;
+//! every subtree in between is unlinked intact. A view taken earlier still holds all of it. The caller
+//! uses that view to iterate over the removed rows, a transaction undoes the cut by restoring the old
+//! root, and nothing is freed here.
 
 use std::rc::Rc;
 

@@ -1,15 +1,15 @@
-//! Who frees the nodes that nobody needs any more, and when?
+//! Frees unreferenced tree nodes incrementally.
 //!
-//! Dropping the last reference to a subtree frees every row in it, on the spot: tens of
-//! milliseconds for what a view of a large table alone still held. So roots are never dropped
-//! where they might be the last reference; they are put here, and taken apart a few rows at a
-//! time by whoever has time. Shared by a tree and all its views, and outlives each of them.
+//! Dropping the last reference to a subtree frees all of its rows at once, which takes tens of
+//! milliseconds for the rows that only a view of a large table still holds. A root that may be the last
+//! reference is therefore never dropped. It is put in a graveyard and freed a few rows at a time. A
+//! graveyard is shared by a tree and all its views, and outlives each of them.
 //!
-//! There are dozens of them, one for each tree, and each turn of a shard looks after all: that nothing
-//! waits anywhere, as most of the time, it learns from one number.
+//! There are dozens of graveyards, one per tree, and a shard services all of them in each event loop
+//! turn. One counter covers the common case that all are empty.
 //!
-//! Invariants: no borrow of a list is held while rows are dropped; [`WAITING`] is the length of all
-//! lists of this thread.
+//! Invariants: no list is borrowed while rows are dropped; [`WAITING`] is the total length of this
+//! thread's lists.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,8 +1,8 @@
-//! How does a row get in?
+//! Inserts a row into the tree.
 //!
-//! Down the path of its key, copying nodes that a view still needs; a full leaf splits on the
-//! way back up. A leaf at the right edge of the tree that overflows at its end keeps all its rows:
-//! keys that arrive in order fill leaves completely.
+//! Insertion descends along the key's path and copies the nodes that a view still needs; a full leaf
+//! splits on the way back up. A leaf at the right edge of the tree that overflows at its end keeps all
+//! its rows, so keys that arrive in order fill leaves completely.
 
 use std::rc::Rc;
 

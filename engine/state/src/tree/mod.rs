@@ -1,24 +1,23 @@
-//! How can a million rows be read at one point in time while they are being written?
+//! A copy-on-write B+tree that can be read at one point in time while it is written.
 //!
-//! [`Tree`] is a persistent ordered map: a copy-on-write B+tree whose nodes are shared by
-//! reference count. A [`View`] is one more reference to the root, so opening one costs the same
-//! for ten rows and for ten million; from then on a write copies the nodes on its path that a
-//! view still needs, and changes all others in place. `std`'s `BTreeMap` would have to be cloned
-//! (80 ms at a million rows); `imbl`'s map opens views as cheaply, but closing one frees all that
-//! it alone still held in one go (39 ms after 100,000 writes). Here nothing is freed on the
-//! spot: what a view leaves behind goes to a [`Graveyard`], from which every
-//! write takes a few rows ([`RELEASED_PER_WRITE`]) and an idle owner the rest
+//! [`Tree`] is a persistent ordered map whose nodes are shared by reference count. A [`View`] is one
+//! more reference to the root, so opening one costs the same for ten rows and for ten million. From
+//! then on a write copies the nodes on its path that a view still needs, and changes all others in
+//! place. `std`'s `BTreeMap` would have to be cloned (80 ms at a million rows). `imbl`'s map opens
+//! views as cheaply, but closing one frees at once everything that only it held (39 ms after 100,000
+//! writes). Here freeing is deferred: the nodes of a dropped view go to a [`Graveyard`], from which
+//! every write frees a few rows ([`RELEASED_PER_WRITE`]) and the owner frees the rest when idle
 //! ([`Tree::release_some`]).
 //!
-//! Two things make point operations cheap although a row lies behind a pointer:
-//! nodes keep the first eight bytes in which their keys can differ, so that a search touches
-//! one row and not twenty (`node`); and inner nodes keep a summary of each subtree (`summary`), so that the
-//! `X-Consul-Index` of a listing is known before its first row is read ([`View::max_stamp`]), and
-//! removing a prefix takes no longer for a million rows than for ten.
+//! Two things keep operations cheap although each row is behind a pointer. Nodes store the first eight
+//! bytes in which their keys can differ, so a search reads one row and not twenty (`node`). Inner nodes
+//! store a summary of each subtree (`summary`), so the `X-Consul-Index` of a listing is known before
+//! its first row is read ([`View::max_stamp`]), and removing a prefix takes no longer for a million
+//! rows than for ten.
 //!
-//! Invariants ([`Tree::check`] proves them in tests): keys ascend strictly; every key of a
-//! subtree lies between the separators around it; every node's `skip` is at most what those two
-//! separators have in common; summaries are exact; no node but an empty root is empty.
+//! Invariants ([`Tree::check`] verifies them in tests): keys ascend strictly; every key of a subtree
+//! lies between the separators around it; every node's `skip` is at most the common prefix of those two
+//! separators; summaries are exact; only the root may be empty.
 
 mod build;
 mod cut;
@@ -104,7 +103,7 @@ impl<T: Keyed> Tree<T> {
         View::new(self.root.clone(), self.len, self.graveyard.clone())
     }
 
-    /// The tree as it is now, for whoever reads it as a tree; nothing is written to it. O(1).
+    /// A read-only copy of the current tree, for callers that need a tree and not a view. O(1).
     pub(crate) fn frozen(&self) -> Self {
         Self {
             root: self.root.clone(),
@@ -154,9 +153,9 @@ impl<T: Keyed> Tree<T> {
 }
 
 impl<T: Keyed> Drop for Tree<T> {
-    /// Leaves the rows to the graveyard, whose other holders (views, or whoever replaced the
-    /// state) free them in slices; where nobody else holds it, this is the end of the process or
-    /// of a test, and all goes at once.
+    /// Moves the rows to the graveyard, whose other holders (views, or the code that replaced the
+    /// state) free them in slices. Without another holder the process or a test is ending, and
+    /// everything is freed at once.
     fn drop(&mut self) {
         self.clear();
     }

@@ -1,18 +1,20 @@
-//! What is in a node, and how is a key found in it?
+//! The layout of tree nodes, and the search for a key within a node.
 //!
 //! ```text
 //! inner   skip  heads h0 h1 … (×2)  separators s0 s1 …      children c0 c1 c2 …   summaries m0 m1 m2 …
 //! leaf    skip  heads h0 h1 h2 …    rows r0 r1 r2 …
 //! ```
-//! Keys under child `i` are ≥ `s(i-1)` and < `s(i)`; at the edges of a node the separators of its
-//! ancestors bound them (its *fences*). All keys between two fences start with what the fences
-//! have in common; `skip` is that length, or less. A *head* is the eight bytes behind it as a
-//! big-endian number, padded with zeros. Heads lie side by side in the node, so a search is a
-//! binary search over numbers in a few cache lines, and follows a pointer only where heads are
-//! equal; inner nodes keep the eight bytes behind those as well. Configuration keys share long prefixes: without `skip` all heads would be.
 //!
-//! Separators are the shortest byte strings that part their neighbours, so they are small, and
-//! shared by copies of the node.
+//! Keys under child `i` are ≥ `s(i-1)` and < `s(i)`; at the edges of a node the separators of its
+//! ancestors bound them (its *fences*). All keys between two fences start with the fences' common
+//! prefix; `skip` is at most its length. A *head* is the eight bytes after `skip` as a big-endian
+//! number, padded with zeros. Heads are contiguous in the node, so a search is a binary search over
+//! numbers in a few cache lines, and follows a pointer only where heads are equal. Inner nodes also
+//! store the next eight bytes. Configuration keys share long prefixes, so without `skip` all heads
+//! would be equal.
+//!
+//! Separators are the shortest byte strings that separate their neighbours, so they are small. Copies
+//! of a node share them.
 
 use std::{cmp::Ordering, ops::Range, rc::Rc};
 

@@ -1,9 +1,9 @@
-//! How does a row get out, and what keeps the tree from thinning out?
+//! Removes a row from the tree and merges underfull nodes.
 //!
-//! A node that falls under a quarter merges with a neighbour if both fit comfortably into one;
-//! otherwise it stays as it is. Rows are never shifted between neighbours: that would buy little
-//! and cost a copy of both. A node that becomes empty goes, and its neighbour inherits its range
-//! of keys; what the neighbour's keys are known to share may shrink by that ([`widen`]).
+//! A node that is less than a quarter full merges with a neighbour if both fit into one node with room
+//! to spare; otherwise it stays as it is. Rows are never moved between neighbours, which would gain
+//! little and cost a copy of both. An empty node is removed and its neighbour inherits its key range,
+//! which may shorten the known common prefix of the neighbour's keys ([`widen`]).
 
 use std::rc::Rc;
 

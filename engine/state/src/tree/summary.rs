@@ -1,8 +1,8 @@
-//! What does an inner node know of the rows below without looking at them?
+//! The summary of a subtree that an inner node stores.
 //!
-//! Their number, their greatest stamp and the sum of their digests. So the index of a listing,
-//! the size of a prefix and the digest of what a cut leaves are known in a walk from the root,
-//! however many rows are concerned.
+//! A summary holds the number of rows, their greatest stamp and the sum of their digests. The index of
+//! a listing, the size of a prefix and the digest after a cut therefore take one walk from the root,
+//! however many rows are involved.
 
 use super::Keyed;
 

@@ -1,4 +1,4 @@
-//! The tree against `BTreeMap`, with views held across every change.
+//! Tests of the tree against `BTreeMap`, with views held across every change.
 
 use std::{
     collections::BTreeMap,
@@ -338,10 +338,9 @@ fn a_prefix_without_a_successor_reaches_to_the_end() {
     assert_eq!(prefix_successor(b""), None);
 }
 
-/// A cut that emptied the subtree at its beginning and thinned the one at its end used to merge
-/// the two before the empty one was removed: a separator was left with nothing on its left, and
-/// the next search ran off the end of the node. Only trees of three levels have it, which is why
-/// nodes are small in tests.
+/// A cut may empty the subtree at its start and thin out the one at its end. The empty one must be
+/// removed before any merge, or a separator has nothing on its left and the next search runs off the
+/// end of the node. The case needs a tree of three levels, which is why nodes are small in tests.
 #[test]
 fn a_cut_never_merges_with_an_emptied_neighbour() {
     for rows in 1..400u32 {

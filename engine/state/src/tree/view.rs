@@ -1,11 +1,11 @@
-//! How is one point in time read, a slice now and a slice later?
+//! Views and cursors, which read a tree at one point in time, one slice after another.
 //!
-//! A [`View`] owns a reference to a root that no write changes any more, so it needs no borrow of
-//! the tree and can be kept across an await, by any number of readers. A [`Cursor`] is a view
-//! and a path of child numbers; numbers stay valid in a tree that does not change, so parking it
-//! costs nothing and resuming costs one walk from the root.
+//! A [`View`] owns a reference to a root that no write changes, so it does not borrow the tree, and any
+//! number of readers can keep it across an await. A [`Cursor`] is a view and a path of child numbers.
+//! The numbers stay valid because the viewed tree does not change, so suspending a cursor costs nothing
+//! and resuming it costs one walk from the root.
 //!
-//! Invariant: dropping either is O(1); what they alone still held goes to the graveyard.
+//! Invariant: dropping either is O(1); the nodes that only they held go to the graveyard.
 
 use arrayvec::ArrayVec;
 
