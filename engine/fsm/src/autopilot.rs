@@ -1,7 +1,7 @@
-//! What becomes of autopilot's configuration?
+//! Applies changes to the autopilot configuration.
 //!
-//! There is one, kept in one row from the first change on; before that it is what configuration files
-//! say. Consul: FSM command 9.
+//! There is one configuration, stored in one row from its first change on. Until then the configuration
+//! files supply it. Consul: FSM command 9.
 
 use curia_state::{
     Tables, Txn,
@@ -21,7 +21,7 @@ pub struct AutopilotRequest {
     pub config: AutopilotConfig,
 }
 
-/// The configuration, if somebody has changed it.
+/// The stored configuration; `None` until it is first changed.
 pub fn get(tables: &Tables) -> Option<&AutopilotConfig> {
     let row = tables.autopilot_config.get(AutopilotConfig::KEY)?;
     Some(row)

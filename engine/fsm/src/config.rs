@@ -1,7 +1,7 @@
-//! What becomes of config entries?
+//! Applies commands on config entries.
 //!
-//! They are stored and served, not understood: writing one that is the same moves no index, and a
-//! cas that does not fit answers false. Consul: FSM command 22.
+//! Entries are stored and served, not interpreted. Writing an identical entry raises no index, and a
+//! failed check-and-set returns false. Consul: FSM command 22.
 
 use curia_state::{
     Tables, Txn,
@@ -95,9 +95,9 @@ mod nameless {
     use super::*;
     use crate::{Fsm, Outcome, records::RecordOp};
 
-    /// Over HTTP a config entry without a name is refused, but not where a native client's command is
-    /// applied: its row had no primary key, which no index has a place for. (Fuzz target `machine`,
-    /// which has every table check itself.)
+    /// The state machine rejects an entry without a name itself, since a native client's command
+    /// bypasses the check of the HTTP API. Such a row would have no primary key, which no index can
+    /// hold.
     #[test]
     fn an_entry_without_a_name_is_refused() {
         let entry = ConfigEntry {
@@ -137,8 +137,8 @@ mod tests {
     ];
 
     proptest! {
-        /// Against a map from (kind, name) to (body, create, modify). Found by reading: a `DeleteCas` of
-        /// what is not there was said to have deleted it, which Consul denies.
+        /// Compares with a map from (kind, name) to (body, create, modify). As in Consul, a `DeleteCas`
+        /// of a missing entry does not report a deletion.
         #[test]
         fn config_entries_do_what_the_model_does(
             steps in prop::collection::vec((0..4usize, 0..2u8, 0..2u8, 0..3u8, 0..3u64), 1..40),

@@ -1,10 +1,10 @@
-//! How do replicas notice that they are not identical?
+//! Keeps a history of state digests, with which replicas detect divergence.
 //!
-//! Every server notes the digest of its state after each index that is a multiple of
-//! [`INTERVAL`]. Now and then the leader puts the digest that most of them noted into the log
-//! (`Command::DigestCheck`, `shard/digests.rs`), and every server compares it with its own of the same index. What is
-//! older than the history, or than the snapshot a server started from, cannot be compared and is
-//! passed over.
+//! Every server records the digest of its state after each index that is a multiple of [`INTERVAL`].
+//! The leader periodically logs the digest that most servers recorded (`Command::DigestCheck`,
+//! `engine/shard/src/digests.rs`), and every server compares it with its own for that index. A digest
+//! that is older than the history, or than the snapshot that the server started from, cannot be
+//! compared and is skipped.
 
 use curia_fault::buggify;
 use wire::Index;

@@ -1,9 +1,9 @@
-//! What do Consul's KV verbs do to the state?
+//! Applies Consul's KV verbs to the state.
 //!
-//! Exactly what Consul's state store does, quirks included, because lock libraries depend on them:
-//! a plain set keeps the session that holds the key and zeroes its lock index; a write that
-//! changes nothing does not move the modify index; deleting what is not there succeeds and leaves
-//! no tombstone; a recursive delete leaves one, and none if it deletes everything.
+//! The behaviour is exactly that of Consul's state store, quirks included, because lock libraries
+//! depend on them: a plain set keeps the session that holds the key and zeroes its lock index; a write
+//! that changes nothing keeps the modify index; deleting a missing key succeeds and leaves no
+//! tombstone; a recursive delete leaves one tombstone, or none if it deletes everything.
 
 use curia_fault::mutant;
 use curia_state::{

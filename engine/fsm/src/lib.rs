@@ -1,15 +1,14 @@
 //! The replicated state machine.
 //!
-//! The same way on every server: the outcome depends on the state, the command and its index, and
-//! on nothing else. There is no clock here, no random source, and no iteration over a hash map.
-//! A run of committed entries is applied in one state transaction; a command that is refused
-//! in its middle undoes only itself.
+//! It is deterministic: an outcome depends only on the state, the command and its index. This crate
+//! uses no clock and no random source, and never iterates over a hash map. A run of committed entries
+//! is applied in one state transaction; a command that fails partway rolls back only its own changes.
 //!
-//! State, digest and applied index change in one step. Nothing is applied twice and nothing is
-//! left out: an entry's index is the applied index plus one, or the server stops.
+//! State, digest and applied index change in one step. No entry is applied twice or skipped: an entry's
+//! index must be the applied index plus one, or the server stops.
 //!
-//! What this build cannot read stops the server too, unless it is marked as safe to skip: to go on
-//! without it would be to hold another state than the others.
+//! A command that this build cannot decode also stops the server, unless it is marked as safe to skip:
+//! continuing without it would make this replica diverge.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

@@ -1,4 +1,4 @@
-//! Consul's KV table, the plain way: a sorted map and rules as its documentation gives them.
+//! A plain model of Consul's KV table for tests: a sorted map and the documented rules.
 
 use std::collections::BTreeMap;
 

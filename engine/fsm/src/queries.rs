@@ -1,8 +1,8 @@
-//! What becomes of prepared queries?
+//! Applies commands on prepared queries.
 //!
-//! They are kept by id, found by name or, for templates, by the beginning of a name, and die with
-//! the session that they are bound to. What a query asks for is not understood here: it is kept as
-//! the JSON that the door has checked. Consul: FSM command 7.
+//! Prepared queries are stored by id, found by name or, for templates, by name prefix, and deleted with
+//! the session that they are bound to. A query's definition is not interpreted here: it is stored as
+//! the JSON that the API layer has validated. Consul: FSM command 7.
 
 use curia_state::{
     Tables, Txn,

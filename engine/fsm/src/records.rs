@@ -1,12 +1,12 @@
-//! What does a command about records ask for, and what does it do?
+//! Decodes, validates and dispatches commands on records.
 //!
-//! The tables beside the KV table are changed by commands whose bodies are MessagePack with field
-//! names. [`RecordOp`] is what a body says; each family of tables has its own module, which knows
-//! what its operations do. A body is read twice: at the door ([`check`]), so that what cannot be
-//! read is refused and never proposed, and when it is applied. A body in the log that this build
-//! cannot read comes from a later one and stops the server, as any unknown command does.
+//! All tables other than the KV table are changed by commands whose bodies are MessagePack with field
+//! names. [`RecordOp`] is a decoded body; each family of tables has a module that implements its
+//! operations. A body is decoded twice: in the API layer ([`check`]), so that a malformed one is
+//! rejected and never proposed, and when it is applied. A body in the log that this build cannot decode
+//! comes from a later build and stops the server, like any unknown command.
 //!
-//! To add a command: its request in its family's module, a variant here, and a kind in
+//! A new command needs a request type in its family's module, a variant here, and a kind in
 //! [`wire::RecordKind`].
 
 use bytes::Bytes;
@@ -312,8 +312,8 @@ mod tests {
         }
     }
 
-    /// While servers of two versions ran, a client could have sent an old one a command that only the
-    /// new ones understand, marked as safe to skip: no door would have looked at it.
+    /// In a cluster of mixed versions, a client could send an old server a command that only the new
+    /// ones understand, marked as safe to skip. No server would validate it, so it is rejected.
     #[test]
     fn what_nobody_here_understands_is_taken_from_servers_only() {
         let later = Command::Ignorable.encode();

@@ -1,11 +1,11 @@
-//! When is a deletion forgotten?
+//! Reaps old tombstones.
 //!
-//! A tombstone keeps the index of a listing from falling when its newest row goes. After a while
-//! (Consul: 15 minutes) no client waits with an index that old, and the leader has the old ones
-//! reaped, by a command like any other, so that every server forgets the same ones.
+//! A tombstone keeps the index of a listing from falling when its newest row is deleted. After a while
+//! (Consul: 15 minutes) no client waits with an index that old, and the leader proposes a command that
+//! reaps the old tombstones, so that every server removes the same ones.
 //!
-//! The tombstones are looked through in key order, a bounded number at a time: a command names the
-//! range of keys that it is about, and the leader goes on from there with the next one.
+//! Tombstones are scanned in key order, a limited number at a time: each command names a key range, and
+//! the leader's next command continues from there.
 
 use curia_state::{Txn, schema::Tombstones, tree::Keyed};
 use serde::{Deserialize, Serialize};

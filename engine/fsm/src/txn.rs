@@ -1,9 +1,9 @@
-//! What does a transaction do to the state, and what does it answer?
+//! Applies KV transactions and builds their results.
 //!
-//! Its operations see each other's effects, in order, at one index. When any of them fails all are
-//! undone, and every one that failed is named, as Consul does (`/v1/txn`): the later ones are
-//! tried on the state that the earlier ones would have left. Operations that only read are
-//! answered by the same code from the state as it is ([`read_only`]).
+//! The operations run in order at one index and see each other's effects. If any fails, all are rolled
+//! back and every failure is reported, as in Consul (`/v1/txn`): later operations are tried on the
+//! state that the earlier ones would have left. The same code answers read-only transactions from the
+//! current state ([`read_only`]).
 
 use bytes::Bytes;
 use curia_fault::mutant;

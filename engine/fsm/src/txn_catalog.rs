@@ -1,9 +1,8 @@
-//! What does a transaction do that is about nodes, services or checks as well as keys?
+//! Applies transactions that operate on nodes, services or checks as well as keys.
 //!
-//! The same as one about keys alone ([`crate::txn`]): its operations see each other's effects, in
-//! order, at one index, and with a failure all are undone and every failure is named. It is a
-//! command of its own, since its operations are records; its KV operations are carried out by the
-//! same code.
+//! The semantics are those of KV transactions ([`crate::txn`]): the operations run in order at one
+//! index and see each other's effects, and a failure rolls all of them back and reports every failure.
+//! It is a separate command because its operations are records; its KV operations run the same code.
 
 use curia_state::{
     Tables, Txn,

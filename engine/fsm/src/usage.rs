@@ -1,12 +1,12 @@
-//! How many of something are there?
+//! Maintains the usage counts.
 //!
-//! Counted in the table `usage` in the transaction that changes the number, as Consul does for its
-//! gauges and `/v1/operator/usage`. Keys are not: every new key would pay for a second row, and the
-//! table of keys knows how long it is.
+//! A count is updated in the table `usage` by the transaction that changes it, as Consul does for its
+//! gauges and `/v1/operator/usage`. Keys are not counted there: every new key would pay for a second
+//! row, and the KV table knows its length.
 //!
-//! Invariant: a count is what a look at all rows would find (`fsm/catalog/tests/laws.rs`). A snapshot
-//! of before something was counted has too little of it; then a count stays at nothing, as Consul's,
-//! since no count is worth a stop.
+//! Invariant: a count equals what a scan of all rows would find (`catalog/tests/properties.rs`). A
+//! snapshot that predates a count understates it. The count then stops at zero, as in Consul, since a
+//! wrong count is no reason to stop the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! What is the `Hash` of a token, policy or role?
+//! Computes the `Hash` field of a token, policy or role.
 //!
-//! A digest of what clients can change, by which they see whether anything did. Consul's is of
-//! another kind; nobody compares it with anything but itself. The algorithm is in the rows, and so
-//! in the state's digest: it may never change.
+//! It is a digest of the fields that clients can change, and lets them detect a change. Consul uses
+//! another algorithm, but a hash is only compared with other hashes of the same object. The hash is
+//! stored in the rows and so enters the state digest: the algorithm must never change.
 
 use curia_state::records::{AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity};
 use xxhash_rust::xxh3::Xxh3;

@@ -1,4 +1,4 @@
-//! What do the links of tokens and roles mean?
+//! Resolves the links from tokens and roles to policies and roles.
 
 use curia_state::{
     Tables,

@@ -1,13 +1,14 @@
-//! What do commands about tokens, policies and roles do?
+//! Applies commands on tokens, policies and roles.
 //!
-//! As Consul's, with one difference: Consul looks at the state before it writes to the log (is the
-//! name free, is the policy there), and two writers may both find that it is. Here this is decided
-//! when the command is applied, the same on every server. What depends on the clock or on chance
-//! (ids, secrets, times), and whether a text can be read as rules, is decided before the log.
+//! They behave as Consul's, with one difference. Consul checks the state (that a name is free, that a
+//! policy exists) before it writes to the log, so two concurrent writers may both pass. Here the check
+//! runs when the command is applied, identically on every server. Whatever depends on the clock or on
+//! randomness (ids, secrets, times), and whether a policy's rules parse, is decided before the command
+//! is proposed.
 //!
-//! Links hold ids only; a name in a request is looked up here, and names are shown as they are when
-//! a token is read. A policy that is deleted stays in the links of tokens, where it grants nothing
-//! and is not shown, as in Consul.
+//! Links store only ids. A name in a request is resolved here, and a token is read with the current
+//! names. As in Consul, a deleted policy stays in the links of tokens, where it grants nothing and is
+//! not shown.
 
 mod hash;
 mod links;

@@ -1,6 +1,6 @@
-//! How is a policy made, changed and taken away?
+//! Creates, updates and deletes ACL policies.
 //!
-//! The built-in ones may be renamed, and nothing else.
+//! Built-in policies can only be renamed.
 
 use curia_acl::builtin_policy;
 use curia_state::{Txn, records::AclPolicy, schema::AclPolicies};

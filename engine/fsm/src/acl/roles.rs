@@ -1,4 +1,4 @@
-//! How is a role made, changed and taken away?
+//! Creates, updates and deletes ACL roles.
 
 use curia_state::{Txn, records::AclRole, schema::AclRoles};
 use wire::Index;

@@ -1,7 +1,7 @@
-//! Do commands about the ACL do what they say, all or nothing, and the same as a plain model?
+//! Tests of ACL commands: their effects, their atomicity, and agreement with a plain model.
 //!
-//! The model keeps lists and looks through them; names, ids and secrets are few, so that they
-//! collide. After each command both must show the same objects and give the same verdict.
+//! The model keeps lists and scans them. Names, ids and secrets are few, so that they collide. After
+//! each command both must have the same objects and the same outcome.
 
 use curia_acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT};
 use curia_state::records::{PolicyLink, RoleLink, ServiceIdentity};
@@ -90,8 +90,8 @@ fn refused(outcome: Result<bool, String>) -> String {
     outcome.expect_err("it was done")
 }
 
-/// Two bootstraps in one run both found that there had been none: the index table was written only
-/// at the end of the run.
+/// The second bootstrap of a run must see the first, although most rows of the index table are written
+/// only at the end of the run.
 #[test]
 fn of_two_bootstraps_in_one_run_one_is_done() {
     let mut machine = Machine::new();

@@ -1,7 +1,7 @@
-//! How is a token made, changed and ended?
+//! Creates, updates and deletes ACL tokens.
 //!
-//! Its two ids are unique among both kinds, so that an accessor id can never be used as a secret.
-//! What makes it what it is (secret, locality, end) is given once.
+//! Accessor ids and secrets are unique across both kinds, so an accessor id can never be used as a
+//! secret. A token's secret, locality and expiration time are set at creation and cannot change.
 
 use curia_acl::ANONYMOUS_ACCESSOR;
 use curia_state::{

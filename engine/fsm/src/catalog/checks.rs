@@ -1,7 +1,7 @@
-//! How does a check come, change its status, and go?
+//! Registers, updates and deregisters health checks.
 //!
-//! A check of a service carries the service's name and tags, as they were when it was registered.
-//! A check that goes or turns critical ends the sessions that are bound to it.
+//! A service check carries the name and tags that its service had when the check was registered. A
+//! check that is deregistered or becomes critical invalidates the sessions that are bound to it.
 
 use curia_state::{
     RecordRow, Tables, Txn, index::Key, records::Check, schema::Checks, tree::Keyed,

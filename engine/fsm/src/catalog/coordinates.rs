@@ -1,7 +1,7 @@
-//! Where are nodes, by the round trips to them?
+//! Applies updates to the network coordinates of nodes.
 //!
-//! Clients measure and say so (`PUT /v1/coordinate/update`); the catalog keeps the last word for
-//! each node and segment. What is said of a node that is not there is passed over, as in Consul.
+//! Clients measure and report them (`PUT /v1/coordinate/update`), and the catalog keeps the latest for
+//! each node and segment. An update for an unknown node is ignored, as in Consul.
 
 use curia_state::{
     Txn,

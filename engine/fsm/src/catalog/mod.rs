@@ -1,17 +1,15 @@
-//! What do registering and deregistering do to the catalog?
+//! Applies catalog registrations and deregistrations.
 //!
-//! As in Consul's state store: a registration brings a node, and with it a service and checks, in
-//! one step; what is the same as before changes no index and wakes nobody. A deregistration takes
-//! out a service, else a check, else the whole node, and with each what hangs on it: a node's
-//! services, checks and coordinates, a service's checks, and the sessions that are bound to a
-//! check or a node.
+//! As in Consul's state store, a registration writes a node, with a service and checks, in one step;
+//! what is unchanged raises no index and wakes no query. A deregistration removes a service, else a
+//! check, else the entire node, each with its dependents: a node's services, checks and coordinates, a
+//! service's checks, and the sessions that are bound to a check or a node.
 //!
-//! Invariant, from which reads get their index ([`rows`]): whatever a question about the
-//! catalog covers, a change of it raises a row of the index table that the question's index is
-//! taken from.
+//! Invariant, on which the index of a read relies ([`rows`]): a change to anything that a catalog query
+//! covers raises a row of the index table from which that query's index is taken.
 //!
-//! One file per kind of row: [`nodes`], [`services`], [`checks`]. What a client may ask for is
-//! checked in [`validate`], here and not at the door, so that every path to the log is covered.
+//! There is one file per kind of row: [`nodes`], [`services`], [`checks`]. Requests are checked in
+//! [`validate`], here and not only in the API layer, so that every path to the log is covered.
 
 pub mod checks;
 pub(crate) mod coordinates;
@@ -99,8 +97,8 @@ pub enum CatalogVerb {
     DeleteCas,
 }
 
-/// Refuses a registration that could not be carried out in whatever state: Consul's text. At the
-/// door, to spare the log.
+/// Rejects, with Consul's message, a registration that would fail in any state. The API layer calls
+/// this to keep such commands out of the log.
 pub fn check(request: &RegisterRequest) -> Result<(), String> {
     validate::registration(request).map(drop)
 }

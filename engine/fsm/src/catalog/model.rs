@@ -1,5 +1,6 @@
-//! Consul's catalog, the plain way: sorted maps of what is registered, and rules as its
-//! documentation gives them. No indexes: the tests hold that against what readers can see.
+//! A plain model of Consul's catalog for tests: sorted maps and the documented rules.
+//!
+//! It has no indexes: the tests check those against what readers can see.
 
 use std::collections::BTreeMap;
 

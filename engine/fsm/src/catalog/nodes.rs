@@ -1,8 +1,8 @@
-//! How does a node come, change its name, and go?
+//! Registers, renames and deregisters nodes.
 //!
-//! A node is known by its name, and by its UUID if it has one. A registration with a known UUID and
-//! another name renames the node: what was registered under the old name goes. A name belongs to
-//! the node that holds it, unless that node has no UUID or is not alive.
+//! A node is identified by its name, and by its UUID if it has one. A registration with a known UUID
+//! and another name renames the node, and removes what was registered under the old name. A name is
+//! reserved for the node that holds it, unless that node has no UUID or is not alive.
 
 use curia_state::{
     RecordRow, Tables, Txn,

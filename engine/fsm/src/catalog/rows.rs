@@ -1,4 +1,4 @@
-//! Which rows of the index table does a change of the catalog raise?
+//! The rows of the index table that a change to the catalog raises.
 //!
 //! | row | raised by a change of |
 //! |---|---|
@@ -6,11 +6,11 @@
 //! | `node.<node>` | the node, or a service on it |
 //! | `service.<name>` | an instance of the service, its node, or a check of either |
 //! | `service_kind.<kind>` | the same, for all services of a kind |
-//! | `service_last_extinction` | a service's last instance going: its own row goes then |
-//! | `node_last_extinction` | a node going: its own row goes then |
+//! | `service_last_extinction` | the removal of a service's last instance, which deletes its row |
+//! | `node_last_extinction` | the removal of a node, which deletes its row |
 //!
-//! Consul's, without its prefix for rows of peers. Names are in lower case, as all keys of Consul's
-//! index table.
+//! These are Consul's rows, without its prefix for peers. Names are in lower case, like all keys of
+//! Consul's index table.
 
 use curia_state::{
     Tables, Txn,

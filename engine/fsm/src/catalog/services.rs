@@ -1,4 +1,4 @@
-//! How does a service come to a node, and go?
+//! Registers and deregisters the services of a node.
 
 use curia_state::{
     RecordRow, Tables, Txn,

@@ -1,7 +1,7 @@
-//! What may a client put into the catalog?
+//! Validates catalog registrations and fills in their defaults.
 //!
-//! Consul's rules and texts. What a request leaves out is filled in here: a service's id is its
-//! name, a check's id is its name, and its node is the request's.
+//! Rules and messages are Consul's. A service's id defaults to its name, a check's id to its name, and
+//! a check's node to the request's node.
 
 use std::{borrow::Cow, collections::BTreeMap};
 

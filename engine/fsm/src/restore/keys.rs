@@ -1,7 +1,7 @@
-//! How do the keys of an archive take the place of those that are there?
+//! Replaces the KV rows of the state with those of a snapshot archive.
 //!
-//! Both are in order, so one walk finds what came, what changed and what is gone, and memory holds neither
-//! twice.
+//! Both are sorted, so one pass finds the added, changed and removed keys, and neither set is held in
+//! memory twice.
 
 use std::vec;
 

@@ -1,9 +1,10 @@
-//! How does an archive become the state?
+//! Restores a snapshot archive into the state.
 //!
-//! Through the log, like every change: no server takes it from anywhere else, the log has no hole, and
-//! who belongs to the cluster stays as it is. A server that was given an archive has checked all of it and
-//! made rows of ours of it (`documents/archive`). They come in pieces, which lie in a table of their own,
-//! so that snapshots and digests know them, until one command puts them in their places:
+//! A restore goes through the log like every other change, so servers need no other source for it, the
+//! log has no gap, and cluster membership stays as it is. The server that receives an archive validates
+//! all of it and converts it to curia's rows (`curia_query::archive`). The rows arrive in pieces and
+//! are staged in a table of their own, so that Raft snapshots and digests include them, until one
+//! command installs them:
 //!
 //! ```text
 //!   Begin ──► Stage 1 ──► … ──► Stage n ──► Commit {n, digest}        or Abort
@@ -13,15 +14,16 @@
 //!   +-----------+------------+---------------------+-----     keys last, in their order
 //! ```
 //!
-//! A restore is a write of everything that differs. What is the same stays as it is, with its indexes; what
-//! differs was written now, whatever index the archive gives it; what the archive does not have is deleted
-//! now. So no index ever falls, none is of the future, a cas with an index from before a change fails as it
-//! should, and a watch is told each change of a key. (Consul takes the archive's indexes, and whoever waits
-//! with a greater one sleeps through the restore.) Clients of the cluster that the archive is of have such greater
-//! indexes, so it is kept how great they may be ([`restored_index`]).
+//! A restore writes everything that differs. An identical row is left alone, with its indexes. A row
+//! that differs is written at the current index, whatever index the archive gives it. A row that the
+//! archive lacks is deleted at the current index. So no index falls or lies in the future, a
+//! check-and-set with an index from before a change fails as it should, and a watch receives every
+//! change to a key. (Consul adopts the archive's indexes, and a query that is blocked on a greater
+//! index misses the restore.) Clients of the archive's source cluster hold such greater indexes, so the
+//! state records how great they can be ([`restored_index`]).
 //!
-//! Not of the archive are the lease clock, which goes on, and the deletions that are remembered. Sessions that
-//! come with it and that only Consul's gossip would end are ended at once.
+//! The lease clock, which keeps running, and the tombstones are not taken from the archive. Restored
+//! sessions that only Consul's gossip would invalidate are invalidated at once.
 
 mod keys;
 mod records;
@@ -96,7 +98,7 @@ pub enum RestoreStep {
     },
 }
 
-/// Whether a change says that a restore was carried out: whoever waits for anything is to look again.
+/// Whether a change marks a completed restore, after which every blocked query must be evaluated again.
 pub fn is_done(change: &Change) -> bool {
     match change {
         Change::SystemMetadatas(RowChange::Put { new, .. }) => new.key == LAST_RESTORE,
@@ -152,7 +154,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Resu
             }
             keep(txn, id, *number, bytes.clone())?;
         }
-        // Whoever did not hear that it was done says it again.
+        // A caller that missed the reply retries the commit.
         RestoreStep::Commit { id, .. } if was_last(txn.tables(), id) => {}
         RestoreStep::Commit {
             id,

@@ -1,7 +1,7 @@
-//! How do the records of an archive take the place of those that are there?
+//! Replaces the records of the state with those of a snapshot archive.
 //!
-//! Table by table: what is the same stays, all else goes, and then comes what the archive has, for it may have
-//! the names of what went. What follows from the records is made anew afterwards.
+//! In each table, identical rows stay and all others are removed before the archive's rows are
+//! inserted, because those may reuse the names of removed rows. Derived data is rebuilt afterwards.
 
 use std::collections::BTreeMap;
 
@@ -253,7 +253,8 @@ pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
         let by_gossip = !session.node_checks.is_empty()
             && session.service_checks.is_empty()
             && checks.all(|id| id == curia_state::records::catalog::SERF_HEALTH);
-        // One that was here before was made here, by somebody who looks after that check.
+        // A session that predates the restore was created in this cluster, by a client that maintains
+        // that check.
         let is_new = session.create_index == index.0;
         if is_new && by_gossip && session.ttl_ms == 0 && !is_server(&session.node) {
             endless.push(session.clone());

@@ -1,7 +1,7 @@
-//! How do rows lie in the pieces of a restore?
+//! The encoding of rows in the staged pieces of a restore.
 //!
-//! One after the other, each behind its table and its length; the pieces are cut anywhere, so a row of any
-//! length may be staged.
+//! Rows follow each other, each prefixed with its table and length. Pieces are split at arbitrary
+//! offsets, so a row of any length can be staged.
 
 use curia_state::{RecordRow, Tables, records::RestorePiece, row::Row, table::TableDef};
 use xxhash_rust::xxh3::Xxh3;

@@ -1,5 +1,6 @@
-//! What do the steps of a restore do, in whatever order they come? (Whether the state is the archive's
-//! afterwards is for `documents/archive/tests.rs`.)
+//! Tests of the steps of a restore, in any order.
+//!
+//! `engine/query/src/archive/tests.rs` checks that the restored state equals the archive's.
 
 use curia_state::{
     KvRow, RecordRow,
@@ -235,8 +236,8 @@ fn locks_end_with_sessions_that_are_gone() {
     assert_eq!(fsm.store().kv_get(b"other").1.unwrap().session(), b"");
 }
 
-/// Found by reading: a key whose session was written in capitals kept them. The lock never ended, and its holder could
-/// not take it again.
+/// A restored key takes the session's own spelling of its id. With the id in another case, the lock
+/// would never be released and its holder could not acquire it again.
 #[test]
 fn a_lock_is_its_sessions_however_the_id_is_spelled() {
     let mut fsm = Fsm::new();
@@ -269,10 +270,9 @@ fn node(id: &str, name: &str, rows: &mut Vec<u8>) {
     stage::<Nodes>(&RecordRow::new(node).unwrap(), rows);
 }
 
-/// Where curia took Consul's place on the same machines, their names were another's for ever.
-///
-/// Found by reading: if the archive knew the server under an earlier name, too, two nodes had its id, and the
-/// restore was refused.
+/// When curia replaces Consul on the same machines, the servers keep their node names and ids. If the
+/// archive also has a server's id under an earlier name, that node loses the id and the restore
+/// succeeds.
 #[test]
 fn servers_stay_who_they_are() {
     let theirs = "bbbbbbbb-0000-4000-8000-000000000001";
@@ -288,8 +288,8 @@ fn servers_stay_who_they_are() {
     assert_eq!(nodes::get(tables, "former").unwrap().id, "");
 }
 
-/// Found by reading: a session without a TTL on a machine that ran Consul's agent held its locks for ever, for
-/// nobody here would notice that the machine is dead.
+/// A restored session without a TTL, on a machine that ran Consul's agent, is ended. Nothing here would
+/// detect that machine's failure, so the session would hold its locks forever.
 #[test]
 fn locks_of_machines_that_nobody_watches_end() {
     let of = |node: &str, id: &str, rows: &mut Vec<u8>| {
@@ -333,8 +333,8 @@ fn locks_of_machines_that_nobody_watches_end() {
     assert_eq!(locked, Outcome::Done { ok: true });
 }
 
-/// Found by reading: a restore that was refused took with it what earlier commands of the same run had said of
-/// the index table. Runs are cut differently on each server, so their states differed, and the fewer stopped.
+/// A rejected restore keeps the updates to the index table that earlier commands of the same run made.
+/// Each server splits the log into runs differently, so losing them would make replicas diverge.
 #[test]
 fn a_refused_restore_takes_nothing_of_its_run_with_it() {
     let mut rows = Vec::new();
@@ -368,8 +368,7 @@ fn a_refused_restore_takes_nothing_of_its_run_with_it() {
     assert_eq!(digest_of_runs(1), digest_of_runs(2));
 }
 
-/// Found by reading: who did not hear that a restore was done, and asked for it again, was told that it had
-/// failed.
+/// A caller that missed the reply and commits the restore again gets a success.
 #[test]
 fn a_restore_that_is_committed_again_is_done_and_changes_nothing() {
     let mut fsm = Fsm::new();

@@ -1,27 +1,30 @@
-//! How does a session come, live and die, and what becomes of its locks?
+//! Creates, renews and invalidates sessions, and releases their locks.
 //!
-//! As in Consul: a session belongs to a node and dies with it, with any check it is bound to, and
-//! when its TTL is over. What it held is released or deleted, and for its lock-delay nobody may lock
-//! those keys again, so that a holder who does not know yet can stop.
+//! As in Consul, a session belongs to a node. It is invalidated when the node is removed, when a check
+//! that it is bound to fails or is removed, or when its TTL expires. Its keys are then released or
+//! deleted, and cannot be locked again during its lock-delay, which gives a holder that has not noticed
+//! yet time to stop.
 //!
 //! Unlike in Consul, time is part of the state. The *lease clock* ([`lease_clock_ms`]) counts
-//! milliseconds by commands in which the leader says how much time has passed ([`Tick`]); no record
-//! holds a wall-clock time, and a new leader goes on where the last one was. A renewal is a command
-//! too: it is answered when it is in the log, and no change of leader forgets it. Expiry and
-//! lock-delays are therefore decided in here, the same on every server, without a gap between a
-//! check and what it was made for.
+//! milliseconds and is advanced by commands in which the leader reports elapsed time ([`Tick`]). No
+//! record holds a wall-clock time, and a new leader continues from the last value. A renewal is a
+//! command too: it is acknowledged once it is in the log, and survives a change of leader. Expiry and
+//! lock-delays are therefore decided in the state machine, identically on every server, with no gap
+//! between a check and the operation that depends on it.
 //!
-//! The clock moves in steps, and a step counts time from before what came while it was on its way:
+//! The clock advances in steps, and a tick includes time from before the commands that were logged
+//! while it was in flight:
 //!
 //! ```text
 //!   real time   ├──────── counted by tick 1 ────────┤├──── by tick 2 ────┤
 //!   log                          lock lost ▲   tick 1 ▲            tick 2 ▲
 //! ```
 //!
-//! So a TTL begins with the first move after its session was made, and a lock-delay with the first
-//! that was proposed after its lock was lost, which is the second after it (one is under way at a
-//! time): it never ends early. For a renewal the clock counts up to three eighths of the TTL
-//! too much (`shard::duties`), for which the deadline, one and a half TTLs after it, leaves room.
+//! A TTL therefore starts at the first tick after its session was created. A lock-delay starts at the
+//! first tick proposed after the lock was lost, which is the second tick after the loss (only one is in
+//! flight at a time), so it never ends early. For a renewal the clock overcounts by up to three eighths
+//! of the TTL (`curia_shard::leader_tasks`); the deadline, one and a half TTLs after the renewal,
+//! allows for that.
 
 use curia_fault::mutant;
 use curia_state::{

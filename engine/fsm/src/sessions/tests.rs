@@ -1,4 +1,4 @@
-//! Sessions and locks against a plain model: a few maps, and Consul's rules as one reads them.
+//! Tests of sessions and locks against a plain model: a few maps and Consul's rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -208,7 +208,7 @@ fn a_lock_is_taken_kept_released_and_delayed() {
     assert_eq!(refused(gone), "invalid session \"nobody\"");
 }
 
-/// Found by reading: no test had these words of Consul's for a lock that somebody else holds.
+/// A transaction reports a lock held by another session with Consul's message.
 #[test]
 fn a_transaction_names_the_lock_that_is_held() {
     let mut fsm = with_catalog();
@@ -231,8 +231,8 @@ fn a_transaction_names_the_lock_that_is_held() {
     assert_eq!(errors, ["failed to lock key \"k\", lock is already held"]);
 }
 
-/// The id of a session may be written in any case, but a lock that was taken like that could not be
-/// released like that: its row names the session as it was made.
+/// Session ids are case-insensitive, for release as for acquire, although the row stores the id as the
+/// session was created.
 #[test]
 fn a_lock_is_released_with_the_id_it_was_taken_with() {
     let mut fsm = with_catalog();
@@ -245,9 +245,7 @@ fn a_lock_is_released_with_the_id_it_was_taken_with() {
     assert_eq!(fsm.store().tables().kvs.get(b"k").unwrap().session(), b"");
 }
 
-/// The search was made with the id as text, which the index of UUIDs refused; the refusal was
-/// ignored, and the queries stayed. Found by reading: later those stayed whose session had an id that is
-/// no UUID, as native clients may give one.
+/// Holds for every session id, including one that is not a UUID, as native clients may choose.
 #[test]
 fn prepared_queries_die_with_their_session() {
     for id in ["adf4238a-882b-9ddc-4a9d-5b6758e4159e", "No-UUID"] {
@@ -289,8 +287,8 @@ fn lock_delays_over_the_maximum_are_cut() {
     assert!(!needs_lease_clock(fsm.store().tables()));
 }
 
-/// A row of a key names its holder in a byte's worth of bytes; an id beyond that would have stopped
-/// every server when the session took a lock.
+/// A KV row stores the length of its holder's id in one byte. A longer id would stop every server when
+/// the session acquires a lock.
 #[test]
 fn ids_over_session_bytes_max_are_refused() {
     let mut fsm = with_catalog();

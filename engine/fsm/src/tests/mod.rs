@@ -1,4 +1,4 @@
-//! The state machine against its model, and what stops it.
+//! Tests of the state machine against its model, and of the conditions that stop it.
 
 mod queries;
 mod replay;
@@ -312,9 +312,9 @@ fn deleting_everything_leaves_no_tombstone() {
     assert_eq!(fsm.store().kv_list(b"dir", b"", 0).index(), Index(6));
 }
 
-/// Found by the simulator: the index of `a/b/` fell from that of its newest row to that of an older
-/// deletion below it, when everything under `a/` was deleted. Consul's falls too; a client that
-/// believes in growing indexes then misses changes.
+/// When everything under `a/` is deleted, the index of `a/b/` must not fall from that of its newest row
+/// to that of an older deletion below it. Consul's does fall, and a client that relies on growing
+/// indexes then misses changes.
 #[test]
 fn the_index_of_a_listing_never_falls_with_a_recursive_delete() {
     for deleted in [&b""[..], b"a", b"a/", b"a/b", b"a/b/"] {

@@ -1,4 +1,4 @@
-//! Prepared queries against a plain model: a map by id, and Consul's rules as one reads them.
+//! Tests of prepared queries against a plain model: a map by id and Consul's rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,16 +1,16 @@
-//! Does an old log still make the state that it made?
+//! Tests of replay: an old log must still produce the same state.
 //!
-//! A server replays entries that an earlier build wrote, beside others that replayed them long ago. A build
-//! that did something else with the same command would end in another state, and the next digest in the log
-//! would stop it. So a recording of commands is kept with the digests that they led to.
+//! A server replays entries that an earlier build wrote and that its peers applied long ago. A build
+//! that applied a command differently would reach another state, and the next digest in the log would
+//! stop it. So a recording of commands is kept, with the digests that they produce.
 //!
 //! ```text
 //!   golden/commands/version-1/recording.bin    for each command: length u32 LE, bytes
 //!   golden/commands/version-1/recording.txt    a line for each 100 commands: index, digest
 //! ```
 //!
-//! If this test fails, do not write the files anew, unless no released build has them: bring the change
-//! behind a feature level (`fsm::FEATURE_LEVEL`), so that old entries have their old outcome.
+//! If this test fails, do not regenerate the files, unless no released build has them. Put the change
+//! behind a feature level (`curia_fsm::FEATURE_LEVEL`), so that old entries keep their outcome.
 
 use std::{fmt::Write, path::Path};
 
@@ -188,8 +188,7 @@ fn digests(commands: &[Vec<u8>]) -> String {
     digests
 }
 
-/// Found by reading: two builds had changed what a command does, and a server that was started with the later
-/// one refused its own log, with the advice to throw its data away.
+/// A build that changes the outcome of a command would reject the log that an earlier build wrote.
 #[test]
 fn old_commands_have_their_old_outcome() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/commands/version-1");

@@ -1,5 +1,6 @@
-//! Transactions on keys against the model, with every verb: all of one on a copy, which is kept only
-//! if nothing failed.
+//! Tests of KV transactions against the model, with every verb.
+//!
+//! The model applies a transaction to a copy, which is kept only if no operation failed.
 
 use bytes::Bytes;
 use proptest::prelude::*;

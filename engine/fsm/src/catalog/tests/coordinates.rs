@@ -1,4 +1,4 @@
-//! Coordinates against a map, while nodes come, change their names and go.
+//! Tests of coordinates against a map, while nodes are registered, renamed and deregistered.
 
 use std::collections::BTreeMap;
 

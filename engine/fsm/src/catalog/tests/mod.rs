@@ -1,4 +1,4 @@
-//! Registrations against a plain model, and Consul's rules one by one.
+//! Tests of the catalog: against a plain model, and Consul's rules one by one.
 
 mod coordinates;
 mod properties;

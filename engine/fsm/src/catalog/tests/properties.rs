@@ -1,4 +1,4 @@
-//! The catalog against a plain model, the index law, and runs that are cut in other places.
+//! Tests of catalog properties: a plain model, the index invariant, and differently split runs.
 
 use curia_state::{
     RecordRow, Store,
@@ -143,7 +143,7 @@ pub(super) fn contents(store: &Store) -> Model {
     model
 }
 
-/// The index of a question about a service or node: of its own row, else of the last that went.
+/// The index of a query on a service or node: that of its own row, else that of the last extinction.
 fn index_of(store: &Store, own: &str, extinction: &str) -> u64 {
     match store.tables().max_index(&[own]) {
         Index(0) => store.tables().max_index(&[extinction]).0,
@@ -151,7 +151,7 @@ fn index_of(store: &Store, own: &str, extinction: &str) -> u64 {
     }
 }
 
-/// The index law: what is shown changed if and only if its index is this command's.
+/// The index invariant: a result changed if and only if its index is this command's.
 fn law(store: &Store, index: u64, before: &Model, after: &Model) {
     let table = |name: &str| store.tables().max_index(&[name]).0;
     let tables = [

@@ -1,4 +1,4 @@
-//! Consul's rules, limits and texts, one by one.
+//! Tests of Consul's catalog rules, limits and messages, one by one.
 
 use std::collections::BTreeMap;
 

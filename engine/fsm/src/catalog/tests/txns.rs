@@ -1,5 +1,6 @@
-//! Transactions on nodes, services, checks and keys against the models: all of one on a copy, which is
-//! kept only if nothing failed.
+//! Tests of transactions on nodes, services, checks and keys against the models.
+//!
+//! The models apply a transaction to a copy, which is kept only if no operation failed.
 
 use std::collections::BTreeMap;
 
