@@ -1,9 +1,9 @@
-//! What does a server's agent ask of the catalog?
+//! The catalog queries of a server's agent.
 //!
-//! No endpoints of Consul's. All that a node has: its agent puts right what differs from what is
-//! registered with it (`server::agent::sync`). And how members are doing: `serfHealth` says who is
-//! alive. They are known by their ids, for the peer set has the names that they had when it was formed.
-//! Rows go out as they are stored.
+//! These are not Consul endpoints. One returns all rows of a node, which anti-entropy compares with the
+//! local registrations (`curia_agent::sync`). The other returns the health of members, where
+//! `serfHealth` shows which are alive. Members are identified by id, because the peer set has the names
+//! that they had at bootstrap. Rows are returned as stored.
 
 use curia_state::{
     Tables,
@@ -17,7 +17,7 @@ use wire::Index;
 
 use crate::{Subject, json};
 
-/// A question of an agent.
+/// An agent's query on the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentQuery {
     /// All that a node has: [`NodeRows`].

@@ -1,7 +1,7 @@
-//! What do Consul's endpoints for config entries answer?
+//! Queries for Consul's config entry endpoints.
 //!
-//! An entry is shown as it was written, with its indexes. The answer's index is the table's; a
-//! blocking query wakes for its own entry, or for those of its kind.
+//! An entry is returned as it was written, with its indexes. The result's index is the table's; a
+//! blocking query wakes for its own entry, or for the entries of its kind.
 
 use curia_fsm::config;
 use curia_state::{
@@ -16,7 +16,7 @@ use crate::{
     list::{Made, Rows},
 };
 
-/// A question about config entries.
+/// A query on config entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigQuery {
     /// One: `GET /v1/config/<kind>/<name>`. `null` where there is none.

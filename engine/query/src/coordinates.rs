@@ -1,6 +1,6 @@
-//! What do Consul's endpoints for coordinates answer?
+//! Queries for Consul's coordinate endpoints.
 //!
-//! The index of every answer is the table's; a blocking query wakes for its own node, or for any.
+//! Every result has the table's index; a blocking query wakes for its own node, or for any node.
 
 use curia_state::{
     Tables,
@@ -17,7 +17,7 @@ use crate::{
     list::{Made, Rows},
 };
 
-/// A question about coordinates.
+/// A query on coordinates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CoordinatesQuery {
     /// Of all nodes: `GET /v1/coordinate/nodes`.

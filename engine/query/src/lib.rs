@@ -1,16 +1,16 @@
 //! Queries on records, their JSON results, and snapshot archives.
 //!
-//! A [`RecordQuery`] is asked of a shard as MessagePack; its answer is the JSON document that Consul's
-//! HTTP API gives, made where the state is, so that it travels as it will leave. Each family of
-//! tables has a module of questions. A question knows three things: the document, its index
-//! (`X-Consul-Index`, by Consul's rules for the endpoint), and its *subject*: the one row, node,
-//! service or table whose changes can change the answer. A blocking query waits for its subject,
-//! and every applied change names the subjects it [touches](subjects::touched).
+//! A [`RecordQuery`] is sent to a shard as MessagePack. Its result is the JSON that Consul's HTTP API
+//! returns, produced where the state is, so that it travels in its final form. Each family of tables
+//! has a module of queries. A query defines three things: its result, its index (`X-Consul-Index`, by
+//! Consul's rules for the endpoint), and its *subject*: the one row, node, service or table whose
+//! changes can change the result. A blocking query waits for its subject, and every applied change
+//! names the subjects it [touches](subjects::touched).
 //!
-//! A list may have any number of rows, and is made a [slice at a time](list).
+//! A list may have any number of rows, and is produced a [slice at a time](list).
 //!
-//! Invariant: a change that alters a question's document touches the question's subject. (One that raises
-//! only its index need not.)
+//! Invariant: a change that alters a query's result touches the query's subject. (A change that only
+//! raises its index need not.)
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -55,7 +55,7 @@ pub use sessions::SessionQuery;
 pub use subjects::Subject;
 pub use usage::UsageQuery;
 
-/// A question about records.
+/// A query on records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RecordQuery {
     /// About tokens, policies and roles.
@@ -83,8 +83,8 @@ pub enum RecordQuery {
 }
 
 impl RecordQuery {
-    /// Reads a question. `Malformed` for one that this build does not know, and for a transaction that
-    /// would change something.
+    /// Decodes a query. `Malformed` for one that this build does not know, and for a transaction that
+    /// writes.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let malformed = |why: String| WireError::Malformed {
             what: "question",
@@ -92,7 +92,7 @@ impl RecordQuery {
         };
         match rmp_serde::from_slice(bytes).map_err(|error| malformed(error.to_string()))? {
             Self::Txn(ops) if !ops.reads_only() => Err(malformed(
-                "a transaction that changes something is no question".to_owned(),
+                "a transaction that writes cannot be sent as a query".to_owned(),
             )),
             question => Ok(question),
         }
@@ -256,8 +256,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading. A native client could ask a transaction that writes as if it were a question: the
-    /// server that answered it stopped itself, and the next one that it was passed on to as well.
+    /// A native client can send a transaction that writes as a query. Executing it would stop the
+    /// server, and then each server that it is passed on to.
     #[test]
     fn a_transaction_that_changes_something_is_no_question() {
         use curia_fsm::txn_catalog::{KvOp, MixedOp};
@@ -346,8 +346,8 @@ mod tests {
         assert!(list.answer(store.tables()).expect("a list").len() < 4096);
     }
 
-    /// Found by reading: the state that a long list was begun with had all keys in it, and each value that was
-    /// overwritten stayed in memory until the slowest client had its list.
+    /// The view that a long list reads holds no keys. Otherwise each overwritten value would stay in
+    /// memory until the slowest client has received its list.
     #[test]
     fn an_unfinished_list_keeps_no_old_values_of_keys() {
         let mut store = Store::new();

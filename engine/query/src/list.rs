@@ -1,14 +1,14 @@
-//! How is a document made that may have any number of rows?
+//! Produces a JSON result with any number of rows, a slice at a time.
 //!
-//! A slice at a time, so that whoever makes it can do something else in between. The first slice is made
-//! in the shard's turn, and is all of most lists; a longer one goes on elsewhere, from the state as it was
-//! in that turn ([`Tables::frozen`]), in which there are no keys: no list may read them. A row is looked up
-//! when it is written: of what was found nothing is kept but the place.
+//! The caller can do other work between slices. The first slice is produced in the shard's turn, and
+//! completes most lists. A longer list continues outside the shard, on the state as of that turn
+//! ([`Tables::frozen`]). That state has no KV rows, so no list may read them. A row is looked up when
+//! it is written; only the position is kept between slices.
 //!
-//! What all rows have a say in before the first can be written, such as their order, is gathered in
-//! slices too.
+//! Anything that depends on all rows before the first can be written, such as their order, is also
+//! computed in slices.
 //!
-//! Invariant: a slice ends behind [`SLICE_ROWS`] rows or [`SLICE_BYTES`], whichever is first.
+//! Invariant: a slice ends after [`SLICE_ROWS`] rows or [`SLICE_BYTES`], whichever comes first.
 
 use std::{fmt, vec};
 
@@ -33,7 +33,7 @@ pub(crate) trait Slices {
     fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool;
 }
 
-/// What a question comes to.
+/// The result of a query.
 pub(crate) enum Made {
     /// One thing, made in one go.
     Whole(Vec<u8>),
@@ -70,7 +70,7 @@ impl Rest {
 }
 
 impl Document {
-    /// All of it, made in one go: for whoever has the time.
+    /// The complete result, produced in one call, for callers that can afford to block.
     pub fn whole(self) -> Vec<u8> {
         let mut text = self.text.to_vec();
         if let Some(mut rest) = self.rest {
@@ -268,8 +268,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: what a filter throws away did not count, and one slice, made in the shard's turn,
-    /// parsed 64 records of any length.
+    /// Rows that a filter rejects count towards the slice too. Otherwise one slice, produced in the
+    /// shard's turn, could parse 64 records of any length.
     #[test]
     fn a_slice_ends_by_what_a_filter_looks_at_too() {
         let mut store = Store::new();

@@ -1,10 +1,9 @@
-//! What must be right in the parts of a registration that are kept as JSON?
+//! Validates and normalizes the parts of a registration that are stored as JSON.
 //!
-//! A service's `Proxy` and `Connect` and the `Definition` of a check mean nothing here: they are kept
-//! for those who read them back. Most of these do so with Go's client, which takes each field of one
-//! type only, and nothing of a list if a single row in it has another. So what it could not read is
-//! refused, as in Consul, and what was spelt otherwise gets Consul's names. What nobody knows stays as
-//! it is.
+//! curia does not interpret a service's `Proxy` and `Connect` or a check's `Definition`; it stores them
+//! for clients to read back. Most use Go's client, which accepts only one type for each field and fails
+//! on an entire list if a single row has another. So a value that it could not decode is rejected, as
+//! in Consul, and other spellings of a field get Consul's name. Unknown fields are kept unchanged.
 
 use curia_syntax::{
     durations::{parse_duration, print_duration},
@@ -238,9 +237,8 @@ mod tests {
 
     use super::*;
 
-    /// Found beside Consul 1.8.7: a check's definition came back as it had been written. Who asked for
-    /// its `HTTP` and `Interval` found none where somebody had written `http` and `interval`, as
-    /// Consul's own documentation does.
+    /// As in Consul 1.8.7, a check's definition is served with `HTTP` and `Interval` even if it was
+    /// written with `http` and `interval`, as in Consul's own documentation.
     #[test]
     fn fields_have_consuls_names_and_form_whoever_wrote_them() {
         let given = json!({"http": "http://x", "interval": "90s", "Timeout": 1_500_000_000,
@@ -262,8 +260,8 @@ mod tests {
         );
     }
 
-    /// Found by reading: Go writes `null` for a list that was never made, and takes it anywhere. Here a header
-    /// without values, as its client sends it, had the whole check refused.
+    /// Go writes `null` for a nil list and accepts it anywhere. Its client sends a header without
+    /// values that way.
     #[test]
     fn null_fits_everywhere() {
         let given = json!({"Header": {"a": null, "b": [null]}, "ScriptArgs": ["x", null]});
@@ -272,8 +270,7 @@ mod tests {
         assert_eq!(proxy(&given), Ok(given));
     }
 
-    /// Found beside Consul 1.8.7: `"Definition": "x"` was kept, and from then on no client in Go could
-    /// read any list that the check was in.
+    /// If `"Definition": "x"` were stored, no Go client could read any list that contains the check.
     #[test]
     fn what_gos_client_could_not_read_is_refused() {
         for (given, why) in [

@@ -1,7 +1,7 @@
-//! What do Consul's session endpoints answer?
+//! Queries for Consul's session endpoints.
 //!
-//! The index of every answer is that of the whole table, as in Consul; a blocking query still wakes
-//! only for its own sessions. A renewal changes nothing that is shown.
+//! Every result has the index of the entire table, as in Consul, but a blocking query wakes only for
+//! its own sessions. A renewal changes no result.
 
 use curia_fsm::sessions;
 use curia_state::{
@@ -19,7 +19,7 @@ use crate::{
     list::{Made, Rows},
 };
 
-/// A question about sessions.
+/// A query on sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionQuery {
     /// One session by its id: `GET /v1/session/info/<id>`.

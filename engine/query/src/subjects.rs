@@ -1,8 +1,8 @@
-//! Which changes does a question wait for?
+//! Subjects: what a blocking query waits for, and which of them a change touches.
 //!
-//! A subject is a table, or what a name in a table stands for: a session's id, a node, a service.
-//! A change names its subjects from the row before and the row after, so that who waits for a
-//! service that does not exist yet, or no longer, is woken too.
+//! A subject is a table, or a name within a table: a session id, a node, a service. A change derives
+//! its subjects from both the old and the new row, so a query also wakes for a service that does not
+//! exist yet, or no longer exists.
 
 use bytes::Bytes;
 use curia_state::{
@@ -13,7 +13,7 @@ use curia_state::{
 
 use crate::{acl, catalog, config, coordinates, prepared, sessions, usage};
 
-/// What a question waits for, as bytes: a letter for the space, and the name in lower case.
+/// What a blocking query waits for, as bytes: a letter for the namespace, and the name in lower case.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Subject(Bytes);
 
@@ -45,7 +45,7 @@ impl Subject {
 }
 
 /// Calls `each` with the subjects of a change. A row may be written twice at one index, by one
-/// transaction. Who else shows a row of the catalog, [`crate::catalog::Elsewhere`] knows.
+/// transaction. [`crate::catalog::Elsewhere`] finds the other subjects that show a catalog row.
 pub fn touched(change: &Change, each: &mut dyn FnMut(Subject)) {
     match change {
         Change::AclTokens(change) => rows_of(change, |row| acl::touched_token(row, each)),
@@ -68,7 +68,7 @@ pub fn touched(change: &Change, each: &mut dyn FnMut(Subject)) {
         }) if old.modify_index == new.modify_index => {}
         Change::Sessions(change) => rows_of(change, |row| sessions::touched(row, each)),
         Change::Usages(change) => rows_of(change, |row| usage::touched(row, each)),
-        // Keys have watches of their own; the others are shown by no question.
+        // Keys have watches of their own; no query shows the other tables.
         _ => {}
     }
 }

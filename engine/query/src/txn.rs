@@ -1,7 +1,7 @@
-//! What does `/v1/txn` answer for a transaction on records and keys?
+//! Builds the `/v1/txn` response for a transaction on records and keys.
 //!
-//! Consul's whole body: the rows in the order of the operations, each under the name of its kind, or
-//! every failure and no rows.
+//! The result is Consul's complete body: the rows in the order of the operations, each under the name
+//! of its kind, or every failure and no rows.
 
 use base64::Engine;
 use curia_fsm::{TxnOutcome, TxnRow};
@@ -114,8 +114,8 @@ mod tests {
 
     use super::*;
 
-    /// Found beside Consul 1.8.7: what has no tags shows `null` there and showed `[]` here, so that Go's client
-    /// found another check in the result than it had registered.
+    /// Missing tags are `null`, as in Consul 1.8.7. With `[]`, the check that Go's client finds in the
+    /// result would differ from the one that it registered.
     #[test]
     fn tags_that_nobody_gave_are_null() {
         let verb = CatalogVerb::Set;
@@ -184,8 +184,8 @@ mod tests {
         }
     }
 
-    /// Found by reading. Errors quote the state, of which a part may be as long as a record: an answer of
-    /// many such errors was longer than a frame, and the server that sent it stopped itself.
+    /// Errors quote the state, of which a part may be as long as a record. Without a limit, a reply
+    /// with many such errors exceeds a frame, which stops the server that sends it.
     #[test]
     fn what_errors_quote_is_bounded() {
         let mut fsm = Fsm::new();

@@ -1,8 +1,8 @@
-//! What does `GET /v1/operator/usage` answer?
+//! The query for `GET /v1/operator/usage`.
 //!
-//! The counts of the usage table. The answer's index is that of the last command that changed one
-//! of them, and a blocking query wakes for that: not for keys, and not for a service that is
-//! written anew.
+//! It returns the counts of the usage table. The result's index is that of the last command that
+//! changed a count, and a blocking query wakes only for such a command: not for keys, and not for a
+//! service that is registered again.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use wire::Index;
 
 use crate::{RecordQuery, Subject, json};
 
-/// The question how much is registered.
+/// A query for the counts of what is registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageQuery {
     /// The name of this datacenter.

@@ -1,8 +1,8 @@
-//! How does Consul show tokens, policies and roles?
+//! Writes tokens, policies and roles as Consul's JSON.
 //!
-//! Fields in its order; names of links as they are now; what has no value is left out where
-//! Consul leaves it out, and `null` where it is not. Times as Go shows them: RFC 3339 with as many
-//! decimals as it takes.
+//! Fields are in Consul's order, and links show current names. An empty field is omitted where Consul
+//! omits it, and `null` elsewhere. Times are formatted as in Go: RFC 3339 with as many decimals as
+//! needed.
 
 use curia_fsm::acl;
 use curia_state::{

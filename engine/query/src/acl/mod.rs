@@ -1,11 +1,12 @@
-//! What do Consul's ACL endpoints answer, and what does a server ask itself before it decides?
+//! Queries for Consul's ACL endpoints, and the internal queries that authorization needs.
 //!
-//! The public questions give tokens, policies and roles as Consul shows them; what is not there is
-//! `null`, and the endpoint makes its 404 of it. Who may not change the ACL sees no secrets.
+//! The public queries return tokens, policies and roles as Consul shows them. A missing object is
+//! `null`, which the endpoint turns into its 404. Secrets are hidden from callers without ACL write
+//! permission.
 //!
-//! [`AclQuery::Resolve`] gathers all that decides what a token may do, in one answer of one
-//! moment: its own policies, those of its roles, its identities. [`AclQuery::Duties`] is what a
-//! leader looks at: is anything missing that every cluster has, is any token's time over.
+//! [`AclQuery::Resolve`] collects everything that determines a token's permissions at one point in
+//! time: its own policies, those of its roles, and its identities. [`AclQuery::Duties`] serves the
+//! leader task: it reports missing built-in objects and expired tokens.
 
 pub(crate) mod json;
 #[cfg(test)]
@@ -40,7 +41,7 @@ pub const HIDDEN: &str = "<hidden>";
 /// Ended tokens that one look of the leader finds at most; the next look finds the next.
 pub const ENDED_TOKENS_MAX: usize = 64;
 
-/// A question about the ACL.
+/// A query on tokens, policies or roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclQuery {
     /// A token by its public name.
@@ -50,7 +51,7 @@ pub enum AclQuery {
         /// How it is shown.
         view: View,
     },
-    /// A token by its secret: whoever knows it may see it.
+    /// A token by its secret: a caller that knows the secret may read the token.
     TokenSelf {
         /// The secret.
         secret: String,

@@ -1,4 +1,4 @@
-//! Who is woken by a change of the ACL, and what does a list find?
+//! Tests of ACL queries: which ones a change wakes, and what lists return.
 
 use std::collections::BTreeSet;
 
@@ -75,7 +75,7 @@ fn command() -> impl Strategy<Value = RecordOp> {
     })
 }
 
-/// Every kind of question about policies and roles.
+/// Every kind of query on policies and roles.
 fn questions() -> Vec<AclQuery> {
     let policy = String::new();
     let mut all = vec![AclQuery::Policies, AclQuery::Roles { policy }];
@@ -93,7 +93,7 @@ fn questions() -> Vec<AclQuery> {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
-    /// As for the catalog. Found by reading: who asked for one policy or role by its id woke for every other.
+    /// As for the catalog: a query for one policy or role by id does not wake for changes to others.
     #[test]
     fn who_asks_by_id_wakes_when_the_answer_changes_and_only_then(
         commands in prop::collection::vec(command(), 1..20),

@@ -1,8 +1,8 @@
-//! What do the rows of Consul's archives say?
+//! The row types of Consul's snapshot archives.
 //!
-//! Each is a MessagePack map with Go's field names, as Consul's structures have them; here are the fields
-//! that mean something to this state. What a later Consul adds is passed over, and what an earlier one does
-//! not have is as Go has it: nothing. Go writes `nil` for an empty list.
+//! Each row is a MessagePack map with the Go field names of Consul's structures; only the fields that
+//! curia's state uses are declared here. Fields that a later Consul adds are ignored, and fields that
+//! an earlier one lacks get Go's zero value. Go writes `nil` for an empty list.
 
 use std::collections::BTreeMap;
 

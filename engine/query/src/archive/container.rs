@@ -1,15 +1,16 @@
-//! What is around the rows of an archive?
+//! Packs and unpacks the gzip and tar container of a snapshot archive.
 //!
 //! ```text
 //!   gzip ( tar (
-//!     meta.json     what of which cluster it is, as Consul's raft says it, a line of JSON
+//!     meta.json     the snapshot metadata of Consul's Raft, one line of JSON
 //!     state.bin     the rows
 //!     SHA256SUMS    of the other two: `<sum>  <name>`, a line each
 //!   ) )
 //! ```
 //!
-//! Exactly these three, in any order, each once, and nothing behind them. The sums come last, so nothing of
-//! an archive is believed before its end. What is wrong with one is said in Consul's words.
+//! An archive has exactly these three files, in any order, each once, and nothing after them. The
+//! checksums come last, so nothing in an archive is trusted before its end is read. Errors use Consul's
+//! messages.
 
 use std::{
     cell::Cell,
@@ -117,7 +118,7 @@ impl<R: Read> Read for Rationed<'_, R> {
         let read = self.inner.read(buf)?;
         let left = self.left.get().checked_sub(read as u64).ok_or_else(|| {
             let why =
-                format!("there is too much beside its rows (limit: {BESIDE_ROWS_BYTES_MAX} bytes)");
+                format!("too much data outside state.bin (limit: {BESIDE_ROWS_BYTES_MAX} bytes)");
             io::Error::new(io::ErrorKind::FileTooLarge, why)
         })?;
         self.left.set(left);
@@ -180,7 +181,7 @@ pub fn unpack(packed: impl BufRead, state: &mut impl Write) -> Result<Meta, Arch
     match (is_end, behind) {
         (true, 0) => Ok(meta),
         (true, _) => Err(ArchiveError(
-            "unread bytes remain behind the compressed ones".to_owned(),
+            "unread bytes remain after the compressed data".to_owned(),
         )),
         _ => Err(ArchiveError(format!(
             "{} unread uncompressed bytes remain",
@@ -207,7 +208,7 @@ fn read(from: impl Read, state: &mut impl Write) -> Result<Meta, ArchiveError> {
             .find(|known| *known == name)
             .ok_or_else(|| ArchiveError(format!("unexpected file {name:?} in snapshot")))?;
         if found.iter().any(|(known, _)| *known == name) {
-            return Err(ArchiveError(format!("file {name:?} is there twice")));
+            return Err(ArchiveError(format!("file {name:?} appears twice")));
         }
         let size = file.size();
         let mut file = Summed::new(file);
@@ -245,7 +246,7 @@ fn check_sums(found: &[(&str, String)], sums: &[u8]) -> Result<(), String> {
     for line in sums.lines() {
         let (sum, name) = line
             .split_once("  ")
-            .ok_or_else(|| format!("no sum in {line:?}"))?;
+            .ok_or_else(|| format!("no checksum in {line:?}"))?;
         let of_name = found.iter().filter(|(known, _)| *known != SUMS);
         let mut of_name = of_name.filter(|(known, _)| *known == name);
         match of_name.next() {

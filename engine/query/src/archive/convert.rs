@@ -1,4 +1,4 @@
-//! How do parts of Consul's structures become parts of records?
+//! Converts parts of Consul's structures into parts of curia's records.
 
 use curia_fsm::catalog::CATALOG_NAME_BYTES_MAX;
 use curia_state::records::{

@@ -1,6 +1,6 @@
-//! What is in an archive, without any of it being kept?
+//! Summarizes a snapshot archive without keeping its contents.
 //!
-//! How many rows of each kind, and how long; of keys also by the beginnings of their names.
+//! Reports the number and size of the rows of each kind, and of KV rows by key prefix.
 
 use std::{collections::BTreeMap, io::Read};
 

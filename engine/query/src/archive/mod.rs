@@ -1,15 +1,16 @@
-//! What does all of the state look like in a file that Consul reads, too?
+//! Snapshot archives: the complete state in Consul's file format.
 //!
-//! As Consul's own archives: one made here restores there, and one made there restores here, which is how
-//! people come and could go. A [`container`] of three files, one of which holds the rows: a header, and then
-//! again and again a byte for the kind of row and the row itself, in MessagePack ([`consul`]).
+//! An archive saved by curia can be restored in Consul and the reverse, so users can migrate in both
+//! directions. It is a [`container`] of three files, one of which holds the rows: a header, then for
+//! each row a byte for its kind and the row in MessagePack ([`consul`]).
 //!
 //! ```text
 //!   state  ──► write ──► rows ──► container::pack ──► archive
-//!   state  ◄── fsm::restore ◄── read::convert ◄── rows ◄── container::unpack ◄── archive
+//!   state  ◄── curia_fsm::restore ◄── read::convert ◄── rows ◄── container::unpack ◄── archive
 //! ```
 //!
-//! The rows are asked for as any long document is (`Question::Archive`). Nothing here knows where they lie.
+//! The rows are requested like any other long result (`RecordQuery::Archive`). This module does not
+//! know where they are stored.
 
 mod consul;
 pub mod container;

@@ -1,12 +1,12 @@
-//! How do the rows of an archive become rows of ours?
+//! Converts the rows of a snapshot archive into curia's rows.
 //!
-//! One after the other, and each is looked at before anything is proposed: an archive with a row that this
-//! state cannot hold is refused as a whole, by the row's name. Keys go on as they come, for there may be more
-//! than memory has room for twice; the records are gathered, since an archive spreads a node over its
-//! registrations, and that ends as soon as there is no memory for them.
+//! Rows are read in sequence, and all are validated before anything is proposed: one row that the state
+//! cannot hold rejects the entire archive, with an error that names the row. Keys are streamed, since
+//! they may not fit in memory twice. Records are collected in memory, because an archive spreads a node
+//! over its registrations; conversion fails as soon as they exceed the memory available for them.
 //!
-//! What Consul has and this state does not (its mesh, auth methods, peers) is left out, with a word for each
-//! kind. Its indexes are left out too: see `fsm::restore`.
+//! What Consul has and curia does not (service mesh, auth methods, peers) is skipped, with one note per
+//! kind. The archive's indexes are dropped too: see `curia_fsm::restore`.
 
 use std::{
     collections::BTreeMap,
@@ -61,7 +61,7 @@ pub(super) const NOTED_POLICIES_MAX: usize = 100;
 /// What an archive has beside its keys.
 #[derive(Debug, Default)]
 pub struct Records {
-    /// As `fsm::restore` takes them.
+    /// In the format of `curia_fsm::restore`.
     pub staged: Vec<u8>,
     /// What was left out, and what will not work, in words.
     pub notes: Vec<String>,
@@ -84,11 +84,12 @@ impl From<io::Error> for ConvertError {
     }
 }
 
-/// Reads the rows of `state.bin`. The keys are written to `keys`, as `fsm::restore` takes them.
-/// `records_bytes_max`: of all else as it is staged, which lies in memory.
+/// Reads the rows of `state.bin`. The keys are written to `keys`, in the format of
+/// `curia_fsm::restore`. `records_bytes_max` limits the staged size of all other rows, which are held
+/// in memory.
 ///
 /// # Errors
-/// When a row cannot be kept, and as soon as the records are too long.
+/// When a row cannot be stored, and as soon as the records exceed the limit.
 pub fn convert(
     state: impl Read,
     keys: &mut impl Write,
@@ -138,7 +139,7 @@ pub fn convert(
             | consul::KIND_SERVICE_NAME => rows.skip(name)?,
             consul::LEGACY_ACL => {
                 return Err(ArchiveError(
-                    "tokens from before Consul 1.4 cannot be restored: upgrade them there first"
+                    "tokens from before Consul 1.4 cannot be restored: upgrade them in Consul first"
                         .to_owned(),
                 )
                 .into());
@@ -310,10 +311,10 @@ impl Found {
             ));
         }
         if key <= &self.last_key[..] {
-            return Err(format!("key {:?} is not in its order", shown()));
+            return Err(format!("key {:?} is out of order", shown()));
         }
         if session.len() > SESSION_BYTES_MAX {
-            return Err(format!("key {:?}: its session is no id", shown()));
+            return Err(format!("key {:?}: its session id is too long", shown()));
         }
         let row = KvRowRef {
             key,
@@ -326,7 +327,8 @@ impl Found {
         };
         self.row.clear();
         stage::<Kvs>(&KvRow::new(row, &mut self.scratch), &mut self.row);
-        // As long as a write could have made it: it has to fit into an image, and into an entry.
+        // No longer than a write could have made it: it has to fit into a Raft snapshot, and into an
+        // entry.
         if self.row.len() > limits::COMMAND_BYTES_MAX {
             return Err(format!(
                 "key {:?}: its value of {} bytes is too long (limit: about {} bytes)",
@@ -399,13 +401,13 @@ impl Found {
 
     fn session(&mut self, given: consul::Session) -> Result<(), String> {
         if given.id.len() > limits::SESSION_BYTES_MAX {
-            return Err(format!("session {:?} has no id", given.id));
+            return Err(format!("session id {:?} is too long", given.id));
         }
         let ttl_ns = match &*given.ttl {
             "" => 0,
             ttl => parse_duration(ttl)
                 .and_then(|ns| u64::try_from(ns).ok())
-                .ok_or_else(|| format!("session {}: its TTL is {ttl:?}", given.id))?,
+                .ok_or_else(|| format!("session {}: invalid TTL {ttl:?}", given.id))?,
         };
         let ttl_ms = ttl_ns.div_ceil(1_000_000);
         let service_checks = given.service_checks.into_iter();
@@ -453,7 +455,7 @@ impl Found {
     fn token(&mut self, given: consul::Token) -> Result<(), String> {
         if !given.rules.is_empty() {
             return Err(format!(
-                "token {} is from before Consul 1.4: upgrade it there first",
+                "token {} is from before Consul 1.4: upgrade it in Consul first",
                 given.accessor_id
             ));
         }
@@ -525,7 +527,7 @@ impl Found {
         let request = consul::ConfigRequest::deserialize(&mut value);
         let request = request.map_err(|error| format!("{kind}: {error}"))?;
         let Value::Object(mut fields) = request.entry.0 else {
-            return Err(format!("{kind}: no entry"));
+            return Err(format!("{kind}: the config entry is missing"));
         };
         fields.remove("CreateIndex");
         fields.remove("ModifyIndex");
@@ -555,15 +557,15 @@ impl Found {
         let mut notes: Vec<_> = unread
             .map(|(name, why)| {
                 format!(
-                    "nobody gets in with ACL policy {name:?} until it is changed, for it cannot be read here: {why}"
+                    "cannot parse ACL policy {name:?}: {why}; its tokens are denied until it is updated"
                 )
             })
             .collect();
         if self.has_more_unread {
-            notes.push("there are more ACL policies that cannot be read here".to_owned());
+            notes.push("there are more ACL policies that cannot be parsed".to_owned());
         }
         notes.extend(left_out.map(|(name, rows)| {
-            format!("left out of the snapshot, for it means nothing here: {name} ({rows})")
+            format!("skipped snapshot rows that curia does not support: {name} ({rows})")
         }));
         Records { staged, notes }
     }

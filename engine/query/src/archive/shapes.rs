@@ -1,8 +1,8 @@
-//! How does what is kept as JSON stand in an archive?
+//! Converts fields that curia stores as JSON to and from their form in a snapshot archive.
 //!
-//! As Go's structures, whose fields have the names that Consul's JSON has, too. Three things differ: durations
-//! are numbers there and some are text in JSON, times are bytes there and text in JSON, and Go writes out every field
-//! that says nothing.
+//! An archive holds them as Go structures, with the same field names as Consul's JSON. There are three
+//! differences: durations are numbers in the archive and some are strings in JSON, times are bytes in
+//! the archive and strings in JSON, and Go writes every empty field.
 
 use std::time::UNIX_EPOCH;
 
@@ -95,7 +95,7 @@ fn parse_time(text: &str) -> Option<u64> {
     u64::try_from(ns).ok().filter(|ns| *ns > 0)
 }
 
-/// Go's structure as JSON, without the fields that say nothing. `Err` for what no door would have let in.
+/// Go's structure as JSON, without its empty fields. `Err` for a value that the APIs would reject.
 pub(super) fn from_go(mut value: Value) -> Result<JsonText, String> {
     each_duration(&mut value, printed);
     whole_numbers(&mut value);
@@ -233,14 +233,14 @@ mod tests {
                 .as_str(),
             text
         );
-        // Found by reading: a header of such a name became a number, which is none for Consul.
+        // A header that is named like a duration field stays a string: Consul accepts no number there.
         let route = r#"{"Destination":{"RequestHeaders":{"Set":{"Timeout":"5s"}}}}"#;
         let there = to_go(&JsonText::parse(route).unwrap());
         assert_eq!(there.to_string(), route);
     }
 
-    /// Found by reading: a restore made text of every duration, and Go's client, which wants numbers for most, could
-    /// not read these entries any more.
+    /// A restore keeps the type of each duration. Go's client needs numbers for most of them, and
+    /// cannot read an entry that has strings there.
     #[test]
     fn entries_of_every_kind_go_there_and_back() {
         for entry in one_of_each_kind() {

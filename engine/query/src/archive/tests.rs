@@ -1,4 +1,4 @@
-//! Is the state the same behind an archive, and is no damage taken for an archive?
+//! Tests of snapshot archives: the state survives a round trip, and damaged archives are rejected.
 
 use std::{
     collections::BTreeMap,
@@ -412,7 +412,7 @@ proptest! {
         for (what, expected) in &expected {
             prop_assert_eq!(&found[what], expected, "{}", what);
         }
-        // No index is of the future, and each question about what differs has a new one.
+        // No index is in the future, and each query whose result differs has a new one.
         let (tables, now) = (fsm.store().tables(), fsm.applied().0);
         let mut indexes = tables.indexes.view().cursor();
         while indexes.scan(|row| {
@@ -536,7 +536,7 @@ fn what_is_wrong_with_an_archive_is_said_in_consuls_words() {
         ),
         (
             wrong(&[m, s, s, sums]),
-            "failed to read snapshot file: file \"state.bin\" is there twice",
+            "failed to read snapshot file: file \"state.bin\" appears twice",
         ),
         (
             wrong(&[("meta.json", &long), s, sums]),
@@ -564,11 +564,11 @@ fn what_is_wrong_with_an_archive_is_said_in_consuls_words() {
 }
 
 fn left_out(rows: &str) -> String {
-    format!("left out of the snapshot, for it means nothing here: {rows}")
+    format!("skipped snapshot rows that curia does not support: {rows}")
 }
 
-/// Found by reading: two policies of one name were found out by the last command only, with every server's memory
-/// full of rows by then, and the answer did not say which.
+/// A conflict such as two policies with one name is detected and named during conversion, before the
+/// staged rows take memory on every server.
 #[test]
 fn rows_that_do_not_go_together_are_refused_before_anything_is_proposed() {
     let policy = |first: &[u8; 1]| {
@@ -597,8 +597,8 @@ fn unreadable(policies: impl Iterator<Item = (usize, String)>) -> Vec<u8> {
     rows
 }
 
-/// Found by reading: whether there is memory for an archive was asked when all of its records lay in memory, several
-/// times over. A few packed megabytes ended the server.
+/// The memory limit is checked while records are read: a few compressed megabytes can expand beyond the
+/// server's memory.
 #[test]
 fn records_that_there_is_no_memory_for_are_not_read_to_their_end() {
     // Of one name: put into a state they would be refused for that.
@@ -609,8 +609,7 @@ fn records_that_there_is_no_memory_for_are_not_read_to_their_end() {
     assert!(unread.len() > rows.len() / 2, "{}", unread.len());
 }
 
-/// Found by reading: each row of a policy that cannot be read left a note in memory, also if it was the same policy
-/// again.
+/// Notes on unparsable policies take memory, so there is one per policy and their number is limited.
 #[test]
 fn notes_of_policies_are_few() {
     let notes = |rows: &[u8], records_bytes_max| {
@@ -657,7 +656,7 @@ fn rows_that_cannot_be_kept_are_refused_by_name() {
     says(b"\x02\x80", "KVS row of the snapshot: a key of 0 bytes");
     says(
         b"\x02\x81\xa3Key\xa1b\x02\x81\xa3Key\xa1a",
-        "key \"a\" is not in its order",
+        "key \"a\" is out of order",
     );
     says(
         b"\x02\x81\xa3Key",
@@ -672,13 +671,10 @@ fn rows_that_cannot_be_kept_are_refused_by_name() {
     let policy =
         b"\x13\x83\xa2ID\xd9\x2411111111-2222-3333-4444-555555555555\xa4Name\xa1p\xa5Rules\xa1x";
     let notes = read(policy).unwrap();
-    assert!(
-        notes[0].contains("nobody gets in with ACL policy"),
-        "{notes:?}"
-    );
+    assert!(notes[0].contains("cannot parse ACL policy"), "{notes:?}");
     says(
         b"\x03\x82\xa2ID\xa1s\xa3TTL\xa1x",
-        "session s: its TTL is \"x\"",
+        "session s: invalid TTL \"x\"",
     );
 }
 
@@ -744,8 +740,8 @@ fn rows_look_as_they_did_when_consul_took_them() {
     );
 }
 
-/// Found by reading: tar holds long names in memory, and nothing bounded them. A few packed megabytes were a name
-/// of 8 GiB, and ended the server.
+/// The tar reader holds long file names in memory, and a few compressed megabytes can encode a name of
+/// 8 GiB.
 #[test]
 fn what_is_long_beside_the_rows_is_not_read_to_its_end() {
     use flate2::{Compression, write::GzEncoder};
@@ -762,13 +758,12 @@ fn what_is_long_beside_the_rows_is_not_read_to_its_end() {
 
     let mut unread = &archive[..];
     let ArchiveError(why) = unpack(&mut unread, &mut io::sink()).unwrap_err();
-    let limit = format!("too much beside its rows (limit: {BESIDE_ROWS_BYTES_MAX} bytes)");
+    let limit = format!("too much data outside state.bin (limit: {BESIDE_ROWS_BYTES_MAX} bytes)");
     assert!(why.contains(&limit), "{why}");
     assert!(unread.len() > archive.len() / 10 * 9);
 }
 
-/// Found by reading: a value was read for as long as it claimed to be, and copied, before anyone asked whether a key
-/// may have one of 4 GiB.
+/// A value may declare a length of 4 GiB. The limit applies before all of it is read and copied.
 #[test]
 fn a_row_that_is_too_long_is_not_read_to_its_end() {
     const VALUE_BYTES: u32 = 100_000_000;
@@ -783,8 +778,8 @@ fn a_row_that_is_too_long_is_not_read_to_its_end() {
     assert!(value.limit() > u64::from(VALUE_BYTES) - 2 * ROW_BYTES_MAX);
 }
 
-/// Found by reading: an empty value takes a byte in an archive and a hundred in memory. A `PUT` of 16 KB was a token of
-/// 16 million policies, and took 3 GB.
+/// An empty value takes one byte in an archive and about a hundred in memory. Without a limit, a `PUT`
+/// of 16 KB can encode a token with 16 million policies, which takes 3 GB.
 #[test]
 fn a_row_of_too_many_values_is_not_read_to_its_end() {
     const POLICIES: u32 = 4_000_000;
@@ -811,8 +806,8 @@ fn a_row_of_too_many_values_is_not_read_to_its_end() {
     assert!(why.contains("too many values"), "{why}");
 }
 
-/// Found by reading: Consul keeps the last bytes of what a check puts out, which may begin in the middle of a character.
-/// One such check, and nothing of the archive was restored.
+/// Consul keeps the last bytes of a check's output, which may begin in the middle of a character. Such
+/// a check must not fail the restore.
 #[test]
 fn output_that_is_no_text_is_restored() {
     let state = b"\x81\xa9LastIndex\x05\x00\x82\xa4Node\xa2n1\xa5Check\
@@ -822,8 +817,8 @@ fn output_that_is_no_text_is_restored() {
     assert_eq!(said(&fsm)["checks"][0]["Output"], "\u{fffd}\u{fffd}x");
 }
 
-/// Found by reading: a time in a config entry, as intentions from before Consul 1.9 have, was neither taken nor written
-/// as one: each side refused the other's whole archive.
+/// A time in a config entry, as intentions from before Consul 1.9 have, is read and written as a Go
+/// time. Otherwise each side rejects the other's entire archive.
 #[test]
 fn times_in_config_entries_go_there_and_back() {
     let time = consul::go_time(1_797_874_051_920_281_835);

@@ -1,7 +1,8 @@
-//! How are values read that serde would not take as Consul writes them?
+//! Decodes archive values that serde would not accept as Consul writes them.
 //!
-//! Go's text may be any bytes, and a time is fifteen of them. And an empty value takes a byte in an archive and up to
-//! hundreds in memory, so their number is bounded, whatever they are read into.
+//! A Go string may hold any bytes, and a time is fifteen bytes. An empty value takes one byte in an
+//! archive and up to hundreds in memory, so the number of values is limited, whatever type they are
+//! decoded into.
 
 use std::{fmt, io, io::Read};
 
@@ -40,8 +41,8 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// What a program put out, or somebody wrote. Consul keeps the last bytes of a check's output, which may begin in the
-/// middle of a character.
+/// Program output or user text, possibly invalid UTF-8. Consul keeps the last bytes of a check's
+/// output, which may begin in the middle of a character.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub(super) struct Text(pub(super) String);

@@ -1,11 +1,12 @@
-//! How does the state become the rows of an archive?
+//! Writes the state as the rows of a snapshot archive.
 //!
-//! A slice at a time, as any long document, and all of one moment: each part reads a view of its table that
-//! was taken in the shard's turn. Unlike a list it reads the keys, too, so each value that is overwritten
-//! meanwhile stays in memory; whoever takes an archive puts it into a file at once (`server/archives.rs`),
-//! and no client can make that last.
+//! The rows are produced a slice at a time, like any long result, and all from one point in time: each
+//! part reads a view of its table that was taken in the shard's turn. Unlike a list, an archive also
+//! reads the keys, so each value that is overwritten meanwhile stays in memory. The caller therefore
+//! spools the archive to a file at once (`engine/http/src/endpoints/snapshot/spool.rs`), so a slow
+//! client cannot prolong that.
 //!
-//! The order is Consul's: what others hang on comes first.
+//! The order is Consul's: a row comes before the rows that depend on it.
 
 use std::collections::VecDeque;
 

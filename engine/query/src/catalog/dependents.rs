@@ -1,11 +1,12 @@
-//! Who shows a row that is not their own?
+//! Finds the query subjects whose results include a changed row of another object.
 //!
-//! A service shows its node, a proxy the checks of both too, a node that is asked for by its UUID shows its
-//! services, and checks may be narrowed by their nodes' meta. The row that changed does not say who
-//! shows it; the state does. So a change is noted, and looked up in the state once its run is applied.
+//! A service's result includes its node, and a proxy's also the checks of both. A node queried by UUID
+//! includes its services, and checks may be filtered by node meta. These dependents follow from the
+//! state, not from the changed row. So a change is recorded, and looked up in the state once its run is
+//! applied.
 //!
-//! Invariant: nobody is forgotten. What showed the row and is no longer so in the state by then has
-//! changed in the same run, and touched its subjects itself.
+//! Invariant: no dependent is missed. An object that included the row and no longer does by then has
+//! changed in the same run, and touched its own subjects.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,9 @@
-//! How does Consul write a node, a service and a check?
+//! Writes nodes, services and checks as Consul's JSON.
 //!
-//! Field by field in its order, since tools compare documents. Lists are never null but in the
-//! results of transactions, maps of nodes and services without pairs are (a Go map that nobody
-//! made); `Proxy` and `Connect` are what the client gave, or what Consul writes for nothing. One
-//! thing is kinder than Consul's: a service without a port shows `"Port":0`, where Consul leaves it
-//! out and strict clients stumble.
+//! Fields are in Consul's order, since tools compare the output. Lists are `null` only in transaction
+//! results; empty maps of nodes and services are `null` (a nil map in Go). `Proxy` and `Connect` are
+//! what the client sent, or Consul's empty form. There is one deviation: a service without a port has
+//! `"Port":0`, where Consul omits the field and breaks strict clients.
 
 use std::collections::BTreeMap;
 

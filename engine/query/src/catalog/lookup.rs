@@ -1,7 +1,7 @@
-//! Which rows does a question find?
+//! Looks up the rows of each catalog query.
 //!
-//! Each function makes one document. Rows are written straight from where they are: nothing of a row is
-//! copied but into the document. They come in the order of the tables' keys, which are node and id.
+//! Each function produces one JSON result. Rows are serialized directly from the tables, without an
+//! intermediate copy, in primary key order: by node, then id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

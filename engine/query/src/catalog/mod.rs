@@ -1,6 +1,6 @@
-//! What do Consul's catalog and health endpoints answer?
+//! Queries for Consul's catalog and health endpoints.
 //!
-//! | question | index | wakes for |
+//! | query | index | wakes for |
 //! |---|---|---|
 //! | all nodes | `nodes` | any node |
 //! | names of services | `services`; with a filter or `node-meta` also `nodes` | tags and names of services; with a filter or `node-meta` any service or node |
@@ -11,13 +11,13 @@
 //! | proxies of a service | of the tables | those proxies, their nodes, and with their health the checks of both |
 //! | checks of a node, a service, in a state | `checks`; with `node-meta` also `nodes` | those checks; with `node-meta` also their nodes |
 //!
-//! The indexes are Consul's (`fsm::catalog` raises the rows). Its waiters for checks wake with any
-//! check of the cluster, ours with their own; its waiters for a service without its health wake with the
-//! checks all the same. With `passing`, `tag` or a filter a question also wakes for what these leave out:
-//! whether they do is only known when the answer is made.
+//! The indexes are Consul's (`curia_fsm::catalog` raises the rows). Consul wakes more often: a blocked
+//! query for checks wakes for any check in the cluster, and one for a service without its health also
+//! wakes for its checks. With `passing`, `tag` or a filter, a query also wakes for rows that these
+//! exclude, since that is only known when the result is built.
 //!
-//! Rows are [narrowed](narrow) by `node-meta`, `filter` and the endpoint's own parameters, and put
-//! in order of their distance from a node if `near` asks for it.
+//! Rows are [narrowed](Narrow) by `node-meta`, `filter` and the endpoint's own parameters, and sorted
+//! by distance from a node if `near` is given.
 
 mod dependents;
 mod json;
@@ -48,7 +48,7 @@ use wire::Index;
 
 use crate::{Subject, list::Made};
 
-/// A question about the catalog, and what narrows its answer.
+/// A query on the catalog, and the parameters that narrow its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogQuery {
     /// What is asked for.
@@ -190,7 +190,7 @@ impl CatalogQuery {
     }
 
     pub(crate) fn made(self, tables: &Tables) -> Made {
-        // What asks over HTTP was checked at the door; for others, a filter that fits no row.
+        // The HTTP API has validated its filters. For other callers, an invalid filter matches no row.
         let Ok(filter) = self.narrow.filter(self.shape()) else {
             return Made::Whole(b"[]".to_vec());
         };

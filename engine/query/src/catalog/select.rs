@@ -1,4 +1,4 @@
-//! Which rows of an answer stay, and in which order?
+//! Filters and sorts the rows of a catalog result.
 
 use curia_fsm::catalog::nodes;
 use curia_state::{

@@ -1,12 +1,12 @@
-//! Whose changes do questions about the catalog wait for?
+//! The subjects that blocking queries on the catalog wait for.
 //!
-//! What a service or a node shows is spread over rows of three tables (a service shows its nodes
-//! and their checks), and the state machine already says which services and nodes a change
-//! shows in: it raises their rows in the index table. So a question about one of them waits for
-//! that row. Questions about checks wait for rows of checks, those about all of something for a
-//! table. The others have subjects of their own: those for which there is no row of the index table, and a
-//! service without its health, whose row is raised for its checks too. Whose of them a change touches
-//! takes a look at the state (`elsewhere`).
+//! The result for a service or a node is spread over three tables (a service includes its nodes and
+//! their checks). The state machine already determines which services and nodes a change affects, and
+//! raises their rows in the index table, so a query on one of them waits for that row. Queries on
+//! checks wait for check rows, and queries on all objects of a kind wait for a table. The remaining
+//! queries have subjects of their own: those without a row in the index table, and a service without
+//! its health, whose row is also raised for its checks. Finding which of these a change touches takes a
+//! lookup in the state (`dependents`).
 
 use curia_fsm::catalog::rows::lower;
 use curia_state::{
@@ -71,7 +71,7 @@ pub(crate) fn touched_node(node: &Node, each: &mut dyn FnMut(Subject)) {
     touched_by_uuid(node, each);
 }
 
-/// The subjects of a node or its services for who asks by UUID.
+/// The subjects of a node or its services, for queries by UUID.
 pub(super) fn touched_by_uuid(node: &Node, each: &mut dyn FnMut(Subject)) {
     for text in [&node.id, &node.node] {
         if let Some(subject) = by_uuid(text) {

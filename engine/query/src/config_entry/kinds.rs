@@ -1,7 +1,7 @@
-//! Which kinds of config entries are there, and which fields has each?
+//! The kinds of config entries and their fields.
 //!
-//! Names and types are those of Consul's JSON, of its newest version. Some kinds still change there: of these
-//! what is listed gets its name and type, and what is not stays as it was written.
+//! Names and types are those of the JSON of Consul's newest version. Some kinds still change in Consul:
+//! for these, listed fields get their name and type, and other fields stay as they were written.
 
 use Holds::{Anything, Flag, Fraction, List, Means, Named, Nanos, Number, Object, Span, Text};
 use curia_syntax::{go_compat::quote, suggest::nearest};

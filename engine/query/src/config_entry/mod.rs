@@ -1,15 +1,13 @@
-//! How does an entry become one of Consul's, however it was written?
+//! Normalizes a config entry to Consul's JSON form.
 //!
-//! Fields are written with the names of Consul's JSON or of its configuration files, and HCL makes a list of a
-//! block. Who reads an entry back, Go's client above all, knows the names of the JSON alone, and one type for
-//! each. So both are settled here, for entries from clients and from configuration files; names within maps
-//! (`Config`, `Meta`, those of subsets) are their writer's. A field that the kind does not have is refused, as
-//! in Consul: it is a slip, and would have no effect.
+//! Fields may be written with the names of Consul's JSON or of its configuration files, and HCL turns a
+//! block into a list. Readers, above all Go's client, know only the JSON names and one type for each.
+//! Names and types are therefore normalized here, for entries from clients and from configuration
+//! files. Keys within maps (`Config`, `Meta`, subset names) stay as written. As in Consul, a field that
+//! the kind does not have is rejected: it is a mistake, and would have no effect.
 //!
-//! ```text
-//! kinds     all kinds and their fields
-//! keeper    entries that every cluster is to have, by its configuration (`config_entries.bootstrap`)
-//! ```
+//! `kinds` lists all kinds and their fields. The leader task that creates the entries of
+//! `config_entries.bootstrap` is in `engine/server/src/leader/config_entries.rs`.
 
 mod kinds;
 

@@ -1,4 +1,4 @@
-//! Is an entry the same, however it was written?
+//! Tests of config entry normalization: every spelling of an entry gives the same result.
 
 use serde_json::json;
 
@@ -51,7 +51,7 @@ fn examples(known: &[Field], spelt: fn(&str) -> String) -> Map<String, Value> {
     fields.filter(|(_, value)| !value.is_null()).collect()
 }
 
-/// An entry of this kind with all its fields, as somebody writes it.
+/// An entry of this kind with all its fields, as a user writes it.
 fn written(kind: &Kind, spelt: fn(&str) -> String) -> Map<String, Value> {
     let mut entry = examples(kind.fields, spelt);
     let name = kind.only.unwrap_or("web");
@@ -69,8 +69,8 @@ pub(crate) fn one_of_each_kind() -> Vec<ConfigEntry> {
     entries.collect()
 }
 
-/// Found by reading: what was written with the names of configuration files was served under these, and
-/// Go's client, which reads an entry by the names of the JSON, lost it without a word.
+/// Fields written with the names of configuration files are served under their JSON names. Go's client
+/// knows only those, and silently drops other fields.
 #[test]
 fn every_kind_is_served_the_same_whichever_names_it_was_written_with() {
     for kind in KINDS {
@@ -86,8 +86,8 @@ fn every_kind_is_served_the_same_whichever_names_it_was_written_with() {
     }
 }
 
-/// As Consul 1.8.7 served these; a resolver's `RequestTimeout` is newer. Found by reading: that one was served as a
-/// number, and Go's client, which wants text there, could not read the entry.
+/// The expected values are those that Consul 1.8.7 serves. A resolver's `RequestTimeout` is newer: Go's
+/// client needs a string there, and cannot read the entry if it is a number.
 #[test]
 fn values_get_the_type_of_their_field() {
     for (given, kept) in [
@@ -124,8 +124,8 @@ fn values_get_the_type_of_their_field() {
     }
 }
 
-/// Found by reading: `Foo` and `Protocl` were kept, and nobody was told that they have no effect. The texts
-/// are Consul's, but for the guess.
+/// Unknown fields such as `Foo` and `Protocl` would silently have no effect. The messages are Consul's,
+/// except for the suggestion.
 #[test]
 fn what_a_kind_does_not_have_is_refused() {
     let web = |fields: Value| {

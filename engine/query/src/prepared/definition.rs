@@ -1,8 +1,8 @@
-//! What does a prepared query say?
+//! The definition of a prepared query.
 //!
-//! All of it, field by field in Consul's order (`structs.PreparedQuery`), since this is the JSON
-//! that the state keeps and that clients are shown. The state machine understands id, name, session
-//! and the kind of template; the rest is understood here, when the query is executed.
+//! It has all fields in Consul's order (`structs.PreparedQuery`), since this is the JSON that the state
+//! stores and clients receive. The state machine interprets the id, name, session and template type;
+//! the rest is interpreted here, when the query is executed.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub struct Definition {
     pub name: String,
     /// The session it dies with; empty for none.
     pub session: String,
-    /// The secret that it is executed with, in place of its asker's; empty for none.
+    /// The secret that it is executed with, in place of the caller's; empty for none.
     pub token: String,
     /// Whether it stands for all names that begin as its own.
     pub template: Template,
@@ -87,8 +87,8 @@ pub struct ServiceQuery {
         deserialize_with = "list"
     )]
     pub ignore_check_ids: Vec<String>,
-    /// The node that the nearest instances come first from; `_agent` and `_ip` stand for whoever
-    /// asks; empty for a random order.
+    /// The node by distance from which instances are sorted; `_agent` and `_ip` stand for the caller;
+    /// empty for a random order.
     pub near: String,
     /// Tags that an instance must have, or with a `!` must not have, in any case.
     #[serde(serialize_with = "or_null", deserialize_with = "list")]
@@ -142,7 +142,7 @@ pub struct Dns {
 }
 
 impl Definition {
-    /// What a row of the table says; `Err` for a body that no door of this build has let in.
+    /// Parses a row of the table; `Err` for a body that the APIs of this build would have rejected.
     pub fn of(row: &PreparedQuery) -> Result<Self, serde_json::Error> {
         serde_json::from_str(row.body.as_str())
     }

@@ -1,9 +1,9 @@
-//! Which instances does a prepared query find?
+//! Executes a prepared query: selects and orders service instances.
 //!
-//! Those of its service that no check of theirs or of their node's speaks against, narrowed by tags
-//! and meta. Their order is random, so that askers spread over them, unless a node to be near to is
-//! known: then the nearest come first, and of all that node itself. What is random is drawn by
-//! whoever asks, and comes with the question.
+//! The result has the instances of the query's service that none of their own or their node's checks
+//! excludes, filtered by tags and meta. The order is random, to spread callers over the instances,
+//! unless a node to be near is known: then the nearest come first, starting with that node itself. The
+//! caller supplies the random seed with the query.
 
 use curia_state::{
     Tables,

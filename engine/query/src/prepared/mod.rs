@@ -1,13 +1,13 @@
-//! What do Consul's endpoints for prepared queries answer?
+//! Reads for Consul's prepared query endpoints.
 //!
-//! A query is shown as it is kept, with its indexes; the index of an answer is the table's, and a
-//! blocking query wakes for its own query, or for any with the list. The secret that a query is
-//! executed with is hidden unless its asker manages ACLs, which the question says.
+//! A prepared query is returned as stored, with its indexes. The result's index is the table's, and a
+//! blocking query wakes for its own prepared query, or for any of them if it reads the list. The secret
+//! that a query is executed with is hidden unless the read says that the caller manages ACLs.
 //!
 //! [`PreparedQueryRead::Explain`] and [`PreparedQueryRead::Execute`] find a query by id, by name, or by
-//! the longest beginning of the name that a template stands for. They are for the door, which still
-//! has to decide what of it may be seen: an [`Explained`] or an [`Executed`](execute), or `null`.
-//! They never wait.
+//! the template with the longest matching name prefix. Their result, an [`Explained`] or an
+//! [`Executed`](execute), or `null`, is for the API layer, which still has to apply ACLs to it. They
+//! never block.
 
 mod definition;
 mod execute;
@@ -36,7 +36,7 @@ use crate::{
     list::{Made, Rows},
 };
 
-/// A question about prepared queries.
+/// A read of prepared queries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PreparedQueryRead {
     /// One, in a list: `GET /v1/query/<id>`. `null` where there is none.
@@ -72,7 +72,7 @@ struct Shown {
     modify_index: u64,
 }
 
-/// What became of a question that is asked by name.
+/// The result of a read by name.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 enum Resolved<T> {
@@ -82,7 +82,7 @@ enum Resolved<T> {
     Query(T),
 }
 
-/// What the door needs to know of an execution.
+/// What the API layer needs to know of an execution.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct WithToken<T> {
@@ -90,8 +90,8 @@ struct WithToken<T> {
     executed: T,
 }
 
-/// What the door reads of an answer to [`PreparedQueryRead::Explain`] or
-/// [`PreparedQueryRead::Execute`]; `null` where nothing has the name.
+/// What the API layer parses from the result of [`PreparedQueryRead::Explain`] or
+/// [`PreparedQueryRead::Execute`]; `null` if no query has the name.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Explained<'a> {
@@ -106,7 +106,7 @@ pub struct Explained<'a> {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Outcome<'a> {
-    /// The query's own; empty for its asker's.
+    /// The query's own token; empty if the caller's applies.
     pub token: String,
     /// What was found, as Consul shows it.
     #[serde(borrow)]
@@ -207,8 +207,8 @@ fn read(row: &PreparedQuery) -> Result<Definition, String> {
 }
 
 fn shown(row: &PreparedQuery, hide_token: bool) -> Shown {
-    // One whose body is not of this form was not written through a door of ours; what the state
-    // machine understands of it is shown, so that it can be found and deleted.
+    // A body of another form was not written through curia's APIs. The fields that the state machine
+    // understands are shown, so that the query can be found and deleted.
     let query = read(row).unwrap_or_else(|_| Definition {
         id: row.id.clone(),
         name: row.name.clone(),

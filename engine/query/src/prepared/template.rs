@@ -1,12 +1,13 @@
-//! What does a template become for a name?
+//! Renders a prepared query template for a name.
 //!
-//! Every text of what the query asks for may have holes, `${name.full}`, `${name.prefix}`,
-//! `${name.suffix}`, `${agent.segment}` and `${match(N)}`; `$${` stands for `${`. They are filled
-//! with the name that was asked for, and with what the template's regular expression found in it.
-//! Consul's language for this (HIL) has arithmetic, conditions and strings as well; queries do
-//! without, and what has them is refused when the query is stored, not when it is executed.
+//! Every string of the query's service definition may contain the placeholders `${name.full}`,
+//! `${name.prefix}`, `${name.suffix}`, `${agent.segment}` and `${match(N)}`; `$${` stands for `${`.
+//! They are filled from the requested name and from the groups that the template's regular expression
+//! captures in it. Consul's template language (HIL) also has arithmetic, conditionals and strings.
+//! These are not supported, and a template that uses them is rejected when it is stored, not when it is
+//! executed.
 //!
-//! Invariant: a template that was let in ([`check`]) can be rendered for every name.
+//! Invariant: a template that passed [`check`] can be rendered for every name.
 
 use regex::{Regex, RegexBuilder};
 
@@ -34,7 +35,7 @@ enum Hole {
     Prefix,
     /// What follows it.
     Suffix,
-    /// The network segment of whoever asks, which is always the one without a name.
+    /// The caller's network segment, which is always the unnamed one.
     Segment,
     /// What the group with this number found; nothing if there is none.
     Match(usize),
@@ -255,7 +256,8 @@ mod tests {
         render(query, asked).expect("a template").service.service
     }
 
-    /// Found by reading. A template with thousands of holes, asked for by a long name, took gigabytes.
+    /// Without a limit, a template with thousands of placeholders, rendered for a long name, takes
+    /// gigabytes.
     #[test]
     fn what_a_template_comes_to_is_bounded() {
         let query = template("x", "", &"${name.full}".repeat(2000));

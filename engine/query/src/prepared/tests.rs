@@ -1,4 +1,4 @@
-//! Executions against a plain reading of what a query asks for, and the law of blocking queries.
+//! Tests of prepared queries: executions against a plain model, and the blocking query invariant.
 
 use std::collections::{BTreeMap, BTreeSet};
 

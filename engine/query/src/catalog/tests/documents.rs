@@ -1,4 +1,4 @@
-//! What is written, which rows of it, and in which order?
+//! Tests of catalog results: their JSON, which rows they contain, and in which order.
 
 use curia_fsm::catalog::DeregisterRequest;
 use curia_state::{
@@ -289,8 +289,8 @@ fn the_nearest_come_first_and_the_unknown_last() {
     ] {
         assert_eq!(order(about.clone(), "HERE"), ["b", "d", "a", "c", "e"]);
         assert_eq!(order(about.clone(), "unknown"), ["a", "b", "c", "d", "e"]);
-        // Found beside Consul 1.8.7, where `?near=_agent` puts the agent's own instances first: here
-        // nobody knows where a server is, and they stayed where they were.
+        // The named node comes first even without coordinates, as `?near=_agent` puts the agent's own
+        // instances first in Consul 1.8.7.
         assert_eq!(order(about.clone(), "E"), ["e", "a", "b", "c", "d"]);
         assert_eq!(order(about, ""), ["a", "b", "c", "d", "e"]);
     }

@@ -1,4 +1,4 @@
-//! Documents as Consul writes them, and the laws that blocking queries live by.
+//! Tests of catalog queries: Consul's JSON, and the invariants that blocking queries rely on.
 
 mod documents;
 mod properties;

@@ -1,4 +1,4 @@
-//! Who is woken, and with which index?
+//! Tests of blocking queries on the catalog: which ones wake, and with which index.
 
 use curia_fsm::{
     catalog::{CatalogVerb, DeregisterRequest},
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::RecordQuery;
 
-/// Every kind of question, about few names.
+/// Every kind of query, on a few names.
 fn questions() -> Vec<CatalogQuery> {
     let mut all = vec![
         ask(About::Nodes),
@@ -67,8 +67,8 @@ fn questions() -> Vec<CatalogQuery> {
         })
         .collect();
     all.extend(by_node);
-    // Found by reading: who filtered the names of services by something of their nodes slept through the
-    // nodes' changes.
+    // A list of service names that is filtered by a field of their nodes must wake when those nodes
+    // change.
     for filter in ["ServicePort == 1", "NodeMeta.k == \"v\""] {
         all.push(CatalogQuery {
             about: About::Services,
@@ -134,10 +134,10 @@ fn command() -> impl Strategy<Value = RecordOp> {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
-    /// What a blocking query needs: a document that changed has the index of the command that
-    /// changed it, and touches the question's subject; the index never falls; and a command that
-    /// changes nothing wakes nobody. Who asks for instances without their health sleeps through whatever
-    /// does not change the document.
+    /// What a blocking query needs: a result that changed has the index of the command that changed it,
+    /// and the command touches the query's subject; the index never falls; and a command that changes
+    /// nothing wakes no query. A query for instances without their health wakes only when its result
+    /// changes.
     #[test]
     fn a_question_whose_answer_changes_is_woken_at_a_greater_index(
         commands in prop::collection::vec(command(), 1..25),
@@ -190,7 +190,7 @@ proptest! {
     }
 }
 
-/// A waiter sleeps through what happens beside it; Consul's wakes in some of these cases.
+/// A blocked query does not wake for unrelated changes; Consul's does in some of these cases.
 #[test]
 fn questions_sleep_through_what_does_not_concern_them() {
     let mut fsm = Fsm::new();
@@ -225,7 +225,7 @@ fn questions_sleep_through_what_does_not_concern_them() {
         assert!(!woken(&subjects, sleeps.clone()), "{sleeps:?}");
     }
     assert!(woken(&subjects, About::Nodes) && woken(&subjects, About::Services));
-    // Found by reading: who asks for addresses only was woken by every check that changed.
+    // A query for addresses only does not wake when a check changes.
     let failing = with_check(web.clone(), "c", "web", "critical");
     let subjects = apply(&mut fsm, RecordOp::Register(failing));
     assert!(woken(&subjects, About::Health(service("web"))));
@@ -246,8 +246,8 @@ fn questions_sleep_through_what_does_not_concern_them() {
     assert!(!woken(&subjects, About::Service(service("missing"))));
 }
 
-/// Found by reading. Every change of the catalog woke who asked for the proxies of a service, for a node
-/// by its UUID, or for checks by their nodes' meta.
+/// Queries for the proxies of a service, for a node by UUID, and for checks by node meta wake only for
+/// the rows that they show, not for every change to the catalog.
 #[test]
 fn who_shows_rows_of_others_wakes_for_those_only() {
     let mut fsm = Fsm::new();
@@ -343,8 +343,8 @@ fn who_shows_rows_of_others_wakes_for_those_only() {
     }
 }
 
-/// Found by reading. Of two writes of one row in a transaction only the first was looked at: who waited
-/// for critical checks slept on when a check came to be critical by way of a warning.
+/// Both writes of one row in a transaction count: a query for critical checks wakes when a check
+/// becomes warning and then critical.
 #[test]
 fn a_row_that_is_written_twice_wakes_for_what_it_has_become() {
     let mut fsm = Fsm::new();
