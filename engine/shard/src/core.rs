@@ -1,8 +1,8 @@
-//! The turn: gather, step, perform.
+//! Runs one turn of an executor's shards: gathers events, steps each shard and collects the effects.
 //!
-//! One turn takes all events that have gathered. While the log's write is in flight, further
-//! events gather for the next turn: that is the group commit, with no timer and no delay for a
-//! lone writer.
+//! A turn is one iteration of the event loop, and takes all events that have gathered. While a log write
+//! is in flight, further events gather for the next turn. That is the group commit: it needs no timer and
+//! does not delay a single writer.
 
 use std::collections::BTreeMap;
 
@@ -218,7 +218,8 @@ impl Core {
             }
             Err(failure) => {
                 effects.fatal = Some(format!(
-                    "{failure}; nothing more is written to this log. What was acknowledged is safe on a quorum. Mend the disk and restart this server"
+                    "{failure}; nothing more is written to this log. What was acknowledged is safe on a \
+                     quorum. Repair the disk and restart this server"
                 ));
             }
         }
@@ -242,7 +243,7 @@ impl Core {
     /// When a leader here has something to propose that nobody asks for; a turn is due then, also
     /// before the next tick.
     pub fn next_duty_ns(&self) -> Option<u64> {
-        // Duties wait for space, and with them nobody: a tick looks whether there is some.
+        // Leader tasks wait for space, and no client waits for them: a tick checks whether there is some.
         let full = self.is_full();
         let members = self.members.values().filter(|_| !full);
         members.filter_map(Shard::next_duty_ns).min()

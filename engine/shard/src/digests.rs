@@ -1,18 +1,18 @@
-//! When states differ, whose is the right one?
+//! Compares state digests between servers, so that a server whose state has diverged stops.
 //!
-//! Every server notes digests of its state at the same indexes (`fsm/digests.rs`). A leader asks the others
-//! for theirs, and only what a majority says goes into the log as a `DigestCheck`, where every server compares
-//! it with its own and stops if that differs. So a server whose memory failed stops itself also when it leads,
-//! and never those that are right.
+//! Every server records digests of its state at the same indexes (`engine/fsm/src/digests.rs`). The
+//! leader asks the others for theirs, and only a digest that a majority reports goes into the log as a
+//! `DigestCheck`. Every server compares that with its own and stops if they differ. So a server with
+//! faulty memory stops itself even when it leads, and never stops the correct servers.
 //!
-//! The question travels in the context of a heartbeat, the answer in that of its response; raft-rs hands the
-//! context back as it came, and is not shown the answer.
+//! The request travels in the context of a heartbeat, the answer in the context of its response. raft-rs
+//! returns the context unchanged, and never sees the answer.
 //!
 //! ```text
 //!   heartbeat   index u64 LE                      response   index u64 LE   digest u64 LE (if it is known)
 //! ```
 //!
-//! Invariant: what was applied at an index does not change, so an answer stays true, whatever the term.
+//! Invariant: what was applied at an index does not change, so an answer stays true in any term.
 
 use std::collections::BTreeMap;
 
@@ -164,8 +164,8 @@ mod tests {
         digests.agreed(leader, VOTERS[0], &VOTERS)
     }
 
-    /// Found by reading: everyone compared itself with the leader. One bit that fell over in the leader's
-    /// memory stopped all servers but that one, and they stopped again whenever they were started.
+    /// Servers compare their state with the majority's, not the leader's: a flipped bit in the leader's
+    /// memory must not stop the other servers.
     #[test]
     fn a_majority_is_right_and_not_the_leader() {
         let (right, wrong) = (state(DIGEST_INTERVAL, b"a"), state(DIGEST_INTERVAL, b"b"));

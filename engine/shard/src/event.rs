@@ -1,4 +1,4 @@
-//! What can happen to an executor, and what can it ask for?
+//! The inputs (events) and outputs (effects) of an executor's sans-io core.
 
 use bytes::Bytes;
 use curia_consensus::{Configuration, Outgoing};
@@ -14,7 +14,7 @@ use wire::{
 
 use crate::history::Changes;
 
-/// The shell's name for a request that waits for an answer.
+/// The event loop's id of a pending request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -151,7 +151,7 @@ pub enum ReadBody {
     Status(ClusterStatus),
     /// A transaction that only reads.
     Txn(TxnOutcome),
-    /// The JSON answer to a question about records; of a long list the beginning.
+    /// The JSON result of a query about records; for a long list, its beginning.
     Document(Document),
     /// What a watch is told.
     Changes(Changes),
@@ -212,7 +212,7 @@ impl Answered {
     }
 }
 
-/// Something for the shell to know.
+/// A notification for the event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// This server leads the shard, or no more.
@@ -249,12 +249,12 @@ pub struct Effects {
     pub fatal: Option<String>,
     /// There is more to do at once: another turn is due when the executor has looked around.
     pub again: bool,
-    /// What the turn decided, for whoever looks on (the simulator); kept only where it is `Some`.
+    /// What the turn decided, for an observer (the simulator); recorded only if this is `Some`.
     pub trace: Option<Box<Trace>>,
 }
 
-/// What turns decided, as nobody but an onlooker needs to know it: a checker compares it among
-/// servers. A server that nobody watches pays one branch for each proposed batch and applied run.
+/// The decisions of turns, for an observer: a checker compares them among servers. A server without an
+/// observer pays one branch for each proposed batch and applied run.
 #[derive(Debug, Default)]
 pub struct Trace {
     /// Requests that were given a place in the log, and at which term.
@@ -277,8 +277,8 @@ pub enum Transfer {
 }
 
 impl Effects {
-    /// Lets a raft message leave. What it promises must be durable already; this is asserted here,
-    /// at the door, as well as where the decision is made.
+    /// Sends a raft message. What it promises must be durable already; this is asserted here, on the way
+    /// out, as well as where the decision is made.
     pub fn send(&mut self, shard: ShardId, outgoing: Outgoing, durable: Lsn) {
         assert!(
             outgoing.requires <= durable,

@@ -1,7 +1,7 @@
-//! What could an onlooker find wrong with a shard, that nobody who asks it would notice?
+//! Checks a shard for missed wake-ups, which its clients cannot detect.
 //!
-//! A blocking query that was not woken is answered at its deadline, and looks like one for which
-//! nothing happened. Only who sees the state and those who wait for it together can tell.
+//! A blocking query that was not woken is answered at its deadline, and looks like one for which nothing
+//! changed. Only an observer that sees both the state and the blocked queries can tell them apart.
 
 use curia_query::RecordQuery;
 use curia_state::Tables;
@@ -10,8 +10,8 @@ use wire::{Index, Query, QueryBody};
 use crate::{event::Ticket, shard::Shard};
 
 impl Shard {
-    /// Somebody who waits for the change of a key, or of records, that have changed. To be asked between two turns,
-    /// when all who were woken have been asked again.
+    /// A blocked query whose key or records have changed. Call this between two turns, when all woken
+    /// queries have been evaluated again.
     pub fn slept_through(&self) -> Option<Ticket> {
         let watches = self.watches();
         if watches.has_woken() {
@@ -24,8 +24,8 @@ impl Shard {
     }
 }
 
-/// Whether a query's key, or one under its prefix, came, changed or went after what its asker knows, or the
-/// answer to its question about records has a greater index.
+/// Whether a query's key, or one under its prefix, was added, changed or removed after the index that its
+/// caller knows, or the result of its record query has a greater index.
 fn missed(tables: &Tables, query: &Query) -> bool {
     let changed = match &query.body {
         QueryBody::KvGet { key } => {
@@ -54,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: of those who wait for a prefix nobody was ever missed.
+    /// A missed wake-up is detected for a query on a prefix as it is for a query on a key.
     #[test]
     fn who_waits_for_a_prefix_is_missed_as_who_waits_for_a_key() {
         let mut fsm = Fsm::new();

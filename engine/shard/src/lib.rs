@@ -1,13 +1,13 @@
 //! The sans-io core of an executor: proposals, reads, snapshots and repair.
 //!
-//! Gather, step, perform: a turn takes everything that happened ([`Event`]), lets each shard's
-//! consensus and state machine step, and leaves behind everything that must now happen
-//! ([`Effects`]). It knows no runtime: glommio drives it in production, a simulator can drive
-//! the very same code.
+//! An executor works in turns, the iterations of its event loop. A turn takes everything that happened
+//! ([`Event`]), steps each shard's consensus and state machine, and returns everything that must now be
+//! done ([`Effects`]). The core depends on no runtime: glommio drives it in production, and the simulator
+//! drives the same code.
 //!
 //! Invariants: a write is answered in one place only, with a proof that it was applied
-//! ([`proposals::Applied`]); a message leaves only when what it promises is durable (asserted in
-//! [`Effects::send`]); whatever waits here is bounded by what was admitted at the sockets.
+//! ([`proposals::Applied`]); a message is sent only when what it promises is durable (asserted in
+//! [`Effects::send`]); everything that waits here is bounded by admission at the sockets.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

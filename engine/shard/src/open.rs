@@ -1,8 +1,8 @@
-//! How does a server's state come back from its data directory?
+//! Opens the shards of an executor from the data directory.
 //!
-//! Recovery has scanned the log; here each shard's snapshot is loaded, the log behind it replayed
-//! up to the stored commit index, and raft opened on the rest. Memory stays bounded: entries
-//! are read in pieces, applied, and leave the cache again.
+//! Recovery has scanned the log. Here each shard's snapshot is loaded, the log after it is replayed up to
+//! the stored commit index, and raft is opened on the rest. Memory stays bounded: entries are read in
+//! batches, applied, and evicted from the cache.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,10 @@ pub enum OpenError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// The snapshot that the log's checkpoint names is lost. Peers have others.
-    #[error("image {}: {error}; put back a copy of the data directory, or of this file alone", name.file_name())]
+    #[error(
+        "snapshot {}: {error}; restore a copy of the data directory, or of this file alone",
+        name.file_name()
+    )]
     Image {
         /// Which it is.
         name: SnapshotName,
@@ -68,7 +71,7 @@ pub enum OpenError {
         error: wire::WireError,
     },
     /// The log does not know a shard that it must.
-    #[error("shard {0} is missing from the log: the data directory is not whole")]
+    #[error("shard {0} is missing from the log: the data directory is incomplete")]
     Missing(ShardId),
 }
 
@@ -151,7 +154,7 @@ pub fn open_shards(
         let found = found.ok_or(OpenError::Missing(*shard))?;
         loaded.push((shard, found, load_image(*shard, found, image_disk)?));
     }
-    // Not before each is known to be whole: one that is left over could take its place.
+    // Only after each snapshot is known to be intact: a leftover one could replace a lost one.
     let images = remove_leftovers(shards, image_disk, recovered)?;
     for (shard, found, fsm) in loaded {
         let kept = images
@@ -296,9 +299,9 @@ fn replay(
     Ok(bytes)
 }
 
-/// Removes snapshots of these shards that no checkpoint names: unfinished ones, and finished ones
-/// whose checkpoint never became durable. Returns what is kept, oldest first. The folder holds the
-/// snapshots of other executors' shards as well, which are theirs to judge.
+/// Removes snapshots of these shards that no checkpoint names: unfinished ones, and finished ones whose
+/// checkpoint never became durable. Returns what is kept, oldest first. The folder also holds the
+/// snapshots of other executors' shards, which are left to those executors.
 fn remove_leftovers(
     shards: &[ShardId],
     disk: &dyn Disk,

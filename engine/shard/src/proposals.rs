@@ -1,8 +1,8 @@
-//! Who waits for which log index?
+//! Tracks proposed writes by log index, and answers them when they are applied.
 //!
-//! The one place that answers writes. An answer needs an [`Applied`], which only the apply step
-//! can make: so no write is answered before it is durable on a quorum and applied (reliability
-//! promise 2), by construction.
+//! This is the only place that answers writes. An answer needs an [`Applied`], which only the apply step
+//! can create. So by construction no write is answered before it is durable on a quorum and applied
+//! (reliability promise 2).
 
 use std::collections::VecDeque;
 

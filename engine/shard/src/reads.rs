@@ -1,4 +1,4 @@
-//! When may a read be answered?
+//! Answers reads according to their consistency mode.
 //!
 //! | mode | answered |
 //! |---|---|
@@ -6,12 +6,12 @@
 //! | default | under a valid lease, once the commit index of its arrival is applied, which is at once but while the leader's own disk is behind a quorum's; without a lease like `consistent` |
 //! | consistent | once a quorum has echoed a stamp not older than the read, and the commit index of its arrival is applied |
 //!
-//! Reads that wait share heartbeat rounds: one is under way at a time, and whatever arrives
-//! meanwhile shares the next. No read is answered before an entry of the leader's own term is
-//! applied (Consul #2644).
+//! Waiting reads share heartbeat rounds: one round is in flight at a time, and the reads that arrive
+//! meanwhile share the next. No read is answered before an entry of the leader's own term is applied
+//! (Consul #2644).
 //!
-//! A blocking query is a read that may be answered, but whose index the asker has already seen: it
-//! is parked with the [`BlockingQueries`], and comes back here, under the same rules, when it was woken.
+//! A blocking query is a read that could be answered, but whose index the caller has already seen. It is
+//! parked in [`BlockingQueries`], and returns here, under the same rules, when it is woken.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -43,7 +43,7 @@ impl Asked {
     }
 }
 
-/// What reads are judged by and answered from.
+/// The state that decides whether a read may be answered, and that answers it.
 #[derive(Clone, Copy)]
 pub struct ReadContext<'a> {
     now_ns: u64,
@@ -298,7 +298,7 @@ fn is_of_another_cluster(index: Index, read_context: ReadContext<'_>) -> bool {
     index > read_context.applied && index <= restored_index(read_context.store.tables())
 }
 
-/// The question of a query that was taken.
+/// The record query in a request that was accepted.
 fn asked_of(question: &[u8]) -> RecordQuery {
     RecordQuery::decode(question).expect("it was read when the request arrived")
 }

@@ -1,17 +1,17 @@
-//! Which servers does the catalog show as alive?
+//! Keeps the servers of the peer set, and their health, in the catalog.
 //!
-//! As in Consul, the leader keeps a node, the service `consul` and the check `serfHealth` in the
-//! catalog for every server of the peer set: sessions hang on that check by default. Consul learns
-//! from gossip who is alive; here the leader knows from raft, by the stamps of its own clock that
+//! As in Consul, the leader keeps a node, the service `consul` and the check `serfHealth` in the catalog
+//! for every server of the peer set: sessions depend on that check by default. Consul learns from gossip
+//! which servers are alive. Here the leader learns it from raft, by the timestamps of its own clock that
 //! its peers echo.
 //!
-//! A server is silent for as long as *the leader was looking* and nothing new came from it. A leader
-//! that stood still counts no more than two looks for the time, so that it does not pronounce dead
-//! all whose messages are still in its sockets. A new leader begins with the silence of the leader
-//! before it, which it knows, less some time to hear from everybody.
+//! A server counts as silent only for the time in which *the leader was checking* and nothing new came
+//! from it. A leader that was paused counts at most two check intervals for the pause, so that it does
+//! not mark as failed the servers whose messages are still in its sockets. A new leader starts with the
+//! known silence of the previous leader, less some time to hear from every server.
 //!
-//! Invariant: what is proposed is what the catalog does not show already, so that a cluster that is
-//! well writes nothing.
+//! Invariant: only what the catalog does not show already is proposed, so a healthy cluster writes
+//! nothing.
 
 use std::collections::BTreeMap;
 
@@ -414,7 +414,8 @@ mod tests {
         assert_eq!(cluster.look(None), 0);
     }
 
-    /// A session that was made through a follower in the first second of a cluster was refused.
+    /// A new leader registers servers early, so that a session created through a follower in the first
+    /// second of a cluster is not refused.
     #[test]
     fn a_new_leader_looks_often_until_it_has_heard_from_everybody() {
         let mut cluster = Cluster::new();

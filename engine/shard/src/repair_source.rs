@@ -1,13 +1,16 @@
-//! What does a peer get whose log was damaged?
+//! Serves log entries and snapshot names to a peer whose log is damaged.
 //!
-//! It asks for the entries that a corrupt record held. They are given only where they are
-//! provably the same ones: the asker names the entry behind the gap, and a log that holds an
-//! entry with that index and term holds the asker's entries before it (log matching, Raft paper
-//! §5.3); so does one in which they are committed, as far as they are for the asker (§5.4.3).
-//! For a damaged tail there is no such entry; then only the leader answers, and with all
-//! it has: whatever the asker ever acknowledged to it is among that. What is no longer in this
-//! log is in its snapshot, of which the name is given instead: all servers agree on what a snapshot
-//! holds. Who lost a snapshot asks for one that reaches as far; if there is none yet, it is made.
+//! The peer requests the entries that a corrupt record held. They are served only if they are provably
+//! the same entries. The requester names the entry after the gap, and a log that holds an entry with that
+//! index and term holds the requester's entries before it (log matching, Raft paper §5.3). So does a log
+//! in which they are committed, as far as they are committed for the requester (§5.4.3).
+//!
+//! A damaged tail has no such entry. Then only the leader answers, with all it has: that includes
+//! everything the requester ever acknowledged to it.
+//!
+//! Entries that are no longer in this log are in its snapshot, whose name is returned instead: all
+//! servers agree on the contents of a snapshot. A peer that lost a snapshot requests one that reaches as
+//! far; if there is none yet, one is written.
 
 use curia_consensus::Replica;
 use curia_fault::buggify;
@@ -62,7 +65,7 @@ impl Repairs {
             }
         };
         if fetch.first > last {
-            // Also where this server only believes that it leads, and the asker is ahead of it.
+            // Also if this server only believes that it leads, and the requester is ahead of it.
             effects
                 .transfers
                 .push((from, shard, Transfer::EntriesChunk(chunk)));
@@ -143,7 +146,7 @@ enum Refusal {
     OtherHistory,
     #[error("only the leader can say what a damaged tail held")]
     NotLeader,
-    #[error("an image is wanted, and no entries")]
+    #[error("the request is for a snapshot, not for entries")]
     ImageOnly,
 }
 

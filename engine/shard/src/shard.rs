@@ -1,4 +1,4 @@
-//! One shard on one server: its replica, its state machine, and who waits on them.
+//! One shard on one server: its replica, its state machine and its pending requests.
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
@@ -432,7 +432,9 @@ impl Shard {
             .any(|entry| entry.get_entry_type() != EntryType::EntryNormal)
         {
             effects.fatal = Some(
-                "the log holds a configuration change, which this build does not know; run a later one".to_owned(),
+                "the log holds a configuration change, which this build does not know; \
+                 run a newer version of curia"
+                    .to_owned(),
             );
             return;
         }
@@ -489,7 +491,7 @@ impl Shard {
         }) = self.images.take_loaded(effects)
         else {
             effects.fatal = Some(format!(
-                "shard {}: raft accepted an image that was not loaded",
+                "shard {}: raft accepted a snapshot that was not loaded",
                 self.shard
             ));
             return;
@@ -498,7 +500,7 @@ impl Shard {
             Ok(configuration) => configuration,
             Err(error) => {
                 effects.fatal = Some(format!(
-                    "shard {}: image {}: {error}",
+                    "shard {}: snapshot {}: {error}",
                     self.shard,
                     name.file_name()
                 ));
@@ -531,7 +533,7 @@ impl Shard {
         self.replica.store_mut().offer_image(image, conf_state);
         effects.notices.push(Notice::Configuration(configuration));
         effects.notices.push(Notice::Info(format!(
-            "shard {}: installed the leader's image at index {}",
+            "shard {}: installed the leader's snapshot at index {}",
             self.shard, name.index
         )));
     }
@@ -721,7 +723,7 @@ impl Shard {
     }
 }
 
-/// Why a question about records cannot be answered by this build.
+/// Why this build cannot answer a record query.
 fn unreadable_question(query: &Query) -> Option<String> {
     match &query.body {
         QueryBody::Record(question) => RecordQuery::decode(question).err().map(|e| e.to_string()),

@@ -1,5 +1,6 @@
-//! Does a shard's history of changes take no more memory than it counts? Seen by the allocator, so
-//! that the figure does not depend on the machine.
+//! Tests of the change history's memory: it uses no more than it accounts for.
+//!
+//! The allocator counts the bytes, so that the figure does not depend on the machine.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},

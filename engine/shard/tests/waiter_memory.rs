@@ -1,5 +1,7 @@
-//! What does a blocking query cost while it waits? Counted by the allocator, so that the figure
-//! does not depend on the machine. (Its connection and its place among the askers come on top.)
+//! Tests of the memory that a blocked query uses.
+//!
+//! The allocator counts the bytes, so that the figure does not depend on the machine. The query's
+//! connection and its entry among the event loop's pending requests are not included.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -40,7 +42,7 @@ const WAITERS: u64 = 100_000;
 const WAITER_BYTES_MAX: isize = 1024;
 
 fn park_all(name: &str, body: impl Fn(Bytes) -> QueryBody) {
-    // A frame that a waiter may not keep alive.
+    // A frame that a blocked query must not keep alive.
     let frame = Bytes::from(vec![b'k'; 4096]);
     let before = LIVE.load(Ordering::Relaxed);
     let mut watches = BlockingQueries::default();

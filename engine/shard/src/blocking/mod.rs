@@ -1,10 +1,9 @@
-//! Whose result can this change have changed?
+//! Parks blocking queries and wakes those whose result a change affects.
 //!
-//! A blocking query that has to wait is parked here until a change touches its own rows, its time
-//! is over, or nobody waits for it any longer. Consul gives every node of its trees a channel and
-//! wakes whoever stands near a change; here the applied changes themselves are looked up among
-//! those who wait, so that a waiter wakes only if a row of its own result came, went or changed:
-//! also one that waits for a missing key or an empty prefix.
+//! A blocking query is parked here until a change touches its own rows, its wait time ends, or it is
+//! cancelled. Consul gives every node of its trees a channel and wakes all queries near a change. Here
+//! the applied changes are looked up among the parked queries, so a query wakes only if a row of its own
+//! result was added, removed or changed. That also holds for a query on a missing key or an empty prefix.
 //!
 //! ```text
 //!            change of key k ──► keys      { k }            one lookup
@@ -14,16 +13,18 @@
 //!                           └──► prefixes  { p[..n] }       above it: they all lost rows
 //! ```
 //!
-//! In a list of folders (`?keys&separator=/`) a key that comes to others changes nothing, nor one that leaves
-//! some behind. Whether a folder came or went follows from the number of its keys before and since: a run's
-//! changes are summed up by folder, and compared with the state when it is applied ([`BlockingQueries::applied`]).
+//! In a list of folders (`?keys&separator=/`), a key that is added to an existing folder changes nothing,
+//! nor does the removal of a key that leaves others behind. Whether a folder appeared or disappeared
+//! follows from the number of its keys before and after: the changes of a run are summed by folder, and
+//! compared with the state once the run is applied ([`BlockingQueries::applied`]).
 //!
-//! What is woken costs nothing yet: the whole list of a place moves to the queue of the woken in
-//! one step, and is asked again a bounded number at a time. While nobody waits, the state machine
-//! does not even say what changed.
+//! Waking is cheap: the whole list of a key or prefix moves to the `woken` queue in one step, and its
+//! queries are evaluated again a bounded number at a time. While no query is parked, the state machine
+//! does not report its changes here.
 //!
-//! Invariants: each waiter is in `waiters` and `deadlines` until it is taken out, and either in
-//! its place or in one batch of `woken`. A ticket in a batch may be gone; it is passed over.
+//! Invariants: each query is in `waiters` and `deadlines` until it is removed, and either in the list of
+//! its key or prefix or in one batch of `woken`. A batch may hold the id of a removed query; it is
+//! skipped.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -97,7 +98,7 @@ fn interest(body: &QueryBody) -> Option<(Interest, Bytes)> {
     }
 }
 
-/// What a folder's name ends with. Other separators are so rare that their askers wake for any name.
+/// The separator that ends a folder's name. Others are so rare that queries with them wake for any name.
 const FOLDER: &[u8] = b"/";
 
 #[derive(Debug)]
@@ -132,7 +133,7 @@ struct Moved {
     least: i64,
 }
 
-/// Those of one shard who wait for a change.
+/// The blocked queries of one shard.
 #[derive(Debug, Default)]
 pub struct BlockingQueries {
     waiters: AHashMap<Ticket, Parked>,
@@ -365,7 +366,7 @@ impl BlockingQueries {
         self.take(ticket)
     }
 
-    /// Takes a waiter out, wherever it is.
+    /// Removes a blocked query, whether it is parked or woken.
     pub fn take(&mut self, ticket: Ticket) -> Option<Waiter> {
         let parked = self.forget(ticket)?;
         let (interest, key) = interest(&parked.query.body).expect("it was parked");
@@ -427,7 +428,7 @@ impl BlockingQueries {
         self.woken.push_back(tickets.into_iter());
     }
 
-    /// A waiter goes, but for its place.
+    /// Removes a blocked query from everything but the list of its key or prefix.
     fn forget(&mut self, ticket: Ticket) -> Option<Parked> {
         let parked = self.waiters.remove(&ticket)?;
         self.deadlines.remove(&(parked.deadline_ns, ticket));

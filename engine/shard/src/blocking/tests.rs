@@ -1,5 +1,4 @@
-//! The registry against the plainest of models: every waiter's result, read again after every
-//! single command.
+//! Tests of the blocked-query registry against a model that rereads every result after every command.
 
 use std::collections::BTreeMap;
 
@@ -302,8 +301,8 @@ proptest! {
     }
 }
 
-/// Found by reading: who listed folders woke, with the answer that they had, for each new key in one of them. Who
-/// may see some of its keys only still does: the folder may be shown for this one.
+/// A new key in an existing folder does not wake a query that lists folders. It does wake a caller that
+/// may see only some of the keys: the new key may make the folder visible.
 #[test]
 fn a_key_in_a_folder_that_stays_wakes_nobody_who_sees_all_folders() {
     let mut fsm = Fsm::new();

@@ -1,19 +1,18 @@
-//! What has changed since?
+//! Keeps the most recent key changes of a shard, in log order, for watches.
 //!
-//! The newest changes of keys that were applied here, in the order of the log: what watches are
-//! told. Each is the handle that the state holds anyway and its [`Cursor`]: the index of its entry
-//! and its place among the entry's changes. Which changes an entry makes depends on the state and
-//! on nothing else, so every server keeps the same sequence, and a watch goes on at any of them.
+//! Each change is the row handle that the state holds anyway, and its [`Cursor`]: the index of its entry
+//! and its position among the entry's changes. The changes of an entry depend only on the state, so every
+//! server keeps the same sequence and a watch can resume at any server.
 //!
-//! Watchers are not kept here. One that has seen everything is parked like any blocking query
-//! ([`Watches`](crate::blocking::BlockingQueries)); one that is slow asks when it can, from its cursor, and
-//! finds that the history has gone on without it when it was too slow. So however many watch, and
-//! however slowly, a write costs one push here, and the memory is bounded by
+//! Watchers are not stored here. A watcher that has seen everything is parked like any blocking query
+//! ([`BlockingQueries`](crate::blocking::BlockingQueries)). A slow watcher reads from its cursor when it
+//! can, and learns that the history has moved past it if it was too slow. So a write costs one push here
+//! regardless of the number and speed of watchers, and memory is bounded by
 //! [`History::bytes_max`](History::new).
 //!
-//! Invariant: every change behind `begin` is in `changes`, in order, and `bytes` is their sum. What
-//! is deleted with a prefix is one change that names the prefix, whatever it took away: a view of
-//! what was there would keep a whole state alive.
+//! Invariant: every change after `begin` is in `changes`, in order, and `bytes` is their total size. A
+//! prefix delete is one change that names the prefix, however many rows it removed: a view of those rows
+//! would keep a whole state alive.
 
 use std::collections::VecDeque;
 
@@ -30,7 +29,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Rows of one answer, bytes; it has at least one, whatever its length.
 pub const CHANGES_BYTES_MAX: usize = 32 << 10;
-/// Changes that one question looks at, those of other keys among them: bounds its time.
+/// Changes that one query examines, including those of other keys: limits its time.
 pub const CHANGES_LOOKED_AT_MAX: usize = 4096;
 
 /// What a change was made to.
@@ -127,7 +126,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Whether it tells an asker something: a change, or that there is more to look at.
+    /// Whether it has news for the caller: a change, or that there is more to read.
     pub fn is_news(&self) -> bool {
         !self.caught_up || self.gone || !self.kept.is_empty()
     }

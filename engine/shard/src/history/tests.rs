@@ -1,4 +1,4 @@
-//! The history against the plainest of models: a list of what every operation did to a map.
+//! Tests of the change history against a model: a list of what every operation did to a map.
 
 use std::collections::BTreeMap;
 

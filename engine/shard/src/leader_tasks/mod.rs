@@ -1,11 +1,10 @@
-//! What does a leader propose that nobody asked for?
+//! Leader tasks: the commands that a leader proposes without a client request.
 //!
-//! That time has passed, for sessions and lock-delays ([`LeaseClock`]), that old tombstones may be
-//! forgotten ([`Reaper`]), and that nobody goes on with a restore ([`Staging`]). All are commands like
-//! any other: every replica carries them out. Of the lease clock every replica also keeps the times that
-//! it would need as the next leader.
+//! They advance time for sessions and lock-delays ([`LeaseClock`]), reap old tombstones ([`Reaper`]), and
+//! discard an abandoned restore ([`Staging`]). All are ordinary commands that every replica applies. For
+//! the lease clock, every replica also keeps the times that it would need as the next leader.
 //!
-//! **The lease clock.** The leader logs how long ago the clock was last moved, as it saw it. A
+//! **The lease clock.** The leader logs how much time it has measured since the clock last moved. A
 //! replica that becomes the leader counts from when it applied the last such command itself.
 //!
 //! ```text
@@ -13,42 +12,44 @@
 //!   replica B  applied ···· applied ···· applied ──── elected ── tick (what passed since ↑)
 //! ```
 //!
-//! Invariants, of which sessions live: one move is under way at a time; the clock never counts the
-//! same time twice; it never moves by more than [`TICK_INTERVALS_MAX`] eighths of the shortest TTL at
-//! once, so that after a pause nothing expires whose renewals are still in a socket. With a deadline of
-//! one and a half TTLs a session ends neither within one TTL of its last renewal nor, but for the time
-//! without a leader, after two. What came since the last move does not count with the next
-//! (`fsm::sessions`), so that a session with a short TTL neither suffers from a long move nor makes the
+//! Sessions depend on these invariants: one move is in flight at a time; the clock never counts the same
+//! time twice; it never moves by more than [`TICK_INTERVALS_MAX`] eighths of the shortest TTL at once, so
+//! that after a pause no session expires whose renewals are still in a socket. With a deadline of one and
+//! a half TTLs, a session ends no earlier than one TTL after its last renewal and, apart from time
+//! without a leader, no later than two. The next move does not count for what began since the last one
+//! (`curia_fsm::sessions`), so a session with a short TTL neither suffers from a long move nor makes the
 //! clock lose time for others.
 //!
-//! **Why no session ends early.** A renewal notes what the clock says, and that is old:
+//! **Why no session ends early.** A renewal records the clock's value, which lags behind real time:
 //!
 //! ```text
 //!   real time   ├──── counted by move 1 ────┤├──── by move 2 ──┄┄
 //!   log               ▲ move 0              renewal ▲ ▲ move 1
 //! ```
 //!
-//! This one notes the clock after move 0. So the clock counts too much for it: all of move 1, and what
-//! passed while that was on its way, which move 2 counts. The leader keeps the sum of both within
-//! [`EARLY_INTERVALS_MAX`] eighths of the shortest TTL, and does not count what is over. Of the one and a
-//! half TTLs to the deadline nine eighths are left, by the leader's clock; that is a whole TTL even if the
+//! This renewal records the clock after move 0. So the clock counts too much for it: all of move 1, and
+//! the time that move 1 was in flight, which move 2 counts. The leader keeps the sum of both within
+//! [`EARLY_INTERVALS_MAX`] eighths of the shortest TTL, and does not count the excess. Of the one and a
+//! half TTLs to the deadline, nine eighths remain by the leader's clock. That is a full TTL even if the
 //! clock is a tenth fast.
 //!
-//! This holds for every renewal in the log, so the next leader needs to know nothing of what was before:
+//! This holds for every renewal in the log, so the next leader needs no knowledge of earlier events:
 //!
-//! - It counts from when it applied the last move itself. The leader before it may have applied that later,
-//!   on a slower disk, and so have answered a renewal from before the move until the very end. What passed
-//!   before the election therefore counts within the same three eighths, with the last move.
-//! - A move that was on its way when the leader changed is either in the new leader's log, which applies
-//!   it before it proposes one, or will never be applied. It counts from the last that was.
-//! - A session that was made while a move was on its way begins with that move, and the next one is no
+//! - It counts from when it applied the last move itself. The previous leader may have applied that move
+//!   later, on a slower disk, and so may have answered a renewal from before the move until the end of
+//!   its leadership. The time before the election therefore counts within the same three eighths,
+//!   together with the last move.
+//! - A move that was in flight when the leader changed is either in the new leader's log, and is applied
+//!   before that leader proposes a move, or is never applied. The leader counts from the last applied
+//!   move.
+//! - A session that was created while a move was in flight begins with that move, and the next move is no
 //!   longer than its TTL allows.
 //!
-//! **What slow commits cost.** Nothing while they take up to three sixteenths of the shortest TTL. With
-//! slower ones the clock is slow: up to a quarter it keeps three quarters of its pace, so that one and a
-//! half TTLs are over after two. Beyond, all sessions live longer than promised: a renewal of the
-//! shortest may be on its way with every move, and the log says no more of it than that it came between two
-//! moves. `tests/slow.rs` holds both sides.
+//! **The cost of slow commits.** Commits of up to three sixteenths of the shortest TTL cost nothing. With
+//! slower commits the clock runs slow: up to a quarter of the TTL it keeps three quarters of its pace, so
+//! that one and a half TTLs elapse within two. Beyond that, all sessions live longer than promised: a
+//! renewal of the shortest session may be in flight with every move, and the log shows only that it came
+//! between two moves. `tests/slow.rs` tests both bounds.
 
 use std::collections::VecDeque;
 

@@ -28,8 +28,8 @@ pub fn damaged(recovered: &Recovered, shards: &[ShardId]) -> Vec<ShardId> {
     shards.iter().filter(is_damaged).copied().collect()
 }
 
-/// Lets a shard's log begin behind a newer whole snapshot that lies beside the lost one. Returns whether
-/// there was one; then the shard may be opened.
+/// Lets a shard's log begin after a newer intact snapshot that is stored beside the lost one. Returns
+/// whether there was one; then the shard may be opened.
 pub fn adopt_image(
     shard: ShardId,
     cluster: ClusterId,

@@ -1,24 +1,25 @@
-//! What is asked for a damaged shard, and which answers make it whole?
+//! Repairs a damaged shard from its peers: decides what to request and which answers to accept.
 //!
-//! - *A gap with entries behind it* is filled by any server that holds the entry behind it (log
-//!   matching, Raft paper §5.3); as far as it is committed, by any that knows so too.
-//! - *What the peers' logs no longer hold* is in their snapshots. Any server's will do: what a snapshot
-//!   holds is committed, and all agree on that. Entries of this log up to there go with it.
-//! - *A damaged tail* is replaced by the leader's log from this server's commit index on (up to
-//!   there all logs agree): whatever this server ever acknowledged to that leader is among it. All
-//!   of it comes from one leader of one term, and from none that others may have deposed
-//!   ([`votes`](super::votes)): such a one lacks what its successor committed, and a log put together
-//!   from two leaders' is nobody's.
-//! - *A gap of which such a leader does not hold the entry behind it* belongs to a history that was
-//!   given up elsewhere: what is not known to be committed becomes a damaged tail.
-//! - *A hard state in doubt* is settled by what the other voters say ([`votes`](super::votes)). The
-//!   server starts at the newest term heard with its vote given to itself, and so cannot vote twice.
-//! - *A snapshot that is lost* is replaced by any that reaches as far ([`image`](super::snapshot)).
-//! - *A shard of which every record is lost* is one whose hard state and whole log are.
+//! - *A gap with entries after it* is filled by any server that holds the entry after the gap (log
+//!   matching, Raft paper §5.3); its committed part also by any server that knows it to be committed.
+//! - *Entries that the peers' logs no longer hold* are in their snapshots. Any server's snapshot will do:
+//!   its contents are committed, and all servers agree on them. It replaces this log's entries up to its
+//!   index.
+//! - *A damaged tail* is replaced by the leader's log from this server's commit index on (up to there all
+//!   logs agree): that includes everything this server ever acknowledged to that leader. All of it comes
+//!   from one leader of one term, and never from a leader that may have been deposed
+//!   ([`votes`](super::votes)): such a leader lacks what its successor committed, and a log assembled
+//!   from two leaders' logs matches neither.
+//! - *A gap whose next entry such a leader does not hold* belongs to a history that the cluster has
+//!   abandoned: what is not known to be committed becomes a damaged tail.
+//! - *A hard state in doubt* is settled by the answers of the other voters ([`votes`](super::votes)). The
+//!   server starts at the newest term reported, with its vote given to itself, and so cannot vote twice.
+//! - *A lost snapshot* is replaced by any snapshot that reaches as far ([`snapshot`](super::snapshot)).
+//! - *A shard that has lost every record* is treated as having lost its hard state and its whole log.
 //!
-//! Invariant: before the first entry is replaced by a leader's, the doubt is in the log. So a
-//! repair that is cut short is taken up again, and a shard is never whole before it has all that
-//! the leader had: it cannot vote without the entries that it once acknowledged.
+//! Invariant: the doubt is recorded in the log before the first entry is replaced by a leader's. So an
+//! interrupted repair resumes, and a shard never counts as intact before it has everything that the
+//! leader had: it cannot vote without the entries that it has acknowledged.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -185,8 +186,8 @@ impl ShardRepair {
         })
     }
 
-    /// Takes an answer; what was put into the log is to be flushed. Whether it was of use: then
-    /// something else is wanted now. Once the shard is whole none is.
+    /// Takes an answer; the caller flushes what was put into the log. Returns whether the answer was
+    /// useful: then the next request differs. Once the shard is intact no answer is useful.
     pub fn take(
         &mut self,
         log: &mut Log,
@@ -218,7 +219,7 @@ impl ShardRepair {
     pub fn round_over(&mut self, images: &dyn Disk) -> Result<(), String> {
         self.silent_rounds += 1;
         if self.pull.is_some() && self.silent_rounds >= SILENT_ROUNDS_MAX {
-            self.give_up("its server fell silent");
+            self.give_up("the peer stopped sending it");
         }
         self.resting &= self.silent_rounds < SILENT_ROUNDS_MAX;
         if self.pull.is_none()
@@ -227,7 +228,7 @@ impl ShardRepair {
         {
             log::info!(
                 target: "agent.server.log",
-                "what is missing is in a peer's image; fetching it: shard={} index={} from={from}",
+                "the missing entries are in a peer's snapshot; fetching it: shard={} index={} from={from}",
                 self.shard, name.index
             );
             self.pull = Some(Pull::begin(from, name, self.cluster, images)?);
@@ -238,7 +239,7 @@ impl ShardRepair {
 
     // ------------------------------------------------------------------ entries
 
-    /// Takes what answers the present question; anything else is of an earlier one.
+    /// Takes entries that answer the current request; any others answer an earlier one.
     fn take_entries(&mut self, log: &mut Log, from: ServerId, chunk: &EntriesChunk) -> bool {
         match self
             .voters
@@ -253,7 +254,7 @@ impl ShardRepair {
             return self.take_refusal(log, from, chunk, gap);
         }
         if self.lacks_image {
-            // Of an earlier question.
+            // The answer to an earlier request.
             return false;
         }
         let first = chunk.entries.first().map(|entry| entry.index);
@@ -397,7 +398,7 @@ impl ShardRepair {
             *failures.or_default() += 1;
             log::warn!(
                 target: "agent.server.log",
-                "the image at index {} is given up: {why}; another one is looked for: shard={}",
+                "cannot fetch the snapshot at index {}: {why}; looking for another: shard={}",
                 pull.name.index, self.shard
             );
         }

@@ -1,13 +1,13 @@
-//! What does a server under repair give to another one?
+//! Answers the repair requests of peers while this server is itself under repair.
 //!
-//! Damage lies unseen until a log is read, so after a power cut all servers may find theirs at once, each
-//! in another place. If only whole servers answered, none would ever be whole, though of every entry good
-//! copies are left (Alagappan and others, "Protocol-Aware Recovery", FAST 2018). So what a damaged log
-//! still holds is given by the same proof as what a whole one does ([`same_entries`]), and so are its
-//! whole snapshots.
+//! Damage goes unnoticed until a log is read, so after a power cut all servers may find damage at once,
+//! each in a different place. If only intact servers answered, none would ever be repaired, although good
+//! copies of every entry remain (Alagappan and others, "Protocol-Aware Recovery", FAST 2018). So a
+//! damaged log serves the entries that it still holds, under the same proof as an intact log
+//! ([`same_entries`]), and its intact snapshots too.
 //!
-//! Invariant: nothing here speaks as a leader, or calls a history given up. What a damaged log lacks
-//! proves nothing.
+//! Invariant: nothing here answers as a leader, or declares a history abandoned. That a damaged log lacks
+//! an entry proves nothing.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub struct RepairResponder<'a> {
     pub verified: &'a mut Verified,
 }
 
-/// Which snapshots were found whole, and which damaged: to find out, all of one is read.
+/// Which snapshots were found intact and which damaged: finding out takes a read of the entire file.
 pub type Verified = BTreeMap<SnapshotName, bool>;
 
 impl RepairResponder<'_> {
@@ -60,7 +60,7 @@ impl RepairResponder<'_> {
         Transfer::EntriesChunk(chunk)
     }
 
-    /// The newest whole snapshot that holds what is asked for.
+    /// The newest intact snapshot that holds what is requested.
     fn image(&mut self, shard: ShardId, fetch: &EntriesFetch) -> Option<SnapshotName> {
         if fetch.is_for_tail() {
             return None;

@@ -1,12 +1,12 @@
-//! How does a server under repair get a snapshot?
+//! Fetches a snapshot from a peer for a server under repair.
 //!
-//! It pulls the pieces one by one from the peer that named it, checks each and the whole, and
-//! stores it under its final name only when it is whole and durable. Until then nothing has
-//! changed, whatever is cut short; what is left of an attempt is removed by the next one, or when
-//! the shards are opened.
+//! The server pulls the pieces one by one from the peer that named the snapshot, verifies each piece and
+//! the whole, and gives the file its final name only when it is complete and durable. An interruption
+//! before that changes nothing; the remains of an attempt are removed by the next attempt, or when the
+//! shards are opened.
 //!
-//! Any whole snapshot serves that reaches as far as the lost one: what a snapshot holds is committed, and
-//! all servers agree on that. So one that lies beside the lost one is taken before any peer is asked.
+//! Any intact snapshot that reaches as far as the lost one will do: its contents are committed, and all
+//! servers agree on them. So a local snapshot beside the lost one is used before any peer is asked.
 
 use bytes::Bytes;
 use curia_io::Disk;
@@ -37,7 +37,7 @@ pub(crate) enum Progress {
     None,
     /// The next one is wanted.
     Piece,
-    /// The snapshot is whole, verified and durable under its final name.
+    /// The snapshot is complete, verified and durable under its final name.
     Whole(SnapshotMeta),
 }
 
@@ -140,10 +140,10 @@ pub(crate) fn adopt(
             }
             Ok(_) => {}
             Err(StoredError::Refused(error)) => {
-                return Err(format!("image {}: {error}", name.file_name()));
+                return Err(format!("snapshot {}: {error}", name.file_name()));
             }
             Err(error) => {
-                log::warn!(target: "agent.server.log", "image {}: {error}", name.file_name());
+                log::warn!(target: "agent.server.log", "snapshot {}: {error}", name.file_name());
             }
         }
     }
@@ -157,8 +157,8 @@ pub(crate) fn install(shard: ShardId, log: &mut Log, meta: SnapshotMeta) -> Resu
     let known = log.term(shard, meta.index);
     if meta.index <= state.commit && known.is_some_and(|term| term != meta.term) {
         return Err(format!(
-            "shard {shard}: entry {} is committed here with term {} and in an image with term {}: these are two \
-             histories, and this server cannot tell which is damaged; set its data directory aside",
+            "shard {shard}: entry {} is committed here with term {} and in a snapshot with term {}: these \
+             are two histories, and this server cannot tell which is damaged; set its data directory aside",
             meta.index,
             known.unwrap_or_default(),
             meta.term
@@ -183,7 +183,10 @@ pub(crate) fn install(shard: ShardId, log: &mut Log, meta: SnapshotMeta) -> Resu
         if given_up {
             log.cut(shard, behind);
         }
-        log::info!(target: "agent.server.log", "the log begins behind another image now: shard={shard} index={}", meta.index);
+        log::info!(
+            target: "agent.server.log",
+            "the log now begins after another snapshot: shard={shard} index={}", meta.index
+        );
     }
     Ok(())
 }

@@ -1,16 +1,16 @@
-//! How is the log kept short, and a follower that fell behind it brought up?
+//! Writes, sends and receives the Raft snapshots that compact the log and catch up lagging followers.
 //!
-//! *Writing*: when a shard's log outgrew its bound ([`Snapshots::is_due`]), a view of the state is
-//! taken (O(1)) and written in slices, one piece at a time, paced by the background lane: each finished write
-//! lets the next slice be made. Only when the file is durable under its final name is a
-//! checkpoint put into the log, and only when that is durable may older segments go.
+//! *Writing*: when a shard's log has outgrown its limit ([`Snapshots::is_due`]), a view of the state is
+//! taken (O(1)) and written one piece at a time, paced by the background I/O thread: each finished write
+//! lets the next piece be produced. A checkpoint is put into the log only when the file is durable under
+//! its final name, and older segments may be removed only when that checkpoint is durable.
 //!
-//! *Sending*: raft-rs's snapshot message carries a descriptor; the follower pulls the pieces.
-//! While it does, the log behind the snapshot stays, so that it can catch up afterwards.
+//! *Sending*: raft-rs's snapshot message carries a descriptor, and the follower pulls the pieces.
+//! Meanwhile the log after the snapshot is kept, so that the follower can catch up afterwards.
 //!
-//! *Receiving*: pieces are verified, written to a temporary file and built into a new state as
-//! they arrive. Only a whole, verified, durable snapshot is given to raft; until then the old
-//! image and log stand, and a crash at any point leaves one or the other.
+//! *Receiving*: pieces are verified, written to a temporary file and built into a new state as they
+//! arrive. Only a complete, verified, durable snapshot is given to raft. Until then the old snapshot and
+//! log remain, and a crash at any point leaves either the old or the new state.
 
 mod receiving;
 mod sending;
@@ -111,7 +111,7 @@ struct Serving {
     pulled: Option<SnapshotName>,
 }
 
-/// A received snapshot, whole and verified.
+/// A received snapshot, complete and verified.
 #[derive(Debug)]
 pub struct Loaded {
     /// The state it holds.
@@ -343,7 +343,7 @@ impl Snapshots {
                 self.give_up(
                     now_ns,
                     name,
-                    &format!("writing an image failed: {error}"),
+                    &format!("writing a snapshot failed: {error}"),
                     effects,
                 );
             }
@@ -357,7 +357,8 @@ impl Snapshots {
             (Purpose::Receive(attempt) | Purpose::PublishReceived(attempt), _)
                 if !self.is_receiving(attempt) => {}
             (Purpose::Receive(_), Ok(_)) if self.loaded.is_some() => {}
-            // Not before: a disk slower than the network would fill the lane, and who adds to a full one waits.
+            // Not earlier: a disk slower than the network would fill the background I/O queue, and adding
+            // to a full queue blocks.
             (Purpose::Receive(_), Ok(_)) => self.ask(now_ns, effects),
             (Purpose::PublishReceived(_), Ok(_)) => {
                 if let Some(receiving) = self.receiving.take() {
@@ -378,7 +379,7 @@ impl Snapshots {
                 self.give_up(
                     now_ns,
                     name,
-                    &format!("storing an image failed: {error}"),
+                    &format!("storing a snapshot failed: {error}"),
                     effects,
                 );
             }

@@ -1,7 +1,7 @@
-//! How does a snapshot come from the leader, and when does it count?
+//! Receives a snapshot from the leader.
 //!
-//! Pieces are asked for one by one, each once the one before it is stored. Invariant: only a whole, verified,
-//! durable snapshot is given to raft.
+//! Pieces are requested one by one, each after the previous one is stored. Invariant: only a complete,
+//! verified, durable snapshot is given to raft.
 
 use bytes::Bytes;
 use curia_io::FileOp;
@@ -27,8 +27,8 @@ impl Snapshots {
             term: Term(meta.term),
         };
         if let Some(receiving) = &mut self.receiving {
-            // One that is whole is being put in its place. The disk answers, however slowly, and its
-            // answer must not be taken for that of another.
+            // A complete snapshot is being given its final name. The disk answers, however slowly, and
+            // its answer must not be taken for that of another snapshot.
             let whole = self.loaded.is_some();
             let alive =
                 whole || receiving.storing || now_ns < receiving.asked_ns + self.config.idle_ns_max;
@@ -47,7 +47,7 @@ impl Snapshots {
             });
         }
         effects.notices.push(Notice::Info(format!(
-            "shard {}: this server is behind the leader's log; fetching the image at index {}",
+            "shard {}: this server is behind the leader's log; fetching the snapshot at index {}",
             self.shard, name.index
         )));
         self.loaded = None;
@@ -108,7 +108,7 @@ impl Snapshots {
             return self.give_up(
                 now_ns,
                 Some(name),
-                "the leader no longer has the image it offered",
+                "the leader no longer has the snapshot it offered",
                 effects,
             );
         }
@@ -120,7 +120,7 @@ impl Snapshots {
             return self.give_up(
                 now_ns,
                 Some(name),
-                &format!("the image offered is damaged: {error}"),
+                &format!("the offered snapshot is damaged: {error}"),
                 effects,
             );
         }
@@ -174,7 +174,7 @@ impl Snapshots {
                 self.give_up(
                     now_ns,
                     Some(name),
-                    &format!("the image offered is damaged: {why}"),
+                    &format!("the offered snapshot is damaged: {why}"),
                     effects,
                 );
             }
@@ -219,7 +219,7 @@ impl Snapshots {
             self.give_up(
                 now_ns,
                 name,
-                "the leader stopped sending its image",
+                "the leader stopped sending its snapshot",
                 effects,
             );
         }

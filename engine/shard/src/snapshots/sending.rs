@@ -1,4 +1,4 @@
-//! How does a follower that needs a snapshot get it from here?
+//! Serves snapshots to followers and to peers under repair.
 //!
 //! raft-rs's snapshot message, or the answer to a damaged peer, names the snapshot; the peer pulls the pieces.
 

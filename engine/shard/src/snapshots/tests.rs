@@ -1,4 +1,4 @@
-//! When a snapshot is due, kept and given up; each slip that was found here.
+//! Tests of when a snapshot is due, kept and abandoned.
 
 use wire::{ImageFetch, Index, Term};
 
@@ -25,9 +25,9 @@ fn images(threshold_entries: u64, image_bytes: u64) -> Snapshots {
     )
 }
 
-/// Old snapshots went when a newer one's checkpoint was put into the log, before it was durable. With
-/// three of them within one stalled write of the log, the only durable checkpoint named one that
-/// was gone, and the server would not have started after a power cut.
+/// Old snapshots are removed only when a newer one's checkpoint is durable. Otherwise, with three
+/// snapshots during one stalled log write, the only durable checkpoint would name a removed snapshot, and
+/// the server would not start after a power cut.
 #[test]
 fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
     let mut images = images(10, 0);
@@ -58,9 +58,9 @@ fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
     assert_eq!(images.newest(), Some(names[2]));
 }
 
-/// Found by reading. A snapshot was being given its name when a received one took its place, and
-/// another was begun before the disk answered: that answer was taken for the new one's. The log was
-/// told that a snapshot is durable of which only the first piece was written.
+/// A snapshot is being renamed when a received one replaces it, and another is begun before the disk
+/// answers. That answer must not be taken for the new snapshot's, of which only the first piece is
+/// written.
 #[test]
 fn an_image_is_written_when_its_own_name_is_durable() {
     let mut images = images(10, 0);
@@ -98,8 +98,8 @@ fn an_image_is_written_when_its_own_name_is_durable() {
     }));
 }
 
-/// Found by reading: the next piece is asked for once the last one is stored, and a disk that took its time was
-/// taken for a leader that had fallen silent.
+/// The next piece is requested once the last one is stored, so a slow disk must not be taken for a silent
+/// leader.
 #[test]
 fn a_slow_disk_is_no_silent_leader() {
     let mut images = images(10, 0);
@@ -119,8 +119,8 @@ fn a_slow_disk_is_no_silent_leader() {
     assert!(images.receiving.is_none(), "the leader is silent now");
 }
 
-/// Found by reading. A received snapshot could not be stored, and another was offered before the disk had
-/// answered everything: the late answer was taken for the new one's, and the server stopped itself.
+/// A received snapshot cannot be stored, and another is offered before the disk has answered everything.
+/// The late answer must not be taken for the new snapshot's.
 #[test]
 fn a_late_answer_is_not_of_the_image_that_comes_now() {
     let mut images = images(10, 0);
@@ -172,8 +172,8 @@ fn a_large_state_is_not_written_for_a_little_log() {
     assert!(images.is_due(1100, false, false));
 }
 
-/// Found by reading: a leader whose newest snapshot was damaged on its disk offered it for ever, and the follower
-/// that needed it never came back.
+/// A leader whose newest snapshot is damaged on its disk writes it again, or the follower that needs it
+/// would never catch up.
 #[test]
 fn an_image_that_nobody_can_use_is_written_anew() {
     let mut images = images(u64::MAX, 0);
@@ -213,8 +213,8 @@ fn an_image_that_nobody_can_use_is_written_anew() {
     );
 }
 
-/// Found by reading: only a follower's silence cast doubt on a snapshot. A server under repair, which asks on and
-/// on, was offered the same damaged one for as long as nobody wrote.
+/// A server under repair never falls silent, so its repeated requests also put a snapshot in doubt.
+/// Otherwise it would be offered the same damaged snapshot for as long as no client writes.
 #[test]
 fn an_image_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
     let mut images = images(u64::MAX, 100);
@@ -234,8 +234,8 @@ fn an_image_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
     assert!(images.is_due(0, false, false));
 }
 
-/// Found by reading. Of a snapshot that went while a peer pulled it, that peer was told "byte 4096 of 0 bytes": it
-/// refused the frame and ended the connection, with all that raft had under way on it.
+/// A peer that pulls a removed snapshot must get a valid frame. It would reject "byte 4096 of 0 bytes"
+/// and close the connection, with all raft messages in flight on it.
 #[test]
 fn the_word_that_an_image_is_gone_can_be_read() {
     let fetch = ImageFetch {

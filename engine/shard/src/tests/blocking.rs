@@ -1,4 +1,4 @@
-//! Blocking queries: when do they return, by which rule, and what ends them?
+//! Tests of blocking queries: when they return, under which consistency rule, and what ends them.
 
 use curia_fsm::{records::RecordOp, restore::RestoreStep};
 use wire::{Index, Wait};
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// Steps until this ticket is answered.
+    /// Steps until this request is answered.
     fn answer(&mut self, ticket: Ticket) -> Result<Reply, wire::Failure> {
         for _ in 0..3_000 {
             if let Some(found) = self.answers.iter().position(|(of, _)| *of == ticket) {
@@ -230,7 +230,7 @@ fn a_waiter_returns_with_the_change_in_every_mode_and_not_before() {
     }
 }
 
-/// A woken `consistent` waiter is not answered by a leader that a quorum has not confirmed since.
+/// A woken `consistent` query is not answered by a leader that a quorum has not confirmed since.
 #[test]
 fn a_woken_waiter_is_answered_under_the_rule_of_its_mode() {
     let (mut world, leader) = World::led(2);
@@ -274,8 +274,8 @@ fn a_missing_key_and_an_index_of_the_future_wait_their_time() {
     assert_eq!(future, (now, Some(b"2".to_vec())));
 }
 
-/// Found by reading: clients that had moved here with an archive came with the greater indexes of the cluster that it
-/// was of, and slept through every change for as long as they had asked to wait.
+/// Clients that migrate with a snapshot archive bring the greater indexes of the cluster that it came
+/// from. They must not sleep through changes for their whole wait time.
 #[test]
 fn an_index_of_the_cluster_that_was_restored_is_answered_at_once() {
     const THEIRS: u64 = 1_000_000;

@@ -1,4 +1,4 @@
-//! A log without space: what may still be written to it?
+//! Tests of what may still be written to a log without free space.
 
 use curia_fsm::{
     catalog::RegisterRequest,
@@ -58,10 +58,9 @@ impl World {
     }
 }
 
-/// Found by reading: clients were refused when the log was full, but the leader's own commands were
-/// not looked at. The lease clock of a single session added an entry a second to what is kept for
-/// terms and votes; after some hours a full disk had become a log that could not even take the vote
-/// that would have moved the leadership to a server with space.
+/// A full log refuses the leader's own commands as well as those of clients. Otherwise the lease clock of
+/// a single session would add an entry a second to the space reserved for terms and votes, until the log
+/// could not even take the vote that moves the leadership to a server with space.
 #[test]
 fn a_leader_whose_log_is_full_adds_nothing_of_its_own() {
     let mut world = World::new(11, 1, 0, u64::MAX);
@@ -118,8 +117,8 @@ fn a_leader_whose_log_is_full_adds_nothing_of_its_own() {
     assert!(get(tables, SESSION).is_some(), "the session is gone");
 }
 
-/// Found by reading: a leader without space let the others elect another. Where they had none either, that one
-/// could not commit the entry that begins its term, and nobody answered a read any more.
+/// Reads go on when no server has space, although a newly elected leader could not commit the entry that
+/// begins its term.
 #[test]
 fn where_no_server_has_space_reads_go_on() {
     let mut world = World::new(12, 3, 0, u64::MAX);

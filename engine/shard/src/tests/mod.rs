@@ -1,10 +1,10 @@
-//! Three servers in one thread, under a clock, a network and disks that misbehave.
+//! Tests of three servers in one thread, with faults in the clock, the network and the disks.
 //!
-//! The shipped turn, consensus, log, state machine and snapshots; one seed decides everything else:
-//! delays, losses, crashes that tear what was not flushed. Judged by what clients were told:
-//! an acknowledged write is found on every server at the end, one that was refused as "nothing
-//! happened" on none, and all states are equal. A failure prints its seed; `SEED=n cargo test -p
-//! engine --lib shard::tests` replays it, and `SEEDS=n` tries the first `n`.
+//! The core, consensus, log, state machine and snapshots are the shipped code. One seed decides
+//! everything else: delays, losses, and crashes that tear unflushed writes. The checks use the answers
+//! that clients received: at the end an acknowledged write is on every server, a write that was refused
+//! as "nothing happened" is on none, and all states are equal. A failure prints its seed;
+//! `SEED=n cargo test -p curia-shard --lib` replays it, and `SEEDS=n` tries the first `n`.
 
 mod blocking;
 mod full;
@@ -352,9 +352,9 @@ impl World {
         }
     }
 
-    /// Found here on the first day (seed 3): raft-rs's `batch_append` adds entries to an *empty*
-    /// append that is already queued, whatever index that one was for. The follower then
-    /// acknowledged an entry that it did not have, and the leader believed it.
+    /// Checks that the entries of an append follow its index. raft-rs's `batch_append` adds entries to an
+    /// *empty* append that is already queued, whatever index that one was for. The follower would then
+    /// acknowledge an entry that it does not have, and the leader would believe it.
     fn check_append(&self, at: usize, envelope: &RaftEnvelope) {
         let message = &envelope.message;
         if message.get_msg_type() == raft::eraftpb::MessageType::MsgAppend {
@@ -528,7 +528,7 @@ fn seeds(count: u64) -> Vec<u64> {
     }
 }
 
-/// Writes for a while under crashes and losses. Returns how many images were installed.
+/// Writes for a while under crashes and losses. Returns how many snapshots were installed.
 fn torment(seed: u64, servers: usize, image_threshold: u64, acknowledged: &mut usize) -> u64 {
     let mut draw = Draw(seed ^ 0xFEED);
     let mut world = World::new(seed, servers, draw.below(6), image_threshold);
@@ -566,8 +566,8 @@ fn three_servers_keep_what_they_acknowledged_through_crashes_and_losses() {
     );
 }
 
-/// Among what it found: a snapshot of this server's own that was being written while a newer one was
-/// installed, and then took the log's checkpoint back.
+/// Among other cases: a snapshot that this server is writing while a newer one is installed must not move
+/// the log's checkpoint back.
 #[test]
 fn with_small_images_lagging_followers_are_brought_up_and_nothing_is_lost() {
     let mut acknowledged = 0;
@@ -629,9 +629,9 @@ fn a_lone_server_does_not_answer_before_its_disk_does() {
     assert_eq!(effects.answers.len(), 1);
 }
 
-/// Found by the bench on its first day: a ready that carried entries *and* a moved commit index
-/// was taken for one with a new vote, so the leader's appends "required" the batch that they
-/// were to travel in parallel with, and the assertion at the door stopped the server.
+/// A ready that carries entries *and* a new commit index is not one with a new vote. Otherwise the
+/// leader's appends would require the batch that they travel in parallel with, and the assertion in
+/// `Effects::send` would stop the server.
 #[test]
 fn a_leaders_appends_leave_while_its_own_disk_is_still_writing() {
     let mut world = World::new(3, 3, 0, u64::MAX);

@@ -1,4 +1,4 @@
-//! When reads are answered, where one turn more or less makes the difference.
+//! Tests of the exact turn in which reads are answered.
 
 use wire::{TxnOp, TxnOps, TxnVerb, WatchFrom};
 
@@ -46,11 +46,10 @@ fn has_row(answer: Option<Result<Reply, wire::Failure>>) -> Option<bool> {
     }
 }
 
-/// Found by `curia-bench nemesis --faults kill,full,power,throttle --seed 3`: the leader's disk was
-/// slow, its two followers' were not. They held the entry durably, so it was committed, and they
-/// applied it; a client read the new value from one of them (a watch would have told it as well),
-/// asked the leader with mode `default`, and got the old one: the leader may not apply what it has
-/// not on its own disk, and its lease allowed it to answer at once.
+/// The leader's disk is slow and its two followers' disks are not. They hold an entry durably, so it is
+/// committed, and they apply it: a client can read the new value from them. A later `default` read at the
+/// leader must not return the old value, although the leader holds a lease and may not apply the entry
+/// before it is on its own disk.
 #[test]
 fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
     let mut world = World::new(7, 3, 0, u64::MAX);
@@ -106,8 +105,8 @@ fn a_default_read_knows_what_followers_with_faster_disks_have_shown() {
     assert_eq!(has_row(late), Some(true), "and as soon as its disk is done");
 }
 
-/// Found by a tester who killed two servers of three: the third, which had led them, refused stale reads if
-/// it had followed nobody before, and else told the time since it had, which `max_stale` then refused.
+/// A former leader that has lost both other servers still serves stale reads. Its last contact does not
+/// date from the last time that it followed another leader, which `max_stale` would refuse.
 #[test]
 fn a_leader_that_lost_its_quorum_answers_stale_reads_with_their_age() {
     let mut world = World::new(7, 3, 0, u64::MAX);
@@ -139,8 +138,8 @@ fn a_leader_that_lost_its_quorum_answers_stale_reads_with_their_age() {
     }
 }
 
-/// Found by reading: with the first heartbeat after hours without its leader a server's old state was of age 0
-/// to `?cached`, whatever `max-age` was given.
+/// The first heartbeat after a long time without a leader does not make a server's old state current:
+/// `?cached` would give it age 0, whatever `max-age` is given.
 #[test]
 fn who_was_cut_off_is_behind_until_it_has_what_it_missed() {
     let mut world = World::new(7, 3, 0, u64::MAX);
@@ -175,9 +174,9 @@ fn who_was_cut_off_is_behind_until_it_has_what_it_missed() {
     panic!("it does not catch up: {:?}", world.positions());
 }
 
-/// A reading transaction, and a watch that began, right after a snapshot was installed told the index of
-/// the state before it, until the snapshot was durable: a client that goes by indexes took new rows for
-/// old ones, and the watch was told to begin anew.
+/// Right after a snapshot is installed, and before it is durable, a read-only transaction and a new watch
+/// report the snapshot's index. With the previous state's index, a client would take new rows for old
+/// ones, and the watch would have to start again.
 #[test]
 fn what_is_read_from_a_new_image_has_its_index() {
     let get = TxnOp {
@@ -212,8 +211,8 @@ fn what_is_read_from_a_new_image_has_its_index() {
                 let Some(core) = world.nodes[at].core.as_ref().filter(|_| before != *known) else {
                     continue;
                 };
-                // Found by reading: without a snapshot to offer it could not have led a follower that lacks
-                // what came before.
+                // Without a snapshot to offer, it could not lead a follower that lacks the earlier
+                // entries.
                 let replica = core.member(SHARD).expect("it is up").replica();
                 assert!(replica.image_entry().0.0 + 1 >= replica.store().first().0);
                 for body in &bodies {
@@ -243,9 +242,9 @@ fn what_is_read_from_a_new_image_has_its_index() {
     assert!(looked > 0, "no image was installed: the test tests nothing");
 }
 
-/// A read that wanted an index which never came waited for ever, without a place among those that
-/// wait: sixteen thousand of them, from one client, and the native door was shut for everyone, also
-/// when that client had gone.
+/// A read that wants an index which never comes does not wait for ever. It is not counted as a blocking
+/// query, so enough such reads from one client would close the native protocol to all clients, even after
+/// that client has gone.
 #[test]
 fn a_read_does_not_wait_for_ever_for_an_index_that_never_comes() {
     let mut world = World::new(7, 1, 0, u64::MAX);

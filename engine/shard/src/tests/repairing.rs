@@ -1,4 +1,4 @@
-//! Does a damaged peer's question harm whoever answers it?
+//! Tests of repair requests that must not harm the server that answers them.
 
 use wire::{EntriesFetch, Index};
 
@@ -18,11 +18,10 @@ fn question(at: usize, first: u64) -> Event {
     }
 }
 
-/// Found by the simulator: a damaged server asks the leader for what its log held at the end. When
-/// the question arrived in the very turn in which the leader was elected, the answer counted the
-/// entry that a new leader begins with, which was not below raft yet; the assertion there stopped
-/// the only healthy leader. One for entries beyond the leader's log, as a deposed leader gets that
-/// still believes it leads, did the same.
+/// A damaged server asks the leader for the tail of its log. If the request arrives in the turn in which
+/// the leader is elected, the answer must not count the leader's first entry, which is not yet in the
+/// store below raft: an assertion there would stop the only healthy leader. The same holds for a request
+/// beyond the leader's log, as a deposed leader may receive while it still believes that it leads.
 #[test]
 fn a_question_for_the_tail_in_the_turn_of_an_election_is_answered() {
     let mut elected = 0;

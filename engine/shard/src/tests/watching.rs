@@ -1,5 +1,6 @@
-//! Watches that wander from server to server through crashes, losses and images: is every change
-//! told once, in order, and the same by everyone?
+//! Tests of watches that move between servers through crashes, losses and snapshots.
+//!
+//! Every change is delivered once, in order, and identically by every server.
 
 use wire::{ChangeOp, Cursor, Index, Wait, WatchFrom};
 
@@ -14,7 +15,7 @@ const PATIENCE_NS: u64 = 1_500 * MS;
 /// Somebody who watches a prefix, as the HTTP layer does, and keeps the rows up to date.
 struct Watcher {
     prefix: &'static [u8],
-    /// The question under way, and when its connection is given up for lost.
+    /// The query in flight, and when its connection is considered lost.
     asked: Option<(usize, Ticket, WatchFrom)>,
     patient_until: u64,
     /// Behind everything that was told; `None` before the rows of the beginning.
@@ -347,8 +348,9 @@ fn a_parked_watch_needs_no_history_of_what_does_not_concern_it() {
     assert!(world.changes(gone).gone);
 }
 
-/// A watch through a follower asked where the follower stood, with an index to wait for and time
-/// to do so, and was parked until something changed: its client got no headers for minutes.
+/// A watch through a follower asks for the follower's position, with an index to wait for and a wait
+/// time. That query must not be parked until something changes, or the client gets no headers for
+/// minutes.
 #[test]
 fn where_the_history_stands_is_said_once_the_index_is_applied() {
     let (mut world, leader) = World::led(23);

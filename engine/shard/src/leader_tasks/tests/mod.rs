@@ -1,4 +1,4 @@
-//! Does a session live as long as it was promised, whoever leads and however long things take?
+//! Tests of the leader tasks, above all of session lifetimes under leader changes and delays.
 
 use bytes::Bytes;
 use curia_fsm::{
@@ -225,8 +225,8 @@ fn nobody_is_told_the_time_who_does_not_ask() {
     assert_eq!(replica.duties.next_ns(), None);
 }
 
-/// Sessions that expire together end a bounded number at a tick; the next ticks used to wait their
-/// whole interval, so that many sessions took minutes to end.
+/// A tick ends a bounded number of sessions that expire together. The next ticks do not wait their full
+/// interval, or many sessions would take minutes to end.
 #[test]
 fn what_one_tick_leaves_the_next_ends_at_once() {
     let mut cluster = Cluster::new();
@@ -258,8 +258,8 @@ fn what_one_tick_leaves_the_next_ends_at_once() {
     }
 }
 
-/// Found by reading. A move of the clock lets so many TTLs begin, and the next one came a whole interval
-/// later: after a rush of new sessions the last TTLs began many seconds late.
+/// A move of the clock starts a bounded number of TTLs. The next move does not wait a full interval, or
+/// after a burst of new sessions the last TTLs would begin many seconds late.
 #[test]
 fn what_one_move_does_not_begin_the_next_begins_at_once() {
     let mut cluster = Cluster::new();
@@ -313,8 +313,8 @@ fn intervals_stay_within_their_bounds() {
     assert_eq!(of(86_400_000), INTERVAL_NS_MAX);
 }
 
-/// Found by reading: a server that ended while it restored an archive left the pieces in the memory of all
-/// servers, until somebody restored another.
+/// If a server ends while it restores a snapshot archive, the staged pieces do not stay in the memory of
+/// all servers.
 #[test]
 fn pieces_of_a_restore_that_nobody_goes_on_with_are_dropped() {
     let mut cluster = Cluster::new();

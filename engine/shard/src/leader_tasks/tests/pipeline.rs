@@ -1,10 +1,9 @@
-//! Do TTLs and lock-delays hold while commands are on their way?
+//! Tests of TTLs and lock-delays while commands are proposed and not yet applied.
 //!
-//! A leader's commands are proposed now and applied later, in the order of the log. So a move of the
-//! lease clock may have begun, or be on its way, when a session is made, a lock is lost or another
-//! TTL becomes the shortest. By the rules before these tests a lock-delay could end up to a second early,
-//! or at once, a session of 200 ms with a move of two seconds that was on its way, and a refused batch
-//! could make the clock count the same time twice.
+//! A leader's commands are proposed now and applied later, in log order. So a move of the lease clock may
+//! have begun, or be in flight, when a session is created, a lock is lost or another TTL becomes the
+//! shortest. A lock-delay must not end early, a session of 200 ms must survive a move of two seconds that
+//! was in flight, and a refused batch must not make the clock count the same time twice.
 
 use std::collections::VecDeque;
 
@@ -41,7 +40,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What an entry is about, for the judge.
+/// What an entry is about, for the checker.
 #[derive(Clone, Copy, Debug)]
 enum About {
     Clock,
@@ -160,7 +159,7 @@ impl Leader {
         self.on_its_way.extend(due);
     }
 
-    /// Applies the next entry, and judges what has become of everybody.
+    /// Applies the next entry, and checks the state of every session.
     fn apply(&mut self) -> Result<(), String> {
         let (bytes, about) = self.on_its_way.pop_front().expect("it was counted");
         let Replica { fsm, duties } = &mut self.replica;
@@ -225,7 +224,7 @@ fn end_of(leader: &mut Leader) -> u64 {
     (leader.now_ns - begun_ns) / MS
 }
 
-/// It moved four times a second for as long as a delay ran, and was up to that much late.
+/// A lock-delay ends on time, not at the next regular move of the clock.
 #[test]
 fn a_lock_delay_is_hardly_longer_than_it_was_asked_for() {
     let mut leader = Leader::new();
@@ -239,8 +238,8 @@ fn a_lock_delay_is_hardly_longer_than_it_was_asked_for() {
     assert!((DELAY_MS..DELAY_MS + 50).contains(&took_ms), "{took_ms} ms");
 }
 
-/// Whoever made and ended a session with a short TTL every second stopped the clock for all others:
-/// of what had passed since its last move only an eighth of the short TTL was counted.
+/// A client that creates and destroys a session with a short TTL every second does not stop the clock for
+/// other sessions.
 #[test]
 fn sessions_with_short_ttls_do_not_keep_others_alive() {
     let mut leader = Leader::new();

@@ -1,12 +1,12 @@
-//! Do sessions live as long as they were promised where commits are slow?
+//! Tests of session lifetimes when commits are slow.
 //!
-//! Found by reading: of what a move of the clock took to commit, no more than an eighth of the shortest
-//! TTL was counted, and the clock of all sessions was slow. Beside one of 500 ms a session of 10 s lived
-//! for 24 s where commits took 100 ms, and so did its locks.
+//! The time that a move of the clock takes to commit must be counted, or the clock is slow for all
+//! sessions: with commits of 100 ms, a session of 500 ms must not prolong a session of 10 s and its
+//! locks.
 //!
-//! Here every server has a clock of its own, which may be a tenth fast or slow, entries are committed
-//! when they are, and a new leader has as many of those that were on their way as it happens to have. The
-//! leader's own disk may be the slowest, so that others apply what it has not applied yet.
+//! Here every server has its own clock, which may be a tenth fast or slow, commits take varying time, and
+//! a new leader has any number of the entries that were in flight. The leader's own disk may be the
+//! slowest, so that others apply entries before it does.
 
 use super::*;
 
@@ -354,9 +354,9 @@ fn who_falls_silent_lives_for_a_ttl_though_commits_are_quick_again() {
     }
 }
 
-/// Found by reading: a server with a faster disk has applied a move of the clock before its leader has
-/// answered the last renewal from before that move. Elected right after the answer it counted from when it
-/// applied the move, and a session was over within its TTL.
+/// A server with a faster disk applies a move of the clock before its leader has answered the last
+/// renewal from before that move. If that server is elected right after the answer, the session must
+/// still last its TTL.
 #[test]
 fn who_was_answered_by_a_slow_leader_lives_for_a_ttl_under_the_next() {
     for behind_ms in [60, 100, 120] {

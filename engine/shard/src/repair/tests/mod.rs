@@ -1,7 +1,7 @@
-//! Is a damaged log made whole by what peers say, and by nothing less?
+//! Tests of repair: a damaged log becomes intact through its peers' answers, and not before.
 //!
-//! The peers here answer as `shard/repair.rs` does. The server under repair is killed after every
-//! single answer: what it has by then must still be known to be damaged, or be whole.
+//! The peers here answer as `repair_source.rs` does. The server under repair is killed after every single
+//! answer: its log must then either still be known to be damaged, or be intact.
 
 mod responder;
 
@@ -28,7 +28,7 @@ const OWN: ServerId = ServerId(9);
 const A: ServerId = ServerId(1);
 const B: ServerId = ServerId(2);
 const IDENTITY: LogIdentity = LogIdentity { log_id: 1, salt: 2 };
-/// The round of questions that a patient here begins with.
+/// The round of requests that a repair here begins with.
 const ROUND: u64 = 5;
 /// Entries that a peer sends at a time.
 const ENTRIES_PER_CHUNK: usize = 2;
@@ -344,9 +344,9 @@ fn in_doubt() -> (Server, Log, ShardRepair) {
 
 // ---------------------------------------------------------------- tails
 
-/// Found by reading. The batch in which a new leader's entries had replaced others could not be read, and
-/// a later one said up to where the log was committed. That was believed of the entries that had been
-/// replaced: they were applied, and what the server had acknowledged was gone.
+/// The batch in which a new leader's entries replaced others is unreadable, and a later batch carries a
+/// commit index. That index must not be taken to cover the replaced entries: they would be applied, and
+/// acknowledged entries would be lost.
 #[test]
 fn entries_that_a_lost_batch_replaced_are_not_taken_for_committed() {
     let damaged = || {
@@ -380,8 +380,8 @@ fn entries_that_a_lost_batch_replaced_are_not_taken_for_committed() {
     );
 }
 
-/// The tail was put together from whichever leaders answered: the first entries from one, the
-/// rest from its successor, whose log had others in their place.
+/// A tail comes from one leader: not the first entries from one and the rest from its successor, whose
+/// log has other entries in their place.
 #[test]
 fn a_tail_comes_from_one_leader_alone() {
     let (server, mut log, mut shard_repair) = in_doubt();
@@ -396,7 +396,7 @@ fn a_tail_comes_from_one_leader_alone() {
     assert!(shard_repair.is_whole(&log));
 }
 
-/// A leader that was deposed and does not know it yet was believed.
+/// A leader that was deposed and does not know it yet is not followed.
 #[test]
 fn a_deposed_leader_is_not_believed() {
     let (server, mut log, mut shard_repair) = in_doubt();
@@ -426,9 +426,8 @@ fn a_lost_tail_is_the_leaders_and_the_vote_is_spent() {
     });
 }
 
-/// A later record said how far the log had gone: then nothing but the entries was in doubt, and the
-/// log was taken for whole with the first of them that the leader sent. The rest of what it had
-/// acknowledged was forgotten.
+/// A later record shows how far the log had gone, so only the entries are in doubt. The log is not intact
+/// with the first entry that the leader sends: the rest of what it acknowledged must come back too.
 #[test]
 fn a_lost_tail_of_known_length_is_taken_to_its_end() {
     let damaged = || {
@@ -470,9 +469,9 @@ fn a_lost_tail_of_known_length_is_taken_to_its_end() {
 
 // ---------------------------------------------------------------- gaps
 
-/// Found by reading. Both peers answered for a gap, and a server takes all that one wake-up brings. The follower's
-/// answer filled the gap; the leader's was then taken for the beginning of its tail, and cut off the acknowledged
-/// entries behind it, with no doubt written down.
+/// Both peers answer for a gap, and the server takes both answers in one wake-up. The follower's answer
+/// fills the gap. The leader's must not then be taken for the beginning of its tail, which would cut off
+/// the acknowledged entries after it without recording any doubt.
 #[test]
 fn a_second_answer_for_a_gap_cuts_nothing_off() {
     let terms = [1, 1, 2, 2, 2];
@@ -502,7 +501,7 @@ fn a_gap_is_filled_by_any_server_that_holds_the_entry_behind_it() {
     });
 }
 
-/// The entry behind the gap was replaced elsewhere: nobody held it, and the repair never ended.
+/// The repair ends even if the entry after the gap was replaced elsewhere and no peer holds it.
 #[test]
 fn a_gap_in_a_history_that_was_given_up_is_replaced_by_the_leaders_log() {
     let leader = Peer::leader(5, &[1, 1, 3, 5]);
@@ -542,8 +541,8 @@ fn only_a_leader_of_the_newest_term_can_say_that_a_history_was_given_up() {
 
 // ---------------------------------------------------------------- snapshots
 
-/// Found by reading. The newest snapshot that a peer offers was asked for again and again, though it was
-/// damaged there, and another peer had an older one that would have done.
+/// If the newest snapshot on offer is damaged at its peer, a sufficient older one of another peer is
+/// used.
 #[test]
 fn an_image_that_is_damaged_at_its_peer_is_looked_for_elsewhere() {
     let all = [1; 8];
@@ -557,7 +556,7 @@ fn an_image_that_is_damaged_at_its_peer_is_looked_for_elsewhere() {
     );
 }
 
-/// The peers had compacted their logs past what was wanted, and the repair never ended.
+/// The repair ends even if the peers have compacted their logs past the wanted entries.
 #[test]
 fn entries_that_are_in_images_only_come_as_an_image() {
     let all = [1, 1, 2, 2, 2, 2, 2, 2];
@@ -593,8 +592,8 @@ fn entries_that_are_in_images_only_come_as_an_image() {
     );
 }
 
-/// A lost vote and a lost tail, while the leader has neither any more: the snapshot alone must not
-/// make the server whole, for it may have acknowledged entries behind it.
+/// The vote and the tail are lost, and the leader has compacted its log. The snapshot alone must not
+/// complete the repair, since the server may have acknowledged entries after it.
 #[test]
 fn a_lost_tail_is_an_image_and_the_leaders_log_behind_it() {
     let all = [1, 1, 2, 2, 2, 4, 4, 4];
@@ -608,7 +607,7 @@ fn a_lost_tail_is_an_image_and_the_leaders_log_behind_it() {
         assert_eq!((state.term, state.vote), (Term(4), OWN.0));
         assert!(state.commit.0 >= snapshot);
     });
-    // With the snapshot, and before the leader's log, it is not whole.
+    // With the snapshot and without the leader's log, it is not intact.
     let (server, mut log) = damaged();
     let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
     let refusal = leader.entries(&EntriesFetch {
@@ -694,7 +693,7 @@ fn with_an_image() -> (Server, Log) {
     (server, log)
 }
 
-/// A server of which a bit of the snapshot was damaged refused to start, though its peers had others.
+/// A server whose snapshot has a flipped bit fetches another from its peers.
 #[test]
 fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
     let all = [1, 1, 2, 2, 2, 2];
@@ -724,8 +723,8 @@ fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
     assert_eq!(log.hard_state(SHARD).vote, A.0, "its vote was never lost");
 }
 
-/// Found by the simulator: the batch with the newest checkpoint was destroyed, and the snapshot that the
-/// one before it names was gone. The newer snapshot lay there, whole, and the server did not start.
+/// The batch with the newest checkpoint is destroyed, and the snapshot that the previous checkpoint names
+/// is gone. The server starts from the newer snapshot, which is intact.
 #[test]
 fn a_newer_whole_image_beside_the_lost_one_is_taken() {
     let (server, mut log) = with_an_image();
@@ -757,7 +756,7 @@ fn a_newer_whole_image_beside_the_lost_one_is_taken() {
     assert_eq!(held(&log), (6, vec![2]));
 }
 
-/// A log of which every record of a shard was lost was refused ("the data directory is not whole").
+/// A shard of which the log has lost every record is repaired, not refused.
 #[test]
 fn a_shard_of_which_every_record_is_lost_comes_back() {
     const OTHER: ShardId = ShardId(1);
@@ -807,10 +806,9 @@ fn an_image_that_contradicts_what_is_committed_stops_the_server() {
     assert!(why.contains("two histories"), "{why}");
 }
 
-/// Found by the simulator: where the damaged batch was the one that the log was made with, the
-/// server asked its peers for entry 1 for ever. Nobody has that one: it stands for the
-/// configuration, and nobody wrote it. Peers whose logs are whole and who have made no snapshot yet
-/// could not help.
+/// If the damaged batch is the one that created the log, the server must not ask its peers for entry 1.
+/// No peer has that entry: it stands for the configuration and was never written. Peers with intact logs
+/// and no snapshot must be enough for the repair.
 #[test]
 fn a_log_that_lost_its_very_beginning_is_made_whole() {
     struct Young(Peer);

@@ -1,4 +1,4 @@
-//! Do servers that are all damaged make each other whole, and with nothing but what they had?
+//! Tests of servers that are all damaged and repair each other with only the data they have.
 
 use super::*;
 use crate::{
@@ -41,8 +41,8 @@ fn helped((server, mut log): (Server, Log), (helper, left): &(Server, Log)) -> (
     held(&log)
 }
 
-/// A server under repair gave nothing. With one bad sector on each, in different places, no server came
-/// back after a power cut.
+/// A server under repair serves the entries that it has. With one bad sector on each server, in different
+/// places, all come back after a power cut.
 #[test]
 fn a_damaged_server_gives_what_it_has_left() {
     let terms = [2; 8];
@@ -93,8 +93,8 @@ fn a_damaged_server_gives_its_newest_whole_image() {
     );
 }
 
-/// Found by reading. A snapshot that ended in a gap left the entries behind that, also those of a history that was
-/// given up: a log whose terms fall, and a server that speaks of a later term than its own.
+/// A snapshot that ends in a gap must not keep later entries of an abandoned history: terms in the log
+/// would decrease, and the server would report a later term than its own.
 #[test]
 fn an_image_that_ends_in_a_gap_leaves_no_older_terms_behind_it() {
     let helper = Server::damaged(&[2, 2, 5, 5, 5], 6, 4);

@@ -1,50 +1,51 @@
-//! When may a server that forgot its vote trust itself again, though others forgot theirs as well?
+//! Decides when a server that lost its vote may take part again, even if others lost theirs too.
 //!
 //! Raft never elects two leaders in a term, and never loses a committed entry, because each server
-//! remembers three things: the newest term it took part in, whom it voted for there, and what it
-//! acknowledged. A damaged log may have held any of them. The server may take part again once it
-//! is at a term that is not before any that *counted*, with the log of a leader from whom none
-//! that counted is hidden. A term counted if somebody was elected in it: what a candidate did who
-//! was never elected may be forgotten by everybody.
+//! remembers three things: the newest term it took part in, its vote in that term, and what it
+//! acknowledged. A damaged log may have lost any of them. The server may take part again once its term is
+//! not before any term that *counted*, and it has the log of a leader from which no such term is hidden.
+//! A term counted if a leader was elected in it: all servers may forget the actions of a candidate that
+//! was never elected.
 //!
-//! **The rule.** The server asks all other voters, in rounds. Who is sure of its term says it; who
-//! is under repair itself, and unsure, says that. A leader of term `T` may be followed when
+//! **The rule.** The server asks all other voters, in rounds. A voter that is *sure* of its term reports
+//! it; a voter that is itself under repair and *unsure* reports that. A leader of term `T` may be
+//! followed when
 //!
-//! 1. every other voter has answered this process, one way or the other;
-//! 2. no sure one knows a later term than `T`;
-//! 3. either all are sure, or a quorum of all voters is, each asked anew *after* the last unsure
-//!    one was heard of.
+//! 1. every other voter has answered this process, as sure or unsure;
+//! 2. no sure voter knows a later term than `T`;
+//! 3. either all voters are sure, or a quorum of all voters is, each asked again *after* the last unsure
+//!    voter became known.
 //!
-//! The server then takes that leader's log to its end, and starts at the newest term heard, with
-//! its vote in it given to itself.
+//! The server then takes that leader's log to its end, and starts at the newest term reported, with its
+//! vote in that term given to itself.
 //!
-//! **Why this is enough.** Let `C` be elected in term `t` by the quorum `Q`, whose votes one
-//! process of `C` asked for and counted (a vote counts only for the process that asked for it:
-//! `consensus/replica.rs` sees to that). Claim: no member of `Q`, nor anybody who acknowledged an
-//! entry to that leader, ever takes part below `t` again. Suppose that `X` is the first who does;
-//! it was damaged after its vote, and asked everybody afterwards.
+//! **Why this is enough.** Let `C` be elected in term `t` by the quorum `Q`, whose votes one process of
+//! `C` requested and counted (a vote counts only for the process that requested it:
+//! `engine/consensus/src/replica/mod.rs` ensures that). Claim: no member of `Q`, and no server that
+//! acknowledged an entry to that leader, ever takes part below `t` again. Suppose that `X` is the first
+//! that does; it was damaged after its vote, and asked all voters afterwards.
 //!
-//! - If `C` was sure of its term when it answered, it said `t` or later: it had made `t` durable
-//!   before it asked for votes, and if it was damaged and repaired since, it did not fall below `t`,
+//! - If `C` was sure of its term when it answered, it reported `t` or later: it had made `t` durable
+//!   before it requested votes, and if it was damaged and repaired since, it did not fall below `t`,
 //!   because `X` is the first.
-//! - If `C` was unsure, the process that was elected had ended before it answered. The quorum of
-//!   rule 3 was asked after that, so after the election, and shares a member with `Q`. That one had
-//!   voted, is sure, and did not fall below `t` before `X`: it said `t` or later.
-//! - If `C` is `X` itself, that process had ended before `X` asked anybody, and whoever is sure and
-//!   shares in `Q` said so in the same way. There is such a one by either half of rule 3.
+//! - If `C` was unsure, the process that was elected had ended before it answered. The quorum of rule 3
+//!   was asked after that, so after the election, and shares a member with `Q`. That member had voted, is
+//!   sure, and did not fall below `t` before `X`: it reported `t` or later.
+//! - If `C` is `X` itself, that process had ended before `X` asked any voter, and a sure member of `Q`
+//!   reported `t` or later in the same way. Such a member exists by either half of rule 3.
 //!
-//! Either way `X` heard of `t`, follows nobody of an earlier term, and does not start below `t`. So
-//! no voter votes twice in a term in which its first vote helped to elect somebody: *one leader in
-//! a term*. And an entry that was committed in `t` is in the log of every later leader as in Raft's
-//! own proof (paper, §5.4.3), whose one step that needs memory is a voter that acknowledged the
-//! entry and voted later: if it was damaged in between, it took the log of a leader of `t` or
-//! later, which holds the entry, by induction over time. *No committed entry is lost.*
+//! In every case `X` learned of `t`, follows no leader of an earlier term, and does not start below `t`.
+//! So no voter votes twice in a term in which its first vote helped to elect a leader: *one leader per
+//! term*. And an entry that was committed in `t` is in the log of every later leader, as in Raft's own
+//! proof (paper, §5.4.3). The one step of that proof that needs memory is a voter that acknowledged the
+//! entry and voted later: if it was damaged in between, it took the log of a leader of `t` or later,
+//! which holds the entry, by induction over time. *No committed entry is lost.*
 //!
-//! **What it does not do.** A voter that is gone for good may have been elected with this
-//! server's vote, or be about to be, and nobody else need know: the server waits for it, or for an
-//! operator. And where no quorum is sure of its term, all wait: nothing is proven then.
+//! **Limits.** A voter that is permanently gone may have been elected with this server's vote, or be
+//! about to be, without any other server knowing: the server waits for it, or for an operator. If no
+//! quorum is sure of its term, all servers wait, since nothing is proven then.
 //!
-//! Its tests run elections with crashes, lost votes and repairs at random against this very code.
+//! The tests run random elections with crashes, lost votes and repairs against this code.
 
 #[cfg(test)]
 mod tests;
@@ -59,8 +60,8 @@ use wire::{ServerId, Term};
 pub struct Voters {
     others: Vec<ServerId>,
     quorum: usize,
-    /// The present round of questions. The first number of each process is random, so that nothing
-    /// that was said to an earlier one is taken for an answer.
+    /// The current round of requests. The first number of each process is random, so that an answer to an
+    /// earlier process is not taken for an answer to this one.
     round: u64,
     /// Who is sure, of which term, as of this round.
     sure: BTreeMap<ServerId, Term>,
@@ -92,13 +93,12 @@ impl Voters {
         }
     }
 
-    /// What questions carry and answers repeat.
+    /// The round number that requests carry and answers repeat.
     pub fn round(&self) -> u64 {
         self.round
     }
 
-    /// A voter answered a question of `round`: its term, and whether it may have forgotten a later
-    /// one.
+    /// A voter answered a request of `round`: its term, and whether it may have forgotten a later one.
     pub fn hear(&mut self, from: ServerId, round: u64, term: Term, in_doubt: bool) -> Heard {
         if round != self.round || !self.others.contains(&from) {
             return Heard::Void;

@@ -1,12 +1,11 @@
-//! Does the rule hold whatever happens?
+//! Tests of the vote repair rule against a randomised model of elections.
 //!
-//! A model of elections: Raft with everything left out that does not bear on votes and on what is
-//! committed. Messages are lost, late and doubled; servers crash, and lose any part of what their
-//! logs had said, as many at a time as chance will have it. What servers under repair may believe is
-//! decided by the shipped [`Voters`]. After every election and every commit it must be true that
-//! nobody else was ever elected in that term, and that nothing committed is missing.
+//! The model is Raft without everything that does not affect votes and commitment. Messages are lost,
+//! delayed and duplicated; any number of servers crash at a time and lose any part of their logs. The
+//! shipped [`Voters`] decides what servers under repair may trust. After every election and every commit,
+//! no other leader may ever have been elected in that term, and no committed entry may be missing.
 //!
-//! A model that finds nothing proves nothing: three stories end badly as soon as a part of the rule
+//! To show that the model can detect errors, three scripted scenarios fail as soon as a part of the rule
 //! is left out.
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -252,7 +251,7 @@ impl World {
                 let more = self.servers[at].log.len() < ENTRIES_MAX && self.dice.below(3) > 0;
                 self.lead(at, more);
             }
-            // Most of the time it hears of its leader before it loses patience.
+            // Most of the time it hears from its leader before its election timeout.
             Role::Follows | Role::Asks(_) if self.dice.below(8) > 0 => {}
             Role::Follows | Role::Asks(_) => self.campaign(at),
         }
@@ -366,7 +365,7 @@ impl World {
         Ok(())
     }
 
-    /// As [`Patient`](super::super::requester::ShardRepair) does.
+    /// As [`ShardRepair`](super::super::requester::ShardRepair) does.
     fn take_answer(&mut self, from: usize, at: usize, message: Message) -> Result<(), String> {
         let server = &mut self.servers[at];
         let Message::Answer {
@@ -628,7 +627,7 @@ fn a_majority_forgets(slip: Slip) -> Result<(), String> {
     story.talk(0, 1)
 }
 
-/// Chance does not find these in a hundred thousand walks each, so they are told.
+/// A hundred thousand random walks each do not reach these cases, so they are scripted.
 #[test]
 fn each_part_of_the_rule_is_needed() {
     type Told = fn(Slip) -> Result<(), String>;
@@ -644,7 +643,7 @@ fn each_part_of_the_rule_is_needed() {
     }
 }
 
-/// With five servers, two that repair themselves waited for each other for ever.
+/// With five servers, two that are under repair do not wait for each other for ever.
 #[test]
 fn two_of_five_do_not_wait_for_each_other() {
     let mut voters = Voters::new(id(0), &configuration(5), 70);
