@@ -1,7 +1,7 @@
-//! One executor of a server: what runs on its thread.
+//! One executor of a server: the tasks that run on its thread.
 //!
-//! The first executor owns the ports, finds the cluster and hands HTTP connections round; every
-//! executor serves connections, and those with a log run the shards on it.
+//! The first executor owns the ports, finds the cluster and distributes HTTP connections. Every executor
+//! serves connections, and an executor with a log runs the shards on that log.
 
 use std::{
     cell::{Cell, RefCell},
@@ -110,7 +110,7 @@ pub struct Executor {
     cluster: Rc<RefCell<Option<Configuration>>>,
     /// The config entries that the configuration in force names.
     entries: Rc<RefCell<Vec<ConfigEntry>>>,
-    /// Blocking queries of other executors, by asker and its name for the question.
+    /// Blocking queries of other executors, by requester and request id.
     waiting: Cancels<(u16, u64)>,
     stopping: Rc<Cell<bool>>,
     /// Why another executor cannot go on.
@@ -495,7 +495,7 @@ impl Executor {
                 // Nobody else takes them, so it stays like this: looking again would never end.
                 log::error!(
                     target: "agent",
-                    "SIGHUP is not heard any more: {error}; reload with PUT /v1/agent/reload"
+                    "cannot receive SIGHUP any more: {error}; reload with PUT /v1/agent/reload"
                 );
                 return;
             }
@@ -579,7 +579,7 @@ impl Executor {
                 waits,
             } => {
                 let answer = self.router.serve_call(from, id, kind, shard, payload);
-                // An asker's names for its questions are different.
+                // A requester's request ids are distinct.
                 match waits.then(|| self.waiting.enter((from, id))).flatten() {
                     Some(entered) => glommio::spawn_local(entered.or_cancelled(answer)).detach(),
                     None => glommio::spawn_local(answer).detach(),

@@ -1,7 +1,7 @@
 //! The server process: executors, peer transport, routing and startup.
 //!
-//! Sockets and the glommio side of an executor: the HTTP API, the native protocol, links to
-//! peers, admission, forwarding. The only part of the engine, with `cli`, that names a runtime.
+//! This crate connects the sans-io core to glommio and to sockets: it runs the event loop, starts the
+//! HTTP API, serves the native protocol, keeps connections to peers, and admits and forwards requests.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

@@ -1,9 +1,9 @@
-//! What happens when a server is told to read its configuration again?
+//! Reloads the configuration of a running server.
 //!
-//! The command line knows how to read it (`source`); what can change while the server runs is
-//! taken over, and the log says what did and what waits for a restart (see [`Changes`]). A
-//! configuration with a mistake changes nothing. Reading files blocks, so it is done on a thread
-//! that is not an executor's; the lock is held for one reload and nowhere else.
+//! The command line supplies the function that reads it (`source`). Reloadable settings take effect, and
+//! the log names those that did and those that need a restart (see [`Changes`]). An invalid configuration
+//! changes nothing. Reading files blocks, so it is not done on an executor's thread; the lock is held for
+//! one reload and nowhere else.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,11 +1,12 @@
-//! From a checked configuration to a serving process, and down again.
+//! Starts a server from a validated configuration, and stops it again.
 //!
 //! ```text
 //! directory and lock ─ ports ─ executors ─┬─ no cluster yet: form or find one   (executor)
 //!                                         ├─ recover the log, repair it         (recover)
 //!                                         └─ open the shards ─ serve ─ signal ─ stop
 //! ```
-//! The ports are open from the start: while there is nothing to serve they say why.
+//!
+//! The ports are open from the start: until the server can serve, they answer with the reason.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -42,8 +43,8 @@ use crate::{
 const GLOMMIO_IO_MEMORY: usize = 64 << 10;
 /// Submissions that glommio's rings hold.
 const GLOMMIO_RING_DEPTH: usize = 128;
-/// After so long a task that works on is asked to let others run. Our tasks bound their own slices,
-/// and what is interrupted before it began is begun late (see [`watchdog`](curia_runtime::startup_watchdog)).
+/// After this time a running task is asked to yield. Our tasks bound their own slices, and a task that is
+/// preempted before it began starts late (see [`curia_runtime::startup_watchdog`]).
 const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 
 /// Lets the process have as many descriptors as it may: shells start it with a lower bound, for the
@@ -171,9 +172,10 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
     Ok((listeners, files))
 }
 
-/// The server port answers at the gossip port, too, for those who join by it. Only where one was chosen:
-/// the usual one is left to an agent of Consul's that this machine may run, and whoever joins by it finds the
-/// server without it (`forming`). One that is taken stops no start.
+/// The server port also answers at the gossip port, for servers that join by it, but only if that port
+/// was configured. The default gossip port is left to a Consul agent that this machine may run, and a
+/// server that joins by it finds this one anyway (`startup::bootstrap`). A port in use does not fail the
+/// start.
 fn listen_for_gossip(config: &AgentConfig) -> Option<TcpListener> {
     let address = SocketAddr::new(config.server_bind.ip(), config.gossip_port?);
     match bind_after_others(address, "-serf-lan-port") {
@@ -199,7 +201,7 @@ fn only_what_is_built(config: &AgentConfig) -> Result<(), String> {
     )];
     for (key, given) in waiting {
         if given {
-            log::warn!(target: "agent", "{key}: read, but without an effect in this build of curia");
+            log::warn!(target: "agent", "{key}: accepted, but has no effect in this build of curia");
         }
     }
     Ok(())

@@ -1,16 +1,17 @@
-//! How does a server run the watches of its configuration?
+//! Runs the watches of a server's configuration.
 //!
-//! Each in a process of its own, by the command that a user would run: `curia watch`. A thread for each
-//! starts it, starts it again should it end, and ends it when it is no longer wanted. The kernel ends a
-//! process with the thread that started it, also of a server that was killed, so the thread stays as long.
+//! Each watch runs in its own process, with the command that a user would run: `curia watch`. One thread
+//! per watch starts the process, restarts it if it ends, and ends it when it is no longer configured. The
+//! kernel ends the process with the thread that started it, even if the server is killed, so the thread
+//! lives as long as the process.
 //!
-//! A handler that runs is never cut off, as with Consul. A watch that a reload has no more ends after its
+//! As in Consul, a running handler is never interrupted. A watch that a reload removes ends after its
 //! handler, to which it may still be writing; a server that stops ends its watches at once.
 //!
-//! Handlers are that process's children, not the server's. A fork of the server would copy the tables of
-//! all its memory, and pages that the kernel is just reading a file into (open(2), `O_DIRECT`). The
-//! standard library starts a process without a fork as long as nothing is to be done in it before its
-//! program runs; what there is to do is therefore done by the program (`cli/watch/configured.rs`).
+//! Handlers are children of the watch's process, not of the server. A fork of the server would copy all
+//! its page tables, and pages that the kernel is reading a file into (open(2), `O_DIRECT`). The standard
+//! library starts a process without a fork as long as nothing has to run in the child before exec, so the
+//! program does that setup itself (`engine/cli/src/commands/watch/configured.rs`).
 
 use std::{
     io,
@@ -326,8 +327,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: a configuration that was still being read when the server was told to stop started
-    /// its watches again.
+    /// A reload that is still reading the configuration when the server is told to stop does not start
+    /// the watches again.
     #[test]
     fn none_is_started_once_the_server_stops() {
         let (tell, orders) = mpsc::channel();

@@ -1,10 +1,11 @@
-//! The log's device and the background lane, as the loop drives them.
+//! Connects the log's device and the background I/O thread to the event loop.
 //!
-//! The log's operations complete in the executor's ring, the lane rings an eventfd; a task each
-//! turns the answers into events. With `log.completion = poll` the executor does not sleep as long
-//! as something is in flight: a shorter delay, and all of a processor's time meanwhile.
+//! The log's operations complete in the executor's ring, and the background thread signals an eventfd;
+//! one task for each turns the completions into events. With `log.completion = poll` the executor does
+//! not sleep while an operation is in flight: latency is lower, but the executor uses a whole processor
+//! meanwhile.
 //!
-//! Here is also where a durable write is timed, as the device does it.
+//! The device's latency for durable writes is also measured here.
 
 use std::{
     cell::RefCell,

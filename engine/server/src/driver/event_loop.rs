@@ -1,9 +1,8 @@
-//! How does a turn meet the machine?
+//! The event loop that drives one executor's sans-io core on glommio.
 //!
-//! The glommio side of one executor: tasks that read sockets put events into the [mailbox](Mailbox), the
-//! loop takes what belongs into a turn, lets the core take its turn, and performs what it asked for:
-//! frames to peers first (they have the longest way), then one submission to the log's ring,
-//! then answers.
+//! Tasks that read sockets put events into the [mailbox](Mailbox). In each iteration (a *turn*) the loop
+//! takes a batch of events, passes it to the core, and performs the effects: frames to peers first (they
+//! have the longest latency), then one submission to the log's ring, then answers.
 
 use std::{
     cell::{Cell, RefCell},
@@ -51,7 +50,7 @@ pub struct EventLoop {
     leaders: RefCell<BTreeMap<ShardId, Leader>>,
     /// Why this server serves nothing at all.
     refusal: RefCell<Option<String>>,
-    /// Links to the other servers.
+    /// Connections to the other servers.
     pub links: PeerPool,
     /// What the rest of the process may know.
     pub status_cache: StatusCache,
@@ -69,7 +68,7 @@ pub struct Leader {
 }
 
 impl EventLoop {
-    /// An executor with these links.
+    /// An event loop with these peer connections.
     pub fn new(ring: Rc<Ring>, links: PeerPool, status_cache: StatusCache) -> Rc<Self> {
         Rc::new(Self {
             ring,
@@ -115,7 +114,7 @@ impl EventLoop {
     /// Nobody waits any longer for the answers to these reads.
     pub fn cancel(&self, shard: ShardId, tickets: Vec<Ticket>) {
         for ticket in &tickets {
-            // What an asker holds may ask this shell again when it is dropped.
+            // What a responder holds may call this event loop again when it is dropped.
             let responder = self.askers.borrow_mut().remove(&ticket.0);
             drop(responder);
         }
@@ -192,13 +191,13 @@ impl Drop for Called<'_> {
     }
 }
 
-/// What the loop drives besides the core: the log's device and the background lane.
+/// What the loop drives besides the core: the log's device and the background I/O thread.
 pub trait Devices {
     /// Submits log and file operations together, in one system call where there are any.
     fn submit(&mut self, log: &mut Vec<curia_io::LogOp>, files: &mut Vec<curia_io::FileOp>);
 }
 
-/// A duty that is overdue is looked at again after this: something holds it up.
+/// An overdue leader task is checked again after this time: something holds it up.
 const DUTY_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Runs one executor's core until it has shut down. Returns why it must stop at once, if it must.

@@ -1,11 +1,11 @@
-//! How much of what has happened does one turn take?
+//! Queues the events of an executor, and limits the client requests in one turn.
 //!
-//! All of it, so that one flush and one message serve many; but of what clients ask no more than
-//! [`REQUESTS_MAX`]. The rest waits for the turns after it, between which heartbeats leave and others
-//! are read: a hundred thousand blocking queries at once, as when everybody connects again, would
-//! otherwise cost the leader its followers.
+//! A turn takes all events, so that one flush and one message serve many, but at most [`REQUESTS_MAX`]
+//! client requests. The rest waits for later turns, between which heartbeats are sent and read. Otherwise
+//! a hundred thousand blocking queries at once, as when all clients reconnect, would cost the leader its
+//! followers.
 //!
-//! Invariant: requests and what cancels them keep their order.
+//! Invariant: requests and their cancellations keep their order.
 
 use std::collections::VecDeque;
 
@@ -86,8 +86,8 @@ mod tests {
         }
     }
 
-    /// Found by `curia-bench waiters`: 100,000 blocking queries that came at once were taken in one turn of
-    /// 0.7 s, in which the followers elected another leader; there they came at once again.
+    /// A burst of requests is spread over turns. One turn for 100,000 blocking queries would last so long
+    /// that the followers elect another leader, where the burst would repeat.
     #[test]
     fn a_turn_takes_requests_max_and_everything_else() {
         let mut mailbox = Mailbox::default();

@@ -1,7 +1,7 @@
-//! How long do commits and snapshots take, whom does the leader hear, and how often does its role change?
+//! Measures commit and snapshot times, the leader's last contact with peers, and role changes.
 //!
-//! Looked at from outside, after each turn, with the clock of the machine: the shard itself has none.
-//! So a commit's time is that from the end of the turn that proposed it to the end of the turn that
+//! The shard has no clock, so it is observed from outside after each turn, with the machine's clock. A
+//! commit's time therefore runs from the end of the turn that proposed it to the end of the turn that
 //! learned of its quorum. Consul's leader measures the same three things where it checks its lease.
 
 use std::{collections::VecDeque, time::Duration};
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(raft_metrics.committed(), 3);
     }
 
-    /// Found by reading: nothing told of a leader that fell silent, nor of how long snapshots take.
+    /// The metrics show a leader that falls silent, and how long snapshots take.
     #[test]
     fn lost_leaders_and_images_are_measured() {
         let meter = Meter::default();

@@ -1,6 +1,6 @@
-//! What may every part of the process know of its shards, without asking them?
+//! Cached shard status and counters, shared by all executors.
 //!
-//! Status and counters for endpoints that answer at once. A lock is held for a copy, a few times
+//! They serve the endpoints that answer without asking a shard. A lock is held for one copy, a few times
 //! a second: this is not on the data path.
 
 use std::{
@@ -52,7 +52,7 @@ struct Shared {
 const UPDATE_NS_MIN: u64 = 20_000_000;
 
 impl StatusCache {
-    /// The same board, written to by another executor.
+    /// The same status cache, for another executor to write to.
     pub fn for_executor(&self, executor: u16) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -66,7 +66,7 @@ impl StatusCache {
         }
     }
 
-    /// A board for a server with ACLs on or off.
+    /// A status cache for a server with ACLs on or off.
     pub fn new(acl: bool, executors: u16, autopilot: AutopilotOptions) -> Self {
         Self {
             acl_index: acl.then(Arc::default),

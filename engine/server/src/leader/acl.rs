@@ -1,9 +1,9 @@
-//! What does a leader keep in order where ACLs are on?
+//! The leader task that creates the built-in ACL records and deletes expired tokens.
 //!
-//! Every cluster has the two built-in policies, the anonymous token and, if the configuration names
-//! a secret for it, the initial management token. Tokens whose time is over are refused at once
-//! wherever they are shown; here they are deleted too. All of it goes through the log like any
-//! other write, so two leaders that overlap do no harm: what is there already is refused.
+//! With ACLs on, every cluster has the two built-in policies, the anonymous token and, if the
+//! configuration names a secret for it, the initial management token. Expired tokens are refused at once
+//! wherever they are presented; this task also deletes them. Everything goes through the log like any
+//! other write, so two overlapping leaders do no harm: a record that exists already is refused.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ async fn look<G: Gateway>(gateway: &G, options: &AclOptions) -> bool {
     for op in due(&duties, initial) {
         settled = false;
         if let Err(failure) = gateway.record(op.encode()).await {
-            log::debug!(target: "agent.acl", "not written yet: {}", failure.message);
+            log::debug!(target: "agent.acl", "cannot update ACL records yet: {}", failure.message);
             return false;
         }
         said(&op);
@@ -117,13 +117,13 @@ fn said(op: &RecordOp) {
     match op {
         RecordOp::AclPolicySet(set) => {
             let names: Vec<&str> = set.policies.iter().map(|policy| &*policy.name).collect();
-            log::info!(target: "agent.acl", "made policy: {}", names.join(", "));
+            log::info!(target: "agent.acl", "created policy: {}", names.join(", "));
         }
         RecordOp::AclTokenSet(_) | RecordOp::AclBootstrap(_) => {
-            log::info!(target: "agent.acl", "made a token that every cluster has");
+            log::info!(target: "agent.acl", "created a built-in token");
         }
         RecordOp::AclTokenDelete(delete) => {
-            log::info!(target: "agent.acl", "deleted tokens that have ended: {}", delete.ids.len());
+            log::info!(target: "agent.acl", "deleted expired tokens: {}", delete.ids.len());
         }
         _ => {}
     }

@@ -1,8 +1,8 @@
-//! When does a cluster get the config entries that its servers' configuration names?
+//! The leader task that creates the config entries of `config_entries.bootstrap`.
 //!
-//! As soon as one of those servers leads, and after a reload that changes them: of these entries the ones
-//! that are missing. What somebody has changed since stays as it is. Two leaders that overlap do no harm,
-//! since only an entry that is not there is written.
+//! Missing entries are created as soon as a server that names them leads, and after a reload that changes
+//! them. An entry that was modified since is left alone. Two overlapping leaders do no harm, since an
+//! entry is written only if it does not exist.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -58,8 +58,8 @@ async fn write_missing<G: Gateway>(gateway: &G, entries: &[ConfigEntry]) -> Resu
         });
         let (kind, name) = (&entry.kind, &entry.name);
         match gateway.record(op.encode()).await {
-            Ok(_) => log::info!(target: "agent.server", "made config entry: {kind}/{name}"),
-            // It would be again.
+            Ok(_) => log::info!(target: "agent.server", "created config entry: {kind}/{name}"),
+            // A retry would be refused too.
             Err(failure) if is_final(failure.kind) => log::warn!(
                 target: "agent.server",
                 "config_entries.bootstrap: {kind}/{name} is refused: {}", failure.message

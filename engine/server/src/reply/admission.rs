@@ -1,9 +1,9 @@
-//! How much may be under way at once?
+//! Admission control: limits the requests and bytes in flight on an executor.
 //!
-//! Requests and their bytes are counted per executor from the moment they are read until they
-//! are answered. Beyond the bounds a request is refused at once, before it costs anything:
-//! everything behind this door is therefore bounded too. Blocking queries, which do nothing but
-//! wait, are counted by themselves: however many wait, other requests are let in.
+//! Requests and their bytes are counted from the moment they are read until they are answered. A request
+//! beyond the limits is refused at once, before it costs anything, so everything after admission is
+//! bounded too. Blocking queries only wait and are counted separately: however many wait, other requests
+//! are admitted.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -47,11 +47,11 @@ struct Counts {
     refused: Cell<u64>,
 }
 
-/// The door of one executor.
+/// Admission control of one executor.
 #[derive(Clone, Debug)]
 pub struct Admission(Rc<Counts>);
 
-/// A place inside; dropping it makes room.
+/// The permit of an admitted request; dropping it makes room.
 #[derive(Debug)]
 pub struct Permit {
     counts: Rc<Counts>,
@@ -119,7 +119,7 @@ impl Counts {
 }
 
 impl Admission {
-    /// A door with these bounds.
+    /// Admission control with these limits.
     pub fn new(limits: AdmissionLimits) -> Self {
         Self(Rc::new(Counts {
             passing: Count::new(limits.requests_max, limits.bytes_max),

@@ -1,7 +1,7 @@
-//! How does an answer cross to another executor or server, and become one again?
+//! Encodes and decodes the answers to requests forwarded to another executor or server.
 //!
-//! In pieces: what is long is never whole in a frame. Whoever asked learns whether the question
-//! was settled, or whether nobody acted on it and it may be asked again.
+//! Answers travel in pieces: a long answer is never in one frame. The requester learns whether the
+//! request was settled, or whether no server acted on it and it may be retried.
 
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
@@ -69,7 +69,7 @@ pub(crate) fn ends_wait(failure: &Failure, waits_here: bool) -> bool {
 pub(crate) fn garbled() -> Failure {
     Failure::new(
         FailureKind::Internal,
-        "the leader answered another question than was asked",
+        "the leader's answer does not match the request",
     )
 }
 
@@ -336,8 +336,8 @@ mod tests {
         }
     }
 
-    /// Found by reading: a list of which a filter left nothing was made to its end although its client had
-    /// gone, for there was no piece that nobody took.
+    /// A list of which a filter leaves nothing stops when its client has gone, although it has no piece
+    /// whose delivery could fail.
     #[test]
     fn a_list_is_made_no_further_when_nobody_wants_it() {
         let run = || async {

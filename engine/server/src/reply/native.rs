@@ -1,8 +1,8 @@
-//! How does an answer reach a native connection?
+//! Writes answers to a native connection.
 //!
-//! Short ones are encoded straight into the connection's buffer and leave with the turn. Long
-//! listings are streamed by a task of their own, in pieces, no faster than a client reads them; to
-//! another server, no faster than its client does (see [`window`](curia_gateway::flow_control)).
+//! Short answers are encoded straight into the connection's buffer and sent with the turn. Long listings
+//! are streamed in pieces by a task of their own, no faster than the client reads them; to another
+//! server, no faster than that server's client reads (see [`curia_gateway::flow_control`]).
 
 use std::{rc::Rc, time::Duration};
 

@@ -1,7 +1,6 @@
-//! Where do the rows of an answer come from?
+//! The row source of a listing: a cursor over the local state, or pieces from the leader.
 //!
-//! From a cursor over this server's state, or in pieces from the server that leads. Whoever reads
-//! them cannot tell, and never has more than a piece in memory.
+//! The reader cannot tell the two apart, and never holds more than one piece in memory.
 
 use curia_gateway::{RowBatch, RowStream, flow_control::ReplyStream};
 use curia_state::{KvList, KvRow};

@@ -1,7 +1,8 @@
-//! How does a request get to the agent, from whichever executor it came in on?
+//! Carries requests from any executor to the agent.
 //!
-//! The agent lives on the first executor; others send it their requests in parcels and get the
-//! answers back likewise. One who loses interest says so, so that nothing waits for nobody.
+//! The agent runs on the first executor. The others send it requests, and receive the answers, as
+//! cross-core messages. A caller that stops waiting cancels its request, so that no abandoned request
+//! stays pending.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -78,7 +79,7 @@ impl AgentRpc {
         reply.unwrap_or(AgentReply::Gone)
     }
 
-    /// Takes a parcel of another executor.
+    /// Takes a message from another executor.
     pub fn take(self: &Rc<Self>, core_message: AgentMessage) {
         match core_message {
             AgentMessage::Ask { from, id, request } => {
@@ -92,7 +93,7 @@ impl AgentRpc {
                     let reply = CoreMessage::Agent(AgentMessage::Reply { id, reply });
                     calls.core_channels.send(from, reply).await;
                 };
-                // An asker's names for its questions are different.
+                // A requester's request ids are distinct.
                 if let Some(entered) = self.serving.enter((from, id)) {
                     glommio::spawn_local(entered.or_cancelled(answer)).detach();
                 }
@@ -108,7 +109,7 @@ impl AgentRpc {
     }
 }
 
-/// A question that waits for its answer.
+/// A request that waits for its answer.
 struct Asked {
     calls: Rc<AgentRpc>,
     id: u64,

@@ -1,7 +1,7 @@
-//! Which shard does a command or a query belong to?
+//! Maps commands and queries to shards.
 //!
-//! A key's first segment decides. What would span shards is refused by name: with one shard, as by
-//! default, nothing does. Records live in the system shard, 0.
+//! A key's first segment decides. An operation that would span shards is refused with an error that names
+//! it; with one shard, the default, none does. Records live in the system shard, 0.
 
 use curia_query::RecordQuery;
 use curia_shard::Request;
@@ -34,7 +34,7 @@ impl Placement {
             return Ok(());
         }
         let shards = self.0;
-        let why = format!("of {shards} shards this key belongs to {wanted}, not to {shard}");
+        let why = format!("with {shards} shards this key belongs to {wanted}, not to {shard}");
         Err(Failure::new(FailureKind::Invalid, why))
     }
 

@@ -1,9 +1,9 @@
-//! Where does a request go?
+//! Routes a request to its shard's executor, and from there to the leader.
 //!
-//! Key → shard → executor; there to this server's replica if it leads, else to the leader over a
-//! link. While there is no leader the request waits, up to the hold time (Consul
-//! `rpc_hold_timeout`, 7 s); what nobody has acted on may be tried again, what may have been
-//! acted on never is.
+//! The route is key → shard → executor, then this server's replica if it leads, or else the leader over a
+//! peer connection. While there is no leader the request waits, up to the hold time (Consul's
+//! `rpc_hold_timeout`, 7 s). A request that no server has acted on may be retried; a request that may
+//! have been acted on never is.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -73,9 +73,9 @@ pub type ReloadServer = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), S
 struct LaneSink {
     /// This executor's way there.
     core_channels: Rc<CoreChannels>,
-    /// The asker.
+    /// The requesting executor.
     to: u16,
-    /// Its name for the question.
+    /// Its id for the request.
     id: u64,
     /// How far a long answer may be ahead.
     window: Option<Window<(u16, u64)>>,
@@ -208,8 +208,8 @@ impl Router {
         asked.ok_or_else(|| over_bounds("requests in flight"))
     }
 
-    /// Answers question `id` of another executor. Its window is open when this returns, so that
-    /// the asker may go at any time.
+    /// Answers request `id` of another executor. Its window is open when this returns, so that the
+    /// requester may cancel at any time.
     pub fn serve_call(
         &self,
         from: u16,

@@ -1,15 +1,15 @@
-//! How is a native client answered where ACLs are on?
+//! Authorizes the requests of native clients when ACLs are on.
 //!
-//! By the judge that both doors have ([`auth`]), where the request comes in. From there on it goes the
-//! way of all requests, without its token:
+//! HTTP and the native protocol share one authorization layer ([`auth`]), applied where the request
+//! arrives. From there the request takes the usual path, without its token:
 //!
 //! ```text
-//!  token ──► who? ──► may it? ──► router ──► leader, log, state ──► what of it is shown? ──► client
-//!                                                                   (after a wait: by the rights of now)
+//!  token ──► resolve ──► authorize ──► router ──► leader, log, state ──► ACL filter ──► client
+//!                                                            (after a wait: with the current permissions)
 //! ```
 //!
-//! What one key decides, a write or a read at once, needs no second look. If its token is known here,
-//! it is judged in passing ([`at_once`]) and costs no task of its own.
+//! A write or a non-blocking read that depends on one key needs no second check. If its token is known
+//! here, it is authorized inline ([`at_once`]) and needs no task of its own.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -36,7 +36,7 @@ use crate::{
     routing::router::Router,
 };
 
-/// Judges a request that one key decides, by a token that is known here; `None` for others.
+/// Authorizes a request that depends on one key, with a token that is known here; `None` for others.
 pub fn at_once(
     acl_resolver: &AclResolver,
     router: &Router,
@@ -63,7 +63,7 @@ pub fn at_once(
     }
 }
 
-/// A request's way through the judge.
+/// One request's path through authorization.
 pub struct NativeAuthorizer {
     acl_resolver: Rc<AclResolver>,
     router: Router,
@@ -238,7 +238,7 @@ impl NativeAuthorizer {
                     AnswerBody::Keys(names.into())
                 }
                 _ => {
-                    let why = "internal error: names for something else";
+                    let why = "internal error: key names in answer to another query";
                     return Err(Failure::new(FailureKind::Internal, why));
                 }
             },

@@ -1,9 +1,9 @@
-//! How is a request taken that came in on the server port?
+//! Admits and dispatches the requests that arrive on the server port.
 //!
-//! From a client or, forwarded, from another server. It is admitted, read once, and answered under its
-//! own name whenever its answer is there. Where ACLs are on, a client's is judged here
-//! ([`native_authorizer`](super::authorize)): whoever forwards one has judged it already, so what comes from another
-//! server is not, and which of the two a connection is follows from its Hello for good.
+//! A request comes from a client or, forwarded, from another server. It is admitted, decoded once, and
+//! answered under its own id whenever its answer is ready. With ACLs on, a client's request is authorized
+//! here ([`authorize`](super::authorize)). A forwarded request is not, because the forwarding server has
+//! authorized it already. A connection's Hello decides permanently which of the two kinds it is.
 
 use std::rc::Rc;
 
@@ -54,7 +54,7 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// The asker took pieces of an answer, or with 0 wants no more of it.
+    /// The requester took pieces of an answer, or with 0 wants no more of it.
     pub fn credit(&self, id: RequestId, pieces: usize) {
         if let Sender::Peer(windows) = &self.sender {
             windows.credit(id, pieces);
@@ -246,7 +246,7 @@ fn detached(request: Request) -> Request {
     }
 }
 
-/// The token that a client's request is judged by.
+/// The token that a client's request is authorized with.
 fn secret_of(acl_resolver: &AclResolver, own: &Token, frame: &Frame) -> Result<String, Failure> {
     let beside = Token::read(&frame.blob).map_err(invalid)?;
     let brought = [&beside, own].into_iter().find(|token| !token.is_none());
@@ -277,10 +277,10 @@ pub struct Serving {
     pub event_loop: Rc<EventLoop>,
     /// The way into the cluster.
     pub router: Router,
-    /// The door.
+    /// Admission control.
     pub admission: Admission,
-    /// Judges what native clients ask for; not there with ACLs off.
+    /// Authorizes the requests of native clients; absent with ACLs off.
     pub acl_resolver: Option<Rc<AclResolver>>,
-    /// The other door, whose bounds hold for native clients too.
+    /// The HTTP service, whose limits hold for native clients too.
     pub service: HttpService<Router>,
 }

@@ -1,8 +1,8 @@
-//! What happens on the server port?
+//! Serves the connections of the server port.
 //!
-//! The first frame says who is there: a *probe* (a server that looks for its cluster), a *peer*
-//! (another server's link) or a *client*. Anything malformed ends the one connection it came on,
-//! with a reason where the protocol still allows one, and touches nobody else.
+//! The first frame identifies the other side: a *probe* (a server that looks for its cluster), a *peer*
+//! (another server of the cluster) or a *client*. Malformed input closes only the connection it came on,
+//! with a reason where the protocol still allows one.
 
 use std::{
     cell::RefCell,
@@ -50,9 +50,9 @@ const CLIENT_OUTBOX_BYTES_MAX: usize = 16 << 20;
 const FRAMES_AT_ONCE: usize = 64;
 /// Between two lines of log about connections that were refused.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(1);
-/// Handles on a client's write half that the connection itself has: its task's, its [`Dispatcher`]' and its
-/// place's. (Unless they are left out of the count, an idle client that closed its sending side is
-/// kept for the whole of [`HALF_CLOSED_PATIENCE`].)
+/// Handles on a client's write half that the connection itself holds: in its task, its [`Dispatcher`] and
+/// its slot. (Unless they are left out of the count, an idle client that closed its sending side is kept
+/// for the whole of [`HALF_CLOSED_PATIENCE`].)
 const OWN_HANDLES: usize = 3;
 /// How long a client that closed its sending side may wait for its answers.
 const HALF_CLOSED_PATIENCE: Duration = Duration::from_secs(30);
@@ -60,7 +60,7 @@ const HALF_CLOSED_PATIENCE: Duration = Duration::from_secs(30);
 /// What a server is at present.
 #[derive(Clone)]
 pub enum Phase {
-    /// It has no cluster yet: probes are answered, proposals judged.
+    /// It has no cluster yet: it answers probes and decides on proposals.
     Forming(Rc<dyn BootstrapHandler>),
     /// The first executor's log or a snapshot is being repaired: its clients are refused. What peers send goes
     /// to the shards' executors, of which the others may serve.
@@ -71,7 +71,7 @@ pub enum Phase {
     Stopping,
 }
 
-/// Where proposals to form a cluster are judged.
+/// Decides on proposals to bootstrap a cluster.
 pub trait BootstrapHandler {
     /// The servers that it has heard from.
     fn known(&self) -> Vec<Member>;
@@ -105,7 +105,7 @@ enum End {
     /// A server that knows already of the cluster that this one is about to learn of.
     #[error("{0}")]
     Forming(String),
-    #[error("no introduction in time")]
+    #[error("no Hello frame in time")]
     Late,
 }
 
@@ -154,7 +154,7 @@ impl RpcListener {
         }
     }
 
-    /// A place among the strangers.
+    /// A slot for a connection that has not identified itself.
     fn admit(&self, outbox: &Rc<Outbox>) -> Slot<Rc<Outbox>> {
         let (place, evicted) = self.places.arrive(Rc::clone(outbox));
         if let Some(evicted) = evicted {
@@ -174,7 +174,7 @@ impl RpcListener {
         socket.set_tcp_nodelay(true)?;
         let outbox = Outbox::new(&socket, CLIENT_OUTBOX_BYTES_MAX)?;
         let mut stream = Stream::new(socket)?;
-        // A client may not send more than a client; a peer's link is told apart by its Hello.
+        // A client has a client's frame size limit; a peer's connection is recognised by its Hello.
         let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
         let mut place = self.admit(&outbox);
         let Some(first) = next_in_time(&mut stream, &mut decoder).await? else {
@@ -343,7 +343,7 @@ impl RpcListener {
         if own.cluster_id.is_nil() {
             let (name, cluster) = (&hello.name, hello.cluster_id);
             let why =
-                format!("server {name} is of cluster {cluster} already, this one of none yet");
+                format!("server {name} is in cluster {cluster}; this server has no cluster yet");
             return Err(End::Forming(why));
         }
         if hello.cluster_id != own.cluster_id {

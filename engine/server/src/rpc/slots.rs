@@ -1,11 +1,10 @@
-//! Who may be connected to the server port at the same time?
+//! Limits the connections to the server port, separately for each kind.
 //!
-//! Peers, clients and strangers have places of their own, so that no number of the one keeps out
-//! the others. Who comes is a *stranger* until it has said who it is; when their places are taken
-//! the one that has been silent longest goes, so that a server that introduces itself at once gets
-//! in through any number of idle connections. *Clients* beyond their places are told so. Of each
-//! *peer* the oldest connection goes when there are too many: it is one that its server has
-//! forgotten.
+//! Peers, clients and unidentified connections have their own slots, so that no kind can lock out the
+//! others. A new connection is a *stranger* until it has identified itself. When the strangers' slots are
+//! full, the one that has been silent longest is closed, so a server that identifies itself at once gets
+//! in past any number of idle connections. *Clients* beyond their limit receive an error. When a *peer*
+//! has too many connections its oldest is closed: that server has abandoned it.
 
 use std::{
     cell::{Cell, RefCell},
@@ -42,7 +41,7 @@ impl Episode {
 
 type ByArrival<C> = BTreeMap<u64, C>;
 
-/// The places of one server port; `C` is what closes a connection.
+/// The slots of one server port; `C` is what closes a connection.
 #[derive(Debug)]
 pub struct Slots<C> {
     next: Cell<u64>,
@@ -61,7 +60,7 @@ enum Kind {
     Trusted,
 }
 
-/// A connection's place; dropping it makes room.
+/// A connection's slot; dropping it makes room.
 #[derive(Debug)]
 pub struct Slot<C> {
     places: Rc<Slots<C>>,
@@ -78,7 +77,7 @@ pub struct Evicted<C> {
     pub first: bool,
 }
 
-/// All places of clients are taken; whether this is the first of many.
+/// All client slots are taken; whether this is the first of many refusals.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full {
     /// The first one of this episode: worth a line in the log.
@@ -98,7 +97,7 @@ impl<C> Slots<C> {
         })
     }
 
-    /// A stranger comes, and takes the place of the one that has waited longest if there is no other.
+    /// Adds a stranger. If no slot is free, it takes the slot of the one that has waited longest.
     pub fn arrive(self: &Rc<Self>, connection: C) -> (Slot<C>, Option<Evicted<C>>) {
         let arrival = self.next.get();
         self.next.set(arrival + 1);
@@ -195,8 +194,8 @@ impl<C> Drop for Slot<C> {
 mod tests {
     use super::*;
 
-    /// Idle connections took the places of all, and a server that was started again could neither
-    /// be reached nor reach the others until they had gone.
+    /// Idle connections must not take all slots, or a restarted server could neither be reached nor reach
+    /// the others until they have gone.
     #[test]
     fn a_peer_gets_in_through_any_number_of_strangers_and_clients() {
         let places = Slots::new();
@@ -215,7 +214,7 @@ mod tests {
         });
         assert_eq!(evicted, oldest, "who waited longest goes");
         assert_eq!(place.peer(ServerId(7)), None);
-        // The place that the peer had as a stranger is free again.
+        // The slot that the peer had as a stranger is free again.
         assert_eq!(places.arrive(1).1, None);
     }
 

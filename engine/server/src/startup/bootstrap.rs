@@ -1,8 +1,8 @@
-//! How do empty servers find each other?
+//! Discovers other servers and bootstraps a cluster with them.
 //!
-//! Every `-retry-join` address is probed again and again; who probes is thereby seen as well. Each
-//! answer names whom the other has seen, and those are probed, too: it is enough that all name one.
-//! What follows from what was seen is decided in [`curia_cluster::bootstrap`].
+//! Every `-retry-join` address is probed repeatedly, and a probe also makes its sender known. Each answer
+//! lists the servers that the other has seen, and those are probed too, so it is enough that all servers
+//! name one. [`curia_cluster::bootstrap`] decides what follows from the servers seen.
 
 use std::{
     cell::{Cell, RefCell},
@@ -52,7 +52,7 @@ pub struct BootstrapState {
 }
 
 impl BootstrapState {
-    /// A desk for this server.
+    /// The bootstrap state of this server.
     pub fn new(own: Own) -> Rc<Self> {
         Rc::new(Self {
             own,
@@ -69,7 +69,7 @@ impl BootstrapState {
         if !self.asked_all.get() {
             let name = &self.own.member.name;
             return Some(format!(
-                "{name} has not yet asked all whom it was told to join"
+                "{name} has not yet probed all its -retry-join addresses"
             ));
         }
         self.seen.borrow().forbids(&self.own, boottime_ns())
@@ -226,11 +226,11 @@ pub async fn find_cluster(
 fn unless_unknown(step: Step, unknown: Option<&str>) -> Step {
     match (step, unknown) {
         (Step::Propose(_), Some(seed)) => Step::Wait(format!(
-            "waiting for a name server to say where -retry-join={seed} is"
+            "waiting for a name server to resolve -retry-join={seed}"
         )),
         // Until then it promises itself to nobody, either.
         (Step::Wait(why), Some(seed)) => Step::Wait(format!(
-            "{why}; no name server has said yet where -retry-join={seed} is"
+            "{why}; no name server has resolved -retry-join={seed} yet"
         )),
         (step, _) => step,
     }
@@ -440,8 +440,8 @@ mod tests {
         }
     }
 
-    /// Found by reading: the proposer's machine vanished, and those that had promised waited for its decision,
-    /// and took no other proposal, until they were restarted.
+    /// A promise ends when the proposer's machine vanishes. Otherwise the servers that promised would
+    /// wait for its decision, and accept no other proposal, until they are restarted.
     #[test]
     fn a_promise_does_not_outlive_the_machine_that_it_was_given_to() {
         let connection = || async {
@@ -477,8 +477,8 @@ mod tests {
             .unwrap();
     }
 
-    /// Found by reading: a server that was wiped and started again was taken for two. It was dialled twice at its
-    /// one address, and promised both times.
+    /// A server that was wiped and started again must not count as two servers at one address, with a
+    /// promise from each.
     #[test]
     fn nobody_promises_for_another_server() {
         let proposing = || async {
@@ -516,8 +516,8 @@ mod tests {
             .unwrap();
     }
 
-    /// Found by reading: a server promised itself while it still looked up whom it was told to join. That one had a
-    /// cluster, and there was a second, empty one.
+    /// A server makes no promise while it still resolves its `-retry-join` names: one of those servers
+    /// may have a cluster, and a second, empty one would form.
     #[test]
     fn nobody_promises_before_it_has_asked_its_own_seeds() {
         let (bootstrap_state, proposal) = (new_desk(), proposal());
@@ -540,8 +540,9 @@ mod tests {
         assert_eq!(unless_unknown(adopt(), Some("a:8300")), adopt());
     }
 
-    /// Found by reading: the last server of a cluster had the data, and two that had lost theirs knew of it. They
-    /// promised themselves to a new server that did not, and the three took writes as a new, empty cluster.
+    /// The last server of a cluster has the data, and two servers that lost theirs know of it. They must
+    /// not promise themselves to a new server that does not, or the three would accept writes as a new,
+    /// empty cluster.
     #[test]
     fn who_knows_of_a_cluster_promises_itself_to_no_other() {
         let (bootstrap_state, proposal) = (bootstrap_state(), proposal());
@@ -558,8 +559,8 @@ mod tests {
         assert!(!answer.accepted && answer.reason.contains("knows of cluster"));
     }
 
-    /// Found by reading: Consul's way to run several servers on one machine leaves the first at its usual ports,
-    /// and gives the others ports of their own. They name the first by 8301, where nobody listens.
+    /// Consul's way to run several servers on one machine leaves the first at its default ports, and
+    /// gives the others ports of their own. They name the first by port 8301, where nothing listens.
     #[test]
     fn a_server_at_its_usual_ports_is_found_by_the_one_for_gossip() {
         let door = |address: &str, own| {

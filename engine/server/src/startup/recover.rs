@@ -1,4 +1,4 @@
-//! From a data directory to shards that can serve.
+//! Recovers an executor's log from the data directory and opens its shards.
 
 use std::{
     collections::BTreeSet,
@@ -195,7 +195,7 @@ impl Opened {
     pub fn configuration(&self) -> Result<Configuration, String> {
         let missing = || {
             format!(
-                "{}: the log holds no shard: the data directory is not whole",
+                "{}: the log holds no shard: the data directory is incomplete",
                 self.path.display()
             )
         };
@@ -346,8 +346,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading. With the shortest segments that could be asked for an ordinary write was longer
-    /// than half of one, and the server stopped itself; with the longest no log was ever made.
+    /// The shortest and the longest segments that can be configured both work: an ordinary write fits
+    /// into half of the shortest, and a log can be created with the longest.
     #[test]
     fn any_segment_that_may_be_asked_for_holds_the_longest_command() {
         for mb in [SEGMENT_MB_MIN, SEGMENT_MB_MAX] {

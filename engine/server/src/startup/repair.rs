@@ -1,11 +1,12 @@
-//! How does a server whose log was damaged get back what it lost, before it takes part again?
+//! Drives the repair of a damaged log from peers, before the server takes part again.
 //!
-//! A shard with a gap, whose newest vote may be lost, or whose snapshot is, does not start: it neither
-//! votes nor acknowledges. Until it is whole, the executor that it lives on asks the other servers,
-//! again and again ([`curia_shard::repair::requester`] says for what, and why that is enough). Nothing else happens on that
-//! executor meanwhile: its clients are told why, raft messages for its shards are dropped. Only other
-//! servers under repair are answered, so that all may have gaps at once ([`curia_shard::repair::responder`]), and a minority may
-//! have lost its votes ([`curia_shard::repair::votes`]).
+//! A shard does not start if it has a gap, or may have lost its newest vote, or has lost its snapshot: it
+//! neither votes nor acknowledges. Until it is intact, its executor sends repeated requests to the other
+//! servers ([`curia_shard::repair::requester`] explains which, and why they are enough). Nothing else
+//! runs on that executor meanwhile: its clients are refused with the reason, and raft messages for its
+//! shards are dropped. Only other servers under repair are answered, so that all servers may have gaps at
+//! once ([`curia_shard::repair::responder`]), and a minority may have lost its votes
+//! ([`curia_shard::repair::votes`]).
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -27,7 +28,7 @@ use wire::{EntriesFetch, Frame, FrameKind, ImageFetch, RequestId, ServerId, Shar
 
 use crate::driver::event_loop::{EventLoop, transfer_frame};
 
-/// A question is asked again when no answer was of use for so long.
+/// A request is repeated when no answer was useful for this long.
 const ROUND: Duration = Duration::from_millis(200);
 /// The state of the repair is said again after so many rounds without a useful answer.
 const SAY_AGAIN_ROUNDS: u32 = 25;
@@ -48,11 +49,11 @@ pub struct RepairContext<'a> {
 
 /// How a server that does not serve yet reaches its peers, and they it.
 pub struct RepairTransport<'a> {
-    /// The executor that the log is of: its links, and its mailbox.
+    /// The event loop of the log's executor: its peer connections and its mailbox.
     pub event_loop: &'a Rc<EventLoop>,
     /// Whether the server is to stop.
     pub stopping: &'a Rc<Cell<bool>>,
-    /// Lets in what peers send. Called before the first question leaves.
+    /// Starts accepting messages from peers. Called before the first request is sent.
     pub open_port: &'a dyn Fn(),
 }
 
@@ -71,7 +72,7 @@ pub async fn repair(
     log::error!(
         target: "agent.server.log",
         "the {} damaged; {} shard(s) will be repaired from the peers before this server takes part",
-        if lost_image.is_some() { "image is" } else { "log is" }, damaged.len()
+        if lost_image.is_some() { "snapshot is" } else { "log is" }, damaged.len()
     );
     repair_context
         .reach
@@ -233,8 +234,8 @@ impl<'a> Mailbox<'a> {
         }
     }
 
-    /// Waits for answers of peers about a shard, and for their questions. Everything else that they
-    /// send is dropped, as a network would.
+    /// Waits for the answers of peers about a shard, and for their repair requests. Everything else that
+    /// they send is dropped, as a network would.
     async fn post(&mut self, wanted: ShardId) -> Vec<Post> {
         let mut events = Vec::new();
         self.event_loop.gathered(&mut events).await;

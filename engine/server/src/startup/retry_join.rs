@@ -1,9 +1,9 @@
-//! Where are the servers that this one was told to join?
+//! Resolves the `-retry-join` addresses without blocking the executor.
 //!
-//! `-retry-join` may give names, and the system's resolver blocks for as long as a name server is silent.
-//! So each name has a thread to be looked up on, and a round of probing waits for it once and not for
-//! long. Until the answer has come, the one before it counts. That no name server answers is none: a server
-//! that was never found may be anywhere, and have a cluster.
+//! `-retry-join` may give host names, and the system's resolver blocks while a name server is silent. So
+//! each name is looked up on its own thread, and a round of probing waits for a lookup only once and
+//! briefly. Until the result arrives, the previous result is used. A lookup that no name server answers
+//! is not a result: a server that was never resolved may be anywhere, and may have a cluster.
 
 use std::{
     cell::{Cell, RefCell},
@@ -238,8 +238,8 @@ mod tests {
         }
     }
 
-    /// Found by reading: a server without a cluster asked the resolver on its executor. For as long as a name
-    /// server was silent it formed no cluster, answered no request and did not stop.
+    /// The resolver does not run on the executor. Otherwise a server without a cluster would form none,
+    /// answer no request and not stop while a name server is silent.
     #[test]
     fn a_silent_name_server_holds_up_nothing_else() {
         let look_ups = || async {
@@ -263,8 +263,8 @@ mod tests {
         run(look_ups);
     }
 
-    /// Found by reading: that no name server answered was taken for the answer that nobody has the name. Empty
-    /// servers formed a second cluster beside the one that they were told to join.
+    /// A lookup that no name server answers does not mean that the name does not exist. Otherwise empty
+    /// servers would form a second cluster beside the one that they should join.
     #[test]
     fn a_name_server_that_is_away_is_no_answer() {
         let look_ups = || async {

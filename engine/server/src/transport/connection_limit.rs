@@ -1,8 +1,8 @@
-//! How many HTTP connections has one client address?
+//! Limits the HTTP connections of each client address.
 //!
-//! Only the executor that accepts them counts. A connection carries a ticket to whichever executor
-//! serves it and drops it at its end; as many tickets are about as the address has connections, so
-//! nothing has to be sent back.
+//! Only the accepting executor counts. A connection carries a reference-counted handle to the executor
+//! that serves it, and drops the handle when it ends. The number of handles is the address's number of
+//! connections, so nothing has to be sent back.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,9 +1,9 @@
-//! How do the executors of one process talk to each other?
+//! Message channels between the executors of one process.
 //!
-//! By messages only. Each pair has a bounded channel in each direction; what one executor knows
-//! of another's shards is what it is told. A request for a shard that lives elsewhere crosses
-//! over as the bytes it would travel to another server in, and is answered in the same form, so
-//! that crossing cores and crossing machines are one piece of code above.
+//! Each pair of executors has a bounded channel in each direction, and an executor learns about another's
+//! shards only through messages. A request for a shard on another executor is sent in the encoding that
+//! it would have between servers, and is answered in the same form, so that the code above handles other
+//! cores and other machines alike.
 
 use std::{
     cell::{Cell, RefCell},
@@ -45,7 +45,7 @@ pub enum CoreMessage {
     Call {
         /// Who asks.
         from: u16,
-        /// Its name for the question.
+        /// Its id for the request.
         id: u64,
         /// Propose or Query.
         kind: FrameKind,
@@ -58,7 +58,7 @@ pub enum CoreMessage {
     },
     /// An answer, in one or more pieces.
     Reply {
-        /// The asker's name for the question.
+        /// The requester's id for the request.
         id: u64,
         /// The piece.
         reply: Reply,
@@ -67,7 +67,7 @@ pub enum CoreMessage {
     Credit {
         /// Who takes them.
         from: u16,
-        /// Its name for the question.
+        /// Its id for the request.
         id: u64,
         /// How many.
         pieces: usize,
@@ -141,7 +141,7 @@ pub struct CoreChannels {
     /// Whom this one asked what, and where the answer goes.
     asked: RefCell<AHashMap<u64, (u16, FrameKind, Arrivals)>>,
     next: Cell<u64>,
-    /// Windows of the long answers that are made here, by asker and its name for the question.
+    /// Windows of the long answers that are produced here, by requester and request id.
     pub windows: Windows<(u16, u64)>,
 }
 
@@ -198,7 +198,7 @@ impl CoreChannels {
         self.senders.len() as u16
     }
 
-    /// Sends at once; gives the parcel back when the channel is full.
+    /// Sends at once; returns the message when the channel is full.
     pub fn try_send(&self, to: u16, core_message: CoreMessage) -> Result<(), CoreMessage> {
         let Some(sender) = self.senders.get(usize::from(to)).and_then(Option::as_ref) else {
             return Err(core_message);
@@ -260,10 +260,10 @@ impl CoreChannels {
     pub fn answered(&self, id: u64, reply: Reply) {
         let more = reply.more;
         let mut asked = self.asked.borrow_mut();
-        // The asker may have gone; its pieces are dropped.
+        // The requester may have gone; its pieces are dropped.
         if let Some((.., arrivals)) = asked.get_mut(&id) {
             let sent = arrivals.try_send(reply);
-            debug_assert!(sent.is_ok(), "a maker keeps to its window");
+            debug_assert!(sent.is_ok(), "a producer keeps to its window");
             if !more || sent.is_err() {
                 asked.remove(&id);
             }
@@ -296,7 +296,7 @@ impl Producer for CoreChannels {
         };
         match sender.try_send(credit()) {
             Ok(()) => self.bells[usize::from(to)].ring(),
-            // Lost credit would leave the maker waiting for ever.
+            // Lost credit would leave the producer waiting for ever.
             Err(GlommioError::WouldBlock(_)) => {
                 let core_channels = Rc::clone(&self);
                 glommio::spawn_local(async move { core_channels.send(to, credit()).await })
@@ -315,14 +315,14 @@ pub enum AgentMessage {
     Ask {
         /// Who asks.
         from: u16,
-        /// Its name for the question.
+        /// Its id for the request.
         id: u64,
         /// The request.
         request: Box<AgentRequest>,
     },
     /// An answer.
     Reply {
-        /// The asker's name for the question.
+        /// The requester's id for the request.
         id: u64,
         /// The answer.
         reply: Box<AgentReply>,
@@ -331,7 +331,7 @@ pub enum AgentMessage {
     Cancel {
         /// Who asked.
         from: u16,
-        /// Its name for the question.
+        /// Its id for the request.
         id: u64,
     },
 }
@@ -349,8 +349,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by running `curia agent -dev` on two cores: each executor connected its sending end
-    /// first and waited for the other's receiving end, for ever.
+    /// Executors connect all channel ends at once. If each connected its sending end first, it would wait
+    /// for the other's receiving end for ever.
     #[test]
     fn a_full_channel_gives_the_parcel_back_and_questions_are_answered() {
         let mut ends = mesh(2).unwrap();
@@ -401,8 +401,8 @@ mod tests {
         }
     }
 
-    /// A listing that crossed from another executor lay here whole until its client had read it.
-    /// Two executors: one makes pieces without end, the other takes none, then some, then goes.
+    /// A listing from another executor is not buffered here in full until its client reads it. Two
+    /// executors: one produces pieces without end, the other takes none, then some, then goes.
     #[test]
     fn a_maker_on_another_executor_is_a_window_ahead_and_ends_with_its_asker() {
         let made = Arc::new(AtomicUsize::new(0));

@@ -1,9 +1,9 @@
-//! How does a server speak to the others?
+//! Outgoing connections to the other servers.
 //!
-//! One connection to each, dialled from here, for as long as the server is in the peer set: raft
-//! messages, snapshots and forwarded requests go out on it; only answers to forwarded requests come
-//! back. What cannot be sent is dropped, which raft takes as loss; a forwarded request is never
-//! sent twice: once its bytes may have left, a broken link means "outcome unknown".
+//! This server dials one connection to each server, and keeps it while that server is in the peer set.
+//! Raft messages, snapshots and forwarded requests go out on it; only answers to forwarded requests come
+//! back. What cannot be sent is dropped, which raft treats as message loss. A forwarded request is never
+//! sent twice: once its bytes may have left, a broken connection means "outcome unknown".
 
 use std::{
     cell::{Cell, RefCell},
@@ -33,9 +33,9 @@ const LINK_BYTES_MAX: usize = 32 << 20;
 /// Shortest and longest wait before dialling again.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_millis(1000);
-/// Forwarded requests in flight on one link.
+/// Forwarded requests in flight on one connection.
 const FORWARDS_IN_FLIGHT_MAX: usize = 16_384;
-/// Forwarded blocking queries that wait at the other end of one link, beside these.
+/// Forwarded blocking queries that wait at the other end of one connection, in addition to these.
 const FORWARDS_WAITING_MAX: usize = 131_072;
 
 /// What every dialled connection introduces itself with.
@@ -62,13 +62,13 @@ pub async fn probe(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotSent;
 
-/// What happens to links that others must know.
+/// A connection event that others must know of.
 pub enum LinkEvent {
     /// The connection to a server broke.
     Down(ServerId),
 }
 
-/// Whom to tell of a link event.
+/// The receiver of connection events.
 type Notify = Rc<dyn Fn(LinkEvent)>;
 
 /// A forwarded request.
@@ -120,12 +120,12 @@ struct Inner {
     notify: RefCell<Option<Notify>>,
 }
 
-/// Links of one executor to all other servers.
+/// Connections of one executor to all other servers.
 #[derive(Clone)]
 pub struct PeerPool(Rc<Inner>);
 
 impl PeerPool {
-    /// No links yet. Connections are dialled from `bind`.
+    /// An empty pool. Connections are dialled from `bind`.
     pub fn new(own: ServerId, bind: IpAddr, introduce: Introduce) -> Self {
         Self(Rc::new(Inner {
             own,
@@ -171,7 +171,7 @@ impl PeerPool {
         let Some(link) = links.get(&to) else { return };
         let outbox = link.outbox.borrow();
         if let Some(outbox) = outbox.as_ref() {
-            // A clogged link drops, as a network does; raft sends again.
+            // A full write buffer drops the frame, as a network does; raft sends again.
             let _ = outbox.push(write);
         }
     }
@@ -289,7 +289,7 @@ impl Link {
         let reply = Reply::decode(&frame.payload)?;
         let more = reply.more;
         let mut asked = self.asked.borrow_mut();
-        // The asker may have gone; its pieces are dropped.
+        // The requester may have gone; its pieces are dropped.
         if let Some(of) = asked.get_mut(&frame.request.0) {
             let beyond = of
                 .arrivals
@@ -347,13 +347,13 @@ impl Producer for Link {
     }
 }
 
-/// Keeps one link up until its server leaves the peer set.
+/// Keeps one connection up until its server leaves the peer set.
 async fn keep(inner: Rc<Inner>, server: ServerId, link: Rc<Link>) {
     let mut wait = REDIAL_MIN;
     while !link.retired.get() {
         if let Ok(stream) = connect(&inner, server, &link).await {
             wait = REDIAL_MIN;
-            // The reason matters to nobody: the link is dialled again either way.
+            // The reason does not matter: the connection is dialled again either way.
             let _ = read_replies(&link, stream).await;
             link.disconnect();
             let notify = inner.notify.borrow().clone();
