@@ -1,10 +1,10 @@
-//! How do connections come in?
+//! Accepts connections without starving the executor or exhausting its file descriptors.
 //!
-//! An [`Acceptor`] takes them one by one; [`accept`] does so for as long as the server lives.
+//! An [`Acceptor`] accepts them one by one; [`accept`] does so for the life of the server.
 //!
-//! Invariants: however many clients come at once, the executor's other tasks run between
-//! [`ACCEPTS_AT_ONCE`] of them, and with them the heartbeats; and they leave
-//! [descriptors](super::descriptors) for the log and for the other servers.
+//! Invariants: however many clients connect at once, the executor's other tasks, and so the heartbeats,
+//! run after every [`ACCEPTS_AT_ONCE`] connections; and clients leave [descriptors](crate::fd_limit) for
+//! the log and for the other servers.
 
 use std::{
     fmt::Display,
@@ -141,8 +141,8 @@ mod tests {
 
     use super::*;
 
-    /// Found with 19,500 clients that connected at once: the leader accepted them all in one go, said
-    /// nothing to its followers meanwhile, and lost its leadership.
+    /// A burst of connections is not accepted in one go: a leader would send nothing to its followers
+    /// meanwhile, and lose its leadership.
     #[test]
     fn others_run_while_clients_keep_coming() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,12 +1,12 @@
-//! On which processors do executors run?
+//! Pins executors to processors.
 //!
-//! Each is pinned to one of those that the process was given: by an affinity mask (`taskset`,
-//! `CPUAffinity=`) or a cpuset of its container. They are not 0 to n − 1: a server that was given 4 to
-//! 7 must not ask for 0.
+//! Each executor is pinned to one of the processors that the process was given by an affinity mask
+//! (`taskset`, `CPUAffinity=`) or by its container's cpuset. These need not be 0 to n − 1: a server that
+//! was given 4 to 7 must not ask for 0.
 //!
-//! Nothing is pinned where processors are shared anyway: with a chosen number of executors, and where a
-//! quota allows less time than the processors have. There each container of a machine would pin
-//! itself to the same first ones, while others rest.
+//! Nothing is pinned where processors are shared anyway: with an explicit number of executors, and under
+//! a CPU quota of less than the processors' time. There every container of a machine would pin itself to
+//! the same first processors, while the others are idle.
 
 use std::{fs, sync::OnceLock, thread::available_parallelism};
 
@@ -61,7 +61,7 @@ fn pinned(executor: usize, given: &[usize], chosen: bool, worth: usize) -> Optio
 mod tests {
     use super::*;
 
-    /// A server that `taskset` had given processor 1 ran on 0, beside another one.
+    /// A server that `taskset` has given processor 1 does not run on processor 0.
     #[test]
     fn executors_are_pinned_to_processors_that_were_given() {
         let given = parse("\t4-6,9\n").unwrap();

@@ -1,9 +1,9 @@
-//! Which blocking queries wait here for someone who may lose interest?
+//! Tracks blocking queries so that their requesters can cancel them.
 //!
-//! A query that another executor, another server or a native client waits for is entered under
-//! the asker's name for it, with what is to be done when a word from the asker comes, or the end
-//! of its connection: to give up a place among the waiters of a shard, or to end the task that
-//! waits, which gives up what it holds further on.
+//! A query that another executor, another server or a native client waits for is registered under the
+//! requester's id for it, with an action to run when the requester cancels it or its connection ends. The
+//! action removes the query from a shard's blocked queries, or ends the waiting task, which releases what
+//! it holds.
 
 use std::{cell::RefCell, hash::Hash, rc::Rc};
 
@@ -14,7 +14,7 @@ use futures_lite::FutureExt;
 /// What is done when nobody waits any longer.
 type Cancel = Box<dyn FnOnce()>;
 
-/// Waiting queries by their askers' names for them; cheap to clone.
+/// Waiting queries by their requesters' ids for them; cheap to clone.
 pub struct Cancels<K>(Rc<RefCell<AHashMap<K, Option<Cancel>>>>);
 
 impl<K> Default for Cancels<K> {
@@ -50,7 +50,7 @@ impl<K: Clone + Eq + Hash> Cancels<K> {
         }
     }
 
-    /// The asker has lost interest in this query, if it waits at all.
+    /// Cancels this query, if it is waiting.
     pub fn cancel(&self, key: &K) {
         let cancel = self.0.borrow_mut().remove(key).flatten();
         // What it does may drop the query's entry, so nothing is borrowed here.
@@ -59,7 +59,7 @@ impl<K: Clone + Eq + Hash> Cancels<K> {
         }
     }
 
-    /// All askers have.
+    /// Cancels all queries.
     pub fn cancel_all(&self) {
         let all = std::mem::take(&mut *self.0.borrow_mut());
         for cancel in all.into_values().flatten() {

@@ -1,7 +1,7 @@
-//! How is a connection to a server port opened?
+//! Opens connections to a server port.
 //!
-//! From this server's own `-bind` address, so that several servers can live on one machine's
-//! loopback addresses and each is seen under its own.
+//! Connections originate from this server's `-bind` address, so that several servers can run on one
+//! machine's loopback addresses and each is seen under its own.
 
 use std::{
     io,
@@ -22,8 +22,8 @@ use crate::{reactor, stream::Stream};
 /// How long connecting and the first exchange may take.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long sent bytes may go unacknowledged. TCP alone tries ever more rarely, up to two minutes
-/// apart, and a link would be of no use for as long again as the network was away.
+/// How long sent bytes may go unacknowledged. TCP alone retries ever more rarely, up to two minutes
+/// apart, so a connection would stay unusable for as long again as the network was down.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Why an exchange failed.

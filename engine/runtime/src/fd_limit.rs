@@ -1,17 +1,17 @@
-//! Who gets the last descriptors?
+//! Reserves file descriptors for the WAL and peer connections, so that clients cannot exhaust them.
 //!
-//! Not the clients. Without one for its next segment the log fails, and the server with it; without one
-//! for a link it loses a peer. So the last ones are kept for those:
+//! Without a descriptor for its next segment the log fails, and the server with it. Without one for a
+//! peer connection the server loses that peer. So the highest descriptors are reserved:
 //!
 //! ```text
 //! 0               clients              connections             limit
 //! ├──────────────────┼──────────────────────┼────────────────────┤
-//!   whoever comes      who comes to the       files, and links that
-//!                      server port            this server makes
+//!   any connection     connections to the     files, and outgoing
+//!                      server port            connections
 //! ```
 //!
-//! The kernel gives the lowest number that is free. So the number of a new connection says how many
-//! descriptors there are at least, whatever they are for, and nothing has to be counted.
+//! The kernel assigns the lowest free number. So the number of a new connection is a lower bound on the
+//! descriptors in use, for whatever purpose, and nothing has to be counted.
 
 use std::{os::fd::AsRawFd, sync::OnceLock};
 
@@ -22,7 +22,7 @@ const KEPT_ONE_IN: u64 = 64;
 /// but so many at least, as long as that is not more than half of them.
 const KEPT_MIN: u64 = 256;
 
-/// What an executor has open itself, about: rings, events, links, segments.
+/// Roughly what an executor has open itself: rings, eventfds, peer connections, segments.
 const OWN_PER_EXECUTOR: u64 = 16;
 
 /// Those of this process. Until they are set nobody is refused.

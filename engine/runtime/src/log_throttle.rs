@@ -1,7 +1,7 @@
-//! How does a storm not drown the log?
+//! Rate-limits repeated log messages and reports how many were suppressed.
 //!
-//! What anyone on the network can cause any number of times is said once in a while, and the next
-//! time with how often it was not.
+//! An event that any host on the network can cause any number of times is logged at intervals, each time
+//! with the number of occurrences that were not logged.
 
 use std::{
     cell::Cell,

@@ -1,4 +1,4 @@
-//! How does one task of an executor tell another that there is something to do?
+//! Notifications between the tasks of one executor.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,8 +1,7 @@
-//! How does an executor wait, and for how long in which place?
+//! Decides whether an idle executor sleeps in its own io_uring or in glommio.
 //!
-//! Two reactors share its thread. glommio runs the tasks, the timers and the channels; the
-//! executor's own [`Ring`] has the log and the sockets. A *driver* task decides which of the two
-//! sleeps:
+//! Two reactors share the executor's thread. glommio runs the tasks, timers and channels; the executor's
+//! own [`Ring`] handles the log and the sockets. A *driver* task decides which of the two sleeps:
 //!
 //! ```text
 //!            ┌────────────── something is under way: let every task run ◄───────────┐
@@ -11,9 +10,10 @@
 //!                                 │                                                 │
 //!                                 no (or nothing came) ► sleep in glommio ──────────┘ event, timer
 //! ```
-//! A sleep in the ring costs one system call, one in glommio about ten. What only glommio knows of
-//! (timers, connects, the other executors' messages) is at most [`LINGER`] late while a busy
-//! executor sleeps in the ring; messages of other executors ring a [`Bell`] instead.
+//!
+//! A sleep in the ring costs one system call, a sleep in glommio about ten. Events that only glommio sees
+//! (timers, connects, messages of other executors) are at most [`LINGER`] late while a busy executor
+//! sleeps in the ring; to avoid that delay, messages of other executors ring a [`Bell`].
 //!
 //! Invariant: the driver sleeps in the ring only after two rounds in which no task of this executor
 //! touched a socket, the log or a shard; and never sleeps anywhere with submissions unsent.
@@ -146,7 +146,7 @@ async fn drive(ring: Rc<Ring>, bell: Arc<Bell>) {
             Ok(0) => rest(&ring).await,
             Ok(_) => {}
             Err(error) => {
-                log::error!(target: "agent.server", "io_uring refuses to be entered: {error}");
+                log::error!(target: "agent.server", "io_uring_enter failed: {error}");
                 sleep(RETRY).await;
             }
         }
@@ -315,7 +315,7 @@ mod tests {
         });
     }
 
-    /// A task that only works, and asks for others to run in between, kept the sockets waiting.
+    /// A task that only computes and yields in between must not keep the sockets waiting.
     #[test]
     fn a_task_with_much_to_do_lets_the_sockets_in() {
         on_executor(|| async {

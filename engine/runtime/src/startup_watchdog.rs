@@ -1,19 +1,20 @@
-//! How is an executor kept from sleeping through its own start?
+//! Keeps an executor from parking for ever before its main task has run.
 //!
-//! `LocalExecutor::run` of glommio 0.9 polls for I/O, runs what is ready, and parks when nothing ran.
-//! Between the first two its preemption timer may fire, or anything else that is meant to interrupt
-//! tasks: on a busy host the thread need only lose its processor there. Then nothing is run although
-//! the main task is ready, and the executor parks. It wakes for I/O or for a timer of a task; before
-//! the main task has run for the first time there is neither, and it sleeps for ever. So:
+//! `LocalExecutor::run` of glommio 0.9 polls for I/O, runs the ready tasks, and parks if nothing ran.
+//! Between the first two steps its preemption timer, or anything else that preempts tasks, may fire: on a
+//! busy host it is enough that the thread is descheduled there. Then nothing runs although the main task
+//! is ready, and the executor parks. It wakes only for I/O or a task's timer. Before the main task has
+//! first run there is neither, so it sleeps for ever. Therefore:
 //!
-//! - until the main task runs, a timer of the kernel interrupts the thread with a signal again and
-//!   again. glommio takes an interrupted sleep as an ordinary end of it, and looks round once more;
-//! - from then on until the start is over, a timer of glommio's bounds each sleep.
+//! - until the main task runs, a kernel timer repeatedly interrupts the thread with a signal. glommio
+//!   treats an interrupted sleep as an ordinary wake-up, and polls again;
+//! - from then until startup is over, a glommio timer bounds each sleep.
 //!
-//! Once an executor serves there is always a timer (ticks, the look at whether to stop), and the worst
-//! that the hole can cost is the time until that.
+//! A serving executor always has a timer (ticks, the check for shutdown), so the race can cost at most
+//! the time until that timer fires.
 //!
-//! Invariant: no signal is sent once the main task runs: what it calls need not bear interruption.
+//! Invariant: no signal is sent once the main task runs, so the code it calls need not handle
+//! interruption.
 
 use std::{io, mem, ptr, sync::Once, time::Duration};
 
@@ -142,9 +143,9 @@ mod tests {
         }
     }
 
-    /// Found as servers that hung at their start on a busy host, before they had said a word: the
-    /// preemption timer had fired before the first task ran. Here it is made shorter until it does.
-    /// Each start that took a signal is one that would never have ended.
+    /// A server must not hang at its start when the preemption timer fires before the first task runs, as
+    /// on a busy host. The test shortens the timer until that happens. Each start that took a signal
+    /// would have hung without the watchdog.
     #[test]
     fn an_executor_whose_start_is_preempted_starts() {
         count_signals();

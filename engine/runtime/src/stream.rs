@@ -1,8 +1,8 @@
-//! How do tasks read and write a socket?
+//! Non-blocking socket streams on the executor's ring.
 //!
-//! Through non-blocking calls, and the executor's ring when those would block. What glommio's own
-//! streams do through its reactor is done here in one submission that shares the executor's next
-//! system call (see [`reactor`](crate::reactor)).
+//! Reads and writes are non-blocking calls, and wait in the executor's ring when they would block. What
+//! glommio's own streams do through its reactor takes one submission here, which shares the executor's
+//! next system call (see [`reactor`](crate::reactor)).
 
 use std::{
     io,

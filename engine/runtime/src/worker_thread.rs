@@ -1,8 +1,8 @@
-//! Where does work go that the kernel makes one wait for: small files, names of hosts?
+//! A worker thread for blocking calls, such as small file operations and host name lookups.
 //!
-//! To a thread of its own, in order. An executor that looked up a name would stand still for as
-//! long as a name server is silent; the log's lane (`io::background`) must not wait behind that
-//! either. The thread starts with the first piece of work and ends with its owner.
+//! Jobs run in order. An executor that looked up a name would stall while a name server is silent, and
+//! the log's background I/O thread (`curia_io::background`) must not wait behind that either. The thread
+//! starts with the first job and ends with its owner.
 
 use std::{
     cell::{Cell, RefCell},
@@ -55,7 +55,7 @@ impl WorkerThread {
         self: &Rc<Self>,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let ended = || io::Error::other("the thread for such work has ended");
+        let ended = || io::Error::other("the worker thread has ended");
         if self.thread.borrow().is_none() {
             let lane = self.start()?;
             *self.thread.borrow_mut() = Some(lane);
@@ -63,7 +63,7 @@ impl WorkerThread {
         let (give, taken) = channel();
         let (tell, told) = oneshot::channel();
         let job: Job = Box::new(move || {
-            // The asker may be gone.
+            // The caller may be gone.
             let _ = give.send(job());
         });
         if let Some(lane) = &*self.thread.borrow() {

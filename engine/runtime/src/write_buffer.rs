@@ -1,8 +1,8 @@
-//! How do the bytes of one turn leave in one system call?
+//! The buffered write half of a connection, which sends the output of a turn in one system call.
 //!
-//! A connection's write half. Whatever a turn has to say gathers in one buffer and leaves with
-//! one non-blocking `send`; only when the kernel's buffer is full does a task take over and wait.
-//! The buffer is bounded: who does not read is not written for.
+//! A turn's output gathers in one buffer and is sent with one non-blocking `send`. Only when the kernel's
+//! buffer is full does a task take over and wait. The buffer is bounded: further output for a peer that
+//! does not read is refused.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,13 +1,13 @@
-//! How does a line of the log look?
+//! Formats log lines.
 //!
-//! As Consul's, which operators' tools parse:
+//! The formats are Consul's, which operators' tools parse:
 //!
 //! ```text
 //! 2026-01-31T12:00:00.123Z [INFO]  agent.server.raft: message: key=value
 //! {"@level":"info","@message":"message: key=value","@module":"agent.server.raft","@timestamp":"…"}
 //! ```
 //!
-//! The module is the `log` crate's target. One record is one line, whatever a client's text holds.
+//! The module is the `log` crate's target. One record is one line, whatever a client's text contains.
 
 use std::time::SystemTime;
 
@@ -38,7 +38,7 @@ pub fn parse_level(text: &str) -> Option<LevelFilter> {
 
 /// The line of a record, with its line feed.
 pub fn line(form: Form, record: &Record<'_>, now: SystemTime) -> String {
-    // `curia_server::raft` is Consul's `agent.server.raft`.
+    // The target `curia_server::raft` is shown as Consul's `agent.server.raft`.
     let module = match record.target().strip_prefix("curia_") {
         Some(path) => format!("agent.{}", path.replace("::", ".")),
         None => record.target().to_string(),

@@ -1,19 +1,20 @@
-//! Who reads along while the log is written?
+//! Streams log lines to the clients of `/v1/agent/monitor`.
 //!
-//! Clients of `/v1/agent/monitor`. Whoever writes a line hands it to each that wants its level, and
-//! never waits for one: a [`Monitor`] has room for [`LINES_MAX`] lines and [`BYTES_MAX`] bytes that
-//! it has not taken. What finds no room is dropped, and so is all that follows, until it takes what
-//! there is; where the gap lies it is told how many lines are missing.
+//! The thread that logs a line hands it to each monitor that wants its level, and never waits: a
+//! [`Monitor`] buffers up to [`LINES_MAX`] lines and [`BYTES_MAX`] bytes. A line that does not fit is
+//! dropped, and so are all later lines until the monitor drains its buffer. At the gap, the client is
+//! told how many lines are missing.
 //!
 //! ```text
-//! any thread ─ tell ─► room of each monitor ─ eventfd, if the room was empty ─► its executor: next
+//! any thread ─ tell ─► buffer of each monitor ─ eventfd, if the buffer was empty ─► its executor: next
 //! ```
 //!
-//! The list of monitors is behind a lock, which a line takes only while there are any: it is not
-//! on the data path. A monitor may want finer lines than standard output gets; then they are made
-//! while it reads along, and only it gets them.
+//! The list of monitors is behind a lock, which logging takes only while there are monitors: it is not on
+//! the data path. A monitor may want a more verbose level than standard output; those lines are then
+//! produced while it is connected, and only it receives them.
 //!
-//! Invariant: what a monitor takes is a run of lines without a gap, or names the gap at its end.
+//! Invariant: a batch that a monitor takes is a run of lines without a gap, or reports the gap at its
+//! end.
 
 pub mod line;
 
