@@ -1,7 +1,7 @@
-//! What does a configuration say of access control?
+//! The ACL settings of a configuration.
 //!
-//! Consul's `acl` with its tokens, under old and new names. A [`Secret`] cannot be printed: the
-//! configuration as a whole may be.
+//! They are Consul's `acl` block with its tokens, under old and new names. A [`Secret`] cannot be
+//! printed, so the configuration as a whole may be.
 
 use std::{fmt, time::Duration};
 

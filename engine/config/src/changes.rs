@@ -1,9 +1,9 @@
-//! What of a configuration that was read again can change while the server runs?
+//! Splits a reloaded configuration into changes that apply at once and changes that need a restart.
 //!
-//! As in Consul: the log level, limits, compaction, metadata and tokens, services and checks,
-//! watches, config entries, telemetry filters. The rest is fixed at the start, and a change of it is named until
-//! there is a restart. Both lists are made by one exhaustive pattern, so that a new field has to
-//! choose.
+//! As in Consul, these are reloadable: the log level, limits, compaction, metadata and tokens, services
+//! and checks, watches, config entries and telemetry filters. The rest is fixed at startup, and a change
+//! to it is reported until the server restarts. Both lists come from one exhaustive pattern, so that a
+//! new field has to be assigned to one of them.
 
 use crate::{
     AgentConfig, RaftOptions, acl::AclTokens, http_limits::HttpLimits, options::TelemetryOptions,

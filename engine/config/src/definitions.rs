@@ -1,7 +1,8 @@
-//! What does a configuration file say of services and checks that this server is to register?
+//! The service and check definitions of configuration files.
 //!
-//! Consul's `services`, `service`, `checks` and `check`, validated: whoever registers them need not
-//! look for mistakes any more. The catalog has its own types; these are what a person wrote.
+//! They are Consul's `services`, `service`, `checks` and `check`, already validated, so the code that
+//! registers them need not check them again. The catalog has its own types; these represent what the
+//! operator wrote.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,7 +1,7 @@
-//! How much may one HTTP client, and all of them together, ask of an executor?
+//! The limits of the HTTP API, for one client and for all clients of an executor.
 //!
-//! Admission comes before anything else: what is refused here has cost a header's parsing and
-//! nothing more. All figures are per executor, because executors share nothing.
+//! Admission comes first: a request that is refused has cost only the parsing of its header. Limits are
+//! per executor unless stated otherwise, because executors share nothing.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The validated configuration of a server.
 //!
-//! The command line and the configuration files, checked and complete: whoever holds an
-//! [`AgentConfig`] need not validate anything again. It lies here, below `cli`, because the server
-//! runs on it; only `cli` makes one.
+//! It combines the command line and the configuration files, checked and complete: code that holds an
+//! [`AgentConfig`] need not validate anything again. This crate is below `curia-cli` because the server
+//! runs on it; only `curia-cli` builds a configuration.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -79,8 +79,8 @@ pub struct LogOptions {
 pub struct RaftOptions {
     /// `performance.raft_multiplier`, 1 to 10: scales heartbeat and election timeout.
     pub multiplier: u8,
-    /// `raft_snapshot_threshold`: entries since the last snapshot that call for the next one; from 1.
-    /// A log that grows fast is also bounded in bytes (`shard::ImageConfig`).
+    /// `raft_snapshot_threshold`: entries since the last snapshot that call for the next one; from 1. A
+    /// log that grows fast is also bounded in bytes (`curia_shard::SnapshotConfig`).
     pub snapshot_threshold: u64,
     /// `raft_snapshot_interval`: how often that is looked at; from 10 ms.
     pub snapshot_interval: Duration,
@@ -240,8 +240,8 @@ pub const SEGMENT_MB_MAX: i64 = 256;
 
 /// Shortest TTL of a session unless `session_ttl_min` says otherwise; Consul's.
 pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
-/// What `session_ttl_min` may be at least: the lease clock moves up to 20 ms at once, and a TTL must
-/// be several times that (`shard::duties`).
+/// The least allowed `session_ttl_min`: the lease clock moves up to 20 ms at once, and a TTL must be
+/// several times that (`curia_shard::leader_tasks`).
 pub const SESSION_TTL_MIN_LEAST: Duration = Duration::from_millis(100);
 
 /// Least memory for the changes of a shard, bytes: any one change fits.

@@ -1,4 +1,4 @@
-//! What does a configuration say of autopilot, telemetry, the outputs of checks and the log's file?
+//! The settings for autopilot, telemetry, check output, the log file and watches.
 
 use std::{path::PathBuf, time::Duration};
 
