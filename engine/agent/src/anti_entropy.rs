@@ -1,15 +1,16 @@
-//! When is the catalog told what is registered here?
+//! The anti-entropy task, which syncs this agent's registrations to the catalog.
 //!
-//! At once when something changes, and of everything each minute or more often, since others may have
-//! written to this node's part of the catalog, and outputs that changed alone wait for it. One task does it, one command after the other; while there is
-//! no leader it tries again, ever more rarely. Whoever registers something waits until the catalog was
-//! told, as in Consul, unless that fails. With ACLs it is told with tokens, which count as they are then:
-//! what they do not allow is said in the log, and tried again with the next comparison of everything,
-//! which a new token of the server's begins at once.
+//! A change is synced at once. A full sync runs every minute or more often, since other clients may have
+//! written to this node's part of the catalog, and changes of a check's output alone wait for it. One
+//! task sends the commands, one after the other; while there is no leader it retries with backoff. As in
+//! Consul, a client that registers something waits until the sync is done or has failed.
 //!
-//! What the catalog refuses of a change may only show that others have written to it since it was read (a
-//! check whose service somebody took out), so everything is compared once more soon. What it refuses then
-//! waits for the next time, and keeps nothing else back.
+//! With ACLs on, the sync uses tokens with their permissions at that time. What they do not allow is
+//! logged and retried at the next full sync, which starts at once when the server gets a new token.
+//!
+//! If the catalog refuses a change, other clients may merely have written to it since it was read (a
+//! check whose service was deregistered), so a full sync follows soon. What the catalog refuses then
+//! waits for the next full sync, and delays nothing else.
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
@@ -103,7 +104,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 }
                 Err(failure) => {
                     self.seen = None;
-                    log::debug!(target: "agent", "the catalog was not told: {}", failure.message);
+                    log::debug!(target: "agent", "cannot sync the catalog: {}", failure.message);
                     sleep(pause).await;
                     pause = (pause * 2).min(RETRY_LONGEST);
                 }
@@ -206,7 +207,7 @@ impl<G: Gateway> AntiEntropy<G> {
             Err(failure) if failure.kind == FailureKind::Refused => {
                 log::warn!(
                     target: "agent",
-                    "the catalog refuses what is registered here: {:?}: {}",
+                    "the catalog refuses a local registration: {:?}: {}",
                     telling.items,
                     failure.message
                 );
@@ -299,7 +300,7 @@ impl<G: Gateway> AntiEntropy<G> {
             AnswerBody::Document(text) => NodeRows::decode(&text.whole().await?)
                 .map(Seen::new)
                 .map_err(|error| garbled(error.to_string())),
-            _ => Err(garbled("no document for a question".to_owned())),
+            _ => Err(garbled("the query returned no JSON result".to_owned())),
         }
     }
 }

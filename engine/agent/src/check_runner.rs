@@ -1,7 +1,7 @@
-//! How is a service looked at: does it take a connection, and what does it answer?
+//! Runs a TCP or HTTP health check once.
 //!
-//! One run of a check. It ends within its timeout whatever happens, and what it says is what Consul
-//! says: operators' alerts match on these texts.
+//! A run always ends within its timeout. Its output matches Consul's, because operators' alerts match on
+//! these texts.
 
 use std::{pin::Pin, time::Duration};
 

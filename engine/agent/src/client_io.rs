@@ -1,4 +1,4 @@
-//! How does hyper's client use one of our connections, plain or with TLS?
+//! Adapts our plain and TLS connections to hyper's client.
 
 use std::{
     io,

@@ -1,8 +1,8 @@
-//! How do registrations get into the data directory, and out of it again?
+//! Persists registrations in the data directory, and loads them at startup.
 //!
-//! A file is written beside its place, flushed, and moved there; then its folder is flushed. After
-//! a crash there is the old file or the new one. All of this blocks: at the start nothing else runs
-//! yet, later it is done aside.
+//! A file is written under a temporary name, flushed and renamed; then its directory is flushed. After a
+//! crash there is either the old file or the new one. All of this blocks: at startup nothing else runs
+//! yet, and later it runs on a worker thread.
 
 use std::{
     fs,
@@ -215,8 +215,9 @@ mod tests {
         assert!(again.services().is_empty() && again.checks().is_empty());
     }
 
-    /// Found by reading: a `Proxy` that Go's client cannot read is refused, and so were services that an earlier
-    /// version had registered with one: the first start with this version took them out of the catalog.
+    /// A new registration with a `Proxy` that Go's client cannot read is refused. A service that an
+    /// earlier version persisted with one is still loaded, or an upgrade would remove it from the
+    /// catalog.
     #[test]
     fn what_is_refused_today_comes_back_if_it_was_registered() {
         let dir = tempfile::tempdir().unwrap();
@@ -251,8 +252,7 @@ mod tests {
         again.register_check(0, check, Origin::Client).unwrap();
     }
 
-    /// They were passed over without a word: a registration that could not be looked at was as good
-    /// as none, and nobody knew.
+    /// A registration file that cannot be examined is reported, not skipped silently.
     #[test]
     fn what_cannot_be_looked_at_is_named() {
         let dir = tempfile::tempdir().unwrap();

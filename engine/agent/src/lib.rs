@@ -1,23 +1,22 @@
 //! The agent tasks: health checks, persistence of registrations and anti-entropy.
 //!
-//! In Consul every machine runs an agent; applications register their services and checks with the
-//! one beside them, and it keeps the catalog in step. A server of ours is such an agent too. There
-//! is one per server, on its first executor.
+//! In Consul every machine runs an agent. Applications register their services and checks with the local
+//! agent, which keeps the catalog in sync. A curia server is such an agent too. There is one agent per
+//! server, on its first executor.
 //!
 //! ```text
-//! local      what is registered, sans-io: definitions, statuses, deadlines, files
-//! request    what may be asked of it
-//! service    the agent: registrations on disk and in time
-//!   disk       files of the data directory        aside      a thread for what blocks
-//!   probe      one run of a check                 client_io  hyper's client on our streams
-//!   names      where a check's host lies          tls        whom checks believe
-//!   signal     one task tells another
-//! configured services and checks of configuration files
-//! events     user events that this server heard of
-//! tokens     the tokens that the server uses itself
-//! keeper     when the catalog is told            sync       what it must be told
-//! calls      the way to it from every executor
+//! service         the agent: handles requests, persists registrations, schedules checks
+//!   disk          registration files in the data directory
+//!   check_runner  one run of a check
+//!   client_io     hyper's client on our streams
+//!   resolver      host name lookups for checks
+//!   tls           TLS for checks
+//! anti_entropy    decides when to sync the catalog
+//! sync            computes the commands of a sync
 //! ```
+//!
+//! The sans-io state (registrations, user events, the server's own tokens) is in `curia_registry`. Other
+//! executors reach the agent through `curia_server::routing::agent_rpc`.
 //!
 //! Invariant: a registration that was answered is on disk.
 //!

@@ -1,9 +1,9 @@
-//! Where does a check's host lie?
+//! Resolves the host names of checks on worker threads.
 //!
-//! The system's resolver blocks: it reads files, and may wait for a name server for many seconds.
-//! It is asked on threads of its own, [`LANES`] of them, by the name: what a silent name server
-//! holds up is the checks of its own names and few others, and never the executor. An asker that
-//! has gone (its check's time was over) is not waited for; numbers need no resolver.
+//! The system's resolver blocks: it reads files, and may wait many seconds for a name server. It runs on
+//! [`LANES`] threads, chosen by the name, so a silent name server delays only the checks of its own names
+//! and a few others, and never the executor. A caller that has gone (its check timed out) is not waited
+//! for. IP addresses need no resolver.
 
 use std::{
     hash::{BuildHasher, RandomState},

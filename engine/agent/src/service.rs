@@ -1,8 +1,8 @@
-//! The agent of a server: registrations, on disk and in time.
+//! The agent of a server: handles registrations, persists them and schedules their checks.
 //!
-//! Lives on the first executor. A request is carried out at once on what is registered; it is
-//! answered when its files are written and the catalog was told. One task expires TTL checks, one for
-//! each check that runs runs it; whoever keeps the catalog in step waits for [`Agent::changed`].
+//! The agent runs on the first executor. A request is applied to the registrations at once, and is
+//! answered when its files are written and the catalog is synced. One task expires TTL checks, each
+//! active check has its own task, and the anti-entropy task waits for [`Agent::changed`].
 
 use std::{
     cell::{Cell, RefCell},
@@ -99,7 +99,7 @@ fn unix_ms() -> u64 {
 fn configure(local: &mut Local, all: Configured) {
     local.set_outputs(all.outputs);
     for error in local.configure(now_ms(), all.services, all.checks) {
-        log::error!(target: "agent", "not registered of the configuration: {error}");
+        log::error!(target: "agent", "cannot register a configured service or check: {error}");
     }
 }
 

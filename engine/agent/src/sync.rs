@@ -1,13 +1,13 @@
-//! What must the catalog be told, so that it shows what is registered here?
+//! Computes the commands that make the catalog match this agent's registrations.
 //!
-//! Consul's anti-entropy: the agent is right about its services and checks, the catalog about the
-//! rest. [`Seen`] is what the catalog held when it was last read, with what was written since; what
-//! is registered is compared with it, all of it now and then, and what has just changed at once.
+//! This is Consul's anti-entropy: the agent is authoritative for its services and checks, the catalog for
+//! the rest. [`Seen`] is what the catalog held when it was last read, plus what was written since. The
+//! registrations are compared with it: all of them periodically, and changed ones at once.
 //!
-//! Two things in this node's part of the catalog belong to the leader (`shard::reconcile`): the
-//! service `consul` and the check `serfHealth`. Tags of a service that allows it belong to the
-//! catalog. An output that changes while its status does not is told only after a while, as in
-//! Consul: otherwise every run of every check would be a command.
+//! Two things in this node's part of the catalog belong to the leader (`curia_shard::reconcile`): the
+//! service `consul` and the check `serfHealth`. The tags of a service with tag override belong to the
+//! catalog. As in Consul, an output that changes while the status does not is synced only after a delay:
+//! otherwise every run of every check would be a command.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -603,7 +603,7 @@ mod tests {
         assert_eq!(names(&read(&store)), (vec![], vec![]));
     }
 
-    /// Found by reading: `advertise_addr_wan` and `tagged_addresses` were not shown.
+    /// The catalog shows `advertise_addr_wan` and `tagged_addresses`.
     #[test]
     fn a_node_shows_the_addresses_that_its_operator_gives() {
         let mut own = own();
@@ -673,7 +673,7 @@ mod tests {
         assert_eq!(read(&store).checks["service:web"].output, "news");
     }
 
-    /// Found by reading: `check_update_interval` had no effect.
+    /// `check_update_interval` decides when a changed output is synced.
     #[test]
     fn an_output_waits_for_as_long_as_it_was_told_to() {
         let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
@@ -716,8 +716,8 @@ mod tests {
         carry_out(&mut store, &mut index, &RecordOp::Register(request));
         assert_eq!(full(&mut local, &mut store, &mut index, 0), 0);
         assert_eq!(local.services()["web"].definition.tags, ["b"]);
-        // Found by reading: who registered the service again with other tags (as Patroni does when the
-        // primary moves) was not heard; the catalog kept the old ones, and gave them to the agent.
+        // When a service is registered again with other tags (as Patroni does when the primary moves),
+        // the new tags win over those in the catalog.
         let body = json!({"Name": "web", "Tags": ["c"], "EnableTagOverride": true});
         register(&mut local, body);
         assert_eq!(full(&mut local, &mut store, &mut index, 0), 1);
@@ -749,8 +749,9 @@ mod tests {
         assert_eq!(full(&mut local, &mut store, &mut index, 0), 0);
     }
 
-    /// Found by reading: each check carried the tags of its service, and eight of them with 80 KB each made
-    /// a command that no server takes. The agent began anew for ever, and told the catalog nothing more.
+    /// A check does not carry the tags of its service. Otherwise eight checks with 80 KB of tags each
+    /// would make a command that no server accepts, and the agent would retry for ever and sync nothing
+    /// else.
     #[test]
     fn checks_of_a_service_with_long_tags_go_in_commands_that_are_taken() {
         let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
@@ -771,8 +772,9 @@ mod tests {
         assert_eq!(full(&mut local, &mut store, &mut index, 0), 0);
     }
 
-    /// Found by reading: all checks of a crowded agent were told before their services, and refused; for a
-    /// minute the catalog showed services that were critical as healthy.
+    /// An agent with many registrations syncs each service with its checks. A check that came before its
+    /// service would be refused, and the catalog would show a critical service as healthy until the next
+    /// full sync.
     #[test]
     fn a_service_is_told_with_its_checks_however_many_there_are() {
         let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
@@ -796,8 +798,8 @@ mod tests {
         assert_eq!(full(&mut local, &mut store, &mut index, 0), 0);
     }
 
-    /// Found by reading: with one check whose token was gone, the whole command was left out, and its service
-    /// kept its old address in the catalog for good.
+    /// A check whose token is gone is left out alone: the rest of the command, such as its service's new
+    /// address, is still synced.
     #[test]
     fn what_is_forbidden_keeps_nothing_else_back() {
         let mut local = Local::new("n1");

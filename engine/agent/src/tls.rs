@@ -1,10 +1,10 @@
-//! How does a check speak TLS: whom does it believe, and as whom does it address the service?
+//! TLS for health checks: trusted roots and server names.
 //!
-//! rustls with ring. Believed is what the machine believes: its certificates are files, read aside
-//! when the first check needs them (`SSL_CERT_FILE` and `SSL_CERT_DIR` say where, as for Go and
-//! OpenSSL). A check with `TLSSkipVerify` believes anyone, and still speaks only to whoever holds the
-//! key of the certificate it was shown. Handshakes take about a millisecond of the executor; at most
-//! `RUNS_IN_FLIGHT_MAX` checks run at once.
+//! It uses rustls with ring, and trusts the machine's root certificates. They are read on a worker thread
+//! when the first check needs them (`SSL_CERT_FILE` and `SSL_CERT_DIR` give their location, as for Go and
+//! OpenSSL). A check with `TLSSkipVerify` accepts any certificate, but the service must still hold that
+//! certificate's key. A handshake takes about a millisecond on the executor; at most `RUNS_IN_FLIGHT_MAX`
+//! checks run at once.
 
 use std::{cell::RefCell, io, net::IpAddr, rc::Rc, sync::Arc};
 
@@ -17,7 +17,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-/// Whom checks believe.
+/// The TLS configurations of checks.
 pub(crate) struct Trust {
     files: Rc<WorkerThread>,
     provider: Arc<CryptoProvider>,
@@ -27,7 +27,7 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// Reads files aside.
+    /// Reads the certificate files on a worker thread.
     pub(crate) fn new(files: Rc<WorkerThread>) -> Self {
         Self {
             files,
@@ -81,7 +81,7 @@ impl Trust {
     }
 }
 
-/// Believes whom the machine believes. Blocks.
+/// A configuration that trusts the machine's root certificates. Blocks.
 fn machines(provider: Arc<CryptoProvider>) -> Result<Arc<ClientConfig>, String> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
@@ -89,7 +89,7 @@ fn machines(provider: Arc<CryptoProvider>) -> Result<Arc<ClientConfig>, String> 
     if taken == 0 {
         let why = found.errors.first().map(|error| format!(": {error}"));
         return Err(format!(
-            "tls: this machine has no certificates of authorities{}; install them (ca-certificates), \
+            "tls: this machine has no CA certificates{}; install them (ca-certificates), \
              name them with SSL_CERT_FILE, or set TLSSkipVerify",
             why.unwrap_or_default()
         ));
@@ -114,7 +114,7 @@ fn server_name(name: &str) -> Result<ServerName<'static>, String> {
         return Ok(ServerName::from(ip));
     }
     ServerName::try_from(bare.to_owned())
-        .map_err(|_| format!("tls: {name:?} is not a name that a certificate can have"))
+        .map_err(|_| format!("tls: {name:?} is not a valid server name"))
 }
 
 fn words(error: &io::Error) -> String {
@@ -131,7 +131,7 @@ fn words(error: &io::Error) -> String {
     }
 }
 
-/// Takes any certificate, but not one whose key the service has not.
+/// Accepts any certificate whose key the service holds.
 #[derive(Debug)]
 struct Anyone(Arc<CryptoProvider>);
 
