@@ -1,12 +1,12 @@
-//! How far may the maker of a relayed answer be ahead of whoever takes it?
+//! Credit-based flow control for forwarded replies.
 //!
-//! A listing that another server or another executor makes comes in pieces. Each such answer has a
-//! *window*: the maker may have [`limits::REPLY_WINDOW_PIECES`] pieces under way and then waits for
-//! *credit*, which the taker gives for each piece that it takes. So a client that does not read
-//! stands still the whole way to the state, and costs each server on it no more than the window.
+//! A listing that another server or executor produces arrives in pieces. Each such reply has a *window*: the
+//! producer may have [`limits::REPLY_WINDOW_PIECES`] pieces in flight and then waits for *credit*, which the
+//! consumer returns for each piece that it takes. A client that does not read therefore stalls the whole path
+//! back to the state, and costs each server on that path at most one window.
 //!
-//! Whoever takes no more says so: dropping [`ReplyStream`] early ends the window at its maker, and with
-//! it the view of the state. The end of the connection ends all windows of it.
+//! Dropping a [`ReplyStream`] early closes the window at the producer, which releases its view of the state.
+//! Closing a connection closes all of its windows.
 
 use std::{
     cell::{Cell, RefCell},
@@ -36,7 +36,7 @@ pub fn may_be_long(query: &Query) -> bool {
     )
 }
 
-/// What the maker of one answer may still send.
+/// What the producer of one reply may still send.
 #[derive(Debug)]
 struct Account {
     left: Cell<usize>,
@@ -113,7 +113,7 @@ impl<K: Eq + Hash> Drop for Windows<K> {
     }
 }
 
-/// The window of one answer, at its maker.
+/// The window of one reply, at its producer.
 #[derive(Debug)]
 pub struct Window<K: Eq + Hash> {
     name: K,
@@ -157,7 +157,7 @@ impl<K: Eq + Hash> Drop for Window<K> {
     }
 }
 
-/// The way back to the maker of an answer.
+/// The return path to the producer of a reply.
 pub trait Producer {
     /// Tells it that `pieces` of the answer to `question` were taken, or with 0 that no more are
     /// wanted. Nothing happens when the question is no longer open.
@@ -216,15 +216,15 @@ mod tests {
 
     use super::*;
 
-    /// A maker that would never stop, as far as its window lets it.
+    /// A producer that sends as much as its window allows.
     async fn make(window: Window<u64>, made: &Cell<usize>) {
         while window.take().await {
             made.set(made.get() + 1);
         }
     }
 
-    /// A listing was sent as fast as its maker could read it, and lay in the memory of the server
-    /// between until the client took it: 40 clients that did not read cost that server 1.8 GB.
+    /// A producer is at most one window ahead. Otherwise the forwarding server would buffer a whole listing
+    /// for each client that does not read.
     #[test]
     fn a_maker_is_a_window_ahead_until_credit_comes() {
         let windows = Windows::new();
@@ -265,7 +265,7 @@ mod tests {
             let window = windows.open(7).unwrap();
             assert!(windows.open(7).is_none(), "one answer to a question");
             if before {
-                // The asker may go before the answer has begun.
+                // The requester may leave before the reply has begun.
                 windows.credit(7, 0);
                 made.set(0);
                 block_on(make(window, &made));

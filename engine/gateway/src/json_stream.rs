@@ -1,10 +1,10 @@
-//! How does the text of a document reach whoever asked for it?
+//! Streams a JSON result from where it is produced to the caller.
 //!
-//! What is short is there at once. A long list is made by this server's state a slice at a time, or comes
-//! in pieces from where it is made; whoever takes it cannot tell, and has no more than a piece of it in
-//! memory. Between two slices others get their turn.
+//! A short result is available at once. A long list is produced from this server's state one slice at a time,
+//! or arrives in pieces from elsewhere. The consumer sees no difference and holds at most one piece in
+//! memory. Other tasks run between slices.
 //!
-//! A list is cut anywhere. Who has to look into it is given whole elements ([`JsonStream::through`]).
+//! A list may be cut at any byte. [`JsonStream::through`] gives complete elements to code that inspects them.
 
 use std::{fmt, mem, pin::Pin};
 
@@ -356,7 +356,7 @@ mod tests {
         Ok(format!("[{}]", kept.join(",")).into())
     }
 
-    /// A document was made in one go: one of many rows kept an executor from its heartbeats.
+    /// A long result is produced in slices, so that it does not delay the executor's heartbeats.
     #[test]
     fn others_run_between_two_slices_of_a_document() {
         let run = || async {

@@ -1,8 +1,8 @@
-//! Where do the key names of an answer come from?
+//! Streams the key names of a listing.
 //!
-//! From a cursor over this server's state, or all at once from the server that leads. There may be
-//! millions, so they are given a slice at a time, and between two slices others get their turn:
-//! made in one go they would keep an executor from its heartbeats.
+//! The names come from a cursor over this server's state, or all at once from the leader. There may be
+//! millions, so they are returned one slice at a time and other tasks run between slices. Producing them in
+//! one step would delay the executor's heartbeats.
 
 use std::vec;
 
@@ -96,8 +96,8 @@ mod tests {
         store.kv_keys(b"k/", b"", b"", 0)
     }
 
-    /// Found by reading. `?keys` collected and wrote all names in one go: some tenths of a second for a
-    /// million, in which the executor answered nobody and sent no heartbeat.
+    /// `?keys` yields between slices. Collecting a million names in one step would keep the executor from
+    /// requests and heartbeats for some tenths of a second.
     #[test]
     fn others_run_between_two_slices_of_names() {
         let run = || async {

@@ -1,8 +1,8 @@
 //! The interface from protocol handlers to the cluster, with authorization and metrics.
 //!
-//! The one seam between the protocols (HTTP, native frames) and the machinery below. Behind it
-//! lie routing to the shard's executor, forwarding to the leader, the hold for a leader
-//! (Consul `rpc_hold_timeout`) and the lease or quorum check of a read.
+//! [`Gateway`] is the only boundary between the protocols (HTTP, native) and the layers below. Its
+//! implementation routes to the shard's executor, forwards to the leader, holds a request until there is a
+//! leader (Consul's `rpc_hold_timeout`) and runs the lease or quorum check of a read.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -192,7 +192,7 @@ pub trait Gateway: Clone + 'static {
     /// Has this server read its configuration again. The error is why it did not: everything is as
     /// before.
     fn reload(&self) -> impl Future<Output = Result<(), String>> {
-        async { Err("this server cannot read its configuration again".to_owned()) }
+        async { Err("this server cannot reload its configuration".to_owned()) }
     }
 
     /// Whether a server of this one's cluster answers at an address. It is asked there.

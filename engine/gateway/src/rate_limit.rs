@@ -63,7 +63,7 @@ mod tests {
 
     const SECOND_NS: u64 = 1_000_000_000;
 
-    /// Found by reading: `limits.request_limits` was taken with a warning, and every request was served.
+    /// `limits.request_limits` is enforced: requests beyond the rate get no token.
     #[test]
     fn a_bucket_holds_ten_seconds_and_fills_at_its_rate() {
         let buckets = Buckets::default();

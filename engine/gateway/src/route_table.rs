@@ -1,8 +1,8 @@
-//! The table of HTTP routes and their methods. The HTTP layer routes by it, and metrics label
-//! request times by it.
+//! The table of HTTP routes and their methods.
 //!
-//! `{name}` stands for one segment; at the end for the rest of the path, which may be empty. The
-//! first matching route counts. Tests compare their own table of what each route does with this one.
+//! The HTTP layer routes by this table, and metrics label request times by it. `{name}` stands for one
+//! segment, or at the end for the rest of the path, which may be empty. The first matching route applies.
+//! Tests compare their own table of what each route does with this one.
 
 use std::sync::LazyLock;
 

@@ -1,17 +1,16 @@
-//! May the agent tell the catalog what was registered with it?
+//! Authorizes the agent's anti-entropy writes to the catalog.
 //!
-//! Whoever registered something was allowed to when it came. It is told again as long as the server
-//! lives, and then its token counts as it is at that time, as in Consul: one that has been deleted
-//! registers nothing any more. The order of tokens is Consul's:
+//! A registration was authorized when it arrived. It is synced again for as long as the server runs, each
+//! time with its token's current permissions, as in Consul: a deleted token registers nothing. Tokens are
+//! chosen in Consul's order:
 //!
 //! ```text
-//! service, check    its own ─► of configuration files: config_file_service_registration ─► default
+//! service, check    its own ─► if from a configuration file: config_file_service_registration ─► default
 //! the node itself   agent ─► default
 //! ```
 //!
-//! and without any of them the anonymous token. A deregistration needs no token here: whoever asked
-//! for it was allowed to, and in Consul what was deregistered stays in the catalog of those who gave
-//! their agents none.
+//! Without any of them the anonymous token applies. A deregistration needs no token here, because its request
+//! was already authorized. In Consul, an agent without a token leaves deregistered services in the catalog.
 
 use std::rc::Rc;
 
@@ -22,7 +21,7 @@ use wire::{Failure, FailureKind};
 use super::resolver::AclResolver;
 use crate::Gateway;
 
-/// For whom the catalog is told something.
+/// On whose behalf the catalog is updated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bearer<'t> {
     /// The agent itself.
@@ -33,7 +32,7 @@ pub enum Bearer<'t> {
     File(&'t str),
 }
 
-/// Judges what one server's agent tells the catalog.
+/// Authorizes the catalog writes of one server's agent.
 pub struct SyncAuthorizer<G> {
     /// Not there with ACLs off.
     acl_resolver: Option<Rc<AclResolver>>,

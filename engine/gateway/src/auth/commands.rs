@@ -1,12 +1,12 @@
-//! May what a command on records asks for be done?
+//! Authorizes commands on records.
 //!
-//! Judged is the command itself, as it goes into the log, whichever door it came in by: what its
-//! handler reads and what it is judged by cannot be two things.
+//! The check applies to the command as it enters the log, whichever protocol it came by, so the command that
+//! is authorized is the command that is executed.
 //!
-//! Where a command names something by id (a service to deregister), the name is looked up where the
-//! state is. As in Consul, the look and the change are not one step. Of a transaction each operation
-//! is judged by itself: those that may not be done are named in the answer, and nothing is done. A
-//! service that the same transaction puts in counts as what it will be.
+//! When a command names something by id (a service to deregister), the name is looked up in the state. As in
+//! Consul, the lookup and the change are not atomic. Each operation of a transaction is authorized
+//! separately: the response names the denied ones, and nothing is changed. A service that the same
+//! transaction registers counts with its new name.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which right does a config entry take?
+//! Maps a config entry to the ACL permission that it requires.
 
 use curia_acl::{Access, Resource};
 

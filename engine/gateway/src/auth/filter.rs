@@ -1,9 +1,8 @@
-//! What of an answer may be seen?
+//! The ACL filter: removes from a JSON result what a token may not read.
 //!
-//! Answers are made where the state is, as JSON, and may come from another server. Here, at the
-//! door, what the token may not see is left out: elements are looked at by the few fields that name
-//! their node and service, and those that stay keep their bytes. An answer of which nothing is left
-//! out is passed on as it came.
+//! Results are produced as JSON where the state is, which may be on another server. The server that received
+//! the request filters them. It parses only the few fields that name an element's node and service, and the
+//! elements that remain keep their bytes. A result from which nothing is removed is passed on unchanged.
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
@@ -287,7 +286,7 @@ impl AclFilter {
         })
     }
 
-    /// An object with a list or map of what is sifted, and a node that must be visible at all.
+    /// An object with a list or map to filter, and a node that must itself be visible.
     fn nested(self, principal: &Principal, json: Bytes) -> Result<Filtered, serde_json::Error> {
         let object = Pairs::parse(&json)?;
         let mut filtered = false;

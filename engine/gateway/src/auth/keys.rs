@@ -1,7 +1,7 @@
-//! May a key be read, changed, listed or watched?
+//! Authorizes reads, writes, listings and watches of keys.
 //!
-//! One key is given or refused. Of many, those that may not be seen are left out, unless
-//! `acl.enable_key_list_policy` makes the listing itself a right.
+//! A request for one key is allowed or denied. A listing omits the keys that the token may not read, unless
+//! `acl.enable_key_list_policy` makes the listing itself require a permission.
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};

@@ -1,20 +1,18 @@
-//! Who asks, and what may they do?
-//!
-//! One judge for both doors, HTTP and the native protocol:
+//! The authorization layer, shared by HTTP and the native protocol.
 //!
 //! ```text
-//! token ── guard ──► Who ──┬── keys ──────► may this key be read, changed, listed, watched?
-//!                          ├── commands ──► may what this command on records asks for be done?
-//!                          ├── questions ─► may this be asked, and what of the answer is shown?
-//!                          ├── queries ───► what of prepared queries may be seen?
-//!                          └── sieve ─────► what of a document may be seen?
-//! entries   which right a config entry takes
-//! judge     may the agent tell the catalog what was registered with it?
-//! ready     are the policies there that every cluster has?
+//! token ── resolver ──► Principal ──┬── keys ──────────────► reads, writes, listings and watches of keys
+//!                                   ├── commands ──────────► commands on records
+//!                                   ├── reads ─────────────► native reads, and what their results show
+//!                                   ├── prepared_queries ──► visibility of prepared queries
+//!                                   └── filter ────────────► visibility of the elements of a JSON result
+//! config_entries   the permission that a config entry requires
+//! agent_sync       the agent's anti-entropy writes to the catalog
+//! ready            waits for the built-in policies
 //! ```
 //!
-//! Questions and commands are matched without a wildcard: a new one does not compile until somebody
-//! has said who may. With ACLs off there is no guard, and all that a request pays is to see that.
+//! Queries and commands are matched without a wildcard, so a new one does not compile until it has an
+//! authorization rule. With ACLs disabled there is no resolver, and a request pays only for that check.
 
 mod agent_sync;
 mod commands;

@@ -1,14 +1,14 @@
-//! What of prepared queries may be seen, and whom may an execution show?
+//! Authorizes reads of prepared queries and filters the results of their execution.
 //!
-//! | asked | right |
+//! | request | permission |
 //! |---|---|
-//! | for one by its id | `query:read` on its name; without a name, knowing the id |
-//! | for all | shows what `query:read` allows; those without a name with `acl:write` |
-//! | for what a name stands for | `query:read` on the name of what is found; without one `acl:write` |
-//! | to execute one | none; shows the instances that the query's own token may see, or else its asker's |
+//! | get by id | `query:read` on its name; for an unnamed query, knowing the id |
+//! | list | shows what `query:read` allows; unnamed queries require `acl:write` |
+//! | explain a name | `query:read` on the name of the matching query; `acl:write` if it is unnamed |
+//! | execute | none; shows the instances that the query's own token may read, or else the caller's token |
 //!
-//! A template without a name is of the name that all names begin with. Whoever may change ACLs sees every
-//! query; who may not sees `<hidden>` for a query's token.
+//! An unnamed template counts as having the empty name, which is a prefix of every name. A token with
+//! `acl:write` sees every query; other tokens see `<hidden>` in place of a query's token.
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};

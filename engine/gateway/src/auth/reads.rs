@@ -1,10 +1,9 @@
-//! What may be asked, and what of the answer is shown?
+//! Authorizes reads of the native protocol and decides how their results are filtered.
 //!
-//! For who asks in the form that a shard answers: the native protocol. (Over HTTP a route says what
-//! is needed, in `http::acl::needs`; both tables lead to the same rights, which
-//! `engine/tests/native_acl.rs` compares.) A question is given the form in which its asker may ask it,
-//! such as with secrets hidden. What a server asks for its own use only is the operator's alone, and so
-//! is what a later version adds until it has its line here.
+//! Over HTTP the route determines the permission (`engine/http/src/auth/permissions.rs`). Both tables lead to
+//! the same permissions; `engine/tests/native_acl.rs` compares them. A query is rewritten to the form that
+//! the caller may run, for example with secrets hidden. Queries that only servers use are restricted to the
+//! operator, and so is a query that a later version adds, until it has a rule here.
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
@@ -24,7 +23,7 @@ use super::{
 };
 use crate::{Gateway, json_stream::JsonStream};
 
-/// A read as its asker may ask it.
+/// A read in the form that its caller may run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuthorizedRead {
     /// What is read.
@@ -42,7 +41,7 @@ pub enum Shown {
     Keys(u64),
     /// The names of such keys and of folders with such keys, likewise.
     Names(u64, Folders),
-    /// What a document's sieve lets through, and whether that is [all](sees_all).
+    /// What passes the ACL filter, and whether that is [everything](sees_all).
     Filtered(AclFilter, bool),
     /// The same, of rows that a filter has selected among hidden ones too. That something was left out is always
     /// said: whether it was would tell of them.
@@ -56,8 +55,8 @@ pub enum Shown {
 }
 
 impl AuthorizedRead {
-    /// Refuses what may not be asked. `now_ns`: the time, ns since 1970. The operations of a
-    /// transaction are judged one by one, by [`wrong_keys`](super::wrong_keys) and
+    /// Refuses a read that is not permitted. `now_ns`: the time, ns since 1970. The operations of a
+    /// transaction are authorized one by one, by [`wrong_keys`](super::wrong_keys) and
     /// [`wrong_ops`](super::wrong_ops).
     pub fn judge(
         acl_resolver: &AclResolver,
@@ -194,7 +193,7 @@ fn judge_question(
     })
 }
 
-/// Whether a question has a filter, and its asker may not see all that it could select.
+/// Whether a query has a filter that could select rows which the caller may not read.
 pub fn selects_among_hidden(principal: &Principal, question: &CatalogQuery) -> bool {
     let sees_all =
         principal.may_read_all(Resource::Node) && principal.may_read_all(Resource::Service);

@@ -1,8 +1,8 @@
-//! When are the policies there that every cluster has?
+//! Waits until the built-in ACL policies exist.
 //!
-//! The first leader makes them in its first moments (`http::acl::keeper`), and the token that bootstrap
-//! makes is linked to one of them. Who asks for it in between waits, as for a leader and at most as
-//! long, instead of hearing that there is no such policy.
+//! The first leader creates them just after its election (`engine/server/src/leader/acl.rs`), and the ACL
+//! bootstrap token links to one of them. A bootstrap request that arrives earlier waits, at most as long as a
+//! request waits for a leader, instead of failing on the missing policy.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ pub async fn wait<G: Gateway>(gateway: &G, hold: Duration) -> Result<(), Failure
         let ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
         if ms == 0 {
             return Err(internal(
-                "the built-in policies are not there yet: the leader is still making them, try again",
+                "the built-in policies are not there yet: the leader is still creating them, try again",
             ));
         }
         wait = Wait { index, ms };

@@ -1,12 +1,12 @@
-//! Who asks?
+//! The ACL resolver: turns a request's token into a principal with compiled permissions.
 //!
-//! A request's token is looked up in this server's own copy of the state, which may be a little
-//! behind; one that is not there is asked of the leader once, so that a token works everywhere as
-//! soon as it was answered. What it may do is compiled once per executor and kept until any token,
-//! policy or role changes here ([`Gateway::acl_index`]), or its time to live is over.
+//! The token is looked up in this server's own state, which may be slightly stale. A token that is not there
+//! is looked up once on the leader, so a token works on every server as soon as its creation is acknowledged.
+//! Permissions are compiled once per executor and cached until any token, policy or role changes on this
+//! server ([`Gateway::acl_index`]), or until the cache entry's TTL expires.
 //!
-//! The index is read before the look-up: what is compiled from a newer state is at worst compiled
-//! again. Secrets are compared in constant time; the map that finds them hashes with a random key.
+//! The index is read before the lookup: permissions compiled from a newer state are at worst compiled again.
+//! Secrets are compared in constant time, and the map that holds them hashes with a random key.
 
 use std::{
     borrow::Cow,
@@ -46,12 +46,12 @@ struct Bearer {
     made: Instant,
 }
 
-/// Who asks. Without ACLs anyone, who may do anything.
+/// The sender of a request and its permissions. With ACLs disabled, everything is permitted.
 #[derive(Clone)]
 pub struct Principal(Option<Rc<Bearer>>);
 
 impl Principal {
-    /// Whoever asks a server without ACLs.
+    /// The principal of every request to a server without ACLs.
     pub const ANYONE: Self = Self(None);
 
     /// Whether ACLs are off.
@@ -175,7 +175,7 @@ enum Found {
     Unknown(Failure),
 }
 
-/// One executor's door where ACLs are on.
+/// Resolves tokens for one executor when ACLs are enabled.
 pub struct AclResolver {
     options: AclOptions,
     /// The server's own, which may change while it runs.
@@ -187,13 +187,13 @@ pub struct AclResolver {
 }
 
 impl AclResolver {
-    /// The guard of a server with these options; `None` with ACLs off.
+    /// The resolver of a server with these options; `None` with ACLs disabled.
     pub fn new(options: &AclOptions, datacenter: &str, node: &str) -> Option<Rc<Self>> {
         let tokens = Tokens::of(options.tokens.clone());
         Self::with_tokens(options, tokens, datacenter, node)
     }
 
-    /// The guard of a server whose own tokens may change.
+    /// The resolver of a server whose own tokens may change.
     pub fn with_tokens(
         options: &AclOptions,
         tokens: Arc<Tokens>,
@@ -410,7 +410,7 @@ impl AclResolver {
     }
 }
 
-/// The rights of whoever asks for something that goes on for long: judged anew each time.
+/// The permissions of a long-running request, resolved again at each use.
 pub struct Rights<G>(Option<(Rc<AclResolver>, G, String)>);
 
 impl<G: Gateway> Rights<G> {

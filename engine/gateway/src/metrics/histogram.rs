@@ -1,7 +1,7 @@
-//! How are times spread, in little memory?
+//! A compact histogram of durations, with logarithmic buckets.
 //!
-//! A histogram whose buckets grow with what they hold: eight to an octave, from 1 µs to 71 minutes.
-//! The time that it says of a quantile is at most a sixteenth off.
+//! There are eight buckets per octave, from 1 µs to 71 minutes. The relative error of a quantile is at most
+//! 1/16.
 
 /// Buckets of a histogram.
 pub const BUCKETS: usize = 240;

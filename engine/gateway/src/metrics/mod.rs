@@ -1,10 +1,10 @@
-//! How often and how fast does this server do what it is asked for?
+//! Timers and counters of one server, under Consul's metric names.
 //!
-//! Times and counts under Consul's names, of the server that was asked (Consul: of the leader, to
-//! which it was forwarded). Each executor writes to a block of its own, without a lock and without
-//! sharing a cache line; whoever reads adds the blocks up. Every [`INTERVAL`], one task of the first
-//! executor closes an interval, which is what `/v1/agent/metrics` tells, as Consul's in-memory sink
-//! does; Prometheus is told the totals, and the quantiles of that interval.
+//! A request is measured on the server that received it; Consul measures it on the leader to which it was
+//! forwarded. Each executor writes to its own block, without a lock and without sharing a cache line, and
+//! readers sum the blocks. Every [`INTERVAL`], a task on the first executor closes an interval.
+//! `/v1/agent/metrics` reports that interval, as Consul's in-memory sink does. Prometheus gets the totals,
+//! and the quantiles of that interval.
 
 mod histogram;
 

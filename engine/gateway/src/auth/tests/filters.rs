@@ -1,4 +1,4 @@
-//! What is left of an answer for whoever may not see all of it?
+//! Tests of the ACL filter: what remains of a result for a token that may read only part of it.
 
 use super::*;
 
@@ -169,8 +169,8 @@ fn an_answer_about_one_thing_is_given_or_refused() {
     assert!(apply_acls(AclFilter::OwnService, checked).is_err());
 }
 
-/// Found by reading: `/v1/agent/checks` hid a service's own checks from who may read the service and not
-/// the node. Consul's agent asks for the right to the node for the node's checks alone.
+/// `/v1/agent/checks` shows a service's checks to a token that may read the service but not the node.
+/// Consul's agent requires the node permission only for node checks.
 #[test]
 fn an_agents_checks_are_seen_by_the_right_to_what_they_are_of() {
     let check = |service: &str| json!({"Node": "n1", "ServiceName": service});
@@ -191,8 +191,7 @@ fn an_agents_checks_are_seen_by_the_right_to_what_they_are_of() {
     );
 }
 
-/// Found beside Consul 1.8.7: whoever could only read keys was let to ask in a transaction whether one is
-/// not there.
+/// As in Consul 1.8.7, read permission is not enough to check in a transaction that a key does not exist.
 #[test]
 fn to_check_that_a_key_is_not_there_takes_the_right_to_write_it() {
     let may = |principal: &Principal, verb| check_key(principal, verb, b"a").is_ok();
@@ -202,8 +201,8 @@ fn to_check_that_a_key_is_not_there_takes_the_right_to_write_it() {
     assert!(may(&writer, TxnVerb::CheckNotExists));
 }
 
-/// Found beside Consul 1.8.7: a folder was judged as a key of its name. Found by reading: since then every key was
-/// read, for a token that may see a part of a single folder as for one that may see nothing.
+/// As in Consul 1.8.7, a folder is shown if it holds a readable key; it is not authorized as a key of that
+/// name. Deciding this does not read every key, even for a token that may see part of one folder or nothing.
 #[test]
 fn a_folder_is_shown_if_a_key_in_it_may_be_seen() {
     let names = |rules: &str| {
@@ -265,7 +264,7 @@ fn a_folder_is_shown_if_a_key_in_it_may_be_seen() {
     assert_eq!(names(""), (vec![], vec![]));
 }
 
-/// Found beside Consul 1.8.7: a transaction hid a service's checks from who may read the service alone.
+/// As in Consul 1.8.7, a transaction shows a service's checks to a token that may read only the service.
 #[test]
 fn a_transaction_shows_a_services_check_by_the_right_to_the_service() {
     let check = |service: &str| json!({"Check": {"Node": "n1", "ServiceName": service}});
@@ -280,8 +279,8 @@ fn a_transaction_shows_a_services_check_by_the_right_to_the_service() {
     assert_eq!(left["Results"], json!([check("web")]));
 }
 
-/// Found beside Consul 1.8.7: of a hidden node `null` was left, and clients that look for its services in
-/// an object, as Consul's own does, ended there.
+/// As in Consul 1.8.7, a hidden node does not become `null`: clients, Consul's own included, look for its
+/// services in an object.
 #[test]
 fn the_list_of_a_hidden_nodes_services_is_still_an_object() {
     let node = json!({"Node": {"Node": "n1"}, "Services": [{"Service": "web"}]});
@@ -292,8 +291,7 @@ fn the_list_of_a_hidden_nodes_services_is_still_an_object() {
     assert!(acl_filtered.filtered);
 }
 
-/// Found beside Consul 1.8.7: who may change ACLs saw the prepared queries without a name, and not those
-/// with one.
+/// As in Consul 1.8.7, a token that may change ACLs sees both named and unnamed prepared queries.
 #[test]
 fn whoever_may_change_acls_sees_every_prepared_query() {
     let query = |name: &str| json!({"ID": "1", "Name": name, "Template": {"Type": ""}});
@@ -319,8 +317,8 @@ fn whoever_may_change_acls_sees_every_prepared_query() {
     }
 }
 
-/// Found beside Consul 1.8.7: who may write a node could take a service's check off it by a deregistration,
-/// and not by a transaction.
+/// As in Consul 1.8.7, a token that may write a node can remove a service's check from it, by a transaction
+/// as well as by a deregistration.
 #[test]
 fn a_transaction_takes_a_check_away_by_the_right_to_its_node() {
     let fake = Fake::default();
@@ -417,8 +415,8 @@ fn a_long_list_says_in_advance_that_something_may_be_hidden() {
         .unwrap();
 }
 
-/// Found by reading: of a long list about one service, whose every row may be seen, it was said that something
-/// may be hidden, since other services are; and of all prepared queries, even to who manages them.
+/// A long list is not marked as filtered if the token may read all of it: the rows of one readable service
+/// while other services are hidden, or all prepared queries for a token that manages them.
 #[test]
 fn a_long_list_about_one_thing_hides_nothing_from_who_may_see_that() {
     let sees_all = |rules: &str, question: RecordQuery| {

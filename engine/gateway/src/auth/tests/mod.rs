@@ -1,8 +1,7 @@
-//! When is a token looked up, how long does what was found count, and what of an answer is left?
+//! Tests of token resolution, of the resolver's cache and of ACL filtering.
 //!
-//! The guard stands before a gateway that answers from a state of its own (`here`) or of a leader
-//! (`there`), and counts how often it was asked. Sifted answers are compared with a model that
-//! builds them anew from the elements that may be seen.
+//! The resolver runs on a gateway that answers from a local state (`here`) or a leader's (`there`) and counts
+//! its reads. Filtered results are compared with a model that rebuilds them from the visible elements.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
@@ -236,8 +235,8 @@ fn without_acls_there_is_no_guard() {
     assert!(Principal::ANYONE.may_write_prefix(b"") && Principal::ANYONE.may_read_prefix(b""));
 }
 
-/// Bootstrap in the first moments of a cluster was answered 500, because the policy that its token
-/// is linked to was still to be made.
+/// An ACL bootstrap just after the cluster starts waits for the policy that its token links to, instead of
+/// failing with 500.
 #[test]
 fn bootstrap_waits_for_the_policies_that_every_cluster_has() {
     let fake = Fake::default();
