@@ -1,8 +1,8 @@
-//! How do services and checks of configuration files come to be registered?
+//! Converts the services and checks of configuration files into registrations.
 //!
-//! What was read from the files is put as a client would put it, and goes through the same checks:
-//! what a client may not register is not registered by a file either. The log says what was left
-//! out and why; the rest is registered.
+//! Each definition is turned into the JSON that a client would send and passes the same validation, so a file
+//! cannot register what a client could not. An invalid definition is skipped and logged with the reason; the
+//! others are registered.
 
 use curia_config::{
     AgentConfig,

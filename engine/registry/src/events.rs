@@ -1,14 +1,14 @@
-//! Which user events has this server heard of?
+//! User events, and the buffer of recent ones that each server keeps.
 //!
-//! Events are said once and not kept: the last few are remembered, in memory, on each server that
-//! heard them (Consul: gossip, never raft). Whoever fires one tells all servers that it is connected
-//! to; one that is away at that moment does not hear of it.
+//! Events are sent once and not persisted: each server that receives them keeps the last few in memory
+//! (Consul uses gossip, never Raft). The server that fires an event sends it to all servers that it is
+//! connected to. A server that is unreachable at that moment misses it.
 //!
-//! An event may be meant for some: its filters are regular expressions on the node's name, and on
-//! names and tags of services that are registered here. Each server decides for itself.
+//! An event may have filters: regular expressions on the node name, and on the names and tags of locally
+//! registered services. Each server evaluates them for itself.
 //!
-//! A listing's index is not a number that grows but the last event's id folded to 64 bits; a waiter
-//! is answered as soon as it is another one.
+//! The index of a listing is not monotonic: it is the last event's id folded to 64 bits. A blocking query
+//! returns as soon as the index differs.
 
 use std::collections::VecDeque;
 

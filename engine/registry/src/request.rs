@@ -1,8 +1,7 @@
-//! What may be asked of the agent, and what does it answer?
+//! Requests to the agent, and its replies.
 //!
-//! Requests come parsed from an HTTP handler, on whichever executor that runs; answers go back as
-//! documents. What a request does is decided by [`answer`], which needs nothing but what is
-//! registered and the time.
+//! An HTTP handler on any executor sends a parsed request and receives the reply as JSON. [`answer`] decides
+//! the effect of a request from the registrations and the time alone.
 
 use bytes::Bytes;
 use curia_config::acl::Secret;

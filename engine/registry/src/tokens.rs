@@ -1,21 +1,21 @@
-//! Which tokens does this server use itself, and what was changed about them while it runs?
+//! The server's own ACL tokens, and changes to them at run time.
 //!
-//! The configuration names some (`acl.tokens`); `PUT /v1/agent/token/<kind>` puts others in their
-//! place, until the configuration is read again. With `acl.enable_token_persistence` those are in a file of
-//! the data directory before the request is answered, and count before the configuration's after a reload
-//! and a restart, as in Consul:
+//! The configuration sets them (`acl.tokens`). `PUT /v1/agent/token/<kind>` overrides one until the
+//! configuration is reloaded. With `acl.enable_token_persistence`, overrides are written to a file in the
+//! data directory before the request is acknowledged, and take precedence over the configuration after a
+//! reload or a restart, as in Consul:
 //!
 //! ```text
 //! <data-dir>/acl-tokens.json    {"Version":1,"Tokens":{"agent":"…","default":"…"}}
-//!                               an empty one: the configuration's does not count either
+//!                               an empty token also overrides the configured one
 //! ```
 //!
-//! Golden: `engine/golden/agent/acl-tokens.v1.json`. A file that cannot be read keeps the server from
-//! starting: with the configuration's tokens it might grant more than an operator has decided since.
+//! Golden file: `engine/registry/golden/agent/acl-tokens.v1.json`. An unreadable file prevents the server
+//! from starting, because the configured tokens might grant more than the operator has chosen since.
 //!
-//! Every executor holds a copy ([`View`]), which it takes anew when the generation says so: a token
-//! that was answered counts for every request that comes later, wherever it comes in. The lock is
-//! held for a copy at such a change and nowhere else.
+//! Every executor holds a copy ([`View`]) and refreshes it when the generation changes, so an acknowledged
+//! token applies to every later request on every executor. The lock is held only for such a change and for
+//! the copies that follow it.
 
 use std::{
     cell::{Cell, RefCell},
@@ -107,9 +107,7 @@ type Set = BTreeMap<TokenKind, Secret>;
 
 /// Why the file cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{FILE}: {0}; put it right or remove it (then the tokens of the configuration count), and start again"
-)]
+#[error("{FILE}: {0}; fix it, or remove it to use the configured tokens, and start again")]
 pub struct TokenFileError(String);
 
 /// The tokens of a server, for all its executors.
@@ -161,7 +159,7 @@ impl Tokens {
                 .is_some_and(|token| token.is_some())
             {
                 let name = kind.name();
-                log::warn!(target: "agent", "acl.tokens.{name}: a token that was set by the API is kept in the data directory, and counts before the configuration's");
+                log::warn!(target: "agent", "acl.tokens.{name}: a token that was set by the API is persisted in the data directory and overrides the configured one");
             }
         }
         let held = Held { configured, set };
@@ -343,8 +341,8 @@ mod tests {
         assert!(!tokens.set(TokenKind::Dns, secret("unused")));
     }
 
-    /// Found by reading: a reload did not take the tokens over. Whoever gave the server another one and deleted
-    /// the old had the server's own registrations refused.
+    /// A reload applies the configured tokens. Otherwise the server's own registrations would be denied once
+    /// the operator has replaced a token and deleted the old one.
     #[test]
     fn tokens_of_a_configuration_that_was_read_again_count_at_once() {
         let new = AclTokens {

@@ -1,9 +1,9 @@
-//! What did somebody ask to be registered?
+//! Parses and validates service and check definitions.
 //!
-//! Services and checks as Consul's `PUT /v1/agent/…/register` takes them, read and checked: whoever
-//! holds a definition need not look for mistakes again. Refusals are in Consul's words where it
-//! refuses too. Checks that would start a program, or need a protocol that this server does not
-//! speak, are refused by name.
+//! The format is that of Consul's `PUT /v1/agent/…/register`. A parsed definition is valid and needs no
+//! further checks. Where Consul also rejects a definition, the error text is Consul's. Checks that would run
+//! a program, or need a protocol that this server does not implement, are rejected with an error that names
+//! their kind.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -652,7 +652,7 @@ fn check_request(request: &HttpCheck) -> Result<(), String> {
         }
     }
     Method::from_bytes(request.method.as_bytes())
-        .map_err(|_| format!("Method {} is not one", quote(&request.method)))?;
+        .map_err(|_| format!("Method {} is invalid", quote(&request.method)))?;
     for (name, values) in &request.headers {
         let bad = HeaderName::from_bytes(name.as_bytes()).is_err()
             || values.iter().any(|v| HeaderValue::from_str(v).is_err());

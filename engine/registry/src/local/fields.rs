@@ -1,9 +1,8 @@
-//! How is Consul's JSON read, field by field?
+//! Reads the fields of Consul's JSON objects as leniently as Consul does.
 //!
-//! Clients write field names as Go's decoder forgives them: in any case, and for configuration's
-//! sake with underscores (`EnableTagOverride`, `enable_tag_override`). Durations are texts
-//! (`"10s"`) or nanoseconds. `null` is as good as absent, unknown fields are passed over. What has
-//! the wrong type is refused by name.
+//! Field names match in any case and, as in configuration files, with underscores (`EnableTagOverride`,
+//! `enable_tag_override`). Durations are strings (`"10s"`) or nanoseconds. `null` counts as absent, and
+//! unknown fields are ignored. A value of the wrong type is an error that names the field.
 
 use std::collections::BTreeMap;
 
@@ -236,7 +235,7 @@ fn at(path: &str) -> String {
 fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
-        Value::Bool(_) => "a truth value",
+        Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
         Value::String(_) => "a string",
         Value::Array(_) => "a list",

@@ -1,6 +1,6 @@
-//! How do registrations lie in the data directory?
+//! The format of persisted registrations in the data directory.
 //!
-//! As Consul's do, a small JSON file each, so that an operator can read them and take one away:
+//! As in Consul, each is a small JSON file, so that an operator can read or remove one:
 //!
 //! ```text
 //! <data-dir>/services/<name>       {"Version":1,"Service":{…}}   a service, without its checks
@@ -11,14 +11,15 @@
 //! Expires   ms since 1970 when a TTL check turns critical; absent for others
 //! ```
 //!
-//! Definitions are written with Consul's field names and read by the code that reads a client's, so
-//! a file is checked as a request, but for what earlier versions let through. Goldens of all three:
-//! `engine/golden/agent`. What a later version writes has another number and is refused by name.
+//! Definitions are written with Consul's field names and read by the parser for client requests, so a file is
+//! validated like a request, except for what earlier versions accepted. Golden files of all three kinds are
+//! in `engine/registry/golden/agent`. A later format has another version number, and the error for such a
+//! file names it.
 //!
-//! Only what clients registered is kept; configuration files say theirs again at each start, before
-//! these files are read: what clients have added to a configured service (a check, maintenance, a
-//! status) finds it there. Where both name the same thing, the configuration counts and the file goes; so
-//! does the file of what belonged to a service or check that is not there any more.
+//! Only registrations by clients are persisted. Configuration files are applied at each start, before these
+//! files are read, so what clients added to a configured service (a check, maintenance, a status) finds that
+//! service. If both define the same id, the configuration wins and the file is deleted. A file that belongs
+//! to a service or check that no longer exists is deleted too.
 
 use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};

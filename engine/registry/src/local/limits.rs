@@ -1,4 +1,4 @@
-//! How much may be registered, and what do Consul's limits on meta data say?
+//! Limits on registrations, and Consul's validation of metadata.
 
 use std::collections::BTreeMap;
 

@@ -1,19 +1,19 @@
-//! What is registered here: services, checks, their statuses. No socket, clock or file.
+//! The agent's local services, checks and check statuses, without sockets, clocks or file I/O.
 //!
 //! ```text
-//! fields       Consul's JSON, read field by field
-//! definition   services and checks as they are registered, checked
-//! limits       meta data, names, numbers of things
-//! status       passing, warning, critical; thresholds; outputs that are too long
-//! state        the registrations, and what each request does to them
-//! timers       deadlines of checks that are told their status, and reaping
-//! files        registrations as they lie in the data directory
-//! rows         the JSON that clients get
+//! fields       lenient reading of Consul's JSON objects
+//! definition   parsed and validated service and check definitions
+//! limits       limits on metadata, names and counts
+//! status       passing, warning, critical; thresholds; output truncation
+//! state        the registrations, and the effect of each request on them
+//! timers       TTL check deadlines, and reaping of critical services
+//! files        the format of registrations in the data directory
+//! rows         the JSON that clients receive
 //! ```
 //!
-//! Invariants: a check of a service exists only while its service does. Whatever changed is named
-//! by [`Local::take_dirty`] until its file is written, so that nothing is answered before it is on
-//! disk. Times are milliseconds of a monotonic clock that is passed in.
+//! Invariants: a service's check exists only while the service does. [`Local::take_dirty`] reports every
+//! change until its file is written, so that nothing is acknowledged before it is on disk. Times are
+//! milliseconds of a monotonic clock that the caller passes in.
 
 mod definition;
 mod fields;

@@ -1,7 +1,7 @@
-//! What JSON do clients get of services and checks?
+//! The JSON of services and checks in the agent's responses.
 //!
-//! Consul's `api.AgentService` and `structs.HealthCheck`, with their fields in its order: lists and
-//! objects are never null, what Consul leaves out when empty is left out.
+//! The shapes are Consul's `api.AgentService` and `structs.HealthCheck`, with the fields in Consul's order.
+//! Lists and objects are never null, and fields that Consul omits when empty are omitted.
 
 use std::collections::BTreeMap;
 

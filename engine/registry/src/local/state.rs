@@ -1,8 +1,8 @@
-//! What does a request do to what is registered?
+//! The agent's registrations and the operations that change them.
 //!
-//! One structure with all registrations, changed by one method per request. A change names what it
-//! touched twice: until its file is written ([`Local::take_dirty`]), and by a version that moves
-//! whenever the catalog may have to be told ([`Local::version`]).
+//! One structure holds all registrations and has one method per request. A change is recorded twice: as dirty
+//! until its file is written ([`Local::take_dirty`]), and in a version that advances whenever the catalog may
+//! need an update ([`Local::version`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ pub enum AgentError {
     #[error("CheckID {} does not have associated TTL", quote(.0))]
     NoTtl(String),
     /// There is no room for more.
-    #[error("this agent has {0} already, the most that it takes")]
+    #[error("this agent has {0} already, which is the limit")]
     Full(String),
 }
 

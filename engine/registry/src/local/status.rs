@@ -1,4 +1,4 @@
-//! How is a check doing, and when does a result change that?
+//! Check statuses, and the thresholds at which results change them.
 
 use std::fmt;
 
@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    /// Consul's `TestStatusHandlerUpdateStatusAfterConsecutiveChecksThresholdIsReached`, told anew.
+    /// A port of Consul's `TestStatusHandlerUpdateStatusAfterConsecutiveChecksThresholdIsReached`.
     #[test]
     fn a_status_changes_after_so_many_results_in_a_row() {
         let thresholds = Thresholds {

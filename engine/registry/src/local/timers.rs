@@ -1,4 +1,4 @@
-//! Which checks were told nothing for too long, and which services are critical for too long?
+//! Expires TTL checks and finds the services that have been critical for too long.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Which definitions of services and checks are taken, and in which words are others refused?
+//! Tests of which service and check definitions are accepted, and of the error texts for the others.
 
 use super::*;
 
@@ -153,8 +153,8 @@ fn checks_are_refused_in_consuls_words() {
     );
 }
 
-/// Found by the fuzzer `agent_files`: the name that a check gets from its service's could be longer than a name
-/// may be. The check was registered, and the next start refused its file.
+/// The name that a check derives from its service's name must respect the length limit. Otherwise the check
+/// would be registered and its file rejected at the next start.
 #[test]
 fn a_checks_default_name_is_as_bounded_as_a_given_one() {
     let longest = ID_BYTES_MAX - "Service '' check".len();

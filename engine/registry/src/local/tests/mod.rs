@@ -1,5 +1,4 @@
-//! Registrations against a plain model, through restarts; files against their goldens; refusals
-//! word for word.
+//! Tests of registrations against a simple model across restarts, of golden files and of error texts.
 
 mod definitions;
 
@@ -376,7 +375,7 @@ fn outputs_are_bounded() {
     assert!(pairs.is_empty() && META_KEY_BYTES_MAX == 128);
 }
 
-/// Found by reading: `check_output_max_size` and `discard_check_output` had no effect.
+/// `check_output_max_size` and `discard_check_output` apply to check output.
 #[test]
 fn outputs_are_kept_as_the_agent_was_told() {
     let mut local = Local::new("n1");
@@ -405,8 +404,8 @@ fn outputs_are_kept_as_the_agent_was_told() {
     assert_eq!(kept(discard, "c"), 0);
 }
 
-/// Found by reading: `check_output_max_size` cut the end off what an HTTP check had found, URL and all; and
-/// each start cut once more what had been cut before.
+/// `check_output_max_size` bounds the response body of an HTTP check, not the URL in front of it. A restart
+/// does not truncate an output again.
 #[test]
 fn what_was_kept_of_an_output_is_not_cut_again() {
     let mut local = Local::new("n1");
@@ -436,8 +435,8 @@ fn what_was_kept_of_an_output_is_not_cut_again() {
     }
 }
 
-/// Found by reading: maintenance was registered without the token of its request. With ACLs it was answered
-/// 200, and the catalog never learned of it.
+/// Maintenance is registered with the token of its request. Without it, the catalog update would be denied
+/// when ACLs are enabled.
 #[test]
 fn maintenance_is_registered_with_the_token_of_its_request() {
     let mut local = Local::new("n1");
@@ -722,9 +721,9 @@ fn files_that_are_not_ours_are_refused_by_name() {
     );
 }
 
-/// Files were read before the configuration was: a restart turned configured TTL checks critical,
-/// which ended sessions and gave their locks away, ended maintenance of configured services, and lost
-/// the checks that clients had added to them. A reload lost those checks, too.
+/// The configuration is applied before the files are read. A restart thus keeps the status of configured TTL
+/// checks (and so their sessions and locks), the maintenance of configured services, and the checks that
+/// clients added to them. A reload keeps those checks too.
 #[test]
 fn what_clients_add_to_configured_services_outlives_a_restart_and_a_reload() {
     let configured = || (vec![service("db", 1, &[60])], vec![check("node", "", 60)]);
