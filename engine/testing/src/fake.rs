@@ -1,4 +1,4 @@
-//! A cluster in a map.
+//! A fake gateway that keeps the cluster's state in a map.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

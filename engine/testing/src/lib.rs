@@ -1,7 +1,7 @@
 //! Test support: an HTTP server on a fake gateway, and a raw HTTP client.
 //!
-//! Behind the layer stands [`Fake`], a map with Consul's semantics in a few dozen lines: obviously
-//! correct rather than fast, and told by the test how to misbehave.
+//! The HTTP layer runs on [`Fake`], a map with Consul's semantics. It is written to be obviously correct
+//! rather than fast, and a test can inject failures into it.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 #![allow(missing_docs, reason = "test support")]
@@ -54,7 +54,7 @@ impl Server {
             .io_memory(64 << 10)
             .ring_depth(128)
             // glommio 0.9 may park for ever with runnable tasks when this expires before any ran
-            // (glommio/glommio#53); a busy machine made a short one do so here.
+            // (glommio/glommio#53). A short one can do so on a busy machine.
             .preempt_timer(Duration::from_secs(60))
             .spawn(move || async move {
                 let (state, stop, drain) = inside;
