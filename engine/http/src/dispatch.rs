@@ -57,8 +57,8 @@ pub(crate) async fn answer<G: Gateway>(
         admitted,
     };
     call.check_path().await?;
-    // Each in a box of its own: a connection keeps room for its largest answer as long as it
-    // lives, and a waiter of one family should not pay for the needs of another.
+    // Each future is boxed: a connection keeps room for its largest future as long as it lives, and a blocked
+    // query of one family should not pay for the needs of another.
     let reply = match family {
         Family::Acl => Box::pin(crate::endpoints::acl::answer(call, rest)).await,
         Family::Agent => Box::pin(agent::answer(call, rest)).await,

@@ -1,7 +1,7 @@
-//! What does a client see when a request is not carried out?
+//! HTTP error responses, and their mapping from cluster failures.
 //!
-//! Consul's statuses and texts, word for word where it has them, since client libraries match on
-//! them; elsewhere the failure's own sentence. The body is plain text without a newline.
+//! Status codes and texts are exactly Consul's where it has them, since client libraries match on them.
+//! Otherwise the text is the failure's own message. The body is plain text without a newline.
 
 use std::borrow::Cow;
 
@@ -17,9 +17,9 @@ const ABSENT: &[(&str, &str)] = &[
     ("/v1/exported-services", NO_MESH),
     (
         "/v1/operator/keyring",
-        "there is no gossip, and so no key of it",
+        "there is no gossip, so there is no gossip key",
     ),
-    ("/v1/peering", "each cluster keeps to itself"),
+    ("/v1/peering", "cluster peering is not supported"),
 ];
 
 /// An answer that is not a success.
@@ -114,7 +114,9 @@ impl From<Failure> for HttpError {
             }
             FailureKind::DiskFull => Self::new(
                 StatusCode::INSUFFICIENT_STORAGE,
-                said("no space left for the log: writes are refused until there is, reads go on"),
+                said(
+                    "no space left for the log: writes are refused until space is freed; reads continue",
+                ),
             ),
             FailureKind::NotMember => {
                 Self::internal(said("this server is not in the cluster's peer set"))
@@ -143,8 +145,8 @@ impl From<Failure> for HttpError {
 mod tests {
     use super::*;
 
-    /// Found beside Consul 1.8.7: its command line was told of each of these only that the URL is wrong, which
-    /// nobody had written.
+    /// Each unsupported endpoint says why it is missing. Otherwise a user of Consul's command line would see
+    /// only that a URL is wrong, without having typed one.
     #[test]
     fn who_asks_for_what_is_not_here_hears_what_is() {
         let unknown = "Invalid URL path: not a recognized HTTP API endpoint\n";

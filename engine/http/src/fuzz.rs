@@ -1,7 +1,7 @@
-//! What may a fuzzer reach of the HTTP layer?
+//! Entry points for fuzzing the HTTP layer.
 //!
-//! Only with the feature `fuzzing`. The functions that turn a client's bytes into meaning, each in
-//! public types alone; a refusal is its text.
+//! They expose the parsers of client input through public types only; an error is returned as its text. The
+//! module is always compiled and is hidden from the documentation.
 
 use bytes::Bytes;
 use curia_fsm::{

@@ -1,32 +1,26 @@
 //! Consul's HTTP API.
 //!
-//! hyper's HTTP/1.1 on glommio's sockets, one service per executor, one task per connection.
-//! The layer is generic over [`Gateway`](curia_gateway::Gateway), which is all it knows of the
-//! cluster; tests put a map in its place.
+//! hyper's HTTP/1.1 on glommio's sockets, with one service per executor and one task per connection. The
+//! layer is generic over [`Gateway`](curia_gateway::Gateway), its only interface to the cluster; tests
+//! substitute a map. Each folder imports only from the folders listed before it:
 //!
 //! ```text
-//! listen    a port that nobody else can take   unix      a socket of the file system
-//! serve     connection -> requests -> answers
-//!   link      the socket under hyper; phases      sweep     cuts off who is late
-//!   rules     who is let in at all
-//!   path      which endpoint, which key           params    what the query string asks
-//!   routes    all that is served
-//!   rates     do clients ask too often
-//!   admission is there room                       body      the request's body
-//!   kv, txn, agent, sessions  the endpoints       call      what those about records share
-//!   shown     when the catalog has this server    cached    what may come from a cache
-//!   typed     parts that are kept as JSON         membership  who belongs to the cluster
-//!   reply     headers and body                    rows      listings, a piece at a time
-//!   texts     long documents, likewise
-//!   watch     changes as they come                pages     listings, a page at a time
-//!   events    what a watch says                 streams   what goes on until somebody leaves
-//!   monitor   the log as it is written            metrics   figures, in Consul's shapes
-//!   json      rows as Consul writes them          failure   statuses and texts
-//!   gzip      shorter answers                     journal   a line in the log for each
+//! connection/   TCP and Unix listeners, sockets, timeouts, admission, the access log
+//! request/      path, route, parameters, body, read options, tenants, http_config rules
+//! response/     headers, JSON, streamed listings, server-sent events, gzip
+//! auth/         the request's token, and the permission that each route requires
+//! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads
+//! endpoints/    one module per family below /v1/
+//!
+//! serve         connection -> requests -> responses
+//! dispatch      a request about records -> its endpoint family
+//! error         status codes and error texts
+//! validate      the endpoints' validation, applied to commands of native clients
+//! fuzz          entry points for fuzzers
 //! ```
 //!
-//! Invariants: a request is admitted before its body is read; nothing of a request outlives its
-//! answer; a slow or broken client costs others nothing but its bounded memory.
+//! Invariants: a request is admitted before its body is read; nothing of a request outlives its response; a
+//! slow or broken client costs other clients nothing but its bounded memory.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

@@ -1,7 +1,7 @@
-//! One executor's HTTP service: how does a connection become requests, and requests answers?
+//! One executor's HTTP service: reads the requests of each connection and sends the responses.
 //!
-//! hyper parses and frames; [`answer`] is the walk of one request: route, admit, parse, read the
-//! body, ask the gateway. Nothing about a request outlives its answer.
+//! hyper does the parsing and framing. [`answer`] handles one request: route, admit, parse, read the body,
+//! call the gateway. Nothing of a request outlives its response.
 
 use std::{
     cell::{Cell, RefCell},
@@ -130,12 +130,12 @@ impl<G: Gateway> HttpService<G> {
         validate::check(command, op, &self.0.limits.get())
     }
 
-    /// Judges requests, those of other doors too; not there with ACLs off.
+    /// The ACL resolver, which the native protocol uses too; `None` with ACLs disabled.
     pub fn acl_resolver(&self) -> Option<Rc<AclResolver>> {
         self.0.acl_resolver.clone()
     }
 
-    /// Judges what this server's agent tells the catalog.
+    /// Authorizes the catalog writes of this server's agent.
     pub fn judge(&self) -> SyncAuthorizer<G> {
         SyncAuthorizer::new(self.0.acl_resolver.clone(), self.0.gateway.clone())
     }

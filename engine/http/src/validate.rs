@@ -1,8 +1,8 @@
-//! Does a command that a native client sent keep to what the endpoints keep to?
+//! Applies the HTTP endpoints' validation to commands from native clients.
 //!
-//! An endpoint makes the command itself, of a body that it has checked. A native client sends it
-//! finished, and is refused here what would have been refused there, in the same words. Left to the
-//! state machine is what depends on the state; it takes whatever is in the log.
+//! An endpoint builds its command from a body that it has validated. A native client sends a finished
+//! command, so it is checked here by the same rules and with the same error texts. What depends on the state
+//! is left to the state machine, which accepts any command in the log.
 
 use curia_config::http_limits::HttpLimits;
 use curia_fsm::{
@@ -101,7 +101,7 @@ fn query(request: &QueryRequest) -> Result<(), HttpError> {
     match found_by.iter().find(|(given, meant)| given != meant) {
         None => Ok(()),
         Some((given, meant)) => Err(HttpError::bad(format!(
-            "Invalid prepared query: its body says '{meant}' where '{given}' stands beside it"
+            "Invalid prepared query: its body has '{meant}' but the command has '{given}'"
         ))),
     }
 }
@@ -127,7 +127,7 @@ mod tests {
         check(&command, op.as_ref(), &limits).map_err(|failure| failure.message)
     }
 
-    /// `limits.kv_max_value_size` bound clients over HTTP only.
+    /// `limits.kv_max_value_size` applies to native clients too.
     #[test]
     fn values_are_as_long_as_over_http_at_most() {
         for (value, fits) in [(&b"1234"[..], true), (b"12345", false)] {
@@ -175,8 +175,8 @@ mod tests {
         assert_eq!(said, "Transaction contains too many operations (3 > 2)");
     }
 
-    /// A native client could make a session that showed a TTL of a day and ended after a
-    /// millisecond, or one below `session_ttl_min`.
+    /// A native client cannot create a session whose displayed TTL differs from the effective one, or whose
+    /// TTL is below `session_ttl_min`.
     #[test]
     fn sessions_have_the_ttl_that_they_show() {
         let made = |ttl: &str, ttl_ms, behavior: &str| {
@@ -205,7 +205,7 @@ mod tests {
         }
     }
 
-    /// A query that nobody could execute was kept if it came from a native client.
+    /// A prepared query that cannot be executed is refused from a native client too.
     #[test]
     fn prepared_queries_can_be_executed() {
         let named = |name: &str, service: &str| Definition {
@@ -225,6 +225,6 @@ mod tests {
         let mut other = named("q", "web").record();
         other.name = "p".into();
         let said = sent(QueryVerb::Create, other).unwrap_err();
-        assert!(said.contains("'q' where 'p' stands"), "{said}");
+        assert!(said.contains("'q' but the command has 'p'"), "{said}");
     }
 }

@@ -1,5 +1,6 @@
-//! What does a connection cost, idle and under a long listing? Counted by the allocator, so that
-//! the figure does not depend on the machine.
+//! Tests of the memory that a connection uses, when idle and during a long listing.
+//!
+//! The allocator counts the bytes, so the figures do not depend on the machine.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},

@@ -1,8 +1,8 @@
-//! May what this server's agent has be seen or changed?
+//! Authorizes access to the services and checks of this server's agent.
 //!
-//! What becomes a command is judged as one (`server::acl::commands`). What is registered with the agent
-//! is kept by it, and judged here, as its handler has read it: it takes the right to the service, or to
-//! the node for a check that is of no service.
+//! Requests that become commands are authorized as commands ([`curia_gateway::auth`]). Registrations that the
+//! agent keeps are authorized here, as their handler parsed them. They require the permission for the
+//! service, or for the node if a check belongs to no service.
 
 use curia_acl::{Access, Resource};
 use curia_gateway::{Gateway, auth::Principal};

@@ -1,19 +1,15 @@
-//! What do Consul's ACL endpoints answer, and what does each endpoint need?
+//! The HTTP-specific part of authorization.
 //!
-//! Who may do what is decided in [`server::acl`](curia_gateway::auth), for both doors. Here is what is
-//! HTTP's own:
+//! [`curia_gateway::auth`] decides who may do what, for both protocols. This module adds:
 //!
 //! ```text
-//! brought             which token a request shows
-//! needs               what an endpoint needs, by its route
-//! own                 may what this server's agent has be seen or changed?
-//! endpoints, wanted   /v1/acl/…: the requests and their bodies
-//! expanded            a token with all that it links to
-//! keeper              what a leader does beside: built-in policies, ended tokens
+//! token         extracts the token from a request
+//! permissions   the permission that each route requires
+//! agent         access to the services and checks of this server's agent
 //! ```
 //!
-//! One table ([`permissions`]) says what every endpoint needs; an endpoint that is not there is the
-//! operator's alone. So a new endpoint is never open by having been forgotten.
+//! One table ([`permissions`]) lists what every endpoint requires. An endpoint that is not listed is
+//! restricted to the operator, so a forgotten entry never leaves a new endpoint open.
 
 mod agent;
 mod permissions;

@@ -1,14 +1,14 @@
-//! What does a request need, as far as its path tells?
+//! Maps each route to the ACL permission that it requires.
 //!
-//! One line for each endpoint, after Consul's documentation of it. What is not here is the
-//! operator's: an endpoint that somebody forgets to enter is shut, not open.
+//! There is one line per endpoint, following Consul's documentation. An endpoint that is not listed is
+//! restricted to the operator, so a forgotten entry denies access.
 //!
-//! Asked with the parts of the parsed [`Route`] that its handler gets, never with a path: a path can
-//! be spelt in many ways (`/v%31/…`), and one that is read twice can be read as two things. Of the
-//! other routes keys and transactions are judged by their handlers, key by key and operation by
-//! operation; `/` says "curia agent" to everyone; what names nothing says so to everyone.
+//! The lookup takes the parts of the parsed [`Route`] that the handler gets, never a path: a path has many
+//! spellings (`/v%31/…`), and parsing it twice could give two results. Keys and transactions are authorized
+//! by their handlers, per key and per operation. `/` returns "curia agent", and an unknown path its error, to
+//! every caller.
 //!
-//! [`Route`]: super::super::path::Route
+//! [`Route`]: crate::request::path::Route
 
 use std::borrow::Cow;
 
@@ -29,7 +29,7 @@ pub(crate) enum Permission<'p> {
     Of(Resource, Cow<'p, str>, Access),
     /// Nothing, but what may not be seen is left out of the answer.
     Filter(AclFilter),
-    /// What the command takes that it becomes: it is judged before it is proposed.
+    /// What the resulting command requires: the command is authorized before it is proposed.
     Command,
     /// The right to what is registered with the agent: its handler asks once it has read it.
     Registration,

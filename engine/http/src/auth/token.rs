@@ -1,4 +1,4 @@
-//! Which token did a request bring?
+//! Extracts the ACL token from a request.
 
 use http::{HeaderMap, header};
 

@@ -1,7 +1,7 @@
-//! What does the log say of a request?
+//! The access log: one line per request, at debug level.
 //!
-//! One line when its answer has left, at debug level, as Consul's, with the status behind it. Tokens
-//! are hidden, wherever a client may have put them. Nothing is made while nobody reads that level.
+//! The line is written when the response has been sent. It has Consul's format, followed by the status.
+//! Tokens are hidden wherever a client may have put them. Nothing is formatted while that level is disabled.
 
 use std::time::Instant;
 

@@ -1,8 +1,8 @@
-//! Is there room for one more request?
+//! Admission control for HTTP requests.
 //!
-//! Two counters per executor: requests in flight and bytes of their bodies. A request is admitted
-//! before its body is read and gives back what it took when its answer has been handed to the
-//! socket, however it ends.
+//! Each executor counts the requests in flight and the bytes of their bodies. A request is admitted before
+//! its body is read. Whatever its outcome, it releases its share when its response has been handed to the
+//! socket.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -104,7 +104,7 @@ impl Admitted {
 
     /// Admits an archive to be made or restored.
     pub(crate) fn archive(load: &Rc<Load>, limits: &HttpLimits) -> Result<Self, HttpError> {
-        let full = "Too many snapshots are made or restored on this server, try again later or against a different server";
+        let full = "Too many snapshot saves or restores on this server, try again later or against a different server";
         Self::long(load, Kind::Archive, limits.archives_max, full)
     }
 

@@ -1,9 +1,8 @@
-//! How does a server take a port so that nobody else can?
+//! Binds a TCP port exclusively.
 //!
-//! glommio's own `TcpListener::bind` sets `SO_REUSEPORT`, with which a second process of the same
-//! user binds the same port *successfully* and steals connections. Here the port is taken
-//! exclusively: `SO_REUSEADDR` lets a restarted server take over from connections in `TIME_WAIT`,
-//! and a port that a living process listens on is an error.
+//! glommio's own `TcpListener::bind` sets `SO_REUSEPORT`, with which a second process of the same user binds
+//! the same port *successfully* and steals connections. Here `SO_REUSEADDR` lets a restarted server bind
+//! despite connections in `TIME_WAIT`, and a port that a running process listens on is an error.
 
 use std::{
     io,

@@ -1,14 +1,14 @@
-//! What if a URL has characters in it that should have been written in percent?
+//! Percent-encodes the characters that a client left unescaped in its first request target.
 //!
-//! Go's server takes them, so `curl "…?filter=Service==\"web\""` works with Consul; hyper's refuses the
-//! request before anybody here sees it. So the first line of a connection is looked at when it arrives,
-//! and such a character is written as it should have been. What stands for it then is the same.
+//! Go's server accepts them, so `curl "…?filter=Service==\"web\""` works with Consul, but hyper rejects the
+//! request before any handler sees it. So the first line of a connection is inspected on arrival and such
+//! characters are escaped, which does not change the URL's meaning.
 //!
-//! Of a connection's later requests nobody here knows where they begin (hyper may have read ahead), and to
-//! change a body for a request line would let its writer smuggle in requests. Blanks are refused, as by
-//! Go: who stands before this server may take them for the target's end.
+//! Later requests on a connection are left alone. Their start is unknown here (hyper may have read ahead),
+//! and rewriting a body that looks like a request line would allow request smuggling. Spaces are rejected, as
+//! in Go: a proxy in front of this server may take them for the end of the target.
 //!
-//! Invariant: nothing but the target of a connection's first line is ever changed.
+//! Invariant: only the target in a connection's first line is ever changed.
 
 use std::ops::Range;
 
@@ -23,8 +23,8 @@ static STRANGE: [bool; 256] = {
     strange
 };
 
-/// What has arrived with the target of its first line mended, if that is needed. A line that arrives in
-/// pieces stays as it is.
+/// The received bytes with the target of the first line escaped, if it needs that. A line that arrives in
+/// pieces is left unchanged.
 pub(crate) fn mended(request: &[u8]) -> Option<Vec<u8>> {
     let line = request.iter().take_while(|byte| **byte != b'\n');
     let strange = line.filter(|byte| STRANGE[usize::from(**byte)]).count();

@@ -1,11 +1,11 @@
-//! One client's socket: how do hyper and the executor meet, and when is a slow client cut off?
+//! One client's socket: the adapter between hyper and the executor, and the phase that timeouts use.
 //!
-//! hyper polls [`HyperIo`], a thin adapter. Behind it, [`Connection`] knows in which phase the
-//! connection is and since when; one sweeper per executor looks at all links a few times a second
-//! and shuts down the sockets of those that are late, which wakes their tasks with an
-//! end-of-stream. No request ever starts a timer or reads a clock.
+//! hyper polls [`HyperIo`], a thin adapter. Behind it, [`Connection`] records the connection's current phase
+//! and when it began. One sweeper task per executor checks all connections a few times a second and shuts
+//! down the sockets that have timed out, which wakes their tasks with an end-of-stream. No request ever
+//! starts a timer or reads a clock.
 //!
-//! Answers go out with `sendmsg`: header and body in one system call, without copying the body.
+//! Responses are sent with `sendmsg`: header and body in one system call, without copying the body.
 
 use std::{
     cell::{Cell, RefCell},
@@ -57,7 +57,7 @@ pub(crate) struct Connection {
     unreadable: Cell<Option<u16>>,
     /// Something was read.
     begun: Cell<bool>,
-    /// What was read and found no room, since its first line had to be mended.
+    /// Bytes that were read but did not fit, because escaping lengthened the first line.
     kept: Cell<Option<Box<[u8]>>>,
 }
 

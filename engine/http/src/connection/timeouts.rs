@@ -1,8 +1,7 @@
-//! Which clients are too slow?
+//! Enforces timeouts on slow clients.
 //!
-//! All connections of an executor are looked at once a tick by one task, which runs only while
-//! there are connections. Time is counted in ticks, so that entering a phase costs a store and
-//! not a system call.
+//! One task checks all connections of an executor once per tick, and runs only while there are connections.
+//! Time is counted in ticks, so entering a phase costs a store and not a system call.
 
 use std::{
     cell::{Cell, RefCell},

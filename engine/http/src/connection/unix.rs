@@ -1,8 +1,8 @@
-//! How is HTTP served on a socket of the file system?
+//! Listens for HTTP on a Unix domain socket.
 //!
-//! Consul's `unix://PATH`. A socket file outlives the process that made it, so one that nobody
-//! listens on any more is replaced; one that somebody answers on, and a file that is no socket, are
-//! errors. Owner and permissions are set before the socket listens, and it is removed at the end.
+//! This is Consul's `unix://PATH`. A socket file outlives the process that created it, so a file with no
+//! listener is replaced. A socket with a listener, or a file that is not a socket, is an error. Owner and
+//! permissions are set before the socket listens, and the file is removed at shutdown.
 
 use std::{
     fs, io,
@@ -29,7 +29,7 @@ pub enum UnixListenError {
     InUse(PathBuf),
     /// There is a file that is no socket.
     #[error(
-        "addresses.http: unix://{0}: there is a file of that name, which is no socket: remove it, or \
+        "addresses.http: unix://{0}: the file exists and is not a socket: remove it, or \
          choose another path"
     )]
     NoSocket(PathBuf),
@@ -80,7 +80,7 @@ fn listen_at(
     let file = UnixSocketFile(path.to_owned());
     if options.user.is_some() || options.group.is_some() {
         chown(path, options.user, options.group)
-            .map_err(other("give the socket to unix_sockets.user and group"))?;
+            .map_err(other("set the owner to unix_sockets.user and group"))?;
     }
     if let Some(mode) = options.mode {
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
@@ -116,7 +116,7 @@ fn make_room(path: &Path) -> Result<(), UnixListenError> {
     };
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(other("look at the path", error)),
+        Err(error) => return Err(other("inspect the path", error)),
         Ok(found) if !found.file_type().is_socket() => {
             return Err(UnixListenError::NoSocket(path.to_owned()));
         }
@@ -127,7 +127,7 @@ fn make_room(path: &Path) -> Result<(), UnixListenError> {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             fs::remove_file(path).map_err(|error| other("remove the old socket", error))
         }
-        Err(error) => Err(other("see whether anybody listens there", error)),
+        Err(error) => Err(other("check for a listener", error)),
     }
 }
 

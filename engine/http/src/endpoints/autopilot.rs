@@ -1,9 +1,9 @@
-//! `/v1/operator/autopilot/…`: who of the servers is well, and by what measure?
+//! `/v1/operator/autopilot/…`: server health, and the configuration that defines it.
 //!
-//! The measure is a configuration that the cluster keeps; until somebody changes it, it is what the
-//! configuration file of the server asked says. Health is what the leader knows of each server: when it
-//! last answered, and how much of the log it has. Who belongs to a cluster is fixed when it forms, so
-//! nobody is promoted or removed by it yet.
+//! The cluster stores the configuration. Until it is first changed, the values come from the configuration
+//! file of the server that receives the request. Health is the leader's view of each server: its last contact
+//! and how much of the log it has. Membership is fixed when the cluster bootstraps, so autopilot does not yet
+//! promote or remove servers.
 
 use std::time::Duration;
 

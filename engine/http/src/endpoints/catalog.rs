@@ -1,4 +1,4 @@
-//! `/v1/catalog/…` and `/v1/health/…`: how is the catalog written, and how is it asked?
+//! `/v1/catalog/…` and `/v1/health/…`: writes and reads of the catalog.
 
 use std::collections::BTreeMap;
 
@@ -498,8 +498,8 @@ mod tests {
         );
     }
 
-    /// Found beside Consul 1.8.7: `service_id`, which it refuses, was passed over, and with nothing else
-    /// named the whole node was taken out.
+    /// As in Consul 1.8.7, `service_id` is rejected. If it were ignored, a deregistration that names nothing
+    /// else would remove the whole node.
     #[test]
     fn a_deregistration_with_a_slip_is_refused() {
         let read = serde_json::from_str::<LenientObject<DeregisterBody>>;
@@ -510,7 +510,7 @@ mod tests {
         assert_eq!(read(fine).expect("known").0.serviceid, "web");
     }
 
-    /// Found beside Consul 1.8.7: a `null` among the tags or in the meta had a registration refused.
+    /// As in Consul 1.8.7, a registration may have `null` among its tags or in its metadata.
     #[test]
     fn a_null_within_is_as_good_as_an_empty_text() {
         let text = r#"{"NodeMeta": {"a": null}, "Service": {"Service": "web", "Tags": ["x", null],
@@ -525,7 +525,7 @@ mod tests {
         assert!(service.proxy.is_empty() && service.connect.is_empty());
     }
 
-    /// What it says for each part is tested with `typed`.
+    /// The errors for each part are tested in `curia_query::service_fields`.
     #[test]
     fn parts_that_no_client_could_read_are_refused() {
         for bad in [

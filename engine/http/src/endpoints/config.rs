@@ -1,4 +1,4 @@
-//! `/v1/config/…`: config entries. What one may be is decided in [`config_entry`].
+//! `/v1/config/…`: config entries, which [`config_entry`] validates.
 
 use bytes::Bytes;
 use curia_fsm::{
@@ -157,8 +157,8 @@ pub(crate) fn parse(body: &[u8]) -> Result<ConfigEntry, HttpError> {
 mod tests {
     use super::*;
 
-    /// Found by reading. An entry may be nested as deeply as JSON is read here; in a list it was one level
-    /// deeper, and whoever filtered the list stopped their server.
+    /// An entry may be nested as deeply as the JSON parser allows, and in a list it is one level deeper.
+    /// Filtering such a list must not stop the server.
     #[test]
     fn an_entry_of_any_depth_can_be_in_a_list_that_is_filtered() {
         let deep = |levels: usize| {
@@ -203,7 +203,7 @@ mod tests {
                 500,
                 "invalid name (\"x\"), only \"mesh\" is supported",
             ),
-            // Found by reading: Consul has these under one name only, and here they could have any.
+            // As in Consul, entries of these kinds have one fixed name.
             (
                 r#"{"Kind":"exported-services","Name":"web"}"#,
                 500,

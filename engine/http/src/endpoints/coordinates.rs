@@ -1,4 +1,4 @@
-//! `/v1/coordinate/…`: where are nodes, by the round trips to them?
+//! `/v1/coordinate/…`: network coordinates, which model the round-trip times between nodes.
 
 use curia_fsm::{catalog::CoordinatesRequest, records::RecordOp};
 use curia_gateway::Gateway;

@@ -1,4 +1,4 @@
-//! `/v1/operator/usage`: how much is registered?
+//! `/v1/operator/usage`: counts of what is registered in the catalog.
 
 use curia_gateway::Gateway;
 use curia_query::usage::UsageQuery;

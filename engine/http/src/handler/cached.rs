@@ -1,14 +1,15 @@
-//! What does a read get that may come from a cache?
+//! Serves `?cached` reads from this server's own state.
 //!
-//! Consul's agents keep the answers to what is asked with `?cached`, and have most of them refreshed.
-//! A server has something better: its own state, which the leader refreshes all the time. So such a
-//! read is answered from there, as a `?stale` one, and says so as Consul does: `X-Cache: HIT`, and in
-//! `Age` for how many seconds this server has not heard its leader. Where `Cache-Control` does not bear
-//! that (`max-age`, `must-revalidate`), the answer is as fresh as any other, and a `MISS`. If there is
-//! none, `stale-if-error` says how old this server's may be. While a server that was cut off catches up, its
-//! state is older than its `Age`: who names one is then answered by the leader.
+//! Consul's agents cache the results of `?cached` reads and refresh most of them. A server needs no such
+//! cache, because the leader updates its state continuously. So the read is served like a `?stale` one, with
+//! Consul's headers: `X-Cache: HIT`, and in `Age` the seconds since the last contact with the leader.
 //!
-//! That is so where Consul has a cache: elsewhere `?cached` changes nothing.
+//! If `Cache-Control` does not allow that age (`max-age`, `must-revalidate`), the read is as fresh as any
+//! other and is a `MISS`. If that read fails, `stale-if-error` says how old the local result may be. While a
+//! server catches up after a partition, its state is older than its `Age`, so a request with an age limit is
+//! then served by the leader.
+//!
+//! This applies to the endpoints that Consul caches; elsewhere `?cached` has no effect.
 
 use curia_gateway::{Gateway, RowStream, json_stream::JsonStream};
 use curia_query::RecordQuery;

@@ -1,8 +1,8 @@
-//! What do all endpoints about records have in common?
+//! The request handling that all endpoints about records share.
 //!
-//! A [`Call`] is one request to one of them: it is admitted, its body is taken in, its question is
-//! read with Consul's headers, its command is committed. What the request means is its family's:
-//! each family of endpoints (`/v1/session/…`) has a module, which gets the rest of the path.
+//! A [`Call`] is one request to such an endpoint. It handles admission, reads the body, runs a query with
+//! Consul's headers or commits a command. Each endpoint family (such as `/v1/session/…`) has a module that
+//! gets the rest of the path and interprets the request.
 
 use std::{borrow::Cow, cell::Cell, rc::Rc, time::Duration};
 
@@ -56,7 +56,7 @@ pub(crate) struct Call<'c, G: Gateway> {
     pub(crate) need: Permission<'c>,
     /// Who asks, once that was looked at.
     pub(crate) principal: Option<Principal>,
-    /// Once a document was sifted: something was left out, and whoever asks is to know.
+    /// Set by the ACL filter: something was removed, and the response must say so.
     pub(crate) acl_filtered: &'c Cell<Option<bool>>,
 }
 

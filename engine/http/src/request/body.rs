@@ -1,8 +1,8 @@
-//! How is a request's body taken in, whole, within its limit; and what of one that nobody wants?
+//! Reads a request body within its size limit, or discards an unwanted one.
 //!
-//! What was sent must be read before the next request can be. An unwanted body (of a `GET`, or of a
-//! request that was refused for its parameters) is read and thrown away, as Go's server does, up to
-//! a bound: beyond it the connection ends with the answer.
+//! A body must be consumed before the next request can be read. An unwanted body (of a `GET`, or of a request
+//! that was refused for its parameters) is read and discarded up to a limit, as Go's server does. Beyond that
+//! limit the connection is closed after the response.
 
 use std::pin::Pin;
 

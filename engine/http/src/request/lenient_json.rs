@@ -1,8 +1,8 @@
-//! How does Go read an object whose fields are spelt as the client likes?
+//! Deserializes JSON objects as leniently as Go's decoder.
 //!
-//! Field names count in any case, `null` is as good as nothing, and what is not known is passed
-//! over. A struct that is read through [`LenientObject`] has its fields in lower case
-//! (`#[serde(rename_all = "lowercase", default)]`); the keys of maps within stay as they are.
+//! Field names match in any case, `null` counts as absent, and unknown fields are ignored. A struct that is
+//! read through [`LenientObject`] names its fields in lower case
+//! (`#[serde(rename_all = "lowercase", default)]`); the keys of nested maps are left unchanged.
 
 use std::collections::BTreeMap;
 

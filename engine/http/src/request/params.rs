@@ -1,12 +1,12 @@
-//! What does a query string ask for?
+//! Parses the query string.
 //!
-//! One pass over the pairs into named fields. Of repeated names the first counts, as with Go's
-//! `url.Values.Get`. A name that nobody here asks for changes nothing, as in Consul: clients send
-//! what other versions and editions know.
+//! One pass puts the pairs into named fields. If a name is repeated the first value applies, as with Go's
+//! `url.Values.Get`. Unknown names are ignored, as in Consul, because clients send parameters of other
+//! versions and editions.
 //!
-//! There is one exception. A request that changes something is refused if a name is a slip of one
-//! that decides *what* it changes ([`Decisive`]): `DELETE …?recurce` would delete one key instead of
-//! many, `PUT …?Cas=7` would overwrite what somebody else has just written.
+//! There is one exception. A write is refused if a name looks like a misspelling of a parameter that decides
+//! *what* it changes ([`Decisive`]): `DELETE …?recurce` would delete one key instead of many, and
+//! `PUT …?Cas=7` would overwrite another client's write.
 
 use std::borrow::Cow;
 
@@ -417,8 +417,8 @@ mod tests {
         }
     }
 
-    /// Every unknown name was once refused: Consul's own client, which sends `merge-central-config`
-    /// to whoever it asks, was turned away for each new name that it learned.
+    /// Unknown names are ignored: Consul's own client sends new ones, such as `merge-central-config`, to
+    /// every server.
     #[test]
     fn what_nobody_asks_for_changes_nothing() {
         let others = "sg=a&peer=&partition=default&ns=*&merge-central-config&local-only=true&\

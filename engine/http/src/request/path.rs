@@ -1,11 +1,11 @@
-//! Which endpoint, and which key, does a request path name?
+//! Parses a request path into an endpoint and a key.
 //!
-//! As Consul's: first the path must be printable, then it must be clean (Go's `ServeMux` answers
-//! `//`, `/./` and `/../` with `301`), and only then is it percent-decoded; `%2F` decodes into the
-//! key. The common case, a clean path without escapes, is one scan and no allocation.
+//! The steps are Consul's: the path must be printable, then it must be clean (Go's `ServeMux` answers `//`,
+//! `/./` and `/../` with `301`), and only then is it percent-decoded; `%2F` decodes into the key. The common
+//! case, a clean path without escapes, takes one scan and no allocation.
 //!
-//! A path is decoded here and nowhere else: what a request may do is decided by the [`Route`] that
-//! answers it ([`crate::auth`]), so that no spelling of a path leads to one and is judged as another.
+//! A path is decoded only here. Authorization ([`crate::auth`]) uses the same [`Route`] as the handler, so no
+//! spelling of a path can reach one endpoint and be authorized as another.
 
 use std::borrow::Cow;
 

@@ -1,9 +1,8 @@
-//! How is a read asked for: how fresh, and does it wait for a change?
+//! Read options: the consistency mode and the wait of a blocking query.
 //!
-//! Every endpoint that reads goes through here. A blocking query (`?index=`, `?wait=`) is one
-//! query below, which waits where its rows are; what belongs to the door is here: the random
-//! addition to its time, so that clients that began together do not come back together, and the
-//! eye on a connection that may close in the meantime.
+//! Every endpoint that reads goes through this module. A blocking query (`?index=`, `?wait=`) is a single
+//! gateway query, which waits where its rows are. The HTTP layer adds jitter to the wait, so that clients
+//! that started together do not return together, and watches for the connection to close.
 
 use std::time::{Duration, Instant};
 

@@ -159,8 +159,8 @@ mod tests {
         assert_eq!(name(Method::POST, "/v1/kv/a"), None);
     }
 
-    /// A route that nobody has entered into the table of needs is the operator's alone: safe, and
-    /// useless to everyone else.
+    /// A route that is missing from the permission table is restricted to the operator: safe, but useless to
+    /// every other caller.
     #[test]
     fn no_route_was_forgotten_when_needs_were_said() {
         let forgotten = Permission::Of(Resource::Operator, "".into(), Access::Write);

@@ -1,7 +1,7 @@
-//! Which requests are let in at all, and what does every answer carry?
+//! Applies Consul's `http_config` to requests and responses.
 //!
-//! Consul's `http_config`: endpoints that are blocked, networks that may write, headers of every
-//! answer. Looked at before anything is parsed; a server without rules pays one branch.
+//! It lists blocked endpoints, the networks that may write, and headers for every response. The rules are
+//! checked before anything is parsed; a server without rules pays one branch.
 
 use std::net::IpAddr;
 

@@ -1,8 +1,7 @@
-//! Whose data does a request speak of?
+//! Rejects requests that name another namespace or partition than the default.
 //!
-//! There is one namespace, and one partition. Clients may name them; whoever names another is refused,
-//! wherever it stands (in the query, a header or the body), since to go on would read, write or delete
-//! somebody else's.
+//! There is one namespace and one partition, and clients may name them. Any other name is refused, whether in
+//! the query, a header or the body, since ignoring it would read, write or delete another tenant's data.
 
 use curia_syntax::go_compat::quote;
 use serde_json::{Map, Value};
@@ -65,7 +64,8 @@ fn only_among(fields: &Map<String, Value>) -> Result<(), HttpError> {
 mod tests {
     use super::*;
 
-    /// Bodies were not looked at: to deregister another partition's node took ours out.
+    /// Bodies are checked too. Otherwise deregistering another partition's node would remove the local node
+    /// of that name.
     #[test]
     fn a_body_that_names_another_tenant_is_refused() {
         for (body, why) in [

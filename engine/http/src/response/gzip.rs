@@ -1,12 +1,12 @@
-//! When does an answer leave compressed, and who waits for that?
+//! Compresses responses with gzip.
 //!
-//! For clients that accept gzip, from [`GZIP_BYTES_MIN`] on, as in Consul. Only what is whole: a
-//! listing that leaves piece by piece, a watch or the log would need a compressor of their own for as
-//! long as their client takes, and there may be thousands of them.
+//! As in Consul, this applies to clients that accept gzip and to bodies of at least [`GZIP_BYTES_MIN`]. Only
+//! complete bodies are compressed: a streamed listing, a watch or the log would need its own compressor for
+//! as long as its client reads, and there may be thousands of them.
 //!
-//! Each executor has one compressor (some 300 KiB, made when it is first needed). It works on a slice
-//! at a time and lets others run in between; what comes while it is busy with a long answer leaves as
-//! it is, and so does what does not get shorter. An idle connection costs nothing more.
+//! Each executor has one compressor (about 300 KiB, allocated on first use). It compresses one slice at a
+//! time and yields in between. A response is sent uncompressed if the compressor is busy with a long one, or
+//! if it does not get shorter. An idle connection costs no extra memory.
 
 use std::cell::Cell;
 

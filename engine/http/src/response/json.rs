@@ -1,9 +1,9 @@
-//! How is a KV row written, byte for byte as Consul writes it?
+//! Writes KV rows as JSON, byte for byte as Consul does.
 //!
-//! By hand into one buffer: these rows are nearly all that the server ever answers, and going
-//! through a serializer costs more than everything else the HTTP layer does for a request.
-//! A property test holds this to `serde_json`. Strings are escaped as Go's `encoding/json` does,
-//! which also escapes `<`, `>` and `&`.
+//! The rows are written directly into one buffer: they are nearly all of the server's output, and a
+//! serializer costs more than everything else the HTTP layer does for a request. A property test checks the
+//! output with `serde_json`. Strings are escaped as in Go's `encoding/json`, which also escapes `<`, `>` and
+//! `&`.
 
 use base64::Engine;
 use bytes::Bytes;
@@ -281,8 +281,8 @@ mod tests {
         }
     }
 
-    /// Found by reading. Each element is indented as deeply as it is nested: one long list at the end of a
-    /// hundred others took gigabytes.
+    /// The size of the indentation is limited. Each element is indented by its depth, so a long list nested a
+    /// hundred levels deep would take gigabytes.
     #[test]
     fn a_document_that_would_be_all_indents_stays_compact() {
         let zeros = "0,".repeat(PRETTY_BYTES_MAX / 400);

@@ -1,7 +1,7 @@
-//! How does a document leave that is too long to be gathered?
+//! A response body that streams a JSON result which is too long to buffer.
 //!
-//! As it is made, a piece at a time: the next one is begun when the socket has taken the last. A client
-//! that goes away ends the making.
+//! The next piece is produced when the socket has taken the previous one. Production stops when the client
+//! disconnects.
 
 use std::{
     pin::Pin,

@@ -1,9 +1,9 @@
-//! How does an answer leave: headers, and a body that is nothing, whole, or a stream?
+//! An HTTP response: headers, and a body that is empty, complete or streamed.
 //!
-//! A stream is written as it is read, [`curia_config::http_limits::ANSWER_PIECE_BYTES`] at a time, and the next piece is only
-//! made when the socket has taken the last: a client that reads slowly costs one piece of memory,
-//! not a listing. When the stream fails midway the connection is cut without the last chunk, so
-//! that the client sees an incomplete answer and not a short one.
+//! A stream is written as it is read, [`curia_config::http_limits::ANSWER_PIECE_BYTES`] at a time, and the
+//! next piece is produced only when the socket has taken the previous one. A slow client therefore costs one
+//! piece of memory, not a whole listing. If the stream fails, the connection is closed without the last
+//! chunk, so the client sees an incomplete response and not a shorter one.
 
 use std::{
     borrow::Cow,
@@ -160,7 +160,7 @@ impl<R: RowStream> Reply<R> {
         self.header(X_CONSUL_INDEX, HeaderValue::from(index))
     }
 
-    /// Says that something was left out because its asker may not see it.
+    /// Says that something was left out because the caller may not see it.
     pub(crate) fn filtered(self, told: bool) -> Self {
         match told {
             true => self.header(X_CONSUL_FILTERED, HeaderValue::from_static("true")),

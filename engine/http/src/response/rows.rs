@@ -1,8 +1,8 @@
-//! How does a listing of any length leave, one bounded piece at a time?
+//! Streams a KV listing of any length in pieces of bounded size.
 //!
-//! [`Listing`] turns batches of rows into JSON. A short one is gathered whole and answered with a
-//! `Content-Length`; of a longer one the first piece is already written when the answer starts,
-//! so that whatever fails before it still gets its proper status.
+//! [`Listing`] turns batches of rows into JSON. A short listing is buffered and sent with a `Content-Length`.
+//! For a longer one, the first piece is written before the response starts, so a failure up to that point
+//! still gets its proper status.
 
 use std::{
     cell::Cell,
@@ -24,7 +24,7 @@ use crate::auth::Principal;
 
 /// A listing or a watch that failed after its answer had begun. hyper cuts the connection.
 #[derive(Debug, thiserror::Error)]
-#[error("it failed after its answer had begun: {0}")]
+#[error("the stream failed after the response had started: {0}")]
 pub(crate) struct Incomplete(pub(crate) String);
 
 /// Rows on their way into a JSON array.

@@ -1,23 +1,23 @@
-//! What does a watch say, word for word?
+//! The wire format of a watch's events.
 //!
-//! Server-sent events (WHATWG HTML §9.2), one JSON object on one line of `data:` each:
+//! These are server-sent events (WHATWG HTML §9.2), each with one JSON object on one `data:` line:
 //!
 //! ```text
-//! event: row        data: {…,"Op":"set"}                     a row of the beginning
-//! event: synced     data: {"Index":41}              id: C    all rows of the beginning were told
+//! event: row        data: {…,"Op":"set"}                     a row of the initial listing
+//! event: synced     data: {"Index":41}              id: C    the initial listing is complete
 //! event: change     data: {…,"Op":"lock"}           id: C    one change
 //! event: progress   data: {"Index":57,"KnownLeader":true,"LastContact":0}    id: C    nothing new
 //! event: reset      data: {"Reason":"…"}            id:      start over: with the rows that follow, or
-//!                                                            anew where the stream ends
+//!                                                            with a new request if the stream ends
 //! ```
 //!
-//! A `set`, `lock` or `unlock` holds Consul's KV entry; a `delete` or `delete-tree` holds `Key` (of
-//! the latter a prefix) and `ModifyIndex`, the index of the deletion. `C` is a [`Place`], to be
-//! sent back as `Last-Event-ID`. A row of the beginning has no id, so that a client that loses its
-//! connection before `synced` begins anew; the empty id of a `reset` makes it forget the one it had.
+//! A `set`, `lock` or `unlock` holds Consul's KV entry. A `delete` or `delete-tree` holds `Key` (a prefix for
+//! the latter) and `ModifyIndex`, the index of the deletion. `C` is a [`Place`], which the client sends back
+//! as `Last-Event-ID`. Initial rows have no id, so a client that loses its connection before `synced` starts
+//! over. The empty id of a `reset` clears the client's last id.
 //!
-//! A `Place` as text: 16 hexadecimal digits that tell clusters and shards apart, a hyphen, the
-//! index, and for a place between two changes of one entry a dot and how many lie before it.
+//! A `Place` as text is 16 hexadecimal digits that identify the cluster and shard, a hyphen and the index. A
+//! position between two changes of one entry adds a dot and the number of changes before it.
 
 use std::{fmt, pin::Pin};
 
@@ -146,7 +146,7 @@ impl EventsBody {
         Self(Box::pin(pieces))
     }
 
-    /// The next words.
+    /// The next events.
     pub(crate) fn poll_piece(
         &mut self,
         cx: &mut std::task::Context<'_>,

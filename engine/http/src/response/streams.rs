@@ -1,8 +1,8 @@
-//! What do answers have in common that go on until somebody leaves?
+//! Shared handling of open-ended responses: the log and metrics streams.
 //!
-//! Log lines and metrics are sent as they come. Such an answer ends when its client has gone, when
-//! whoever asked may not see it any more, and when the server stops; it is counted among the
-//! watches, and a client that takes nothing is cut off like theirs.
+//! Such a response ends when the client disconnects, when the caller loses the permission to read it, or when
+//! the server stops. It counts towards the limit on watches, and a client that does not read is disconnected
+//! as for a watch.
 
 use std::{cell::Cell, rc::Rc};
 

@@ -1,4 +1,4 @@
-//! What a server says of itself and its cluster.
+//! Tests of the endpoints that describe a server and its cluster.
 
 use curia_testing::{
     Server,
@@ -43,7 +43,7 @@ fn gotcha_18_without_a_leader_status_is_an_empty_text_and_200() {
 #[test]
 fn the_raft_configuration_lists_the_servers() {
     let server = Server::start();
-    // Found by reading: Consul's command line computes who lags from `LastIndex`, which was not there.
+    // Consul's command line computes the lag of each server from `LastIndex`.
     let peer = |id, last_index| PeerStatus {
         raft_id: ServerId(id),
         silent_ms: 0,
@@ -65,7 +65,7 @@ fn the_raft_configuration_lists_the_servers() {
     assert_eq!(configuration.text().matches("\"LastIndex\":0").count(), 3);
 }
 
-/// Found by the tests of Consul's Go client: the endpoint was not there.
+/// The tests of Consul's Go client use this endpoint.
 #[test]
 fn a_server_that_is_to_be_removed_is_looked_for_first() {
     let server = Server::start();
@@ -122,8 +122,8 @@ fn agent_self_tells_client_libraries_what_they_ask_for() {
     );
 }
 
-/// Found beside Consul 1.8.7: `DebugConfig` had none of its names. A client that joins a server to
-/// itself, as Consul's own test does, found no address in it, and `consul debug` gave up.
+/// `DebugConfig` has the field names of Consul 1.8.7. `consul debug` needs them, and so does a client that
+/// joins a server to itself, as Consul's own test does.
 #[test]
 fn the_configuration_has_the_names_that_clients_read() {
     let server = Server::start();
@@ -145,8 +145,8 @@ fn the_configuration_has_the_names_that_clients_read() {
     assert_eq!(server.put(&join, "").outcome(), (200, ""));
 }
 
-/// Found beside Consul 1.8.7, which has nothing against what is so already: `consul join` of a server to its
-/// own cluster failed, and so did `consul force-leave` of one that is alive.
+/// As in Consul 1.8.7, a request that changes nothing succeeds: `consul join` of a server to its own cluster,
+/// and `consul force-leave` of a live server.
 #[test]
 fn a_membership_that_stays_as_it_is_may_be_asked_for() {
     let server = Server::start();

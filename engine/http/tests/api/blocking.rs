@@ -1,5 +1,6 @@
-//! `?index=` and `?wait=` over real sockets: what is asked of the cluster, and what becomes of a
-//! client that leaves while it waits.
+//! Tests of blocking queries (`?index=`, `?wait=`) over real sockets.
+//!
+//! They check what the gateway is asked, and what happens when a client disconnects while it waits.
 
 use curia_config::http_limits::HttpLimits;
 use curia_testing::{Client, Server, eventually, fake::failure, get};
@@ -59,7 +60,7 @@ fn gotcha_23_waits_are_cut_and_lengthened_at_random() {
     assert_eq!(last_wait(&server).index, Index(1));
 }
 
-/// Found by reading: `default_query_time` and `max_query_time` were accepted without effect.
+/// `default_query_time` and `max_query_time` determine the wait.
 #[test]
 fn waits_are_as_configured() {
     let limits = HttpLimits {
@@ -198,8 +199,8 @@ fn waiters_max_is_429_and_leaves_other_requests_alone() {
     assert_eq!(server.get("/v1/kv/k?index=1&raw").outcome(), (200, "2"));
 }
 
-/// Found beside Consul 1.8.7: `?cached` went to the leader like any other read, and its answer had no
-/// `X-Cache`, so that Go's client never saw a `CacheHit`.
+/// `?cached` is served from this server's state and sets `X-Cache`, as in Consul 1.8.7. Go's client derives
+/// `CacheHit` from that header.
 #[test]
 fn a_cached_read_is_answered_from_what_this_server_has() {
     let server = Server::with(HttpLimits::default(), |state| state.last_contact_ms = 3_400);
@@ -242,8 +243,8 @@ fn a_cached_read_is_answered_from_what_this_server_has() {
     }
 }
 
-/// Found by reading: with `max-age` a server without its leader let a blocking query wait for nothing, and asked
-/// the leader afterwards; and one that had just heard it again called an old state new.
+/// With `max-age`, a server that has lost its leader does not wait on its own state before it asks the
+/// leader. A server that has just regained contact does not report an old state as fresh.
 #[test]
 fn a_cached_read_waits_where_it_is_answered() {
     let server = Server::with(HttpLimits::default(), |state| state.last_contact_ms = 9_000);

@@ -1,4 +1,4 @@
-//! Answers leave compressed where that is wanted and worth it, and say the same as otherwise.
+//! Tests of response compression: when it applies, and that the content stays the same.
 
 use std::io::Read;
 

@@ -1,5 +1,6 @@
-//! Malformed, slow, half-closed, oversized and too many: each client gets a specific error or a
-//! closed connection, and nobody else notices.
+//! Tests of malformed, slow, half-closed, oversized and excess requests.
+//!
+//! Each such client gets a specific error or a closed connection, and other clients are not affected.
 
 use std::{io::Write, time::Duration};
 
@@ -116,8 +117,8 @@ fn expect_continue_asks_for_the_body_only_when_it_is_wanted() {
     assert!(client.is_closed());
 }
 
-/// What nobody read of a request ended its connection: a client that put its parameters into the body
-/// of a GET, or was refused for one in its query, had to connect anew each time.
+/// An unread request body does not end the connection. A client that puts its parameters into the body of a
+/// GET, or is refused for a query parameter, need not reconnect.
 #[test]
 fn a_body_that_nobody_wants_does_not_cost_the_connection() {
     let server = Server::start();
@@ -204,8 +205,8 @@ fn urls_with_raw_quotes_are_read() {
     }
 }
 
-/// Whatever a later read begins with may be a body: to mend it as a request line would make it longer than
-/// its header says, and what stands behind its end a request of its own.
+/// A later read may begin with a body. Escaping it as a request line would make it longer than its header
+/// says, and turn the excess into a separate request.
 #[test]
 fn bodies_that_look_like_requests_are_not_touched() {
     let server = Server::start();
@@ -286,7 +287,7 @@ fn header_bytes_max_and_headers_max_are_reached() {
     client.send(&head(fits + 1));
     let refused = client.read();
     assert_eq!(refused.status, 431);
-    // The answer had no body: a client could not know which limit it was, nor how much is allowed.
+    // The response body names the limit and its value.
     let text = refused.text();
     assert!(text.contains(&HEADER_BYTES_MAX.to_string()), "{text}");
     assert!(text.contains(&HEADERS_MAX.to_string()), "{text}");
@@ -490,7 +491,7 @@ fn requests_max_is_429_and_others_go_on() {
     assert_eq!(refused_client.put("/v1/kv/a", "c").outcome(), (200, "true"));
 }
 
-/// Found by reading: `limits.request_limits` had no effect, however many asked.
+/// `limits.request_limits` is enforced.
 #[test]
 fn requests_beyond_their_rate_are_refused_in_consuls_words() {
     let with = |mode| {

@@ -1,4 +1,4 @@
-//! `/v1/kv/<key>` over real sockets: shapes, headers, semantics and errors are Consul's.
+//! Tests of `/v1/kv/<key>` over real sockets: JSON shapes, headers, semantics and errors match Consul's.
 //!
 //! Names that start with `gotcha_` are numbered after the checklist of Consul's behaviour.
 

@@ -1,4 +1,4 @@
-//! `?limit=` and `?start-after=` over real sockets.
+//! Tests of pagination (`?limit=`, `?start-after=`) over real sockets.
 
 use curia_http::PAGE_BYTES_MAX;
 use curia_testing::{Response, Server};

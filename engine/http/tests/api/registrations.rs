@@ -1,4 +1,4 @@
-//! `/v1/agent/…` over HTTP: registering services and checks, word for word as Consul answers.
+//! Tests of service and check registration through `/v1/agent/…`, with Consul's exact responses.
 
 use curia_registry::local::{CHECKS_MAX, SERVICES_MAX};
 use curia_testing::{Response, Server, eventually};
@@ -25,8 +25,8 @@ fn check(server: &Server, id: &str) -> Value {
     server.get("/v1/agent/checks").json()[id].clone()
 }
 
-/// Found beside Consul 1.8.7: there was no `X-Consul-Reason`. A `null` among the tags had a service refused,
-/// and a `Proxy` that Go's client cannot read was kept.
+/// As in Consul 1.8.7, `X-Consul-Reason` is set, a `null` among the tags is accepted, and a `Proxy` that Go's
+/// client cannot read is rejected.
 #[test]
 fn the_health_of_a_service_is_also_said_in_a_header() {
     let server = Server::start();
@@ -402,7 +402,7 @@ fn what_is_full_or_not_on_disk_is_said() {
         response.outcome(),
         (
             500,
-            "done, but not kept through a restart of this server: No space left on device; it is tried again"
+            "applied, but not persisted for a restart of this server: No space left on device; retrying"
         )
     );
     server.state().not_kept = None;
@@ -416,7 +416,7 @@ fn what_is_full_or_not_on_disk_is_said() {
         );
     }
     let full = client.put("/v1/agent/service/register", r#"{"Name": "one more"}"#);
-    let text = format!("this agent has {SERVICES_MAX} services already, the most that it takes");
+    let text = format!("this agent has {SERVICES_MAX} services already, which is the limit");
     assert_eq!(full.outcome(), (507, &*text));
     assert_eq!(server.state().local.checks().len(), CHECKS_MAX - 2);
 }

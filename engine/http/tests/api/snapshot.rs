@@ -1,4 +1,4 @@
-//! What does a server do with an archive that it does not want? Nothing but say so.
+//! Tests of snapshot restore: a rejected archive gets an error and changes nothing.
 
 use curia_config::http_limits::HttpLimits;
 use curia_query::archive::container::{Meta, pack};
@@ -34,8 +34,8 @@ fn archive_of(kind: u8, row: &Value) -> Vec<u8> {
     pack(&meta, 0, &state[..], Vec::new()).unwrap()
 }
 
-/// Found by reading: an archive that was longer than memory ended every server at the same entry, and again at
-/// each start.
+/// An archive that does not fit in memory is refused. In the log it would terminate every server at the same
+/// entry, and again at each start.
 #[test]
 fn an_archive_that_there_is_no_memory_for_is_refused_before_anything_is_proposed() {
     let limits = HttpLimits {
@@ -57,8 +57,8 @@ fn an_archive_that_there_is_no_memory_for_is_refused_before_anything_is_proposed
     assert!(server.state().records.is_empty());
 }
 
-/// Found by reading: a log says that it is full also while it prepares its next segment. One such moment ended a
-/// restore, and nobody took its last step again if it was not known whether it had happened.
+/// A WAL also reports that it is full while it prepares its next segment. A restore retries a step after that
+/// error, and also when the outcome of the step is unknown.
 #[test]
 fn each_step_of_a_restore_is_tried_again() {
     let server = Server::with(HttpLimits::default(), |state| {

@@ -1,5 +1,4 @@
-//! Listings of any length: whole when short, in pieces when long, and never a short one for a
-//! broken one.
+//! Tests of listings: sent at once if short, chunked if long, and visibly incomplete after a failure.
 
 use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;

@@ -1,4 +1,4 @@
-//! `/v1/txn` over HTTP: which requests become which transactions, and what the answers look like.
+//! Tests of `/v1/txn`: the transactions that requests become, and the responses.
 
 use bytes::Bytes;
 use curia_config::http_limits::{HttpLimits, TXN_BODY_BYTES_MAX, TXN_OPS_DEFAULT};
@@ -57,8 +57,8 @@ fn every_verb_reaches_the_cluster_as_it_was_asked() {
     assert_eq!(server.state().txns, wanted);
 }
 
-/// Go's JSON takes the names of fields in any case, and clients rely on it: py-consul spells its
-/// bodies in lower case. Here an operation spelt so was answered `unknown field "verb"`.
+/// Go's JSON decoder matches field names in any case, and clients rely on it: py-consul writes its bodies in
+/// lower case.
 #[test]
 fn fields_in_lower_case_are_the_same_fields() {
     let server = Server::start();
@@ -69,13 +69,13 @@ fn fields_in_lower_case_are_the_same_fields() {
         server.state().txns,
         ["Kv(Set) k=v1 flags 4 index 5 session s"]
     );
-    // Found beside Consul 1.8.7: what writes names as `PascalCase` writes this one so.
+    // A `PascalCase` serializer spells the field this way, and Consul 1.8.7 accepts it.
     let op = json!({"Kv": {"Verb": "set", "Key": "k"}});
     let answer = server.put("/v1/txn", json!([op]).to_string());
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
-/// Java's and .NET's clients write what is not given as `null`; that was refused as a wrong type.
+/// Java's and .NET's clients write `null` for what is not given.
 #[test]
 fn null_is_what_was_not_given() {
     let server = Server::start();
@@ -84,8 +84,7 @@ fn null_is_what_was_not_given() {
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
-/// Found beside Consul 1.8.7: Ruby's `Base64.encode64` and the shell's `base64` break their lines, and longer
-/// values were refused as `Invalid symbol 10`.
+/// Ruby's `Base64.encode64` and the `base64` command break long lines, and Consul 1.8.7 accepts that.
 #[test]
 fn values_may_have_broken_lines() {
     let server = Server::start();
@@ -121,7 +120,7 @@ fn failures_are_a_conflict_that_names_each() {
         answer.text(),
         r#"{"Results":null,"Errors":[{"OpIndex":0,"What":"unknown KV operation: sett"},{"OpIndex":1,"What":"Must provide key"}]}"#
     );
-    // Found by reading: `get-tree` without a key answered with all there are.
+    // `get-tree` without a key is an error; it does not return all keys.
     let tree = r#"{"KV":{"Verb":"get-tree","Key":""}}"#;
     let node = r#"{"Node":{"Verb":"get","Node":{"Node":"n"}}}"#;
     for (body, at) in [(format!("[{tree}]"), 0), (format!("[{node},{tree}]"), 1)] {

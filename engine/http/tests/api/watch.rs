@@ -1,4 +1,4 @@
-//! `?watch` over real sockets: what it says, where it goes on, and what it costs.
+//! Tests of `?watch` over real sockets: its events, resumption and cost.
 
 use std::time::Duration;
 
@@ -177,8 +177,8 @@ fn a_watch_that_cannot_go_on_is_reset_and_ends() {
     assert_eq!(next(&mut client).data["ModifyIndex"], 17);
 }
 
-/// Found by reading. The index of a listing whose prefix is quieter than the cluster was older than
-/// the history: a client that watched from there was told to start over, and had the same index again.
+/// The index of a listing whose prefix changes rarely can be older than the history. A watch from that index
+/// continues with the rows after its reset: a client that listed again would get the same index.
 #[test]
 fn a_watch_from_an_index_before_the_history_goes_on_with_the_rows() {
     let server = lively();

@@ -1,7 +1,8 @@
-//! `?expanded=true`: what does a token come to, with all its policies and roles written out?
+//! `?expanded=true`: a token with its policies and roles written out.
 //!
-//! Consul's answer for whoever wonders why something is denied. Looked up one by one, as they are now:
-//! it is asked for by people. What service and node identities stand for is not written out.
+//! This is Consul's response for diagnosing a denied request. It is meant for people, so the linked objects
+//! are simply looked up one by one, in their current state. The policies implied by service and node
+//! identities are not expanded.
 
 use curia_config::acl::DownPolicy;
 use curia_gateway::Gateway;

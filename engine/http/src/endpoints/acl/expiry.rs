@@ -1,7 +1,7 @@
-//! When does a token end?
+//! Computes and validates a token's expiration time.
 //!
-//! Clients say how long it lives, or until when; what is kept is the time. It lives at least a
-//! minute, and at most as long as the number can say.
+//! A client gives either a TTL or a time; the time is stored. A token lives at least one minute, and at most
+//! until the largest timestamp that can be represented.
 
 use curia_syntax::{
     durations::{parse_duration, print_duration},

@@ -1,11 +1,11 @@
-//! `/v1/acl/…`: how are tokens, policies and roles asked for, made and taken away?
+//! `/v1/acl/…`: reads, writes and deletes tokens, policies and roles.
 //!
-//! To see them takes `acl:read`, to change them `acl:write`; only whoever may change them sees
-//! others' secrets. One's own token needs no right but its secret. Bootstrap needs no token: it
-//! works once, or once more for whoever can write the file `acl-bootstrap-reset` into the data
-//! directory of the server that is asked.
+//! Reading requires `acl:read` and writing `acl:write`; only `acl:write` reveals the secrets of other tokens.
+//! Reading the request's own token requires only its secret. Bootstrap needs no token. It works once, and
+//! once more after the file `acl-bootstrap-reset` is written into the data directory of the server that
+//! receives the request.
 //!
-//! Auth methods, and with them `login`, are not there, and are refused by name.
+//! Auth methods and `login` are not supported, and the error says so.
 
 mod expanded;
 mod expiry;
@@ -162,7 +162,7 @@ async fn written<G: Gateway>(call: &mut Call<'_, G>, question: AclQuery) -> Outc
     let (_, document) = call.ask(ReadOptions::default(), question.into()).await?;
     match &document[..] {
         b"null" => Err(HttpError::internal(
-            "it was deleted as soon as it was written",
+            "the object was deleted right after the write",
         )),
         _ => Ok(Reply::json(Content::Whole(call.styled(document)))),
     }

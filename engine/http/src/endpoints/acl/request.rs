@@ -1,8 +1,8 @@
-//! What does a client want a token, policy or role to be?
+//! Parses and validates the request bodies for tokens, policies and roles.
 //!
-//! Bodies of `/v1/acl/…`, read as Consul reads them: names of fields in any case, `null` for what
-//! is not given, fields that Consul only shows (`Hash`, `CreateIndex`) without effect. Everything
-//! that can be wrong without a look at the state is said here, before the log.
+//! Bodies of `/v1/acl/…` are read as Consul reads them: field names match in any case, `null` counts as
+//! absent, and output-only fields (`Hash`, `CreateIndex`) are ignored. Every error that does not depend on
+//! the state is reported here, before the command is proposed.
 
 use curia_acl::{RESERVED_ID_PREFIX, Rules, builtin_policy, valid_identity_name};
 use curia_state::records::{
@@ -464,8 +464,8 @@ mod tests {
         }
     }
 
-    /// Found beside Consul 1.8.7: fields of links and identities that nobody knows were passed over, so that a
-    /// misspelt `Datacenters` granted a service its rights everywhere.
+    /// As in Consul 1.8.7, unknown fields of links and identities are rejected. Otherwise a misspelt
+    /// `Datacenters` would grant a service its permissions everywhere.
     #[test]
     fn misspelt_fields_are_refused_at_any_depth() {
         for body in [
@@ -479,14 +479,15 @@ mod tests {
         }
     }
 
-    /// Found beside Consul 1.8.7: `[]` made a token, and `null`, which a client without wishes sends, did not.
+    /// As in Consul 1.8.7, the body `null`, which a client sends when it sets nothing, creates a token, and
+    /// `[]` does not.
     #[test]
     fn a_body_is_an_object_or_nothing() {
         assert!(made("null").is_ok());
         assert!(made("[]").unwrap_err().contains("a list where an object"));
     }
 
-    /// Found beside Consul 1.8.7: a clone was described as wanted only if the field was spelt `Description`.
+    /// As in Consul 1.8.7, the `Description` field of a clone matches in any case.
     #[test]
     fn a_clone_is_described_in_any_spelling() {
         let described = |body: &str| description(body.as_bytes()).map_err(|refusal| refusal.text);

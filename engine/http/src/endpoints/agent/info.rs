@@ -1,7 +1,7 @@
-//! What does this server say of itself and its cluster?
+//! Responses that describe this server and its cluster.
 //!
-//! `/v1/status/*`, `/v1/operator/raft/*` and `/v1/agent/*`, in Consul's shapes. Rarely asked, so these
-//! go through serde.
+//! These are `/v1/status/*`, `/v1/operator/raft/*` and `/v1/agent/*`, in Consul's JSON shapes. They are
+//! requested rarely, so they are serialized with serde.
 
 use std::{collections::BTreeMap, time::SystemTime};
 

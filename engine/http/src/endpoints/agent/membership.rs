@@ -1,9 +1,9 @@
-//! What is said to whoever wants to change who belongs to the cluster?
+//! Handles requests to change the cluster's membership.
 //!
-//! That is fixed when a cluster forms. But scripts join servers, and force them out, without looking
-//! first, and Consul has nothing against what changes nothing: a server joins its own cluster as often
-//! as it is told to, and one that is alive does not leave for being forced. Only what would change
-//! something is refused.
+//! Membership is fixed when the cluster bootstraps. But scripts join servers and force them out without
+//! checking first, and Consul accepts such a request if it changes nothing: a server may join its own cluster
+//! any number of times, and a live server ignores a forced leave. So only requests that would change the
+//! membership are refused.
 
 use std::net::SocketAddr;
 
@@ -156,7 +156,7 @@ mod tests {
         ] {
             assert_eq!(look_up(&info, &status, address), Found::Nobody, "{address}");
         }
-        // Found by reading: a server whose gossip port is not the usual one was a stranger to its own cluster.
+        // A server whose gossip port is not the default one is still recognized as a member of its cluster.
         for (address, asked) in [
             ("10.0.0.1:28301", "10.0.0.1:28301"),
             ("s2:28301", "[fd00::2]:28301"),

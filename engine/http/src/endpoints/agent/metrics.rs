@@ -1,21 +1,21 @@
-//! `/v1/agent/metrics`: what is counted here, in Consul's shapes and under the operator's names.
+//! `/v1/agent/metrics`: this server's metrics, in Consul's formats and with the configured names.
 //!
 //! ```text
-//! gauges     as they are now               board, this executor's HTTP service, the process
-//! counters   of the last whole interval    meters       (Prometheus: totals)
-//! samples    the same, in ms               (Prometheus: totals, and quantiles of that interval)
+//! gauges     current values                   status cache, this executor's HTTP service, the process
+//! counters   of the last complete interval    curia_gateway::metrics (Prometheus: totals)
+//! samples    the same, in ms                  (Prometheus: totals, and quantiles of that interval)
 //!
-//! consul.<name>    telemetry.metrics_prefix in place of `consul`; gauges with the host's name behind
-//!                  it where Consul has it: with a sink (Prometheus's) and without disable_hostname
-//! curia.<name>     ours, always by this name
+//! consul.<name>    telemetry.metrics_prefix replaces `consul`; in gauges the host name follows it where
+//!                  it does in Consul: with a sink (Prometheus) and without disable_hostname
+//! curia.<name>     curia's own metrics, always under this name
 //! ```
 //!
-//! `prefix_filter` is asked for the name without the host's: the longest prefix decides, and
-//! `filter_default` where none fits. `/v1/agent/metrics/stream` tells the same document as a line of
-//! JSON at once and then every interval, for as long as the client listens.
+//! `prefix_filter` is matched against the name without the host name. The longest prefix decides, and
+//! `filter_default` applies if none matches. `/v1/agent/metrics/stream` sends the same JSON as one line, at
+//! once and then every interval, until the client disconnects.
 //!
-//! Names of Consul's that mean nothing here (goroutines, garbage collection, gossip, BoltDB), or that
-//! nobody measures, are left out: a figure that is made up is worse than a gap in a dashboard.
+//! Consul metrics that have no meaning here (goroutines, garbage collection, gossip, BoltDB) or are not
+//! measured are omitted: an invented value is worse than a gap in a dashboard.
 
 use std::{collections::BTreeMap, fmt::Write, fs, sync::Arc};
 

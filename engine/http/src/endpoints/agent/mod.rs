@@ -1,7 +1,7 @@
-//! `/v1/agent/…`, `/v1/event/…`: what is asked of this very server?
+//! `/v1/agent/…` and `/v1/event/…`: requests that the receiving server handles itself.
 //!
-//! Registrations go to the server's agent, which is on one executor; what the server says of
-//! itself is made here. Statuses and texts are Consul's.
+//! Registrations go to the server's agent, which runs on one executor. Responses that describe the server are
+//! built here. Status codes and texts are Consul's.
 
 pub(crate) mod info;
 mod membership;
@@ -149,7 +149,7 @@ fn replied<G: Gateway>(call: &Call<'_, G>, reply: AgentReply) -> Outcome<G> {
             Err(HttpError::new(status, error.to_string()))
         }
         AgentReply::NotKept(why) => Err(HttpError::internal(format!(
-            "done, but not kept through a restart of this server: {why}; it is tried again"
+            "applied, but not persisted for a restart of this server: {why}; retrying"
         ))),
         AgentReply::TokenNotKept(why) => Err(HttpError::internal(format!(
             "failed to persist tokens: {why}; the token was not changed"

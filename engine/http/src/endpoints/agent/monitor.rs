@@ -1,9 +1,9 @@
-//! `GET /v1/agent/monitor`: the server's log, as it is written.
+//! `GET /v1/agent/monitor`: streams the server's log.
 //!
-//! Lines of `?loglevel=` (`info` where none is given) and coarser, from now on, also finer ones than
-//! the server keeps for itself; with `?logjson` one object each. What a client takes too slowly is
-//! dropped and counted (see [`monitor`]): the log never waits for it. When the server stops, the
-//! last lines are told, and the answer ends as a whole one.
+//! The stream has every new line at `?loglevel=` (default `info`) or a more severe level, even if the
+//! server's own log level is less verbose. With `?logjson` each line is a JSON object. Lines that a client
+//! reads too slowly are dropped and counted (see [`curia_runtime::monitor`]): logging never waits for a
+//! client. When the server stops, the last lines are sent and the response ends cleanly.
 
 use curia_gateway::Gateway;
 use curia_runtime::monitor::{Form, Monitor, parse_level};
@@ -41,7 +41,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     };
     call.admit_watch()?;
     let monitor = Monitor::new(level, form)
-        .map_err(|error| HttpError::internal(format!("cannot read the log along: {error}")))?;
+        .map_err(|error| HttpError::internal(format!("cannot stream the log: {error}")))?;
     let lines = Lines {
         monitor,
         life: call.lifeline(),

@@ -1,7 +1,7 @@
-//! `/v1/kv/<key>`: what do GET, PUT and DELETE of a key mean?
+//! `/v1/kv/<key>`: GET, PUT and DELETE of keys.
 //!
-//! Parameters become one wire query or command here, and their answer becomes Consul's shapes.
-//! What is decided by the state (does the key exist, does the index match) is not decided here.
+//! The parameters become one wire query or command, and its result becomes Consul's JSON. What depends on the
+//! state (whether the key exists, whether the index matches) is not decided here.
 
 pub(crate) mod pages;
 pub(crate) mod watch;

@@ -1,11 +1,11 @@
-//! How is a listing read a page at a time?
+//! Pagination of KV listings.
 //!
-//! `?limit=N&start-after=KEY`, with `?recurse` or `?keys`: Consul has neither, and its clients send
-//! neither. A page is made whole before it leaves, because its header says where the next one
-//! starts: [`NEXT`], absent on the last page. It ends at `limit` entries, or where its text reaches
-//! [`PAGE_BYTES_MAX`], which bounds what a page costs whatever its limit. Each page is of its own
-//! moment; its `X-Consul-Index` is that of the whole listing, so that a blocking query on a page
-//! wakes for every change under the prefix.
+//! `?limit=N&start-after=KEY` works with `?recurse` or `?keys`. Consul has neither parameter, and its clients
+//! send neither. A page is built completely before it is sent, because the header [`NEXT`] says where the
+//! next page starts; the last page has no such header. A page ends at `limit` entries or when its text
+//! reaches [`PAGE_BYTES_MAX`], which bounds its cost for any limit. Each page is read at its own point in
+//! time. Its `X-Consul-Index` is that of the whole listing, so a blocking query on a page wakes for every
+//! change under the prefix.
 
 use std::borrow::Cow;
 
@@ -58,7 +58,7 @@ impl Page {
         }
         if !params.recurse && !params.keys {
             return Err(HttpError::bad(
-                "?limit and ?start-after are of listings: add ?recurse or ?keys",
+                "?limit and ?start-after apply only to listings: add ?recurse or ?keys",
             ));
         }
         let limit = match &params.limit {
@@ -175,7 +175,7 @@ fn parse_start(text: &str, prefix: &[u8]) -> Result<Bytes, HttpError> {
     let key: Vec<u8> = percent_decode_str(&spaced).collect();
     if key.len() > KEY_BYTES_MAX {
         return Err(HttpError::bad(format!(
-            "Invalid start-after: {} bytes are more than a key has, {KEY_BYTES_MAX}",
+            "Invalid start-after: {} bytes exceed the key limit of {KEY_BYTES_MAX}",
             key.len()
         )));
     }
@@ -204,11 +204,11 @@ mod tests {
         for (query, text) in [
             (
                 "limit=5",
-                "?limit and ?start-after are of listings: add ?recurse or ?keys",
+                "?limit and ?start-after apply only to listings: add ?recurse or ?keys",
             ),
             (
                 "start-after=a",
-                "?limit and ?start-after are of listings: add ?recurse or ?keys",
+                "?limit and ?start-after apply only to listings: add ?recurse or ?keys",
             ),
             (
                 "recurse&limit=0",
@@ -232,7 +232,7 @@ mod tests {
             ),
             (
                 &long,
-                "Invalid start-after: 8193 bytes are more than a key has, 8192",
+                "Invalid start-after: 8193 bytes exceed the key limit of 8192",
             ),
         ] {
             assert_eq!(parse(query, "a/"), Err(text.to_owned()), "{query}");

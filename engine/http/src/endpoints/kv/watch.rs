@@ -1,21 +1,19 @@
-//! `GET /v1/kv/<prefix>?watch`: each change once, in order, as it is applied.
+//! `GET /v1/kv/<prefix>?watch`: streams each change once, in order, as it is applied.
 //!
-//! A watch is a loop of questions to this server's own state: what came behind this cursor? One
-//! that is asked for too late is told so, and nothing waits for who does not ask; so a client that
-//! reads slowly costs one answer of bounded size, and no write waits for it.
+//! A watch repeatedly queries this server's own state for the changes after a cursor. A query whose cursor is
+//! older than the retained history is told so, and nothing is held back for a client that does not read. A
+//! slow client therefore costs one result of bounded size and never delays a write.
 //!
 //! ```text
-//! where does it begin?                    how fresh is that?
-//!   nothing given   rows, `synced`          default, consistent   the leader says its index, and this
-//!   ?index=N        behind N                                      server has applied it before it says
-//!   Last-Event-ID   behind that event                             anything
-//!                                           stale                 as this server has it
+//! starting point                          freshness of the start
+//!   nothing given   rows, `synced`          default, consistent   this server has applied the leader's
+//!   ?index=N        after N                                       index before it sends anything
+//!   Last-Event-ID   after that event        stale                 this server's current state
 //! ```
 //!
-//! The changes are those of committed entries, which every server applies in the same order, so
-//! they come from this server whatever the mode: a watch outlives the leader, and a client goes on
-//! at any other server where it stopped. Invariant: `next` is behind everything that was said and
-//! before everything that was not.
+//! The changes are those of committed entries, which every server applies in the same order, so they come
+//! from this server in every read mode. A watch survives a leader change, and a client can resume it on any
+//! other server. Invariant: `next` is after everything that was sent and before everything that was not.
 
 use std::{rc::Rc, time::Instant};
 
@@ -94,7 +92,7 @@ impl Begin {
     }
 }
 
-/// Answers with the first words of a watch, or says why there is none.
+/// Responds with the first events of a watch, or with the reason why it cannot start.
 pub(crate) async fn watch<G: Gateway>(
     context: &Context<G>,
     link: &Rc<Connection>,
@@ -340,7 +338,7 @@ impl<G: Gateway> Feed<G> {
         Ok(())
     }
 
-    /// The next words; none when the watch is over.
+    /// The next events; none when the watch is over.
     async fn piece(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         let mut out = std::mem::take(&mut self.first);
         if !out.is_empty() {
@@ -378,7 +376,7 @@ impl<G: Gateway> Feed<G> {
         Ok(Some(out))
     }
 
-    /// The next words, unless the client leaves before them.
+    /// The next events, unless the client leaves first.
     async fn next(mut self) -> Option<(Result<Bytes, Incomplete>, Self)> {
         let link = Rc::clone(&self.link);
         let gone = async {

@@ -1,11 +1,10 @@
-//! `/v1/query…`: how are prepared queries kept, explained and executed?
+//! `/v1/query…`: stores, explains and executes prepared queries.
 //!
-//! What can be wrong with a query whatever the state is said here, before the log ([`request`]): a
-//! query that was let in can be executed. Whether its name is free and its session lives is decided
-//! when the command is applied.
+//! Errors that do not depend on the state are reported before the command is proposed ([`request`]), so every
+//! accepted query can be executed. Whether its name is free and its session exists is decided when the
+//! command is applied.
 //!
-//! Who may see what of them is said in `server::acl::queries`, and who may change them in
-//! `server::acl::commands`.
+//! [`curia_gateway::auth`] authorizes reads (`prepared_queries.rs`) and writes (`commands.rs`).
 
 mod request;
 
@@ -256,7 +255,7 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     Ok(cache.told(reply))
 }
 
-/// What of a document may be seen, and whether its asker is told that there was more.
+/// What the caller may see of a result, and whether the response says that it was filtered.
 fn apply_acls(
     acl_filter: AclFilter,
     principal: &Principal,

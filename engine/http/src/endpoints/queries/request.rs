@@ -1,8 +1,8 @@
-//! What does a client want a prepared query to be?
+//! Parses and validates the definition of a prepared query.
 //!
-//! Read as Go reads it, refused in Consul's words. What names what there is not here (peered
-//! clusters, sameness groups) is refused: an answer from elsewhere cannot be given, and one from
-//! here would be wrong.
+//! The body is read as Go reads it, and error texts are Consul's. A query that names an unsupported feature
+//! (peered clusters, sameness groups) is rejected: a remote result is not available, and a local one would be
+//! wrong.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! `/v1/session/…`: how is a session asked for, and when is it refused?
+//! `/v1/session/…`: creates, renews, destroys and reads sessions.
 //!
-//! What depends on the clock or on chance is decided here, before the log: the id, and whether
-//! TTL and lock-delay are within their ranges. What depends on the state (is the node there, do its
-//! checks pass) is decided when the command is applied.
+//! What depends on the clock or on randomness is decided here, before the command is proposed: the id, and
+//! whether TTL and lock-delay are in range. What depends on the state (whether the node exists and its checks
+//! pass) is decided when the command is applied.
 
 mod node_health;
 
@@ -325,8 +325,8 @@ mod tests {
         }
     }
 
-    /// A session whose checks were named under the old name was not bound to `serfHealth`, and
-    /// outlived its node.
+    /// A session that names its checks in the legacy field `Checks` is still bound to `serfHealth`, so it
+    /// does not outlive its node.
     #[test]
     fn checks_under_their_old_name_come_beside_the_others() {
         let bound = |body: &str| parse(body.as_bytes()).unwrap().node_checks;
@@ -347,8 +347,8 @@ mod tests {
         assert_eq!(bound(r#"{"Checks":["a"],"NodeChecks":[]}"#), none);
     }
 
-    /// Found beside Consul 1.8.7: there a list that is `null` binds a session to no check, and there are clients
-    /// that always send one. Here it was bound to `serfHealth`, and its locks went with its node.
+    /// As in Consul 1.8.7, a `null` list binds a session to no check, not even `serfHealth`. Some clients
+    /// always send one.
     #[test]
     fn checks_that_are_null_are_none() {
         for body in [
@@ -361,7 +361,7 @@ mod tests {
         }
     }
 
-    /// Found beside Consul 1.8.7: `id` was an unknown field in here alone.
+    /// As in Consul 1.8.7, field names such as `id` match in any case here too.
     #[test]
     fn checks_of_services_are_read_in_any_case() {
         let session = parse(br#"{"ServiceChecks":[{"id":"a"},{"ID":"b","X":1}]}"#).unwrap();

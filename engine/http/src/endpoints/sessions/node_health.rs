@@ -1,9 +1,9 @@
-//! When does the catalog show this server?
+//! Waits until the catalog shows this server as alive.
 //!
-//! The leader puts each server into the catalog as soon as it hears of it
-//! (`shard::reconcile`), which is moments after a cluster has formed, a leader was elected or a server
-//! has come back. Sessions hang on that by default. Who makes one in between waits, as for a leader
-//! and at most as long, instead of hearing of a check that is missing.
+//! The leader registers each server in the catalog as soon as it hears from it (`curia_shard::reconcile`),
+//! moments after the cluster bootstraps, a leader is elected or a server returns. Sessions depend on that
+//! health check by default. A request that creates a session earlier waits, at most as long as a request
+//! waits for a leader, instead of failing on the missing check.
 
 use std::time::{Duration, Instant};
 

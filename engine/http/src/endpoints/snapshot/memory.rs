@@ -1,8 +1,9 @@
-//! How much memory is there for a restore?
+//! Determines how much memory is available for a restore.
 //!
-//! One that does not fit ends every server, and again at each start: it is in the log by then. So this is asked
-//! before anything is proposed. What counts is the machine, and each control group around this process, where a
-//! container's or a unit's limit stands. Pages of files are no obstacle: the kernel takes them back.
+//! A restore that does not fit would terminate every server, and again at each start, because it is in the
+//! log by then. So the check runs before anything is proposed. It covers the machine and every cgroup that
+//! contains this process, where a container or systemd unit sets its limit. The page cache counts as
+//! available, since the kernel reclaims it.
 
 use std::{fs, path::Path};
 

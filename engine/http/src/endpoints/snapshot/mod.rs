@@ -1,14 +1,14 @@
-//! `/v1/snapshot`: all of the state, as an archive that Consul reads, too.
+//! `/v1/snapshot`: saves and restores the whole state as a snapshot archive that Consul can read too.
 //!
-//! *Saving*: the rows are asked for like any document, of the leader or with `?stale` of this server, and put
-//! into a file as they come; the client's speed does not count there. The answer begins at once, and breaks off
-//! if something fails midway, so that nobody takes half of an archive for one.
+//! *Saving*: the rows are read like any JSON result, from the leader or with `?stale` from this server, and
+//! are written to a file as they arrive, independently of the client's speed. The response starts at once and
+//! is aborted on a failure, so a client cannot mistake a partial archive for a complete one.
 //!
-//! *Restoring*: nothing is proposed before the whole archive was read and found good. Then it goes into the log
-//! piece by piece (`fsm::restore`), to its end even if the client has left by then. What every server would have
-//! to hold, and this one has no memory for, is not proposed at all.
+//! *Restoring*: nothing is proposed until the whole archive has been read and verified. It then enters the
+//! log in pieces ([`curia_fsm::restore`]), to the end even if the client disconnects. Every server must hold
+//! the restored state, so an archive for which this server lacks the memory is not proposed at all.
 //!
-//! Whoever has an archive has all secrets: both take the right to change the ACL.
+//! An archive contains all secrets, so both operations require `acl:write`.
 
 mod memory;
 mod spool;
@@ -291,8 +291,8 @@ async fn put_into_log<G: Gateway>(
 ) -> Result<Written, HttpError> {
     let written = steps(&gateway, &workshop, staged, &id).await;
     if written.is_err() {
-        // What was staged takes memory of every server. The client need not wait for this, and if nobody hears it,
-        // the leader drops the pieces itself after a while (`shard::duties`).
+        // Staged pieces take memory on every server. The client need not wait for this step; if it is lost,
+        // the leader drops the pieces itself after a while (`curia_shard::leader_tasks`).
         let abort = async move { say(&gateway, RestoreStep::Abort { id }).await };
         glommio::spawn_local(abort).detach();
     }

@@ -1,12 +1,12 @@
-//! Where does an archive lie while it is made, or taken in?
+//! Temporary files for snapshot archives that are being saved or restored.
 //!
-//! In files without names in the data directory, as in Consul: its parts have their lengths and sums in front
-//! of them or behind them, and nobody has memory for all of it. What is done with such a file takes long, and
-//! is done on a thread of its own, with a low priority; the executor hands over a piece at a time and
-//! serves others while it waits.
+//! As in Consul, they are unnamed files in the data directory: the parts of an archive are preceded or
+//! followed by their lengths and checksums, and a whole archive may not fit in memory. Work on such a file is
+//! slow, so it runs on a low-priority worker thread. The executor hands over one piece at a time and serves
+//! other requests while it waits.
 //!
-//! The log lies on the same disk, and without room for its next segment no write is taken. So an archive fails
-//! while there still is some.
+//! The WAL is on the same disk, and accepts no writes without room for its next segment. So writing an
+//! archive fails while some space is still free.
 //!
 //! ```text
 //!   save      rows ──► Spool::take ──► Spool::pack ──► a file to be sent
@@ -40,7 +40,7 @@ const UNASKED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// How much lower than the server's its priority is.
 const NICE: i32 = 10;
 
-/// Does one thing after the other to a file, elsewhere.
+/// Runs file operations one after the other on a worker thread.
 pub struct ArchiveWorker(Rc<WorkerThread>);
 
 impl ArchiveWorker {
@@ -157,7 +157,7 @@ impl Write for Nameless {
             let room = (self.room)(&self.file)?;
             if !room.has(UNASKED_BYTES_MAX) {
                 let why = format!(
-                    "the log needs what is free of the disk: {} of {} bytes",
+                    "the remaining disk space is reserved for the WAL: {} of {} bytes free",
                     room.free, room.total
                 );
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
@@ -329,8 +329,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: an archive was made on the processor of the executor that was asked for it, at a low priority,
-    /// while other processors had nothing to do.
+    /// The worker thread does not inherit the CPU affinity of the executor that starts it. It would run there
+    /// at a low priority while other CPUs are idle.
     #[test]
     fn an_archive_is_made_on_any_processor() {
         let given = affinity::given();
@@ -351,8 +351,8 @@ mod tests {
         Spool::at(Place { folder, room }).expect("a file")
     }
 
-    /// Found by reading: an archive took what was free of the disk with the log, and when the log had no room for
-    /// its next segment, the leader refused all writes.
+    /// An archive leaves free space for the WAL. Without room for its next segment, the leader refuses all
+    /// writes.
     #[test]
     fn an_archive_leaves_the_log_its_room() {
         const GIB: u64 = 1 << 30;

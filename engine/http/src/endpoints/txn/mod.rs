@@ -1,8 +1,8 @@
-//! `PUT /v1/txn`: how does a list of operations become a transaction, and its result an answer?
+//! `PUT /v1/txn`: turns a list of operations into a transaction, and its result into a response.
 //!
-//! What is wrong with the request as a whole is a 400 or 413; what is wrong with single operations
-//! is a 409 that names each of them, and nothing is changed. A transaction that only reads does not
-//! enter the log; it honours `stale` and `consistent` and says how fresh its answer is.
+//! An error in the request as a whole is a 400 or 413. Errors in single operations are a 409 that names each
+//! of them, and nothing is changed. A read-only transaction does not enter the log; it honours `stale` and
+//! `consistent` and reports how fresh its result is.
 
 mod txn_catalog;
 
@@ -481,7 +481,7 @@ impl Level {
         }
     }
 
-    /// The same, which also says whether its asker is told that something was left out.
+    /// The same, with whether the response says that results were filtered.
     pub(crate) fn told(self, filtered: bool) -> Self {
         Self {
             results_filtered: Some(filtered),

@@ -1,7 +1,7 @@
-//! `PUT /v1/txn` with operations on nodes, services or checks: how do they become a command?
+//! Turns a `PUT /v1/txn` with node, service or check operations into a command.
 //!
-//! Consul's JSON for each kind, field names in any case. What is wrong with an operation whatever
-//! the state (a verb that there is not) fails the transaction before the log, as for keys.
+//! Each kind has Consul's JSON, with field names in any case. As for keys, an error that does not depend on
+//! the state (an unknown verb) fails the transaction before it is proposed.
 
 use std::collections::BTreeMap;
 
@@ -204,7 +204,7 @@ pub(crate) async fn put<G: Gateway>(
     })
 }
 
-/// What of a result may be seen, and whether its asker is told that there was more.
+/// What the caller may see of a result, and whether the response says that it was filtered.
 fn seen(principal: &Principal, document: Bytes) -> Result<(Bytes, bool), HttpError> {
     if principal.is_anyone() {
         return Ok((document, false));
@@ -265,7 +265,7 @@ mod tests {
         assert!(bad.text.starts_with("Failed to parse body: "));
     }
 
-    /// Found beside Consul 1.8.7: to delete a node by its id was answered as done, and the node was still there.
+    /// Deleting a node by its id alone is rejected, not acknowledged without effect.
     #[test]
     fn a_node_is_changed_by_its_name() {
         let by_id = |verb: &str| {
@@ -278,8 +278,7 @@ mod tests {
         }
     }
 
-    /// Found by reading: the id was filled in from the name after the row had been looked up, so a `delete` by name
-    /// deleted nothing, and a `cas` compared with no row.
+    /// The id defaults to the name before the row is looked up, so `delete` and `cas` by name find the row.
     #[test]
     fn a_service_or_check_is_known_by_its_name_where_it_has_no_id() {
         for (verb, id) in [("cas", "web"), ("delete", "web"), ("get", "")] {
