@@ -1,5 +1,4 @@
-//! `curia agent`: which command lines and files make which configuration, and what each mistake
-//! is told.
+//! Tests of `curia agent`'s configuration: the result of each flag and file, and the error for each mistake.
 
 use std::{ffi::OsString, fs, path::PathBuf, time::Duration};
 
@@ -262,7 +261,8 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
         ),
         (
             &["-dev", "-node-id=1"],
-            "-node-id: \"1\" is not a node id: give a UUID of 36 characters, or leave it out to have one made",
+            "-node-id: \"1\" is not a node id: give a UUID of 36 characters, or omit it to have one \
+             generated",
         ),
         (
             &["-dev", "-datacenter=a.b"],
@@ -326,11 +326,12 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
         ),
         (
             &["-dev", "-encrypt=cg8StVXbQJ0gPvMd9o7yrg=="],
-            "-encrypt: curia cannot do this yet, and without it the server would be less protected than this file asks for: remove the key to run it so anyway",
+            "-encrypt: curia cannot do this yet, and ignoring it would leave the server less \
+             protected than this file asks for: remove the key to run without this protection",
         ),
         (
             &["-dev", "-set=session_ttl_min=25h"],
-            "-set session_ttl_min: no session could live so long: choose at most 24h",
+            "-set session_ttl_min: exceeds the maximum session TTL: choose at most 24h",
         ),
         (
             &["-dev", "-log-level=loud", "-executors=0", "-bind=x"],
@@ -363,7 +364,8 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
         ),
         (
             &["-server-port=-1"],
-            "-server-port: -1 leaves other servers no way to this one: only a server on its own (-dev, -bootstrap) can do without",
+            "-server-port: -1 disables the port that other servers connect to: this is allowed only \
+             for a single server (-dev, -bootstrap)",
         ),
         (
             &["-retry-join=a,,b"],
@@ -393,8 +395,8 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
     assert!(extra.contains("unexpected argument 'surplus'"), "{extra}");
 }
 
-/// Found beside Consul 1.8.7: it starts with what templates and variables leave empty, with 0 for the default,
-/// and with 3.0 for 3. Each of these kept a server from starting here.
+/// Consul 1.8.7 accepts values that templates and variables leave empty, 0 for the default, and 3.0
+/// for 3.
 #[test]
 fn what_consul_starts_with_is_started_with() {
     let plain = server(&["-bootstrap"]).unwrap();
@@ -501,7 +503,7 @@ fn files_speak_consuls_keys_and_flags_win() {
     assert_eq!(config.http.value_bytes_max, 1024);
     assert_eq!(config.http.txn_ops_max, 500);
     assert_eq!(config.http.archive_bytes_max, 8 << 30);
-    // Found by reading: a transaction could be bound to less than a value, for which Consul leaves room.
+    // As in Consul, the transaction size limit leaves room for a value of the maximum size.
     assert_eq!(config.http.txn_bytes_max, 1024);
     assert_eq!(config.watch_history_bytes, 2 << 20);
     assert_eq!(config.log.completion, LogCompletion::Poll);
@@ -544,7 +546,7 @@ fn mistakes_in_files_name_file_and_key() {
         ),
         (
             r#"{"retry_join": [1]}"#,
-            "FILE: retry_join: must be a list of texts, not [1]",
+            "FILE: retry_join: must be a list of strings, not [1]",
         ),
         (
             r#"{"retry_interval": 30}"#,
@@ -572,11 +574,13 @@ fn mistakes_in_files_name_file_and_key() {
         ),
         (
             "server = true",
-            "-config-file=FILE: not JSON: expected value at line 1 column 1; it is HCL: give it the ending .hcl, or -config-format=hcl",
+            "-config-file=FILE: not JSON: expected value at line 1 column 1; it is HCL: use the \
+             extension .hcl, or -config-format=hcl",
         ),
         (
             r#"{"verify_incoming": true}"#,
-            "FILE: verify_incoming: curia cannot do this yet, and without it the server would be less protected than this file asks for: remove the key to run it so anyway",
+            "FILE: verify_incoming: curia cannot do this yet, and ignoring it would leave the server \
+             less protected than this file asks for: remove the key to run without this protection",
         ),
     ] {
         let path = file(&dir, "bad.json", text);
@@ -654,13 +658,13 @@ fn a_reload_takes_over_what_can_change_and_names_both() {
     assert_eq!((config.raft.trailing_logs, config.raft.multiplier), (1, 1));
     assert_eq!(config.http_rules.allow_write_http_from.len(), 1);
     assert_eq!(config.node_name, "a", "until the restart");
-    // What waits for a restart is said again; what was taken over is not.
+    // A change that needs a restart is reported again; one that was applied is not.
     let again = config.reload(parsed(&new));
     assert_eq!(again.applied, [""; 0]);
     assert_eq!(again.restart, restart);
 }
 
-/// Found by reading: tokens and filters of metrics waited for a restart, though Consul takes them over.
+/// As in Consul, a reload applies tokens and metric filters without a restart.
 #[test]
 fn a_reload_takes_over_tokens_and_the_choice_of_metrics() {
     let of = |agent: &str, filter: &str, more: &[&str]| {
@@ -690,7 +694,7 @@ fn a_reload_takes_over_tokens_and_the_choice_of_metrics() {
     assert_eq!(changes.restart, ["acl", "telemetry"]);
 }
 
-/// Found by reading: these keys had no effect.
+/// The keys for the log format and the log file take effect.
 #[test]
 fn the_form_and_the_file_of_the_log_are_configured() {
     let config = parsed(&["-dev", "-log-json", "-log-file=/var/log/"]);
@@ -719,7 +723,7 @@ fn the_form_and_the_file_of_the_log_are_configured() {
     assert_eq!(parsed(&["-dev"]).log_file, None);
 }
 
-/// Found by reading: both keys had no effect.
+/// Both keys for advertised addresses take effect.
 #[test]
 fn addresses_for_other_networks_are_taken() {
     let config = parsed(&[
@@ -733,7 +737,7 @@ fn addresses_for_other_networks_are_taken() {
     assert!(parse(&["-dev", "-advertise-wan=::"]).is_err());
 }
 
-/// Found by reading: these keys had no effect.
+/// The keys for check output take effect, also on a reload.
 #[test]
 fn outputs_of_checks_are_configured_and_reloaded() {
     let of = |hcl: &str| parse(&["-dev", &format!("-hcl={hcl}")]);
@@ -753,7 +757,7 @@ fn outputs_of_checks_are_configured_and_reloaded() {
     assert!(of("check_output_max_size = 0").is_err());
 }
 
-/// Found by reading: `limits.request_limits` had no effect.
+/// `limits.request_limits` takes effect, also on a reload.
 #[test]
 fn request_limits_are_configured_and_reloaded() {
     let of = |block: &str| {
@@ -777,7 +781,7 @@ fn request_limits_are_configured_and_reloaded() {
     );
 }
 
-/// Found by reading: both keys had no effect, and blocking queries waited as long as they liked.
+/// `default_query_time` and `max_query_time` limit the wait of blocking queries.
 #[test]
 fn the_waits_of_blocking_queries_are_configured() {
     let mut config = parsed(&["-dev"]);
@@ -796,7 +800,7 @@ fn the_waits_of_blocking_queries_are_configured() {
     assert_eq!(waits(&long), (300_000, 600_000));
     assert_eq!(
         long.warnings,
-        ["-set max_query_time: 1h is more than curia takes: 10m counts"]
+        ["-set max_query_time: 1h exceeds the maximum: using 10m"]
     );
     assert_eq!(
         parse(&["-dev", "-max-query-time=0s"]).unwrap_err(),
@@ -804,7 +808,7 @@ fn the_waits_of_blocking_queries_are_configured() {
     );
 }
 
-/// Found by reading: flags and `-set` won over `-hcl`, which has the last word in Consul.
+/// As in Consul, `-hcl` overrides files, `-set` and other flags.
 #[test]
 fn hcl_wins_over_files_and_flags() {
     let hcl = "-hcl=node_name = \"hcl\" log_level = \"warn\"";

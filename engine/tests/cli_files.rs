@@ -1,8 +1,8 @@
-//! Do the configuration files that people have load as they stand?
+//! Tests of loading existing Consul configuration files unchanged.
 //!
-//! Their forms are those of Consul's documentation, packages and tutorials, and of the test suites of
-//! clients: HCL 1 with several items on a line, blocks with and without `=`, every kind of comment.
-//! The parser of before read HCL 2, and refused or misread half of them.
+//! The files follow Consul's documentation, packages and tutorials, and the test suites of its clients:
+//! HCL 1 with several items on a line, blocks with and without `=`, and every kind of comment. An HCL 2
+//! parser rejects or misreads many of them.
 
 use std::{collections::BTreeMap, ffi::OsString, fs, time::Duration};
 
@@ -231,8 +231,8 @@ check { name = "as web" alias_service = "web" }
     assert_eq!(config.checks.len(), 2);
 }
 
-/// Found by reading: a single `upstreams` or `paths` block became an object, and a service with one was not
-/// registered: with the next start it was gone from the catalog.
+/// A single `upstreams` or `paths` block is a list of one, not an object. Otherwise the service
+/// would not be registered.
 #[test]
 fn a_proxy_with_one_upstream() {
     let text = r#"
@@ -340,7 +340,7 @@ log_level = "INFO"
     assert_eq!(
         ignored(&config),
         [
-            "all.hcl: log_level is given twice: the later one counts",
+            "all.hcl: log_level is given twice: the later value is used",
             "dns_config",
             "ports.dns",
             "recursors",

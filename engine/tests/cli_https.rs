@@ -1,4 +1,4 @@
-//! The command line by HTTPS: servers speak HTTP only, and have a proxy before them.
+//! Tests of the command line over HTTPS, through a TLS proxy in front of a server, which serves only HTTP.
 
 use std::{
     fs,
@@ -38,8 +38,8 @@ fn fails(outcome: &Outcome, part: &str) {
     assert!(!outcome.ok && outcome.err.contains(part), "{}", outcome.err);
 }
 
-/// Found by reading: `-ca-file` was taken and did nothing, `CONSUL_CACERT` and the like were read nowhere, and
-/// `https://` was refused. No server behind a proxy that speaks TLS could be reached.
+/// A server behind a TLS proxy is reached at `https://` with `-ca-file`, `CONSUL_CACERT` and the
+/// like.
 #[test]
 fn a_server_is_reached_if_its_authority_is_believed() {
     let (server, dir) = (Server::start(), TempDir::new().unwrap());
@@ -100,10 +100,10 @@ fn a_server_is_reached_if_its_authority_is_believed() {
         &[("CONSUL_HTTP_SSL_VERIFY", "false")],
         &["-http-addr", &plain],
     );
-    fails(&told, "say http://HOST:PORT");
+    fails(&told, "use http://HOST:PORT");
 }
 
-/// Found by reading: `-client-cert` and `-tls-server-name` were taken and did nothing.
+/// `-client-cert` and `-tls-server-name` take effect.
 #[test]
 fn either_end_shows_the_certificate_that_the_other_wants() {
     let (server, dir) = (Server::start(), TempDir::new().unwrap());
@@ -131,8 +131,8 @@ fn either_end_shows_the_certificate_that_the_other_wants() {
     fails(&unknown, &url);
 }
 
-/// Found by reading: where a proxy sent to its login page, the token went along, a DELETE became a GET, and the
-/// page's 200 was taken for the server's: a token was "deleted successfully" and lived on.
+/// Redirects are not followed. A redirect to a proxy's login page would leak the token and turn a
+/// DELETE into a GET, and the page's 200 would be reported as a successful deletion.
 #[test]
 fn nobody_goes_where_a_proxy_sends_to() {
     let listen = || TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,4 +1,4 @@
-//! The `curia` binary as a client: outputs, errors and exit codes are Consul's.
+//! Tests of the `curia` binary as a client: output, errors and exit codes match Consul's.
 
 use std::{
     fs,
@@ -246,7 +246,7 @@ fn mistakes_are_named_and_exit_1() {
         ),
         (
             &["kv", "put", "-flags=x", "a", "b"],
-            "Error! -flags=x: must be a whole number from 0",
+            "Error! -flags=x: must be a whole number, 0 or greater",
         ),
         (
             &["kv", "put", "-acquire", "a", "b"],
@@ -272,7 +272,7 @@ fn mistakes_are_named_and_exit_1() {
         ),
         (
             &["keyring", "-list"],
-            "Error: `curia` has no keyring: there is no gossip, and so no key of it",
+            "Error: `curia` has no keyring: curia does not use gossip, so it has no gossip encryption key",
         ),
         (
             &["kv", "get", "-recruse", "a"],
@@ -280,11 +280,13 @@ fn mistakes_are_named_and_exit_1() {
         ),
         (
             &["kv", "get", "-http-addr=ftp://a:1", "a"],
-            "Error: -http-addr (CONSUL_HTTP_ADDR) \"ftp://a:1\": no such scheme: give HOST:PORT, http://HOST:PORT, https://HOST:PORT or unix://PATH",
+            "Error: -http-addr (CONSUL_HTTP_ADDR) \"ftp://a:1\": unknown scheme: give HOST:PORT, \
+             http://HOST:PORT, https://HOST:PORT or unix://PATH",
         ),
         (
             &["log", "repair", "/nonexistent"],
-            "Error: /nonexistent does not exist: name a server's data directory, or the folder of a log in it",
+            "Error: /nonexistent does not exist: specify a server's data directory, or the directory \
+             of a log in it",
         ),
     ] {
         fails(&curia(&server, args), err);
@@ -335,7 +337,7 @@ fn no_server_is_said_with_the_address_and_what_to_do() {
     }
 }
 
-/// `CONSUL_HTTP_SSL=TRUE` was not understood, and the token went over the network in the clear.
+/// `CONSUL_HTTP_SSL=TRUE` must select HTTPS, or the token would be sent unencrypted.
 #[test]
 fn the_environment_is_consuls() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -384,7 +386,7 @@ fn the_environment_is_consuls() {
         ("CONSUL_NAMESPACE", "team 1"),
         ("ALL_PROXY", "http://127.0.0.1:1"),
     ];
-    // Found beside Consul 1.8.7: with an empty flag the environment was forgotten, and another server asked.
+    // As in Consul 1.8.7, an empty flag falls back to the environment.
     fails(
         &curia_with(&env, "", &["kv", "get", "-http-addr=", "a"]),
         "Error! No key exists at: a",
@@ -449,7 +451,7 @@ fn version_and_help() {
     for args in [&["-version"][..], &["--version"], &["-v"]] {
         assert_eq!(curia_with(&[], "", args).out, version.out);
     }
-    // Found by reading: scripts ask Consul's command line for JSON, and ours refused the flag.
+    // Scripts ask Consul's command line for the version as JSON.
     let json = curia_with(&[], "", &["version", "-format=json"]);
     let json: serde_json::Value = serde_json::from_str(&json.out).unwrap();
     let number = format!("curia v{}", json["Version"].as_str().unwrap());

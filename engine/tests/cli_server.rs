@@ -1,4 +1,4 @@
-//! The commands about sessions, services, configuration and the server itself, against a real one.
+//! Tests of the session, service, configuration and server commands against a real server.
 
 use std::{
     fs,
@@ -210,7 +210,8 @@ fn services_come_and_go_and_are_maintained() {
     dev.run(&["maint"]).says("");
     dev.run(&["services", "deregister", file])
         .says("Deregistered service: db-1\nDeregistered service: cache\n");
-    // Found beside Consul 1.8.7: a directory was refused, and so was all if one file defined no service.
+    // As in Consul 1.8.7, a directory is accepted, and a file without a service does not fail the
+    // others.
     let folder = dev.dir().join("definitions");
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("a.json"), r#"{"services": [{"name": "one"}]}"#).unwrap();
@@ -339,12 +340,12 @@ fn members_and_info() {
             .contains("role=consul")
     );
     assert_eq!(dev.run(&["members", "-status=failed"]).code, Some(2));
-    // Found by reading: Consul's expression may match a part of the status.
+    // As in Consul, the expression may match a part of the status.
     assert_eq!(dev.run(&["members", "-status=ali"]).out, members);
     let info = dev.run(&["info"]).out;
     assert!(info.contains("\nraft:\n\tapplied_index = "), "{info}");
-    // Found beside Consul 1.8.7: scripts join servers that belong to the cluster, and force out ones that are
-    // alive, to no effect; here there were no such commands, and the scripts ended.
+    // Scripts join servers that are already members and force out servers that are alive. As in Consul
+    // 1.8.7, both succeed without effect.
     let address = dev.address();
     let ip = address.split(':').next().unwrap();
     dev.run(&["join", ip])
@@ -357,7 +358,7 @@ fn members_and_info() {
     );
 }
 
-/// Found by reading: the server kept autopilot's configuration, and the command line had no way to it.
+/// The command line reads and changes the autopilot configuration that the server stores.
 #[test]
 fn autopilots_configuration_is_shown_and_changed() {
     let dev = Dev::start();
@@ -421,8 +422,8 @@ fn a_server_is_reached_by_unix_socket() {
     )
     .fails(
         "Error querying Consul agent: no server answers at unix:///nonexistent: io: No such file or \
-         directory (os error 2). Is one running there? Start one with `curia agent -dev`, or name \
-         another with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
+         directory (os error 2). Start one with `curia agent -dev`, or set the address with \
+         -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
     );
 }
 
@@ -523,7 +524,8 @@ fn the_catalog_is_listed() {
             .out
             .contains("lan=")
     );
-    // Found beside Consul 1.8.7: it stood on standard output, where scripts take it for a node.
+    // As in Consul 1.8.7, the message goes to standard error: scripts would read standard output as a
+    // node.
     let none = "No nodes match the given query - try expanding your search.\n";
     for flag in ["-service=none", "-node-meta=a=b", "-filter=Node == other"] {
         let found = dev.run(&["catalog", "nodes", flag]);

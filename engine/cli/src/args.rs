@@ -1,10 +1,9 @@
-//! How do Consul's command lines become ones that clap reads?
+//! Rewrites command lines from Go's flag syntax, which Consul uses, to clap's.
 //!
-//! Consul's flags are Go's: one dash or two, `-flag=value` or `-flag value` whatever the value
-//! looks like, and the first argument that is not a flag ends them, so that
-//! `curia kv put key -5` writes "-5". Every flag is rewritten to `--flag=value`, and a `--` is put
-//! before the arguments. Switches take Go's booleans, `-flag=f` and `-flag=TRUE`. A flag that
-//! nobody knows is refused here, by name.
+//! Go's flags take one dash or two, and `-flag=value` or `-flag value` whatever the value looks like. The
+//! first argument that is not a flag ends the flags, so `curia kv put key -5` writes "-5". Every flag is
+//! rewritten to `--flag=value`, and `--` is inserted before the positional arguments. Switches take Go's
+//! booleans, such as `-flag=f` and `-flag=TRUE`. An unknown flag is rejected here, by name.
 
 use std::ffi::OsString;
 
@@ -127,20 +126,20 @@ fn go_bool(name: &str, value: &str) -> Result<bool, String> {
 fn instead_of(name: &str) -> Option<&'static str> {
     Some(match name {
         "auth-method" | "binding-rule" | "login" | "logout" => {
-            "there are no auth methods: make tokens with `curia acl token create`"
+            "auth methods are not supported; create tokens with `curia acl token create`"
         }
-        "connect" | "intention" | "troubleshoot" => "there is no service mesh",
+        "connect" | "intention" | "troubleshoot" => "curia has no service mesh",
         "debug" => "see `curia info`, `curia monitor` and /v1/agent/metrics",
         "exec" => "see `curia event` and `curia watch`",
-        "remove-peer" => "who belongs to a cluster is fixed when it forms: see `curia agent -help`",
-        "keygen" | "keyring" => "there is no gossip, and so no key of it",
-        "leave" => "stop the server with SIGTERM; its place is kept until it comes back",
-        "peering" => "each cluster keeps to itself",
+        "remove-peer" => "cluster membership is fixed at bootstrap; see `curia agent -help`",
+        "keygen" | "keyring" => "curia does not use gossip, so it has no gossip encryption key",
+        "leave" => "stop the server with SIGTERM; it remains a member and can be restarted",
+        "peering" => "cluster peering is not supported",
         "rtt" => "see /v1/coordinate/nodes",
         "state" => "see /v1/operator/autopilot/health",
-        "templated-policy" => "write the rules out with `curia acl policy create`",
-        "tls" => "curia has no TLS of its own yet",
-        "transfer-leader" => "stop the leader, and another takes over within about a second",
+        "templated-policy" => "write the rules explicitly with `curia acl policy create`",
+        "tls" => "curia does not serve TLS yet",
+        "transfer-leader" => "stop the leader; another server takes over within about a second",
         _ => return None,
     })
 }
@@ -152,7 +151,10 @@ fn unknown_command(name: &str, path: &str, command: &Command) -> String {
     let names = || command.get_subcommands().map(Command::get_name);
     let hint = match nearest(name, names()) {
         Some(known) => format!("did you mean {known}?"),
-        None => format!("there are {}", names().collect::<Vec<_>>().join(", ")),
+        None => format!(
+            "the commands are {}",
+            names().collect::<Vec<_>>().join(", ")
+        ),
     };
     format!("Error: unknown command {name:?} of `{path}`: {hint}; see {path} -help")
 }

@@ -1,7 +1,7 @@
-//! Which commands and flags are there? One declaration, from which parsing and help are made.
+//! Declares the commands and flags, from which the parser and the help are generated.
 //!
-//! Names are Consul's. All flags take one dash or two, `-flag=value` or `-flag value`, and come
-//! before the arguments, as Consul's do (see `args`).
+//! The names are Consul's. As in Consul, all flags take one dash or two, as `-flag=value` or
+//! `-flag value`, and come before the positional arguments (see `args`).
 
 use clap::{Args, Parser, Subcommand};
 
@@ -15,10 +15,11 @@ use crate::{
 
 /// A Raft-replicated, Consul-API-compatible coordination store.
 ///
-/// A cluster of 1 to 9 servers keeps keys and values (configuration, locks, leader election)
-/// on a majority of its disks before it acknowledges a write. Clients speak Consul's HTTP API.
+/// A cluster of 1 to 9 servers stores keys and values for configuration, locks and leader election.
+/// A write is acknowledged once it is on disk on a majority of the servers. Clients use Consul's
+/// HTTP API.
 ///
-/// Start a server to try it out:      curia agent -dev
+/// Start a development server:        curia agent -dev
 /// Write a key and read it back:      curia kv put colour blue; curia kv get colour
 ///
 /// Flags take one dash or two, `-flag=value` or `-flag value`, and come before the arguments.
@@ -45,7 +46,7 @@ pub(crate) enum Command {
     Agent(Box<AgentFlags>),
     Validate(ValidateFlags),
     Reload(ReloadFlags),
-    /// Reads and writes keys of a running cluster.
+    /// Reads and writes keys in the key/value store.
     #[command(subcommand)]
     Kv(crate::commands::kv::KvCommand),
     Lock(crate::commands::lock::LockFlags),
@@ -63,7 +64,7 @@ pub(crate) enum Command {
     /// Reads and writes config entries.
     #[command(subcommand)]
     Config(crate::commands::config_entries::ConfigCommand),
-    /// Saves and restores all of the state.
+    /// Saves, restores and inspects snapshots of the cluster state.
     #[command(subcommand)]
     Snapshot(crate::commands::snapshot::SnapshotCommand),
     Members(crate::commands::members::MembersFlags),
@@ -71,10 +72,10 @@ pub(crate) enum Command {
     Info(crate::commands::members::InfoFlags),
     Join(crate::commands::membership::JoinFlags),
     ForceLeave(crate::commands::membership::ForceLeaveFlags),
-    /// Looks into the cluster itself.
+    /// Shows the Raft peers and manages the autopilot configuration.
     #[command(subcommand)]
     Operator(OperatorCommand),
-    /// Inspects and repairs the log of a stopped server.
+    /// Inspects and repairs the write-ahead log of a stopped server.
     #[command(subcommand)]
     Log(LogCommand),
     Version(VersionFlags),

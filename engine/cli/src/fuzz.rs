@@ -1,4 +1,4 @@
-//! What may a fuzzer reach of the command line? Only with the feature `fuzzing`.
+//! Entry points for the fuzzers of the configuration loader and the HCL parser.
 
 use crate::config;
 

@@ -1,21 +1,23 @@
-//! How does the help of a command end? With what it shares with all others: environment, exit codes.
+//! Appends the shared sections, environment variables and exit codes, to each command's help.
 
 use clap::Command;
 
 const ENVIRONMENT: &str = "\
 Environment:
   CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_HTTP_TOKEN_FILE
-                    what the flags say; a flag wins, and then a token's file
-  CONSUL_HTTP_AUTH  USER:PASSWORD for a proxy before the server
-  CONSUL_HTTP_SSL   true speaks HTTPS: for a server behind a proxy that does
+                    Defaults for -http-addr, -token and -token-file. Flags override variables;
+                    among the variables, the token file overrides the token.
+  CONSUL_HTTP_AUTH  USER:PASSWORD for HTTP basic authentication with a proxy.
+  CONSUL_HTTP_SSL   Set to true to use HTTPS, for a server behind a TLS proxy.
   CONSUL_HTTP_SSL_VERIFY
-                    false believes whoever answers
+                    Set to false to skip verification of the server's certificate.
   CONSUL_CACERT, CONSUL_CAPATH, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY, CONSUL_TLS_SERVER_NAME
-                    what the flags for HTTPS say; a flag wins
-Proxies that it names for the web are not used.";
+                    Defaults for -ca-file, -ca-path, -client-cert, -client-key and
+                    -tls-server-name.
+Proxy variables such as HTTP_PROXY are ignored.";
 
-const EXIT_CODES: &str = "\
-Exit code: 0 if it was done, 1 if not; standard error says why.";
+const EXIT_CODES: &str =
+    "Exit code: 0 on success, 1 on failure. Errors are printed to standard error.";
 
 /// Completes the help of a command and of those below it.
 pub(crate) fn complete(command: Command) -> Command {

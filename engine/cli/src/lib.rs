@@ -1,8 +1,8 @@
 //! The command line and the configuration loader.
 //!
-//! [`run`] is a table of commands. `agent` ends in a checked [`AgentConfig`] for the server;
-//! every other command is a client of a running server's HTTP API, or a tool for files at rest.
-//! Errors name the flag, file or address and what to do, and end in exit code 1.
+//! [`run`] dispatches to the commands. `agent` builds a validated [`AgentConfig`] for the server; every
+//! other command is a client of a running server's HTTP API, or works on files offline. Errors name the
+//! flag, file or address and the remedy, and result in exit code 1.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

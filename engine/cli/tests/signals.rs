@@ -1,6 +1,7 @@
-//! Signals become a readable descriptor, in a process whose every thread has them blocked.
+//! Tests of signal delivery through a descriptor, in a process whose threads all block the signals.
 //!
-//! Its own program, without the test harness: the harness has started threads before a test runs.
+//! This is a separate program without the test harness, because the harness starts threads before a test
+//! runs.
 
 use std::{fs::File, io::Read, thread};
 

@@ -1,6 +1,6 @@
-//! Where is the server? `-http-addr` and `CONSUL_HTTP_ADDR`, as Consul's clients read them.
+//! Parses the server address in `-http-addr` and `CONSUL_HTTP_ADDR`, as Consul's clients do.
 //!
-//! Whoever asks for TLS never gets less: nothing leads from HTTPS back to HTTP.
+//! Invariant: if any setting requests TLS, no other setting downgrades the connection to HTTP.
 
 use std::path::PathBuf;
 
@@ -46,12 +46,12 @@ impl Address {
             "unix" if rest.is_empty() => return Err(wrong("not a path")),
             "unix" if wants_https => {
                 return Err(wrong(
-                    "CONSUL_HTTP_SSL asks for HTTPS, which sockets of the file system do not speak; \
+                    "CONSUL_HTTP_SSL asks for HTTPS, which is not supported on a Unix socket; \
                      nothing was sent",
                 ));
             }
             "unix" => return Ok(Self::Unix(rest.into())),
-            _ => return Err(wrong("no such scheme")),
+            _ => return Err(wrong("unknown scheme")),
         };
         let host = match rest.trim_end_matches('/') {
             // As to Consul, nothing said is the default.
@@ -115,8 +115,8 @@ mod tests {
         }
     }
 
-    /// Only `1` and `true` were known: with `CONSUL_HTTP_SSL=TRUE`, as Go's programs take it, the
-    /// token went over the network in the clear.
+    /// `CONSUL_HTTP_SSL` takes all of Go's booleans, such as `TRUE`. Otherwise the token would be sent
+    /// unencrypted.
     #[test]
     fn whoever_asks_for_tls_never_gets_less() {
         let parsed = |address: &str, ssl: &str| Address::parse(address, ssl).ok();

@@ -14,44 +14,45 @@ pub(crate) struct ClientFlags {
         default_value = super::DEFAULT_ADDRESS
     )]
     pub(crate) http_addr: String,
-    /// Token to send with the request
+    /// ACL token to send with the request
     #[arg(long, value_name = "TOKEN")]
     pub(crate) token: Option<String>,
-    /// File that holds the token to send; wins over -token
+    /// File that contains the ACL token; overrides -token
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: Option<String>,
-    /// Name of the datacenter to ask [default: the server's]
+    /// Datacenter to query [default: the server's datacenter]
     #[arg(long, value_name = "NAME")]
     pub(crate) datacenter: Option<String>,
-    /// Any server may answer, from what it has, also without a leader
+    /// Allows any server to answer a read from its local state, even without a leader. The result may
+    /// be out of date
     #[arg(long)]
     pub(crate) stale: bool,
-    /// Namespace to speak of; there is one, default
+    /// Namespace to use; only "default" exists
     #[arg(long, value_name = "NAME", env = "CONSUL_NAMESPACE")]
     pub(crate) namespace: Option<String>,
-    /// Partition to speak of; there is one, default
+    /// Admin partition to use; only "default" exists
     #[arg(long, value_name = "NAME", env = "CONSUL_PARTITION")]
     pub(crate) partition: Option<String>,
     #[command(flatten)]
     pub(crate) tls: TlsFlags,
 }
 
-/// Consul's flags for HTTPS. Scripts give them whatever the address is; without HTTPS they change nothing.
+/// Consul's flags for HTTPS. Scripts pass them with any address; without HTTPS they have no effect.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TlsFlags {
-    /// With HTTPS: certificate of the authority to believe, in PEM [default: whom the machine believes]
+    /// With HTTPS: CA certificate to trust, in PEM format [default: the system's CA certificates]
     #[arg(long, value_name = "FILE")]
     pub(super) ca_file: Option<String>,
-    /// With HTTPS: directory of such certificates; -ca-file wins
+    /// With HTTPS: directory of CA certificates to trust; ignored if -ca-file is given
     #[arg(long, value_name = "DIR")]
     pub(super) ca_path: Option<String>,
-    /// With HTTPS: certificate to show, in PEM, if it is asked for; needs -client-key
+    /// With HTTPS: client certificate to present on request, in PEM format; requires -client-key
     #[arg(long, value_name = "FILE")]
     pub(super) client_cert: Option<String>,
-    /// With HTTPS: key of -client-cert, in PEM
+    /// With HTTPS: private key for -client-cert, in PEM format
     #[arg(long, value_name = "FILE")]
     pub(super) client_key: Option<String>,
-    /// With HTTPS: name that the server's certificate must have [default: the address's host]
+    /// With HTTPS: name to verify the server's certificate against [default: the host in -http-addr]
     #[arg(long, value_name = "NAME")]
     pub(super) tls_server_name: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! A key as the API writes it, and as Go programs expect it from `curia watch`.
+//! A KV entry as the HTTP API returns it and as Go programs expect it from `curia watch`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, Serialize};

@@ -1,7 +1,7 @@
-//! How do the command-line clients talk to a server, and what do they say when none is there?
+//! The HTTP client that the commands use to reach a server.
 //!
-//! Two kinds of failure are told apart, because locks and watches ride out the one and not the
-//! other: a request that was not answered is an `Err`, an answer of any status is a [`Reply`].
+//! It distinguishes two kinds of failure, because locks and watches retry only one of them: a request
+//! that got no response is an `Err`, and a response with any status is a [`Reply`].
 
 mod address;
 pub(crate) mod flags;
@@ -138,7 +138,7 @@ impl Client {
         })
     }
 
-    /// The same, less or more patient.
+    /// The same client with a different response timeout.
     pub(crate) fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
@@ -159,7 +159,7 @@ impl Client {
         self.get_within(path, query, wait + wait / 16 + self.patience)
     }
 
-    /// GETs what goes on until somebody leaves; its body, once the server has begun it.
+    /// GETs an endless stream; returns its body once the server has started the response.
     pub(crate) fn stream(
         &self,
         path: &str,
@@ -225,7 +225,7 @@ impl Client {
         document: &impl Serialize,
     ) -> Result<Vec<u8>, CliError> {
         let body = serde_json::to_vec(document)
-            .map_err(|error| CliError(format!("this cannot be said in JSON: {error}")))?;
+            .map_err(|error| CliError(format!("cannot encode the request as JSON: {error}")))?;
         self.put(path, &[], &body)?.success()
     }
 
@@ -289,7 +289,7 @@ impl Client {
             .limit(ANSWER_BYTES_MAX)
             .reader()
             .read_to_end(&mut body)
-            .map_err(|error| CliError(format!("the answer of {name} broke off: {error}")))?;
+            .map_err(|error| CliError(format!("cannot read the response from {name}: {error}")))?;
         Ok(Reply {
             status,
             index,
@@ -302,14 +302,14 @@ impl Client {
     fn failed(&self, error: ureq::Error, timeout: Duration) -> CliError {
         match error {
             ureq::Error::Timeout(Timeout::RecvResponse | Timeout::Global) => CliError(format!(
-                "the server at {} has taken the request and not answered it for {} s. If it \
-                 was a write, it may or may not have happened: read before you try again",
+                "the server at {} accepted the request but did not respond within {} s. If it was \
+                 a write, it may or may not have happened: check the result before you retry",
                 self.address.name(),
                 timeout.as_secs()
             )),
             error => match tls::trouble(&error) {
                 Some(why) => CliError(format!(
-                    "cannot speak HTTPS with {}: {why}",
+                    "cannot establish HTTPS with {}: {why}",
                     self.address.name()
                 )),
                 None => self.unreachable(&error.to_string()),
@@ -319,8 +319,8 @@ impl Client {
 
     fn unreachable(&self, why: &str) -> CliError {
         CliError(format!(
-            "no server answers at {}: {why}. Is one running there? Start one with `curia agent -dev`, \
-             or name another with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
+            "no server answers at {}: {why}. Start one with `curia agent -dev`, or set the \
+             address with -http-addr=HOST:PORT or CONSUL_HTTP_ADDR",
             self.address.name()
         ))
     }
@@ -339,8 +339,8 @@ impl Reply {
     pub(crate) fn refusal(&self) -> CliError {
         let why = match &self.elsewhere {
             Some(elsewhere) => format!(
-                "it sends to {elsewhere}, and nothing was sent there: if that is the server, name it with \
-                 -http-addr or CONSUL_HTTP_ADDR"
+                "redirect to {elsewhere} was not followed: if that is the server's address, set \
+                 it with -http-addr or CONSUL_HTTP_ADDR"
             ),
             None => String::from_utf8_lossy(&self.body).trim_end().to_owned(),
         };
@@ -350,7 +350,7 @@ impl Reply {
     /// The document of a success.
     pub(crate) fn json<T: DeserializeOwned>(self) -> Result<T, CliError> {
         serde_json::from_slice(&self.success()?)
-            .map_err(|error| CliError(format!("the server's answer is not as expected: {error}")))
+            .map_err(|error| CliError(format!("unexpected response from the server: {error}")))
     }
 
     /// Consul's answer to a write.
@@ -455,7 +455,7 @@ mod tests {
         assert_eq!(basic_auth("a").as_deref(), Some("Basic YTo="));
     }
 
-    /// A file that the environment named won over a token that was given: commands ran as somebody else.
+    /// A token given as a flag overrides a token file named in the environment.
     #[test]
     fn what_is_given_wins_over_the_environment() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,11 +1,11 @@
-//! How do commands speak HTTPS: whom do they believe, and as whom do they come?
+//! Configures HTTPS for the commands: trusted CAs, the client certificate and the server name.
 //!
-//! A server speaks HTTP only; one at an `https://` address has a proxy before it. Flags and variables are
-//! Consul's, and so is what wins: a flag over its variable, a file of authorities over a directory of them,
-//! and either over those of the machine.
+//! A server serves HTTP only, so an `https://` address is that of a proxy in front of it. The flags, the
+//! variables and their precedence are Consul's: a flag overrides its variable, a CA file overrides a CA
+//! directory, and either overrides the system's CAs.
 //!
-//! `ureq` panics at a client's certificate that is no good, and passes over authorities that are none. So
-//! both are looked at here, where it is still known which file they are from.
+//! `ureq` panics on an invalid client certificate and silently skips invalid CA certificates. Both are
+//! therefore validated here, where an error can still name the file.
 
 use std::{
     fmt::Display,
@@ -79,7 +79,7 @@ pub(super) fn agent(
         ("", "") => {}
         ("", _) | (_, "") => {
             return Err(CliError(format!(
-                "Error: {CLIENT_CERT} and {CLIENT_KEY} belong together: only one is given"
+                "Error: {CLIENT_CERT} and {CLIENT_KEY} must be given together"
             )));
         }
         (certificate, key) => {
@@ -95,7 +95,7 @@ pub(super) fn agent(
     let named = format!("https://{name}").parse::<Uri>();
     let (Ok(named), Ok(_)) = (named, ServerName::try_from(&*name)) else {
         return Err(CliError(format!(
-            "Error: {SERVER_NAME} {name:?}: no certificate has such a name"
+            "Error: {SERVER_NAME} {name:?}: not a valid DNS name or IP address"
         )));
     };
     let connector = ().chain(TcpConnector::default()).chain(NamedConnector {
@@ -115,7 +115,7 @@ pub(crate) fn authorities_of_machine() -> Result<RootCerts, String> {
     if found.certs.is_empty() {
         let why = found.errors.first().map(|error| format!(": {error}"));
         return Err(format!(
-            "this machine has no certificates of authorities{}; install them (ca-certificates), or name \
+            "this machine has no CA certificates{}; install them (ca-certificates), or specify \
              them with SSL_CERT_FILE",
             why.unwrap_or_default()
         ));
@@ -133,17 +133,19 @@ pub(super) fn trouble(error: &Error) -> Option<String> {
     let advice = match error {
         TlsError::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-        ) => format!(". Say with {SERVER_NAME} which of its names is meant"),
+        ) => format!(". Specify one of the certificate's names with {SERVER_NAME}"),
         TlsError::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        ) => format!(". Name the certificate of its authority with {CA_FILE}"),
+        ) => format!(". Specify the CA certificate with {CA_FILE}"),
         TlsError::InvalidMessage(_) => {
-            ". What answers there does not speak HTTPS, and a server of curia never does without a proxy: \
-             say http://HOST:PORT, and leave CONSUL_HTTP_SSL unset"
+            ". That address does not serve HTTPS (a curia server needs a proxy for it): use \
+             http://HOST:PORT, and leave CONSUL_HTTP_SSL unset"
                 .into()
         }
         TlsError::AlertReceived(_) => {
-            format!(". It may want to know who comes: {CLIENT_CERT} and {CLIENT_KEY}")
+            format!(
+                ". The server may require a client certificate: use {CLIENT_CERT} and {CLIENT_KEY}"
+            )
         }
         _ => String::new(),
     };
@@ -166,7 +168,7 @@ fn certificates(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>,
         true => Err(wrong(
             name,
             file,
-            "no certificate is in it; in PEM, one begins with -----BEGIN CERTIFICATE-----",
+            "the file contains no certificate; a PEM certificate begins with -----BEGIN CERTIFICATE-----",
         )),
         false => Ok(found),
     }
@@ -176,7 +178,7 @@ fn authorities(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, 
     let found = certificates(name, file)?;
     let (good, _) = RootCertStore::empty().add_parsable_certificates(found.iter().cloned());
     match good {
-        0 => Err(wrong(name, file, "what is in it is no certificate")),
+        0 => Err(wrong(name, file, "the file contains no valid certificate")),
         _ => Ok(found),
     }
 }
@@ -185,7 +187,7 @@ fn authorities(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, 
 fn authorities_in(dir: &Path) -> Result<RootCerts, CliError> {
     let files = files_below(dir).map_err(|error| wrong(CA_PATH, dir, error))?;
     if files.is_empty() {
-        return Err(wrong(CA_PATH, dir, "no file is in it"));
+        return Err(wrong(CA_PATH, dir, "the directory contains no files"));
     }
     let mut found = Vec::new();
     for file in files {
@@ -221,11 +223,12 @@ fn identity(certificate: &Path, key: &Path) -> Result<ClientCert, CliError> {
     let chain = certificates(CLIENT_CERT, certificate)?;
     let text = read(CLIENT_KEY, key)?;
     let private = PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
-        let why = format!("no private key can be read: {error}; it must be PEM, and not encrypted");
+        let why =
+            format!("cannot read the private key: {error}; it must be PEM, and not encrypted");
         wrong(CLIENT_KEY, key, why)
     })?;
     CertifiedKey::from_der(chain.clone(), private, &ring::default_provider()).map_err(|error| {
-        let why = format!("it does not fit {}: {error}", certificate.display());
+        let why = format!("the key does not match {}: {error}", certificate.display());
         wrong(CLIENT_KEY, key, why)
     })?;
     let private = PrivateKey::from_pem(&text).map_err(|error| wrong(CLIENT_KEY, key, error))?;
@@ -308,13 +311,13 @@ mod tests {
             let (refusal, told) = (refusal(variables), format!("Error: {name} {file}: {why}"));
             assert!(refusal.starts_with(&told), "{refusal}\nand not {told}");
         };
-        let nothing = "no certificate is in it";
+        let nothing = "the file contains no certificate";
         let by_file = |file: &str, why: &str| {
             refused(&[("CONSUL_CACERT", file)], CA_FILE, file, why);
         };
         by_file(&missing, "No such file");
         by_file(&text, nothing);
-        by_file(&hollow, "what is in it is no certificate");
+        by_file(&hollow, "the file contains no valid certificate");
         refused(
             &[("CONSUL_CAPATH", &missing)],
             CA_PATH,
@@ -331,7 +334,7 @@ mod tests {
         let anyone = ("CONSUL_HTTP_SSL_VERIFY", "false");
         let (shown, with) = (("CONSUL_CLIENT_CERT", &*certificate), "CONSUL_CLIENT_KEY");
         assert_eq!(refusal(&[anyone, shown, (with, &key)]), "none");
-        let misfit = format!("it does not fit {certificate}");
+        let misfit = format!("the key does not match {certificate}");
         refused(
             &[anyone, shown, (with, &strange)],
             CLIENT_KEY,
@@ -342,16 +345,16 @@ mod tests {
             &[anyone, shown, (with, &text)],
             CLIENT_KEY,
             &text,
-            "no private key",
+            "cannot read the private key",
         );
         let swapped = [anyone, ("CONSUL_CLIENT_CERT", &*key), (with, &*key)];
         refused(&swapped, CLIENT_CERT, &key, nothing);
         for (variables, why) in [
-            ([anyone, shown], "belong together"),
-            ([anyone, (with, &*key)], "belong together"),
+            ([anyone, shown], "must be given together"),
+            ([anyone, (with, &*key)], "must be given together"),
             (
                 [anyone, ("CONSUL_TLS_SERVER_NAME", "a b")],
-                "no certificate has such a name",
+                "not a valid DNS name or IP address",
             ),
             (
                 [shown, ("CONSUL_HTTP_SSL_VERIFY", "maybe")],

@@ -1,6 +1,6 @@
-//! How does the HTTP client reach a server on a unix socket (`CONSUL_HTTP_ADDR=unix://PATH`)?
+//! The HTTP client's transport for Unix sockets (`CONSUL_HTTP_ADDR=unix://PATH`).
 //!
-//! `ureq` connects by TCP only, and takes other transports from its user: this one.
+//! `ureq` itself connects over TCP only, but accepts custom transports.
 
 use std::{
     io,

@@ -1,4 +1,4 @@
-//! `curia operator autopilot`: by what measure is a server well?
+//! `curia operator autopilot`: reads and changes the thresholds for server health.
 
 use clap::{Args, Subcommand};
 use curia_syntax::go_compat::parse_bool;
@@ -24,14 +24,14 @@ const FIELDS: [&str; 8] = [
     "UpgradeVersionTag",
 ];
 
-/// Reads and changes by what measure servers are well.
+/// Reads and changes the autopilot configuration, which defines when a server is healthy.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AutopilotCommand {
     GetConfig(Box<GetConfig>),
     SetConfig(Box<SetConfig>),
 }
 
-/// Prints the configuration.
+/// Prints the autopilot configuration.
 ///
 ///   curia operator autopilot get-config
 #[derive(Args, Debug, Default)]
@@ -43,25 +43,25 @@ pub(crate) struct GetConfig {
     client: ClientFlags,
 }
 
-/// Changes the configuration. What is not named stays.
+/// Changes the autopilot configuration. Settings that are not given are kept.
 ///
 ///   curia operator autopilot set-config -max-trailing-logs=500 -last-contact-threshold=1s
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct SetConfig {
-    /// Kept, and without an effect: who belongs to a cluster is fixed when it forms
+    /// Stored, but has no effect: cluster membership is fixed at bootstrap
     #[arg(long, value_name = "BOOL")]
     cleanup_dead_servers: Option<String>,
-    /// Time without an answer to the leader after which a server is not well
+    /// Maximum time without contact with the leader before a server is considered unhealthy
     #[arg(long, value_name = "DURATION")]
     last_contact_threshold: Option<String>,
-    /// Entries by which a server may trail the leader and be well
+    /// Maximum number of log entries by which a server may trail the leader and still be healthy
     #[arg(long, value_name = "N")]
     max_trailing_logs: Option<u64>,
-    /// Kept, and without an effect
+    /// Stored, but has no effect
     #[arg(long, value_name = "N")]
     min_quorum: Option<u64>,
-    /// Kept, and without an effect
+    /// Stored, but has no effect
     #[arg(long, value_name = "DURATION")]
     server_stabilization_time: Option<String>,
     #[arg(long, hide = true)]

@@ -1,4 +1,4 @@
-//! `curia catalog`: datacenters, nodes and services, in Consul's columns.
+//! `curia catalog`: lists datacenters, nodes and services in Consul's columns.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Shows what is registered: datacenters, nodes, services.
+/// Lists the datacenters, nodes and services in the catalog.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CatalogCommand {
     Datacenters(CatalogDatacenters),
@@ -42,19 +42,19 @@ pub(crate) struct CatalogDatacenters {
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct CatalogNodes {
-    /// Prints whole ids, tagged addresses and metadata as well
+    /// Also prints full IDs, tagged addresses and metadata
     #[arg(long)]
     detailed: bool,
-    /// Those that offer a service
+    /// Lists only nodes that provide this service
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// Sorts by the distance from a node; _agent for the server asked
+    /// Sorts by network distance from this node; _agent means the server that is queried
     #[arg(long, value_name = "NODE")]
     near: Option<String>,
-    /// Those with this metadata. Repeatable.
+    /// Lists only nodes with this metadata. Repeatable.
     #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]
     node_meta: Vec<String>,
-    /// Those that match an expression
+    /// Lists only nodes that match this filter expression
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
     #[arg(hide = true)]
@@ -70,13 +70,13 @@ pub(crate) struct CatalogNodes {
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct CatalogServices {
-    /// Prints each service's tags beside it
+    /// Also prints each service's tags
     #[arg(long)]
     tags: bool,
-    /// Those of one node, by name or id
+    /// Lists only services on this node, given by name or ID
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Those on nodes with this metadata. Repeatable.
+    /// Lists only services on nodes with this metadata. Repeatable.
     #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]
     node_meta: Vec<String>,
     #[arg(hide = true)]

@@ -1,4 +1,4 @@
-//! `curia config`: reads and writes config entries, centrally kept settings of services.
+//! `curia config`: reads and writes config entries, the centrally stored settings of services.
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub(crate) enum ConfigCommand {
     Delete(ConfigDelete),
 }
 
-/// Lists the names of the entries of a kind.
+/// Lists the names of the config entries of one kind.
 ///
 ///   curia config list -kind=service-defaults
 #[derive(Args, Debug, Default)]
@@ -36,7 +36,7 @@ pub(crate) struct ConfigList {
         hide_default_value = true
     )]
     kind: String,
-    /// Those that match an expression
+    /// Lists only entries that match this filter expression
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
     #[arg(hide = true)]
@@ -45,7 +45,7 @@ pub(crate) struct ConfigList {
     client: ClientFlags,
 }
 
-/// Prints an entry as JSON.
+/// Prints a config entry as JSON.
 ///
 ///   curia config read -kind=service-defaults -name=web
 #[derive(Args, Debug, Default)]
@@ -73,7 +73,7 @@ pub(crate) struct ConfigRead {
     client: ClientFlags,
 }
 
-/// Writes an entry from a file.
+/// Creates or updates a config entry from a file.
 ///
 ///   curia config write web.hcl
 ///   curia config write -cas -modify-index=42 web.json
@@ -81,10 +81,11 @@ pub(crate) struct ConfigRead {
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ConfigWrite {
-    /// Writes only if the entry's modify index is -modify-index (0: only if there is none)
+    /// Check-and-set: writes only if the entry's modify index equals -modify-index (0: only if the
+    /// entry does not exist)
     #[arg(long)]
     cas: bool,
-    /// See -cas
+    /// Modify index that -cas expects
     #[arg(long, value_name = "INDEX", default_value = "0")]
     modify_index: u64,
     /// File in JSON or HCL; - for standard input
@@ -94,7 +95,7 @@ pub(crate) struct ConfigWrite {
     client: ClientFlags,
 }
 
-/// Deletes an entry.
+/// Deletes a config entry.
 ///
 ///   curia config delete -kind=service-defaults -name=web
 #[derive(Args, Debug, Default)]
@@ -116,10 +117,10 @@ pub(crate) struct ConfigDelete {
         hide_default_value = true
     )]
     name: String,
-    /// Deletes only if the entry's modify index is -modify-index
+    /// Check-and-set: deletes only if the entry's modify index equals -modify-index
     #[arg(long)]
     cas: bool,
-    /// See -cas
+    /// Modify index that -cas expects
     #[arg(long, value_name = "INDEX", default_value = "0")]
     modify_index: u64,
     #[arg(hide = true)]

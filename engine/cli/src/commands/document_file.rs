@@ -1,4 +1,4 @@
-//! Definitions in files: JSON or HCL, whichever it is, from a path or standard input.
+//! Reads a definition in JSON or HCL from a file or standard input, and detects the format.
 
 use std::{fs, io, io::Read};
 

@@ -9,7 +9,7 @@ use crate::{
     format::output::say,
 };
 
-/// Fires an event, which `curia watch -type=event` and others hear.
+/// Fires a user event, which watches such as `curia watch -type=event` receive.
 ///
 ///   curia event -name=deploy 1.2.3
 ///   curia event -name=restart -service=web -tag=canary
@@ -24,16 +24,16 @@ pub(crate) struct EventFlags {
         hide_default_value = true
     )]
     name: String,
-    /// Regular expression that names of nodes must match
+    /// Regular expression that filters the recipients by node name
     #[arg(long, value_name = "REGEXP")]
     node: Option<String>,
-    /// Regular expression that names of services must match
+    /// Regular expression that filters the recipients by service name
     #[arg(long, value_name = "REGEXP")]
     service: Option<String>,
-    /// Regular expression that tags of the service must match; needs -service
+    /// Regular expression that filters the recipients by service tag; requires -service
     #[arg(long, value_name = "REGEXP")]
     tag: Option<String>,
-    /// What to send along
+    /// Optional payload of the event
     #[arg(value_name = "PAYLOAD", allow_hyphen_values = true)]
     args: Vec<String>,
     #[command(flatten)]

@@ -1,7 +1,7 @@
-//! `curia log inspect` and `curia log repair`: the logs of a stopped server.
+//! `curia log inspect` and `curia log repair`: offline tools for the WALs of a stopped server.
 //!
-//! Both take a data directory, or the folder of one log in it, and hold the directory's lock
-//! while they run, so that a server can never be writing at the same time.
+//! Both take a data directory, or the directory of one log in it. They hold the data directory's lock
+//! while they run, so no server can write at the same time.
 
 use std::{
     fs::File,
@@ -49,9 +49,9 @@ pub(crate) fn repair(flags: &LogRepair) -> Result<(), CliError> {
     let (_lock, logs) = find(&flags.dir)?;
     if !flags.cut_tail {
         return Err(CliError(
-            "Error: say what to repair: -cut-tail cuts the log where its end cannot be decided. \
-             Acknowledged entries may be lost by it; a server with living peers repairs itself from \
-             them and needs no tool"
+            "Error: no repair action given: -cut-tail truncates the log at its damaged end. \
+             Acknowledged entries may be lost; a server with running peers repairs its log from \
+             them and does not need this command"
                 .into(),
         ));
     }
@@ -72,13 +72,13 @@ pub(crate) fn repair(flags: &LogRepair) -> Result<(), CliError> {
 
 fn print_cut(path: &Path, cut: &Cut) {
     println!(
-        "{}: the log now ends at {}; {} entries remain. What came after is no longer part of it",
+        "{}: the log now ends at {}; {} entries remain. Later data was removed from the log",
         path.display(),
         cut.at,
         cut.entries
     );
     for kept in &cut.kept {
-        println!("  kept aside: {}", path.join(kept).display());
+        println!("  removed bytes saved in: {}", path.join(kept).display());
     }
 }
 
@@ -130,34 +130,37 @@ fn check_dir(dir: &Path) -> Result<(), CliError> {
         "does not exist"
     };
     Err(CliError(format!(
-        "Error: {} {what}: name a server's data directory, or the folder of a log in it",
+        "Error: {} {what}: specify a server's data directory, or the directory of a log in it",
         dir.display()
     )))
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Prints and verifies a log, changing nothing.
+    /// Prints and verifies a write-ahead log without changing it.
     Inspect(LogInspect),
-    /// Last resort for a lone server that refuses to start because it cannot decide whether the
-    /// end of its log is torn or corrupt.
+    /// Truncates the damaged end of a write-ahead log, as a last resort.
+    ///
+    /// Use this only for a single server that refuses to start because it cannot determine whether the
+    /// end of its log is a torn write or corruption. A server with running peers repairs its log from
+    /// them automatically.
     Repair(LogRepair),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct LogInspect {
-    /// Directory of the log, in the server's data directory
+    /// The server's data directory, or the directory of one log in it
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct LogRepair {
-    /// Cuts the log where it cannot be decided. Entries that were acknowledged may be lost; the
-    /// bytes that are cut are kept beside the log.
+    /// Truncates the log at the damaged position. Acknowledged entries may be lost; the removed bytes
+    /// are saved next to the log.
     #[arg(long)]
     pub(crate) cut_tail: bool,
-    /// Directory of the log, in the server's data directory
+    /// The server's data directory, or the directory of one log in it
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
 }

@@ -1,4 +1,4 @@
-//! `curia maint`: takes a node or a service out of service, for maintenance.
+//! `curia maint`: enables, disables and lists maintenance mode of a node or service.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +14,25 @@ use crate::{
 const NODE_CHECK: &str = "_node_maintenance";
 const SERVICE_CHECK: &str = "_service_maintenance:";
 
-/// Takes the node, or a service, out of service for maintenance, and back.
+/// Enables or disables maintenance mode for the node or one of its services.
 ///
 ///   curia maint -enable -reason='new disks'
 ///   curia maint -enable -service=web
 ///   curia maint -disable
-///   curia maint                               (lists what is in maintenance)
+///   curia maint                               # lists what is in maintenance
 ///
-/// What is in maintenance has a critical check: those who ask for healthy services pass it by.
+/// Maintenance mode adds a critical health check, so queries for healthy services exclude the node
+/// or service.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct MaintFlags {
-    /// Begins maintenance
+    /// Enables maintenance mode
     #[arg(long)]
     enable: bool,
-    /// Ends it
+    /// Disables maintenance mode
     #[arg(long)]
     disable: bool,
-    /// Why, for people; with -enable
+    /// With -enable: human-readable reason for the maintenance
     #[arg(
         long,
         value_name = "TEXT",
@@ -39,7 +40,7 @@ pub(crate) struct MaintFlags {
         hide_default_value = true
     )]
     reason: String,
-    /// Id of the service [default: the whole node]
+    /// ID of the service [default: the whole node]
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     service: String,
     #[arg(hide = true)]

@@ -1,4 +1,4 @@
-//! `curia members` and `curia info`: the cluster and the server that is asked.
+//! `curia members` and `curia info`: show the cluster's members and the state of one server.
 
 use std::{collections::BTreeMap, process::ExitCode};
 
@@ -24,23 +24,24 @@ const NOBODY: u8 = 2;
 ///   curia members -detailed
 ///   curia members -status=alive
 ///
-/// Exit code: 0, or 2 if there is none to list, or 1 if something went wrong.
+/// Exit code: 0 on success, 1 on error, 2 if no member matches.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct MembersFlags {
-    /// Prints tags instead of columns
+    /// Prints each member's tags instead of the usual columns
     #[arg(long)]
     detailed: bool,
-    /// Regular expression that matches the status, or a part of it: alive, leaving, left or failed
+    /// Lists only members whose status (alive, leaving, left or failed) contains a match of this
+    /// regular expression
     #[arg(long, value_name = "REGEXP", default_value = ".*")]
     status: String,
-    /// Members of other datacenters too
+    /// Lists the WAN members, which in Consul include the servers of other datacenters
     #[arg(long)]
     wan: bool,
-    /// Those that match an expression
+    /// Lists only members that match this filter expression
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
-    /// Those of one network segment; there are none
+    /// Lists only members of this network segment; curia has no segments
     #[arg(long, value_name = "NAME", default_value = "", hide = true)]
     segment: String,
     #[arg(hide = true)]
@@ -173,7 +174,7 @@ fn table(members: &[Member], detailed: bool) -> String {
     columns(&rows)
 }
 
-/// Prints what the server that is asked says of itself, in groups.
+/// Prints a server's status and statistics, grouped by subsystem.
 ///
 ///   curia info
 #[derive(Args, Debug, Default)]
@@ -230,7 +231,7 @@ mod tests {
              s1     127.0.0.1:8301  alive   server  1.21.0  2         dc1  default    <all>\n\
              other  [::1]:1         failed  client  < 0.3                  default    <default>\n"
         );
-        // Found beside Consul 1.8.7: the segment was printed as it is kept, which is empty.
+        // As in Consul 1.8.7, a server's empty segment is printed as `<all>`.
         let detailed = table(&members, true);
         let tags = "alive   build=1.21.0:abc,dc=dc1,role=consul,segment=<all>,vsn=2\n";
         assert!(detailed.contains(tags), "{detailed}");

@@ -1,7 +1,7 @@
-//! `curia join` and `curia force-leave`: for scripts that run them without looking first.
+//! `curia join` and `curia force-leave`, for compatibility with scripts that run them unconditionally.
 //!
-//! Who belongs to a cluster is fixed when it forms. A server has nothing against what is so already
-//! and refuses the rest; these commands tell which it was, in Consul's words.
+//! Cluster membership is fixed at bootstrap. A server accepts a request that changes nothing and rejects
+//! all others. These commands report the result with Consul's messages.
 
 use clap::Args;
 
@@ -11,39 +11,41 @@ use crate::{
     format::{go_json::only, output::say},
 };
 
-/// Asks a server to join others, which it has if they are of its cluster.
+/// Checks that servers belong to the cluster (for compatibility with `consul join`).
 ///
 ///   curia join 10.0.0.2 10.0.0.3
 ///
-/// No other can join: servers find each other by -retry-join when their cluster forms.
+/// The command succeeds for servers that are already members. It cannot add a server: membership is
+/// fixed at bootstrap, when the servers find each other through -retry-join.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct JoinFlags {
-    /// Consul's, for servers of other datacenters
+    /// Consul's flag for servers of other datacenters
     #[arg(long, hide = true)]
     wan: bool,
-    /// Their addresses
+    /// Addresses of the servers
     #[arg(value_name = "ADDRESS")]
     args: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// Asks for a server to be forced out, which changes nothing for one that is alive.
+/// Requests removal of a server (for compatibility with `consul force-leave`).
 ///
 ///   curia force-leave s2
 ///
-/// One that has failed keeps its place until it comes back, and is not forced out.
+/// The command never removes a server. For a live server it succeeds without effect. For a failed
+/// server it is refused: the server remains a member until it returns.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ForceLeaveFlags {
-    /// Consul's, to forget the server at once
+    /// Consul's flag to remove the server from the member list immediately
     #[arg(long, hide = true)]
     prune: bool,
-    /// Consul's, for servers of other datacenters
+    /// Consul's flag for servers of other datacenters
     #[arg(long, hide = true)]
     wan: bool,
-    /// Name of its node
+    /// Node name of the server
     #[arg(value_name = "NODE")]
     args: Vec<String>,
     #[command(flatten)]

@@ -1,7 +1,6 @@
-//! `curia monitor`: a server's log, as it is written.
+//! `curia monitor`: streams a server's log.
 //!
-//! Ends when it is told to, with exit code 0, or with the server's end of the stream, with 1, as
-//! Consul's.
+//! As in Consul, the exit code is 0 after a signal and 1 when the server closes the stream.
 
 use std::{
     io::{BufRead, BufReader, Read},
@@ -22,23 +21,23 @@ use crate::{
     process::{child, child::Event},
 };
 
-/// Shows the log of a server while it is written.
+/// Streams the log messages of a running server.
 ///
 ///   curia monitor
 ///   curia monitor -log-level=debug
 ///   curia monitor -log-json | jq
 ///
-/// It may show finer lines than the server's own log has. A reader that is too slow is told how
-/// many lines it missed.
+/// The level may be more verbose than the server's own log level. If the output is read too slowly,
+/// lines are dropped and their number is reported.
 ///
-/// Exit code: 0 when it is told to end, 1 when the server ends it.
+/// Exit code: 0 when stopped by a signal, 1 on error or when the server closes the stream.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct MonitorFlags {
-    /// Finest level to show: trace, debug, info, warn or err
+    /// Most verbose level to show: trace, debug, info, warn or err
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log_level: String,
-    /// One JSON object a line
+    /// Prints one JSON object per line
     #[arg(long)]
     log_json: bool,
     #[arg(hide = true)]

@@ -1,4 +1,4 @@
-//! `curia operator raft list-peers`.
+//! `curia operator`: declares the operator commands and implements `raft list-peers`.
 
 use clap::{Args, Subcommand};
 use serde::Deserialize;
@@ -35,8 +35,11 @@ pub(crate) fn list_peers(flags: ListPeers) -> Result<(), CliError> {
         .get("/v1/operator/raft/configuration", &[])
         .and_then(|reply| reply.success())
         .map_err(getting)?;
-    let configuration: Configuration = serde_json::from_slice(&body)
-        .map_err(|error| getting(CliError(format!("the answer is not as expected: {error}"))))?;
+    let configuration: Configuration = serde_json::from_slice(&body).map_err(|error| {
+        getting(CliError(format!(
+            "unexpected response from the server: {error}"
+        )))
+    })?;
     print!("{}", table(&configuration));
     Ok(())
 }
@@ -80,7 +83,7 @@ fn table(configuration: &Configuration) -> String {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OperatorCommand {
-    /// Looks at the raft peer set.
+    /// Inspects the Raft peer set.
     #[command(subcommand)]
     Raft(RaftCommand),
     #[command(subcommand)]
@@ -89,7 +92,7 @@ pub(crate) enum OperatorCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RaftCommand {
-    /// Lists the servers of the peer set and who leads.
+    /// Lists the Raft peers and shows which one is the leader.
     ListPeers(Box<ListPeers>),
 }
 
@@ -103,7 +106,7 @@ pub(crate) struct ListPeers {
 mod tests {
     use super::*;
 
-    /// Found by reading: the last two columns, by which one sees who lags, were not there.
+    /// The last two columns show how far each peer trails the leader.
     #[test]
     fn peers_are_listed_in_consuls_columns() {
         let configuration: Configuration = serde_json::from_str(

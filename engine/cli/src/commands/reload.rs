@@ -1,4 +1,4 @@
-//! `curia reload`: has a running server read its configuration again.
+//! `curia reload`: makes a running server reload its configuration.
 
 use clap::Args;
 
@@ -16,9 +16,9 @@ pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Has a running server read its configuration files again.
+/// Reloads the configuration files of a running server.
 ///
-/// The log says what has changed, and what waits for a restart.
+/// The server logs which settings have changed and which of them require a restart.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ReloadFlags {

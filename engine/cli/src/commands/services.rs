@@ -1,7 +1,8 @@
 //! `curia services`: registers and deregisters services with a server's agent.
 //!
-//! From flags, or from files as the agent's configuration has them: `service` or `services`, in
-//! JSON or HCL. Files are read as the agent reads its own: a mistake in one is told, not sent.
+//! Definitions come from flags, or from files in the agent's configuration format: `service` or
+//! `services`, in JSON or HCL. Files are validated as the agent validates its own, so an invalid
+//! definition is reported and not sent.
 
 use std::fmt::Display;
 
@@ -25,18 +26,18 @@ pub(crate) enum ServicesCommand {
     Deregister(ServicesDeregister),
 }
 
-/// Registers services with the server asked.
+/// Registers services with a server's agent.
 ///
 ///   curia services register web.hcl
 ///   curia services register -name=web -port=80 -tag=v2 -meta=owner=me
 ///
-/// A file holds what the agent's configuration would: service = {...}, or services = [...]. Of a
-/// directory all files are taken that the agent would read.
-/// Registrations are kept in the server's data directory and survive its restarts.
+/// Files use the agent's configuration format: service = {...} or services = [...]. For a
+/// directory, all files that the agent would load from it are read. Registrations are stored in the
+/// server's data directory and survive restarts.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServicesRegister {
-    /// Id of the service [default: its name]
+    /// ID of the service [default: its name]
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     id: String,
     /// Name of the service
@@ -47,19 +48,19 @@ pub(crate) struct ServicesRegister {
         hide_default_value = true
     )]
     name: String,
-    /// Address of the service [default: that of the node]
+    /// Address of the service [default: the node's address]
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
     /// Port of the service
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// Unix socket of the service, instead of address and port
+    /// Unix socket of the service, instead of an address and port
     #[arg(long, value_name = "PATH")]
     socket: Option<String>,
-    /// Another address of the service: lan, wan, or a name of your own. Repeatable.
+    /// Additional address of the service; NAME is lan, wan or a name of your choice. Repeatable.
     #[arg(long, value_name = "NAME=HOST:PORT", action = ArgAction::Append)]
     tagged_address: Vec<String>,
-    /// What kind of service it is, if not a usual one: connect-proxy, mesh-gateway, ...
+    /// Kind of service, such as connect-proxy or mesh-gateway [default: an ordinary service]
     #[arg(
         long,
         value_name = "KIND",
@@ -67,30 +68,30 @@ pub(crate) struct ServicesRegister {
         hide_default_value = true
     )]
     kind: String,
-    /// Tag. Repeatable.
+    /// Tag of the service. Repeatable.
     #[arg(long, value_name = "TAG", action = ArgAction::Append)]
     tag: Vec<String>,
-    /// Metadata. Repeatable.
+    /// Metadata of the service. Repeatable.
     #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]
     meta: Vec<String>,
-    /// Files of definitions; - for standard input
+    /// Files with service definitions; - for standard input
     #[arg(value_name = "FILE")]
     args: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// Deregisters services from the server asked.
+/// Deregisters services from a server's agent.
 ///
 ///   curia services deregister -id=web
 ///   curia services deregister web.hcl
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServicesDeregister {
-    /// Id of the service
+    /// ID of the service
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     id: String,
-    /// Files of definitions; - for standard input
+    /// Files with service definitions; - for standard input
     #[arg(value_name = "FILE")]
     args: Vec<String>,
     #[command(flatten)]
@@ -306,8 +307,8 @@ mod tests {
         names
     }
 
-    /// Found by reading: the file was sent as it was read. A port that was misspelt was left out without a
-    /// word, and a service with one block `checks` was refused.
+    /// A file is validated before it is sent: a misspelt key is reported, and a single `checks` block
+    /// is accepted.
     #[test]
     fn files_are_read_as_the_agent_reads_its_own() {
         let mistakes = config::services("service { name = \"web\" prot = 80 }").unwrap_err();
@@ -320,8 +321,8 @@ mod tests {
         assert_eq!(sent["Checks"][0]["TTL"], json!(10_000_000_000_u64));
     }
 
-    /// Found beside Consul 1.8.7, which refused every file: it knows no `SocketPath` yet, and no `ID` of a
-    /// service's check.
+    /// Unset fields are omitted, because Consul 1.8.7 rejects `SocketPath` and the `ID` of a service's
+    /// check.
     #[test]
     fn servers_that_are_older_take_what_is_sent() {
         let text = "service { name = \"web\" weights { warning = 0 } check { ttl = \"10s\" } }";

@@ -1,4 +1,4 @@
-//! `curia session`: what Consul has no commands for, in the manner of those that it has.
+//! `curia session`: manages sessions. Consul has no such command; this one follows the style of its others.
 
 use clap::{ArgAction, Args, Subcommand};
 use serde::Deserialize;
@@ -13,23 +13,24 @@ use crate::{
     },
 };
 
-/// Sessions, which hold locks: lists, makes, renews and ends them. Consul has no such command;
-/// the names of flags are those of its API.
+/// Lists, creates, renews and destroys sessions, which hold locks.
+///
+/// Consul has no such command. The flags are named after the fields of its session API.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionCommand {
     List(SessionList),
-    /// Shows one session.
+    /// Shows a session.
     ///
     ///   curia session info ID
     #[command(verbatim_doc_comment)]
     Info(SessionOne),
     Create(SessionCreate),
-    /// Ends one session, and releases or deletes all that it holds.
+    /// Destroys a session, and releases or deletes the keys that it holds.
     ///
     ///   curia session destroy ID
     #[command(verbatim_doc_comment)]
     Destroy(SessionOne),
-    /// Renews one session: its TTL begins anew.
+    /// Renews a session, which restarts its TTL.
     ///
     ///   curia session renew ID
     #[command(verbatim_doc_comment)]
@@ -43,7 +44,7 @@ pub(crate) enum SessionCommand {
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct SessionList {
-    /// Those of one node only
+    /// Lists only the sessions of this node
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     #[command(flatten)]
@@ -58,43 +59,43 @@ pub(crate) struct SessionList {
 pub(crate) struct SessionOne {
     #[command(flatten)]
     format: Format,
-    /// Id of the session
+    /// ID of the session
     #[arg(value_name = "ID")]
     args: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// Makes a session and prints its id.
+/// Creates a session and prints its ID.
 ///
 ///   curia session create -name=deploy -ttl=30s
 ///   curia kv put -acquire -session="$(curia session create -ttl=1m)" app/leader me
 ///
-/// A session with a TTL ends unless it is renewed in that time. One without ends when its
-/// checks fail or its node goes.
+/// A session with a TTL is invalidated unless it is renewed within that time. Any session is
+/// invalidated when one of its checks becomes critical or its node is deregistered.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct SessionCreate {
-    /// Name, for people
+    /// Human-readable name of the session
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Node that the session belongs to [default: that of the server asked]
+    /// Node that the session belongs to [default: the server's node]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Time after which the session may end if it was not renewed [default: none]
+    /// Time after which the session may be invalidated unless it is renewed [default: none]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// Time for which nobody gets what this session loses by ending unasked [default: 15s]
+    /// Time for which the session's locks cannot be acquired after it is invalidated [default: 15s]
     #[arg(long, value_name = "DURATION")]
     lock_delay: Option<String>,
-    /// What becomes of held keys: release or delete [default: release]
+    /// What happens to held keys when the session is invalidated: release or delete [default: release]
     #[arg(long, value_name = "BEHAVIOR")]
     behavior: Option<String>,
-    /// Check of the node that must not be critical; `-node-check=` for none. Repeatable
-    /// [default: serfHealth]
+    /// Node check that invalidates the session when it becomes critical; `-node-check=` for none.
+    /// Repeatable [default: serfHealth]
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     node_check: Vec<String>,
-    /// Check of a service of the node that must not be critical. Repeatable.
+    /// Service check on the node that invalidates the session when it becomes critical. Repeatable.
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     service_check: Vec<String>,
     #[arg(hide = true)]

@@ -1,6 +1,6 @@
-//! `curia validate`: are these configuration files right?
+//! `curia validate`: checks configuration files.
 //!
-//! Consul's texts and exit codes. Warnings go to standard error, so that the answer stays one line.
+//! Messages and exit codes are Consul's. Warnings go to standard error, so the result stays one line.
 
 use std::path::PathBuf;
 
@@ -38,22 +38,22 @@ pub(crate) fn validate(flags: &ValidateFlags) -> Result<(), CliError> {
     }
 }
 
-/// Checks configuration files without starting anything.
+/// Checks configuration files without starting a server.
 ///
 ///   curia validate /etc/curia.d
 ///   curia validate -config-format=hcl curia.conf
 ///
-/// Prints "Configuration is valid!", or all that is wrong.
+/// Prints "Configuration is valid!", or all errors that were found.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ValidateFlags {
     /// Prints errors only
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, hide_possible_values = true, value_name = "BOOL")]
     pub(crate) quiet: bool,
-    /// Reads all files as json or hcl, whatever their endings
+    /// Parses all files as json or hcl, regardless of their extensions
     #[arg(long, value_name = "FORMAT")]
     pub(crate) config_format: Option<String>,
-    /// Files and directories, as the agent's -config-file and -config-dir
+    /// Configuration files and directories, as for -config-file and -config-dir of `curia agent`
     #[arg(value_name = "FILE_OR_DIR")]
     pub(crate) paths: Vec<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Where does a server listen, and whom does it join?
+//! Resolves the addresses that a server listens on, advertises and joins.
 
 use std::{
     fs,
@@ -55,7 +55,7 @@ fn expanded(text: &str, origin: &str) -> Result<String, ConfigError> {
     let mut rest = text;
     while let Some((before, template)) = rest.split_once("{{") {
         let Some((template, after)) = template.split_once("}}") else {
-            return err(format!("{origin}: {text:?}: a template ends with }}}}"));
+            return err(format!("{origin}: {text:?}: a template must end with }}}}"));
         };
         out.push_str(before);
         out.push_str(&named_ip(template.trim(), origin)?);
@@ -87,9 +87,10 @@ fn named_ip(template: &str, origin: &str) -> Result<String, ConfigError> {
             Some(_) => (None, "this machine has no such IPv4 address".to_owned()),
             None => {
                 return err(format!(
-                    "{origin}: {template:?}: curia knows {{{{ GetPrivateIP }}}}, {{{{ GetInterfaceIP \
-                     \"NAME\" }}}} and simple pipelines such as {{{{ GetPrivateInterfaces | include \
-                     \"network\" \"10.0.0.0/8\" | attr \"address\" }}}}: give the address itself"
+                    "{origin}: {template:?}: unsupported template; curia supports {{{{ \
+                     GetPrivateIP }}}}, {{{{ GetInterfaceIP \"NAME\" }}}} and simple pipelines \
+                     such as {{{{ GetPrivateInterfaces | include \"network\" \"10.0.0.0/8\" | attr \
+                     \"address\" }}}}: give the address itself"
                 ));
             }
         },
@@ -180,7 +181,7 @@ pub(super) fn unix_sockets(layer: &Layer) -> Result<UnixSocketOptions, ConfigErr
             Ok(mode) if mode <= 0o777 => Some(mode),
             _ => {
                 return err(format!(
-                    "{origin}: {value:?} are no permissions: give them as octal digits, such as \"0770\""
+                    "{origin}: {value:?} is not a file mode: give octal digits, such as \"0770\""
                 ));
             }
         },
@@ -274,7 +275,8 @@ pub(super) fn without_gossip(
             Some(host) => {
                 let meant = format!("{host}:{server_port}");
                 warnings.push(format!(
-                    "retry_join: {address} names Consul's port for gossip, which nobody speaks here; taken for {meant}"
+                    "retry_join: {address} uses Consul's gossip port, but curia has no gossip; \
+                     using {meant}"
                 ));
                 meant
             }
@@ -315,7 +317,7 @@ mod tests {
         layer
     }
 
-    /// Configurations for Consul name the port for gossip; the cluster never formed, and nothing said why.
+    /// Consul configurations list servers by their gossip port, which is mapped to the server port.
     #[test]
     fn servers_that_are_named_by_their_gossip_port_are_joined() {
         let mut warnings = Vec::new();
@@ -331,8 +333,7 @@ mod tests {
         );
     }
 
-    /// Found by reading: only Consul's usual port for gossip was understood, and a cluster that had chosen
-    /// another never formed.
+    /// A gossip port other than Consul's default is mapped as well.
     #[test]
     fn servers_that_are_named_by_a_gossip_port_of_their_own_are_joined() {
         let by_file = layer(json!({"ports": {"serf_lan": 9301}}));
@@ -411,11 +412,11 @@ mod tests {
         );
         assert_eq!(
             wrong(json!({"unix_sockets": {"mode": "0o99"}})),
-            "unix_sockets.mode: \"0o99\" are no permissions: give them as octal digits, such as \"0770\""
+            "unix_sockets.mode: \"0o99\" is not a file mode: give octal digits, such as \"0770\""
         );
     }
 
-    /// Found by reading: a template was understood only where it stood alone, and none named an interface.
+    /// A template may stand among other addresses, and may name an interface.
     #[test]
     fn templates_stand_among_other_addresses() {
         let text = "{{ GetInterfaceIP \"lo\" }} ::1 {{GetInterfaceIP `lo`}}";
@@ -438,7 +439,7 @@ mod tests {
             assert!(wrong.0.contains("give the address itself"), "{wrong}");
         }
         let wrong = read("{{ GetPrivateIP").unwrap_err();
-        assert!(wrong.0.ends_with("a template ends with }}"), "{wrong}");
+        assert!(wrong.0.ends_with("a template must end with }}"), "{wrong}");
         match (read("{{GetPrivateIP}}"), private_ipv4().first()) {
             (Ok(ip), Some(private)) => assert_eq!(ip, IpAddr::V4(*private)),
             (Err(error), None) => assert!(error.0.contains("no private IPv4"), "{error}"),

@@ -1,7 +1,6 @@
-//! Do the values hold, each for itself and all together?
+//! Applies defaults and validates the configuration, each value alone and in combination.
 //!
-//! Defaults are filled in here, and every rule between values is looked at, to the last one:
-//! whoever has made three mistakes is told of three.
+//! Validation does not stop at the first error: all errors are reported together.
 
 use std::{
     collections::BTreeMap,
@@ -272,14 +271,14 @@ fn bootstrap(
     }
     if expect == 2 {
         warnings.push(
-            "bootstrap_expect = 2: A cluster with 2 servers will provide no failure tolerance. See \
-             the deployment table in the README"
+            "bootstrap_expect = 2: A cluster with 2 servers will provide no failure tolerance. \
+             Use 3 or 5 servers"
                 .into(),
         );
     } else if expect > 2 && expect.is_multiple_of(2) {
         warnings.push(
             "bootstrap_expect is even number: A cluster with an even number of servers does not \
-             achieve optimum fault tolerance. See the deployment table in the README"
+             achieve optimum fault tolerance. Use an odd number of servers"
                 .into(),
         );
     }
@@ -301,8 +300,8 @@ fn server_port(
     match port(given.clone(), "-server-port", 8300, false)? {
         -1 if bootstrap == BootstrapMode::Alone || purpose == Purpose::Validate => Ok(0),
         -1 => err(format!(
-            "{}: -1 leaves other servers no way to this one: only a server on its own (-dev, \
-             -bootstrap) can do without",
+            "{}: -1 disables the port that other servers connect to: this is allowed only for a \
+             single server (-dev, -bootstrap)",
             given.map(|given| given.origin).unwrap_or_default()
         )),
         port => Ok(port as u16),
@@ -431,7 +430,7 @@ fn limits(layer: &Layer, out: &mut Findings) -> HttpLimits {
             && *value > max as i64
         {
             out.warnings.push(format!(
-                "{origin}: {value} is more than curia takes: {max} counts"
+                "{origin}: {value} exceeds the maximum: using {max}"
             ));
         }
         let found = out.or(range(given, 1, i64::MAX), None);
@@ -504,7 +503,7 @@ fn wait_ms(layer: &Layer, key: &'static str, unless_given: u32, out: &mut Findin
         && wait > longest
     {
         out.warnings.push(format!(
-            "{origin}: {} is more than curia takes: {} counts",
+            "{origin}: {} exceeds the maximum: using {}",
             humantime::format_duration(wait),
             humantime::format_duration(longest)
         ));
@@ -519,7 +518,7 @@ fn session_ttl_min(layer: &Layer) -> Result<Duration, ConfigError> {
     let ttl = duration(given, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST)?;
     if ttl > SESSION_TTL_MAX {
         return err(format!(
-            "{}: no session could live so long: choose at most 24h",
+            "{}: exceeds the maximum session TTL: choose at most 24h",
             origin.unwrap_or_default()
         ));
     }
@@ -550,8 +549,8 @@ fn node_id(layer: &Layer) -> Result<Option<Uuid>, ConfigError> {
     match Uuid::parse(value).filter(|id| !id.is_nil()) {
         Some(id) => Ok(Some(id)),
         None => err(format!(
-            "{origin}: {value:?} is not a node id: give a UUID of 36 characters, or leave it out to \
-             have one made"
+            "{origin}: {value:?} is not a node id: give a UUID of 36 characters, or omit it to \
+             have one generated"
         )),
     }
 }
@@ -609,7 +608,7 @@ fn primary_datacenter(layer: &Layer, own: &str, out: &mut Findings) -> String {
     let name = out.or(name_of_datacenter(&given), own.to_string());
     if name != own {
         out.warnings.push(format!(
-            "{}: {name:?} is another datacenter than this one, {own:?}: curia keeps each for itself",
+            "{}: {name:?} is not this datacenter, {own:?}: curia does not federate datacenters",
             given.origin
         ));
     }
@@ -633,7 +632,8 @@ fn data_dir(
                 ));
             }
             warnings.push(format!(
-                "{origin}: nothing is kept in {value}: -dev has a temporary directory, removed at its end"
+                "{origin}: nothing is kept in {value}: -dev uses a temporary directory that is \
+                 removed on exit"
             ));
             Ok(DataDir::Temporary)
         }

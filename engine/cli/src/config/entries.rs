@@ -1,4 +1,4 @@
-//! Which config entries does `config_entries.bootstrap` name?
+//! Parses the config entries listed in `config_entries.bootstrap`.
 
 use curia_query::config_entry::read;
 use curia_state::records::ConfigEntry;

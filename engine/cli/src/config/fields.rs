@@ -1,7 +1,7 @@
-//! How are the fields of a definition taken out of its object, and what is left told?
+//! Extracts typed fields from the object of a definition and reports the remaining ones.
 //!
-//! One after the other, each with its type; a mistake is noted by place and the rest is read on. What
-//! nobody has taken in the end is not known.
+//! Fields are taken one at a time. An error is recorded with its position, and parsing continues. Any
+//! field left at the end is unknown.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -94,11 +94,12 @@ impl<'o> Fields<'o> {
     }
 
     pub(super) fn texts(&mut self, key: &str) -> Vec<String> {
-        self.read(key, "a list of texts", list).unwrap_or_default()
+        self.read(key, "a list of strings", list)
+            .unwrap_or_default()
     }
 
     pub(super) fn text_map(&mut self, key: &str) -> BTreeMap<String, String> {
-        self.read(key, "an object of texts", |value| {
+        self.read(key, "an object of strings", |value| {
             let Value::Object(members) = single(value.clone()) else {
                 return None;
             };
@@ -111,7 +112,7 @@ impl<'o> Fields<'o> {
     }
 
     pub(super) fn headers(&mut self) -> BTreeMap<String, Vec<String>> {
-        self.read("header", "an object of lists of texts", |value| {
+        self.read("header", "an object of lists of strings", |value| {
             let Value::Object(members) = single(value.clone()) else {
                 return None;
             };

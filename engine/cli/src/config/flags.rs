@@ -1,8 +1,8 @@
-//! Flags of `curia agent` that clap's derive cannot describe.
+//! The flags of `curia agent`, including those that clap's derive cannot describe.
 //!
-//! `-config-file` and `-config-dir` are one list: which came first decides what wins. And Consul's
-//! flags for what curia has not (or has as a key only) are taken as their keys, so that a start
-//! script runs on unchanged, with the key's warning. They are left out of the help.
+//! `-config-file` and `-config-dir` form one list, because their order decides precedence. Consul's flags
+//! for features that curia lacks (or offers only as a configuration key) are treated as the corresponding
+//! keys, so a start script works unchanged and gets the key's warning. They are hidden from the help.
 
 use std::path::PathBuf;
 
@@ -31,20 +31,20 @@ impl Args for Sources {
             .arg(named(
                 "config-file",
                 "FILE",
-                "Configuration file: JSON or HCL by its ending, with Consul's keys. Repeatable: later \
-                 values win, lists grow, and flags win over files",
+                "Configuration file with Consul's keys, in JSON or HCL according to its \
+                 extension. Repeatable: later values override earlier ones, lists are appended, \
+                 and flags override files",
             ))
             .arg(named(
                 "config-dir",
                 "DIR",
-                "Directory of configuration files: all *.json and *.hcl in it, in name order. \
-                 Repeatable",
+                "Directory from which all *.json and *.hcl files are loaded, in name order. Repeatable",
             ))
             .arg(
                 Arg::new("config-format")
                     .long("config-format")
                     .value_name("FORMAT")
-                    .help("Reads all files as json or hcl, whatever their endings"),
+                    .help("Parses all files as json or hcl, regardless of their extensions"),
             )
     }
 
@@ -189,7 +189,7 @@ impl FromArgMatches for ForeignFlags {
 
 /// The end of the help: which keys of configuration files are read.
 pub(crate) fn keys_help() -> String {
-    let mut text = String::from("Keys of configuration files that curia reads:");
+    let mut text = String::from("Configuration keys that curia supports:");
     let mut room = 0;
     for key in keys_read() {
         let needed = key.len() + 2;
@@ -204,75 +204,78 @@ pub(crate) fn keys_help() -> String {
     }
     text.pop();
     text.push_str(
-        "\n\nConsul's other keys are accepted with a warning, and its other flags as their keys.",
+        "\n\nConsul's other keys are accepted with a warning.\nConsul's other flags are treated \
+         as the corresponding keys.",
     );
     text
 }
 
 /// Runs a server.
 ///
-/// A server needs -data-dir and a way into a cluster. One on its own:
+/// A server needs -data-dir and a way to create or find its cluster. A single server:
 ///
 ///   curia agent -server -bootstrap -data-dir=/var/lib/curia -bind=10.0.0.1
 ///
-/// Three that find each other (the same on each, with its own -bind and -node):
+/// Three servers (run this on each, with its own -bind and -node):
 ///
-///   curia agent -server -bootstrap-expect=3 -data-dir=/var/lib/curia
+///   curia agent -server -bootstrap-expect=3 -data-dir=/var/lib/curia \
 ///         -bind=10.0.0.1 -node=s1 -retry-join=10.0.0.1,10.0.0.2,10.0.0.3
 ///
-/// A stopped or killed server restarts from its data directory alone. SIGINT and SIGTERM
-/// shut it down cleanly; SIGHUP and `curia reload` have it read its configuration files again.
+/// A stopped or killed server needs only its data directory to restart. SIGINT and SIGTERM shut it
+/// down cleanly. SIGHUP and `curia reload` make it reload its configuration files.
 #[derive(Args, Clone, Debug, Default)]
 #[command(verbatim_doc_comment, after_long_help = keys_help())]
 pub(crate) struct AgentFlags {
-    /// One server for trying things out: ready at once, data in a temporary directory that goes
-    /// with it, on 127.0.0.1.
+    /// Development mode: runs a single server on 127.0.0.1 that is ready immediately. Its data is kept
+    /// in a temporary directory and deleted on exit.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) dev: Option<bool>,
     /// Runs as a server. Required, except with -dev: curia has no client agents.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) server: Option<bool>,
-    /// Forms a cluster of this one server if it has no data yet. Start at most one server of a
-    /// cluster with it.
+    /// Creates a single-server cluster if this server has no data yet. Use it on at most one server of
+    /// a cluster.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) bootstrap: Option<bool>,
-    /// Forms a cluster as soon as N servers without data have found each other, all with the
-    /// same N. Excludes -bootstrap.
+    /// Creates a cluster as soon as N servers without data have found each other. All must use the same
+    /// N. Cannot be combined with -bootstrap.
     #[arg(long, value_name = "N")]
     pub(crate) bootstrap_expect: Option<String>,
-    /// Address of another server, HOST or HOST:PORT, tried until it answers. Repeatable, and
-    /// comma-separated. The port defaults to this server's -server-port.
+    /// Address of another server, HOST or HOST:PORT, retried until it responds. Repeatable, or a
+    /// comma-separated list. The port defaults to this server's -server-port.
     #[arg(long, value_name = "ADDR", action = ArgAction::Append)]
     pub(crate) retry_join: Vec<String>,
-    /// Time between two complaints of an address that cannot be resolved. Servers are tried several
-    /// times a second until a cluster was found [default: 30s]
+    /// Minimum time between log messages about a -retry-join address that cannot be resolved or does
+    /// not respond. The address itself is retried several times a second until a cluster is found
+    /// [default: 30s]
     #[arg(long, value_name = "DURATION")]
     pub(crate) retry_interval: Option<String>,
     /// Name of this server, unique in its cluster [default: host name]
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,
-    /// Id of this server, a UUID [default: made at the first start and kept in the data directory]
+    /// ID of this server, a UUID [default: generated at the first start and stored in the data
+    /// directory]
     #[arg(long, value_name = "UUID")]
     pub(crate) node_id: Option<String>,
-    /// IP address to listen on for other servers and native clients, and to reach other servers
-    /// from [default: 0.0.0.0; with -dev 127.0.0.1]
+    /// IP address to listen on for other servers and native protocol clients, and the source address of
+    /// connections to other servers [default: 0.0.0.0; 127.0.0.1 with -dev]
     #[arg(long, value_name = "IP")]
     pub(crate) bind: Option<String>,
-    /// IP address at which other servers reach this one [default: -bind, or with 0.0.0.0 the only
-    /// private IPv4 address of this machine]
+    /// IP address at which other servers reach this one [default: the -bind address, or, if that is
+    /// 0.0.0.0, this machine's only private IPv4 address]
     #[arg(long, value_name = "IP")]
     pub(crate) advertise: Option<String>,
-    /// IP address to serve HTTP on [default: 127.0.0.1]
+    /// IP address of the HTTP API [default: 127.0.0.1]
     #[arg(long, value_name = "IP")]
     pub(crate) client: Option<String>,
-    /// Port to serve HTTP on; -1 for no HTTP [default: 8500]
+    /// Port of the HTTP API; -1 disables it [default: 8500]
     #[arg(long, value_name = "PORT")]
     pub(crate) http_port: Option<String>,
-    /// Port for other servers and native clients; -1 for none, which only a server on its own can
-    /// do without [default: 8300]
+    /// Port for other servers and native protocol clients; -1 disables it, which is allowed only in a
+    /// single-server cluster [default: 8300]
     #[arg(long, value_name = "PORT")]
     pub(crate) server_port: Option<String>,
-    /// Directory for the log, images and identity of this server. Required, except with -dev.
+    /// Directory for this server's write-ahead log, snapshots and identity. Required, except with -dev.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<String>,
     /// Name of the datacenter [default: dc1]
@@ -280,24 +283,24 @@ pub(crate) struct AgentFlags {
     pub(crate) datacenter: Option<String>,
     #[command(flatten)]
     pub(crate) sources: Sources,
-    /// A piece of configuration in HCL, such as 'log_level = "debug"'. Wins over files and other
-    /// flags. Repeatable.
+    /// Configuration fragment in HCL, such as 'log_level = "debug"'. Overrides files and other flags.
+    /// Repeatable.
     #[arg(long, value_name = "HCL", action = ArgAction::Append)]
     pub(crate) hcl: Vec<String>,
-    /// Sets any key of a configuration file, such as performance.raft_multiplier=1. Repeatable.
+    /// Sets any configuration key, such as performance.raft_multiplier=1. Repeatable.
     #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]
     pub(crate) set: Vec<String>,
-    /// How much to log: trace, debug, info, warn or err [default: info]
+    /// Log level: trace, debug, info, warn or err [default: info]
     #[arg(long, value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
-    /// Number of executors (threads that own shards and connections) [default: one per
-    /// processor, pinned to it]
+    /// Number of executors, the threads that own shards and connections [default: one per processor,
+    /// pinned to it]
     #[arg(long, value_name = "N")]
     pub(crate) executors: Option<String>,
-    /// Number of shards, fixed when the cluster is formed. More than 1 is experimental [default: 1]
+    /// Number of shards, fixed at bootstrap. More than 1 is experimental [default: 1]
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
-    /// File to write the process id to
+    /// File to write the process ID to
     #[arg(long, value_name = "FILE")]
     pub(crate) pid_file: Option<String>,
     /// Metadata of this server's node. Repeatable.

@@ -1,7 +1,7 @@
-//! Which IPv4 addresses does this machine have?
+//! Lists this machine's IPv4 addresses.
 //!
-//! Consul advertises the only private one when a server binds to 0.0.0.0, and refuses to guess among
-//! several; so do we. Interfaces that are down do not count.
+//! Like Consul, a server that binds to 0.0.0.0 advertises the only private address, and refuses to choose
+//! among several. Interfaces that are down are ignored.
 
 use std::{ffi::CStr, fs, net::Ipv4Addr, ptr};
 
@@ -102,8 +102,8 @@ fn addresses() -> Vec<(String, Ipv4Addr)> {
 mod tests {
     use super::*;
 
-    /// Found by reading: `GetPrivateIP` was the kernel's first address, which may be that of a bridge that
-    /// no other server reaches.
+    /// `GetPrivateIP` prefers the default route's interface: the kernel's first address may belong to a
+    /// bridge that no other server can reach.
     #[test]
     fn the_default_route_with_the_lowest_metric_counts() {
         let routes = "\

@@ -1,8 +1,8 @@
-//! Which keys may a configuration file have, and how is each read?
+//! The table of all configuration keys and how each is parsed.
 //!
-//! One table. A key that is not in it is an error, a key of Consul's that means nothing here is
-//! accepted with a warning, and one that asks for protection that this build does not give is
-//! refused: a server must not seem protected when it is not.
+//! A key that is not in the table is an error. A Consul key that has no meaning here is accepted with a
+//! warning. A key that requests a protection this build does not provide is rejected: a server must not
+//! appear protected when it is not.
 
 /// How a key is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
-//! What was said so far, by files, `-set` and flags?
+//! Merges the values from files, `-set` and flags.
 //!
-//! All sources end in one [`Layer`]: a later value replaces an earlier one, lists and maps grow.
-//! Every value knows where it came from, so that an error can name it. Mistakes are gathered, not
-//! thrown: whoever has three is told of three.
+//! All sources end up in one [`Layer`]: a later value replaces an earlier one, and lists and maps are
+//! extended. Every value records its origin, so that an error can name it. Errors are collected and
+//! reported together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -170,7 +170,7 @@ impl Layer {
     pub(super) fn set_tree(&mut self, tree: Tree, origin: &dyn Fn(&str) -> String) {
         let replaced = tree.replaced.iter().map(|key| origin(key));
         self.warnings
-            .extend(replaced.map(|at| format!("{at} is given twice: the later one counts")));
+            .extend(replaced.map(|at| format!("{at} is given twice: the later value is used")));
         self.set_all(tree.value, origin);
     }
 
@@ -225,8 +225,8 @@ impl Layer {
             }
             Kind::Protection if off(&value) => {}
             Kind::Protection => self.errors.push(ConfigError(format!(
-                "{at}: curia cannot do this yet, and without it the server would be less protected \
-                 than this file asks for: remove the key to run it so anyway"
+                "{at}: curia cannot do this yet, and ignoring it would leave the server less \
+                 protected than this file asks for: remove the key to run without this protection"
             ))),
             kind => self.set_value(key, kind, value, &at),
         }
@@ -263,13 +263,13 @@ impl Layer {
                     let sourced = texts.into_iter().map(|text| Sourced::new(text, at));
                     self.texts.entry(key).or_default().extend(sourced);
                 }
-                None => self.wrong(at, "a list of texts", &value),
+                None => self.wrong(at, "a list of strings", &value),
             },
             Kind::TextMap => {
                 for block in several(value) {
                     match block {
                         Value::Object(members) => self.add_texts(key, members, at),
-                        value => self.wrong(at, "an object of texts", &value),
+                        value => self.wrong(at, "an object of strings", &value),
                     }
                 }
             }
@@ -309,7 +309,7 @@ impl Layer {
     fn wrong(&mut self, at: &str, wanted: &str, value: &Value) {
         // What was given may be a token.
         let given = match at.contains("token") {
-            true => "what it is".to_string(),
+            true => "the given value (hidden)".to_string(),
             false => value.to_string(),
         };
         self.errors
@@ -515,7 +515,7 @@ mod tests {
         assert_eq!(
             texts,
             [
-                "0.json: acl.tokens.agent: must be text, not what it is",
+                "0.json: acl.tokens.agent: must be text, not the given value (hidden)",
                 "0.json: bootstrap_expect: must be a whole number, not \"3\"",
                 "0.json: node_meta.a: must be text, not 1",
                 "0.json: ports.htp: unknown key (did you mean ports.http?)",

@@ -1,18 +1,24 @@
-//! How do files and flags become one checked [`AgentConfig`]?
+//! Builds one validated [`AgentConfig`] from configuration files and flags.
 //!
 //! ```text
-//! sources      which files, in which order, in which language
-//!   tree         JSON and HCL as one tree, by key
-//! layer        what all of them say together: later wins, lists grow, each value knows its origin
-//!   keys         which keys there are
-//! check        defaults, and every rule of and between values
-//!   addresses    where to listen, whom to join        definitions  services and checks
-//!     templates    by what they are named             fields       of one definition
-//!   options      acl, autopilot, telemetry, …          watches      what runs at changes
-//!                                                    entries      config entries
+//! flags          the flags of `curia agent`
+//! sources        the files to read, their order and their format
+//!   tree           JSON and HCL as one tree, indexed by key
+//! layer          the merged values, each with its origin: later ones win, lists are appended
+//!   keys           the table of keys
+//! check          defaults, and validation of the values and their combinations
+//!   addresses      addresses to listen on and to join
+//!     templates      address templates
+//!     interfaces     this machine's addresses
+//!   options        acl, autopilot, telemetry, …
+//!   definitions    services and checks
+//!     fields         the fields of one definition
+//!   watches        watch definitions
+//!   entries        config entries
 //! ```
-//! Files in the order given, then `-set`, then flags, then `-hcl`. Each error names where the value
-//! came from and what to do, and all are told at once.
+//!
+//! Sources are applied in this order: files as given, `-set`, flags, `-hcl`. Each error names the origin
+//! of the value and the remedy, and all errors are reported together.
 
 mod addresses;
 mod check;

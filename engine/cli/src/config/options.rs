@@ -1,5 +1,4 @@
-//! How are `acl`, `autopilot`, `telemetry`, `http_config`, and what is said of checks' outputs and the
-//! log's file, checked?
+//! Validates `acl`, `autopilot`, `telemetry`, `http_config`, and the check output and log file settings.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -139,7 +138,7 @@ pub(super) fn outputs(layer: &Layer, out: &mut Findings) -> OutputOptions {
         && *value > OUTPUT_BYTES_MAX as i64
     {
         out.warnings.push(format!(
-            "{origin}: {value} is more than curia takes: {OUTPUT_BYTES_MAX} counts"
+            "{origin}: {value} exceeds the maximum: using {OUTPUT_BYTES_MAX}"
         ));
     }
     let bytes_max = out.or(range(given, 1, i64::MAX), None);
@@ -224,15 +223,15 @@ pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
                 "{origin}: this header belongs to the connection and cannot be set"
             )),
             (Ok(name), Ok(value)) => rules.response_headers.push((name, value)),
-            (Err(_), _) => out.error(format!("{origin}: {name:?} is not a header's name")),
-            (_, Err(_)) => out.error(format!("{origin}: {value:?} cannot be a header's value")),
+            (Err(_), _) => out.error(format!("{origin}: {name:?} is not a valid header name")),
+            (_, Err(_)) => out.error(format!("{origin}: {value:?} is not a valid header value")),
         }
     }
     for Sourced { value, origin } in layer.texts("http_config.block_endpoints") {
         match value.starts_with('/') {
             true => rules.block_endpoints.push(value.clone()),
             false => out.error(format!(
-                "{origin}: {value:?} is not the beginning of a path: give one such as /v1/agent/"
+                "{origin}: {value:?} is not a path prefix: give one such as /v1/agent/"
             )),
         }
     }
@@ -301,7 +300,7 @@ mod tests {
         assert_eq!(with(empty, acl).0.tokens, AclTokens::default());
     }
 
-    /// Found beside Consul 1.8.7: it starts with all of these, which kept a server from starting here.
+    /// Consul 1.8.7 starts with all of these settings.
     #[test]
     fn what_is_no_reason_for_consul_not_to_start_is_none_here() {
         let acls = json!({"acl": {"enabled": true, "default_policy": "", "down_policy": ""}});
@@ -347,9 +346,9 @@ mod tests {
                 "acl.token_ttl: too short: it must be at least 0s",
                 "autopilot.min_quorum: -1 is not between 0 and 4294967295",
                 "http_config.response_headers.Connection: this header belongs to the connection and cannot be set",
-                "http_config.response_headers.X: \"a\\nb\" cannot be a header's value",
-                "http_config.response_headers.a b: \"a b\" is not a header's name",
-                "http_config.block_endpoints: \"v1\" is not the beginning of a path: give one such as /v1/agent/",
+                "http_config.response_headers.X: \"a\\nb\" is not a valid header value",
+                "http_config.response_headers.a b: \"a b\" is not a valid header name",
+                "http_config.block_endpoints: \"v1\" is not a path prefix: give one such as /v1/agent/",
                 "http_config.allow_write_http_from: \"10.0.0.1\" is not a network: give one such as 10.0.0.0/8",
             ]
         );

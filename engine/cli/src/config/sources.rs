@@ -1,8 +1,8 @@
-//! Which files does a command line name, in which order, and what stands in them?
+//! Finds and reads the configuration files that a command line names.
 //!
-//! As in Consul: files and directories in the order given, a directory's files by name, each
-//! read by its ending unless `-config-format` says otherwise. What is neither `.json` nor `.hcl`
-//! is left out of a directory, with a warning; named itself, it is an error.
+//! As in Consul, files and directories are read in the order given, and the files of a directory in name
+//! order. The extension selects the format unless `-config-format` is set. A file that is neither `.json`
+//! nor `.hcl` is skipped with a warning in a directory, and is an error when named directly.
 
 use std::{
     fs,
@@ -136,8 +136,7 @@ fn read_file(named: &Named, path: &Path, format: Option<Format>) -> Result<Tree,
     let wrong = |why: String| ConfigError(format!("{}: {why}", named.shown(path)));
     let Some(format) = format.or_else(|| Format::of(path)) else {
         return Err(wrong(
-            "is it JSON or HCL? Give it the ending .json or .hcl, or say which with -config-format"
-                .into(),
+            "unknown file format: use the extension .json or .hcl, or set -config-format".into(),
         ));
     };
     let bytes = fs::read(path).map_err(|error| wrong(format!("cannot read the file: {error}")))?;
@@ -158,7 +157,7 @@ pub(super) fn parse(text: &str, format: Format) -> Result<Tree, String> {
             Ok(_) => Err("must be a JSON object {\"key\": …}".into()),
             Err(error) => {
                 let hint = match hcl::parse(text) {
-                    Ok(_) => "; it is HCL: give it the ending .hcl, or -config-format=hcl",
+                    Ok(_) => "; it is HCL: use the extension .hcl, or -config-format=hcl",
                     Err(_) => "",
                 };
                 Err(format!("not JSON: {error}{hint}"))
@@ -228,8 +227,7 @@ mod tests {
         assert_eq!((names.len(), errors.len()), (3, 3), "HCL is not JSON");
     }
 
-    /// Found beside Consul 1.8.7: it starts with an empty file, for a reload to find it filled; here a server
-    /// did not.
+    /// Consul 1.8.7 starts with an empty file, which may be filled in before a later reload.
     #[test]
     fn an_empty_file_says_nothing_yet() {
         for (text, format) in [("", Format::Json), ("\n", Format::Json), ("", Format::Hcl)] {
@@ -251,8 +249,8 @@ mod tests {
         assert_eq!(
             errors[0].0,
             format!(
-                "-config-file={}: is it JSON or HCL? Give it the ending .json or .hcl, or say which \
-                 with -config-format",
+                "-config-file={}: unknown file format: use the extension .json or .hcl, or set \
+                 -config-format",
                 path.display()
             )
         );
@@ -262,7 +260,7 @@ mod tests {
         assert!(
             errors[0]
                 .0
-                .ends_with("; it is HCL: give it the ending .hcl, or -config-format=hcl"),
+                .ends_with("; it is HCL: use the extension .hcl, or -config-format=hcl"),
             "{}",
             errors[0]
         );

@@ -1,8 +1,8 @@
-//! What do Consul's templates of this machine's addresses stand for?
+//! Evaluates Consul's address templates against this machine's addresses.
 //!
-//! `{{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | attr "address" }}`: some addresses to begin
-//! with, steps that sort them or leave some out, and one that writes them down. A step that is not known
-//! is never passed over, for the server would then listen where nobody meant.
+//! A template such as `{{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | attr "address" }}` has
+//! a source of addresses, steps that sort or filter them, and a step that formats them. An unknown step
+//! is never skipped, because the server would then listen on an unintended address.
 
 use curia_config::http_rules::Network;
 use regex::Regex;
@@ -144,8 +144,8 @@ mod tests {
         ]
     }
 
-    /// Found beside Consul 1.8.7: configurations that choose an address by its network or interface, as its
-    /// documentation shows, kept a server from starting here.
+    /// A template can select an address by network or interface, as in Consul's documentation and in
+    /// Consul 1.8.7.
     #[test]
     fn addresses_are_chosen_as_by_consul() {
         for (template, text) in [

@@ -1,7 +1,8 @@
-//! How does the tree of a text, which keeps every repetition, become one that is looked at by key?
+//! Converts a parsed file, which keeps repeated keys, into a tree indexed by key.
 //!
-//! As several files are joined: of two values of a key the later one counts, lists grow, and blocks
-//! of one name are a list. Whose earlier value was replaced is told, for few mean to write it twice.
+//! Repeated keys are merged as several files are: the later value wins, lists are appended, and blocks
+//! with the same name become a list. A replaced value is reported, since the repetition is rarely
+//! intended.
 
 use curia_syntax::hcl::Node;
 use serde_json::{Map, Value};

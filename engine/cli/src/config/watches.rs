@@ -1,8 +1,8 @@
-//! How does an entry of `watches` become a watch that can run?
+//! Parses and validates the entries of `watches`.
 //!
-//! It is read twice by the same code: at the start, so that a mistake is known by file and place, and by
-//! the process that runs the watch, which is given the entry as it was written. What a type may watch,
-//! `curia watch` knows.
+//! The same code parses an entry twice: at startup, so that an error is reported with its file and
+//! position, and in the process that runs the watch, which receives the entry as written. The parameters
+//! of each watch type are defined by `curia watch`.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ pub(super) fn watches(layer: &Layer, out: &mut Findings) -> Vec<WatchDefinition>
 /// The watch that a server has read before, and hands on as this text.
 pub(crate) fn watch_of_agent(text: &str) -> Result<Configured, CliError> {
     let value = serde_json::from_str(text)
-        .map_err(|error| CliError(format!("what to watch is not JSON: {error}")))?;
+        .map_err(|error| CliError(format!("the watch definition is not valid JSON: {error}")))?;
     let mut out = Findings::default();
     configured(&value, "watch", &mut out).ok_or_else(|| {
         let errors: Vec<String> = out.errors.iter().map(ToString::to_string).collect();
@@ -166,7 +166,7 @@ fn post(fields: &mut Fields<'_>) -> Option<Post> {
             return None;
         }
         (Some(other), _) => {
-            let why = format!("Handler type '{other}' not recognized: it is script or http");
+            let why = format!("Handler type '{other}' not recognized: use script or http");
             fields.error("handler_type", &why);
             return None;
         }
@@ -280,7 +280,7 @@ mod tests {
             ),
             (
                 json!({"type": "nodes", "args": args, "handler_type": "pigeon"}),
-                "w.handler_type: Handler type 'pigeon' not recognized: it is script or http",
+                "w.handler_type: Handler type 'pigeon' not recognized: use script or http",
             ),
             (
                 json!({"type": "nodes", "handler_type": "http"}),

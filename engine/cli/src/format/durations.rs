@@ -1,4 +1,4 @@
-//! Durations on the command line, as Go writes them: `300ms`, `1m30s`, `0`.
+//! Parses durations on the command line in Go's syntax: `300ms`, `1m30s`, `0`.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! How does a text file become text, whoever has saved it?
+//! Decodes text files in UTF-8 or UTF-16.
 //!
-//! Editors and shells, Windows' most of all, write a byte-order mark, or UTF-16 with one: what a file
-//! says of its encoding is believed. One that says nothing is UTF-8, or an error that says what to do.
+//! Editors and shells, especially on Windows, write UTF-8 with a byte-order mark, or UTF-16 with one. The
+//! mark selects the encoding. A file without one must be UTF-8; otherwise the error gives the remedy.
 
 /// Reads the bytes of a text file.
 ///
@@ -17,7 +17,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     match text.find('\0') {
         None => Ok(text),
         Some(at) => Err(format!(
-            "line {} has a null character: is it UTF-16? Save the file as UTF-8",
+            "line {} has a null character, so the file may be UTF-16: save the file as UTF-8",
             line_of(text.as_bytes(), at)
         )),
     }
@@ -37,12 +37,15 @@ fn utf8(bytes: &[u8]) -> Result<String, String> {
 fn utf16(bytes: &[u8], order: fn([u8; 2]) -> u16) -> Result<String, String> {
     let (pairs, []) = bytes.as_chunks() else {
         return Err(
-            "it begins as UTF-16 and ends within a character: save the file as UTF-8".into(),
+            "the file is UTF-16 but ends within a character: save the file as UTF-8".into(),
         );
     };
     char::decode_utf16(pairs.iter().map(|pair| order(*pair)))
         .collect::<Result<_, _>>()
-        .map_err(|_| "it begins as UTF-16 and goes on otherwise: save the file as UTF-8".into())
+        .map_err(|_| {
+            "the file has a UTF-16 byte-order mark but is not valid UTF-16: save the file as UTF-8"
+                .into()
+        })
 }
 
 fn line_of(bytes: &[u8], at: usize) -> usize {
@@ -72,9 +75,15 @@ mod tests {
     fn what_is_no_text_is_told_by_line() {
         for (bytes, why) in [
             (&b"a\nb\xe9"[..], "line 2 is not UTF-8"),
-            (b"a\0=\0", "line 1 has a null character: is it UTF-16?"),
-            (b"\xff\xfea", "it begins as UTF-16 and ends within"),
-            (b"\xff\xfe\x00\xd8a\0", "it begins as UTF-16 and goes on"),
+            (
+                b"a\0=\0",
+                "line 1 has a null character, so the file may be UTF-16",
+            ),
+            (b"\xff\xfea", "the file is UTF-16 but ends within"),
+            (
+                b"\xff\xfe\x00\xd8a\0",
+                "the file has a UTF-16 byte-order mark but",
+            ),
         ] {
             let told = decode(bytes).unwrap_err();
             assert!(told.starts_with(why), "{told}");

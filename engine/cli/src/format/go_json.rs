@@ -1,4 +1,4 @@
-//! Reading what Go servers answer: `null` where there is nothing, and what to print without rows.
+//! Helpers that read Go's JSON, where `null` stands for an empty value, and check command arguments.
 
 use serde::{Deserialize, Deserializer};
 

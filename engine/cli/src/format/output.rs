@@ -1,6 +1,6 @@
-//! How do commands print? Columns, JSON and lines as Consul's command line prints them.
+//! Prints columns, JSON and lines as Consul's command line does.
 //!
-//! A reader that has seen enough (`curia … | head`) ends the output, not the command.
+//! A closed pipe (`curia … | head`) ends the output, not the command.
 
 use std::{io, io::Write};
 
@@ -8,10 +8,10 @@ use clap::Args;
 
 use crate::error::CliError;
 
-/// In which form a command prints what it was asked for.
+/// The output format of a command.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Format {
-    /// How to print: pretty or json
+    /// Output format: pretty or json
     #[arg(long = "format", value_name = "FORMAT", default_value = "pretty")]
     format: String,
 }
@@ -23,7 +23,7 @@ impl Format {
             "json" => Ok(true),
             "pretty" => Ok(false),
             other => Err(CliError(format!(
-                "Unknown format: {other}; there are pretty and json"
+                "Unknown format: {other}; use pretty or json"
             ))),
         }
     }

@@ -1,8 +1,8 @@
-//! How does the log get into a file (`log_file`)?
+//! Writes and rotates the log file (`log_file`).
 //!
-//! As with Consul: lines go to a file of one name. When that is long or old enough, the time is put into its
-//! name and another one is begun; of the older ones as many are kept as the operator wants. Whoever moves the
-//! file away has it made anew then.
+//! As in Consul, lines go to a file with a fixed name. When it is large or old enough, it is renamed with
+//! a timestamp and a new one is started. The configured number of old files is kept. If the file was
+//! moved away, it is recreated at the next rotation.
 
 use std::{
     ffi::OsStr,
@@ -121,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: `log_file` had no effect.
+    /// The file is rotated, and only the configured number of old files is kept.
     #[test]
     fn a_file_is_followed_by_another_and_the_oldest_go() {
         let dir = tempfile::tempdir().unwrap();
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(files, expected);
     }
 
-    /// Found by reading: where no other file could be opened, lines went on into one that had an older one's name.
+    /// If no new file can be opened, lines must not continue into a file that has a rotated name.
     #[test]
     fn a_file_that_cannot_be_followed_keeps_its_name() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
-//! Where do log lines go?
+//! The server's logger, which formats log lines and sends them to their destinations.
 //!
-//! To standard output in one write each, in Consul's form, to a file where there is to be one, and to whoever
-//! reads along ([`monitor`]). No place that is slow keeps the server waiting (`log_thread`).
+//! Lines are in Consul's format. They go to standard output, one write each, to the log file if one is
+//! configured, and to [`monitor`] subscribers. A slow destination never blocks the server (see `writer`).
 
 use std::{
     io,

@@ -1,9 +1,9 @@
-//! Who writes the log while the executors go on?
+//! Writes log lines on background threads, so that executors never block on logging.
 //!
-//! A thread for standard output and one for the file (`log_file`): whoever reads the one may stall, and the
-//! other's disk may hang. That is to cost lines, not the server. Whoever has a line leaves it here and never
-//! waits. There is room for [`BYTES_MAX`]; what finds none is dropped, and so is all that follows, until the
-//! thread takes what there is. Where the gap lies a line says how many are missing.
+//! Standard output and the log file (`log_file`) each have a thread: the reader of the first may stall,
+//! and the disk of the second may hang. Either must cost only log lines. Callers queue a line and never
+//! wait. The queue holds [`BYTES_MAX`]; a line that does not fit is dropped, and so are all later ones
+//! until the thread drains the queue. A line at the gap reports how many were dropped.
 
 use std::{
     io, mem,
@@ -123,7 +123,7 @@ fn write_all(room: &Room, form: Form, mut write: impl FnMut(&str)) {
 /// What is said where lines are missing.
 fn gap(form: Form, dropped: u64, now: SystemTime) -> String {
     let text = format!(
-        "lines were dropped here, since they were taken too slowly: dropped_count={dropped}"
+        "lines were dropped here because the log output was too slow: dropped_count={dropped}"
     );
     monitor::line(
         form,
@@ -162,8 +162,7 @@ mod tests {
         LogThread::start("log", Form::Text, write).unwrap()
     }
 
-    /// Found by reading: executors wrote the file themselves, one after the other. A log disk that hung stopped
-    /// each of them at its next line, although the data's disk was fine.
+    /// A log disk that hangs must not block the executors.
     #[test]
     fn a_file_that_takes_nothing_costs_lines_and_says_how_many() {
         let dir = tempfile::tempdir().unwrap();

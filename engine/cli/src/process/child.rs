@@ -1,8 +1,8 @@
-//! How does a command run another one, pass signals on to it, and learn that it has ended?
+//! Runs a child process, forwards signals to it and reports its exit.
 //!
-//! `curia lock` and `curia watch` sleep on one channel of [`Event`]s; plain threads feed it. A child
-//! is waited for without being reaped, so that its process id stays its own until the main thread,
-//! which alone sends signals, has heard of the end.
+//! `curia lock` and `curia watch` sleep on one channel of [`Event`]s, which plain threads feed. A child
+//! is waited for without being reaped, so its process ID cannot be reused until the main thread, the only
+//! one that sends signals, has seen the exit.
 
 use std::{
     env, io,
@@ -65,7 +65,7 @@ pub(crate) fn take_signals<T: Send + 'static>(events: Sender<Event<T>>) -> Resul
         .into_iter()
         .filter(|signal| *signal != SIGHUP || !is_ignored(SIGHUP));
     let mut signals = Signals::new(taken)
-        .map_err(|error| CliError(format!("Error: cannot take signals: {error}")))?;
+        .map_err(|error| CliError(format!("Error: cannot install signal handlers: {error}")))?;
     thread::spawn(move || {
         for signal in signals.forever() {
             if events.send(Event::Signal(signal)).is_err() {

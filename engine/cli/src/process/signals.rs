@@ -1,8 +1,8 @@
-//! How does a server learn that it is to stop?
+//! Delivers a server's signals through a file descriptor.
 //!
-//! Signals are blocked in every thread before any is started, because one that arrives while an
-//! executor sleeps can panic it. One plain thread waits for them with `sigwait` and adds to an
-//! eventfd, which an executor awaits like any file.
+//! Signals are blocked before any thread is started, so all threads inherit the mask: a signal that
+//! arrives while an executor sleeps can make it panic. One plain thread waits for them with `sigwait` and
+//! increments an eventfd, which an executor awaits like any file.
 
 use std::{
     io,

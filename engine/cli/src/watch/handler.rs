@@ -1,4 +1,4 @@
-//! A watch of a server configuration, and its HTTP handler.
+//! A watch defined in a server configuration, and its HTTP handler.
 
 use std::{collections::BTreeMap, io::Read, time::Duration};
 
@@ -64,7 +64,7 @@ impl Post {
         if let Some(elsewhere) = elsewhere.filter(|_| status.is_redirection()) {
             let elsewhere = String::from_utf8_lossy(elsewhere.as_bytes());
             return Err(format!(
-                "{status}: it sends to {elsewhere}, and nothing was sent there"
+                "{status}: redirect to {elsewhere} was not followed"
             ));
         }
         let mut said = Vec::new();

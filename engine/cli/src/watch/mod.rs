@@ -1,7 +1,7 @@
-//! `curia watch`: waits for changes with blocking queries, and hands them to a command.
+//! `curia watch`: waits for changes with blocking queries and passes them to a handler.
 //!
-//! One thread asks; it asks again only when the handler has ended, so that handlers run one after
-//! the other and always see the newest state rather than each one in between.
+//! One thread queries, and queries again only after the handler has exited. Handlers therefore run one at
+//! a time and always see the latest state, not every intermediate one.
 
 pub(crate) mod handler;
 pub(crate) mod plan;
@@ -31,27 +31,29 @@ use crate::{
     },
 };
 
-/// Waits for changes, and runs a command for each.
+/// Watches for changes and runs a command when they occur.
 ///
 ///   curia watch -type=key -key=app/colour 'cat > colour.json'
 ///   curia watch -type=keyprefix -prefix=app/ ./reload.sh
 ///   curia watch -type=service -service=web -passingonly=true -shell=false ./balance --now
-///   curia watch -type=nodes                   (prints the nodes once, and ends)
+///   curia watch -type=nodes                   # prints the nodes once and exits
 ///
-/// Types: key (-key), keyprefix (-prefix), services, nodes, service (-service, -tag,
-/// -passingonly), checks (-service or -state), event (-name), agent_service (-service, an id).
+/// Types and their flags: key (-key), keyprefix (-prefix), services, nodes, service (-service,
+/// -tag, -passingonly), checks (-service or -state), event (-name), agent_service (-service, with a
+/// service ID).
 ///
-/// The command gets the present state on its standard input as JSON, once at the start and
-/// then after every change; what does not exist is null. CONSUL_INDEX holds the index. Changes
-/// that come while the command runs are handed over together when it has ended.
+/// The command receives the current state as JSON on standard input, once at the start and again
+/// after every change. A missing item is null. CONSUL_INDEX holds the index. Changes that occur
+/// while the command runs are delivered together after it exits.
 ///
-/// A server that does not answer is asked again after 5s, 20s, 45s and so on up to 3m.
+/// If the server stops responding, the query is retried after 5s, 20s, 45s and so on, up to 3m.
 ///
-/// Exit code: 0 when it is told to end, 1 when the command fails, which ends the watch.
+/// Exit code: 0 when stopped by a signal, 1 on error or when the command fails, which ends the
+/// watch.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct WatchFlags {
-    /// What to watch
+    /// Type of watch: key, keyprefix, services, nodes, service, checks, event or agent_service
     #[arg(
         long = "type",
         value_name = "TYPE",
@@ -59,7 +61,7 @@ pub(crate) struct WatchFlags {
         hide_default_value = true
     )]
     pub(crate) kind: String,
-    /// The key, with -type=key
+    /// With -type=key: the key to watch
     #[arg(
         long,
         value_name = "KEY",
@@ -67,7 +69,7 @@ pub(crate) struct WatchFlags {
         hide_default_value = true
     )]
     pub(crate) key: String,
-    /// What keys start with, with -type=keyprefix
+    /// With -type=keyprefix: the key prefix to watch
     #[arg(
         long,
         value_name = "PREFIX",
@@ -75,7 +77,7 @@ pub(crate) struct WatchFlags {
         hide_default_value = true
     )]
     pub(crate) prefix: String,
-    /// Name of the service, with -type=service or checks; its id with -type=agent_service
+    /// With -type=service or checks: the service's name. With -type=agent_service: its ID
     #[arg(
         long,
         value_name = "NAME",
@@ -83,13 +85,13 @@ pub(crate) struct WatchFlags {
         hide_default_value = true
     )]
     pub(crate) service: String,
-    /// Tag that the service has, with -type=service. Repeatable.
+    /// With -type=service: tag that the instances must have. Repeatable.
     #[arg(long, value_name = "TAG", action = ArgAction::Append)]
     pub(crate) tag: Vec<String>,
-    /// Whether to leave out what is not passing, with -type=service: true or false
+    /// With -type=service: includes only instances whose checks are passing (true or false)
     #[arg(long, value_name = "BOOL")]
     pub(crate) passingonly: Option<String>,
-    /// State of the checks, with -type=checks: any, passing, warning or critical
+    /// With -type=checks: the state to watch (any, passing, warning or critical)
     #[arg(
         long,
         value_name = "STATE",
@@ -97,7 +99,7 @@ pub(crate) struct WatchFlags {
         hide_default_value = true
     )]
     pub(crate) state: String,
-    /// Name of the event, with -type=event [default: all]
+    /// With -type=event: the name of the event [default: all events]
     #[arg(
         long,
         value_name = "NAME",
@@ -105,7 +107,7 @@ pub(crate) struct WatchFlags {
         hide_default_value = true
     )]
     pub(crate) name: String,
-    /// Filter expression, with types that list catalog or health
+    /// Filter expression, for the types that query the catalog or health
     #[arg(
         long,
         value_name = "EXPRESSION",
@@ -116,10 +118,10 @@ pub(crate) struct WatchFlags {
     /// Runs the command in a shell: $SHELL, or /bin/sh
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) shell: bool,
-    /// The command
+    /// The command to run; without one, the current state is printed once
     #[arg(value_name = "COMMAND", allow_hyphen_values = true)]
     pub(crate) args: Vec<String>,
-    /// Process id of the server that has started this; what to watch stands on standard input
+    /// Process ID of the server that started this watch; the definition is read from standard input
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) agent: Option<i32>,
     #[command(flatten)]

@@ -1,8 +1,8 @@
-//! When does a watch run its handler, and when does it ask again?
+//! Decides when a watch runs its handler and when it queries again.
 //!
-//! The client's side of blocking queries, without a server or a clock: answers and failures go in,
-//! decisions come out. An answer is news only if its mark and its document have changed; an index
-//! that goes back starts over; failures are spaced out, ever further.
+//! This is the client side of blocking queries, without I/O or a clock: responses and failures go in,
+//! decisions come out. A response is a change only if both its mark (index or hash) and its JSON have
+//! changed. An index that goes backwards resets the watch. Failures are retried with increasing backoff.
 
 use std::time::Duration;
 

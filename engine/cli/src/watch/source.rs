@@ -1,8 +1,8 @@
-//! What does each type of watch ask, and what does its answer look like to a handler?
+//! Defines the query of each watch type and the JSON that its handler receives.
 //!
-//! Handlers are written for what Consul's command line gives them, which has read the answer into
-//! Go structures and written it again: a key is an object, or `null`, in the order of `api.KVPair`;
-//! what was not found is `null`, not an error.
+//! Handlers are written for Consul's command line, which decodes the response into Go structures and
+//! encodes it again: a key is an object with the field order of `api.KVPair`, or `null`. A missing item
+//! is `null`, not an error.
 
 use std::time::Duration;
 
@@ -104,7 +104,7 @@ impl Source {
             },
             other => {
                 return Err(CliError(format!(
-                    "Unsupported watch type: {other}; there are key, keyprefix, services, nodes, \
+                    "Unsupported watch type: {other}; use one of key, keyprefix, services, nodes, \
                      service, checks, event and agent_service"
                 )));
             }
@@ -161,7 +161,7 @@ impl Source {
             _ => Mark::Index(reply.index),
         };
         let unreadable = |error: serde_json::Error| {
-            CliError(format!("the server's answer is not as expected: {error}"))
+            CliError(format!("unexpected response from the server: {error}"))
         };
         let text = match self.shape {
             Shape::Key | Shape::Keys if reply.status == 404 => "null".into(),
@@ -187,7 +187,7 @@ impl Source {
 
 fn text(reply: Reply) -> Result<String, CliError> {
     String::from_utf8(reply.success()?)
-        .map_err(|_| CliError("the server's answer is not text".into()))
+        .map_err(|_| CliError("the server's response is not valid UTF-8".into()))
 }
 
 /// The events after the one that was waited with; all of them if it is not among them.
@@ -265,8 +265,7 @@ mod tests {
         assert_eq!(text(Some(&Mark::Event(99))).matches("ID").count(), 2);
     }
 
-    /// Found by reading: `-passingonly` was a switch, so that the `true` behind it, as Consul wants it,
-    /// was run as the command, and the handler never.
+    /// As in Consul, `-passingonly` takes a value: a `true` after it must not be run as the command.
     #[test]
     fn passingonly_takes_a_value() {
         let read = |value: &str| {
@@ -337,7 +336,7 @@ mod tests {
             let CliError(why) = source(|flags| flags.kind = kind.into()).unwrap_err();
             assert!(why.starts_with(told), "{why}");
         }
-        // Found beside Consul 1.8.7: a flag of another type was passed over.
+        // As in Consul 1.8.7, a flag that belongs to another watch type is an error.
         let mixed = source(|flags| {
             (flags.kind, flags.key) = ("key".into(), "a".into());
             (flags.prefix, flags.state) = ("b".into(), "any".into());

@@ -1,4 +1,4 @@
-//! The flags by which tokens and roles are given policies and identities.
+//! Flags that attach policies and identities to tokens and roles.
 
 use clap::{ArgAction, Args};
 
@@ -8,33 +8,34 @@ use super::{
 };
 use crate::{client::Client, error::CliError};
 
-/// Policies and identities to give.
+/// Policies and identities to attach.
 #[derive(Args, Debug, Default)]
 pub(super) struct GrantFlags {
-    /// Id of a policy, or the beginning of it. Repeatable.
+    /// ID, or unique ID prefix, of a policy to attach. Repeatable.
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     policy_id: Vec<String>,
-    /// Name of a policy. Repeatable.
+    /// Name of a policy to attach. Repeatable.
     #[arg(long, value_name = "NAME", action = ArgAction::Append)]
     policy_name: Vec<String>,
-    /// Name of a service that may register and find itself, in all datacenters or some. Repeatable.
+    /// Service identity to attach: allows the named service to register and to be discovered, in the
+    /// listed datacenters or in all. Repeatable.
     #[arg(long, value_name = "NAME[:DC,…]", action = ArgAction::Append)]
     service_identity: Vec<String>,
-    /// Name and datacenter of a node that may register itself. Repeatable.
+    /// Node identity to attach: allows the named node to register in the given datacenter. Repeatable.
     #[arg(long, value_name = "NAME:DC", action = ArgAction::Append)]
     node_identity: Vec<String>,
 }
 
-/// Policies and identities to give beside those that are there.
+/// Policies and identities to add to the existing ones.
 #[derive(Args, Debug, Default)]
 pub(super) struct AppendFlags {
-    /// Id of a policy to add, or the beginning of it. Repeatable.
+    /// ID, or unique ID prefix, of a policy to add. Repeatable.
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     append_policy_id: Vec<String>,
     /// Name of a policy to add. Repeatable.
     #[arg(long, value_name = "NAME", action = ArgAction::Append)]
     append_policy_name: Vec<String>,
-    /// Service identity to add, in place of one with its name. Repeatable.
+    /// Service identity to add; replaces an existing one with the same name. Repeatable.
     #[arg(long, value_name = "NAME[:DC,…]", action = ArgAction::Append)]
     append_service_identity: Vec<String>,
     /// Node identity to add. Repeatable.
@@ -55,19 +56,19 @@ impl AppendFlags {
     }
 }
 
-/// Consul's older way to say that grants are added.
+/// Consul's older flags for adding grants.
 #[derive(Args, Debug, Default)]
 pub(super) struct MergeFlags {
-    /// Adds the policies to those that it has
+    /// Adds the given policies to the token's existing ones instead of replacing them
     #[arg(long)]
     merge_policies: bool,
-    /// Adds the roles to those that it has
+    /// Adds the given roles to the token's existing ones instead of replacing them
     #[arg(long)]
     pub(super) merge_roles: bool,
-    /// Adds the service identities to those that it has
+    /// Adds the given service identities to the token's existing ones instead of replacing them
     #[arg(long)]
     merge_service_identities: bool,
-    /// Adds the node identities to those that it has
+    /// Adds the given node identities to the token's existing ones instead of replacing them
     #[arg(long)]
     merge_node_identities: bool,
 }
@@ -207,8 +208,7 @@ mod tests {
         Client::new(&flags).unwrap()
     }
 
-    /// Found by reading: a service identity was added beside the one of the same name, so that a role
-    /// that was to be narrowed to one datacenter kept its rights in all.
+    /// If both identities were kept, a role narrowed to one datacenter would keep its rights in all.
     #[test]
     fn a_service_identity_replaces_the_one_of_its_name() {
         let named = |texts: &[&str]| GrantFlags {
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(grants.node_identities.len(), 1);
     }
 
-    /// Found by reading: policies were linked to by whole ids only, and not as `global-management`.
+    /// A built-in policy can be given by name, such as `global-management`, in place of its ID.
     #[test]
     fn policies_of_every_cluster_are_known_by_name() {
         let flags = GrantFlags {

@@ -1,7 +1,7 @@
-//! What do the commands about tokens, policies and roles have in common?
+//! Operations shared by the token, policy and role commands.
 //!
-//! Each is a [`Kind`] of object that is listed, read, made, changed and deleted by the same calls,
-//! with Consul's sentence around whatever goes wrong.
+//! Each is a [`Kind`] of object that is listed, read, created, updated and deleted by the same calls.
+//! Errors are wrapped in Consul's messages.
 
 use clap::Args;
 use curia_acl::{GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY};
@@ -15,7 +15,7 @@ use crate::{
     format::{go_json::none, output::say},
 };
 
-/// Whom to ask, and how to show the answer.
+/// Client and output flags.
 #[derive(Args, Debug, Default)]
 pub(super) struct Shown {
     #[command(flatten)]
@@ -43,7 +43,7 @@ impl Shown {
     }
 }
 
-/// Whom to ask, where there is no answer to show.
+/// Client flags, for commands that print no object.
 #[derive(Args, Debug, Default)]
 pub(super) struct Asked {
     #[arg(hide = true)]
@@ -52,21 +52,21 @@ pub(super) struct Asked {
     client: ClientFlags,
 }
 
-/// Which policy or role.
+/// Selects a policy or role.
 #[derive(Args, Debug, Default)]
 pub(super) struct Which {
-    /// Its id, or the beginning of it
+    /// ID, or unique ID prefix
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     id: String,
-    /// Its name; on updates with -id, its new name
+    /// Name; in an update with -id, the new name
     #[arg(long, value_name = "NAME")]
     pub(super) name: Option<String>,
 }
 
-/// What an object is for.
+/// The description of an object.
 #[derive(Args, Debug, Default)]
 pub(super) struct Description {
-    /// What it is for
+    /// Human-readable description
     #[arg(long, value_name = "TEXT")]
     pub(super) description: Option<String>,
 }

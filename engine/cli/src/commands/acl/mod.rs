@@ -1,4 +1,4 @@
-//! `curia acl`: who may do what, in Consul's words and forms.
+//! `curia acl`: manages tokens, policies and roles, with Consul's messages and output formats.
 
 mod grants;
 mod kind;
@@ -16,10 +16,11 @@ use crate::{
     format::output::say,
 };
 
-/// Tokens, policies and roles: who may do what.
+/// Manages ACL tokens, policies and roles.
 ///
-/// ACLs are off unless the servers' configuration turns them on (acl { enabled = true }). Then
-/// make the first token with `curia acl bootstrap`, and give it as -token or CONSUL_HTTP_TOKEN.
+/// ACLs are disabled unless the server configuration enables them (acl { enabled = true }). Once
+/// they are enabled, create the first token with `curia acl bootstrap` and pass it in -token or
+/// CONSUL_HTTP_TOKEN.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
     Bootstrap(token::Bootstrap),
@@ -32,15 +33,15 @@ pub(crate) enum AclCommand {
     SetAgentToken(SetAgentToken),
 }
 
-/// Gives the server that is asked a token to use itself.
+/// Sets one of the ACL tokens that the server uses for its own requests.
 ///
 ///   curia acl set-agent-token default SECRET
 ///   curia acl set-agent-token agent SECRET
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct SetAgentToken {
-    /// What it is for (agent, config_file_service_registration, default, dns, recovery or
-    /// replication), and its secret
+    /// Token type (agent, config_file_service_registration, default, dns, recovery or replication) and
+    /// the token's secret
     #[arg(value_name = "TYPE SECRET")]
     args: Vec<String>,
     #[command(flatten)]
@@ -68,7 +69,7 @@ fn set_agent_token(flags: &SetAgentToken) -> Result<(), CliError> {
         "agent" | "default" | "dns" | "replication" | "config_file_service_registration" => kind,
         _ => {
             return Err(CliError(format!(
-                "Error: Unknown token type {kind:?}: there are agent, \
+                "Error: Unknown token type {kind:?}: use one of agent, \
                  config_file_service_registration, default, dns, recovery and replication"
             )));
         }

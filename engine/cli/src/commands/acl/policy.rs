@@ -1,4 +1,4 @@
-//! `curia acl policy …`
+//! `curia acl policy`: lists, reads, creates, updates and deletes policies.
 
 use clap::{ArgAction, Args, Subcommand};
 use serde_json::json;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::error::CliError;
 
-/// Lists, reads, writes and deletes policies.
+/// Lists, reads, creates, updates and deletes policies.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
     List(PolicyList),
@@ -40,10 +40,10 @@ pub(crate) struct PolicyRead {
     shown: Shown,
 }
 
-/// Makes a policy.
+/// Creates a policy.
 ///
 ///   curia acl policy create -name=web -rules='service "web" { policy = "write" }'
-///   curia acl policy create -name=web -rules=@web.hcl      (from a file; - for standard input)
+///   curia acl policy create -name=web -rules=@web.hcl      # from a file; - for standard input
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct PolicyCreate {
@@ -65,17 +65,17 @@ pub(crate) struct PolicyCreate {
         hide_default_value = true
     )]
     rules: String,
-    /// Datacenter in which it is good. Repeatable [default: all]
+    /// Datacenter in which the policy is valid. Repeatable [default: all]
     #[arg(long, value_name = "NAME", action = ArgAction::Append)]
     valid_datacenter: Vec<String>,
     #[command(flatten)]
     shown: Shown,
 }
 
-/// Changes a policy. What is not named stays, unless -no-merge is given.
+/// Updates a policy. Fields that are not given are kept, unless -no-merge is set.
 ///
 ///   curia acl policy update -name=web -rules=@web.hcl
-///   curia acl policy update -name=web -rules=          (takes all rules away)
+///   curia acl policy update -name=web -rules=          # removes all rules
 ///   curia acl policy update -id=ID -name=new-name
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
@@ -87,10 +87,10 @@ pub(crate) struct PolicyUpdate {
     /// The rules, in HCL or JSON: text, @FILE, or - for standard input
     #[arg(long, value_name = "RULES")]
     rules: Option<String>,
-    /// Datacenter in which it is good. Repeatable.
+    /// Datacenter in which the policy is valid. Repeatable.
     #[arg(long, value_name = "NAME", action = ArgAction::Append)]
     valid_datacenter: Vec<String>,
-    /// Makes the policy exactly what is named here
+    /// Replaces the policy with the given values instead of merging them into it
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `curia acl role …`
+//! `curia acl role`: lists, reads, creates, updates and deletes roles.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::error::CliError;
 
-/// Lists, reads, writes and deletes roles.
+/// Lists, reads, creates, updates and deletes roles.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     List(RoleList),
@@ -40,7 +40,7 @@ pub(crate) struct RoleRead {
     shown: Shown,
 }
 
-/// Makes a role.
+/// Creates a role.
 ///
 ///   curia acl role create -name=reader -policy-name=read-keys
 #[derive(Args, Debug, Default)]
@@ -62,7 +62,7 @@ pub(crate) struct RoleCreate {
     shown: Shown,
 }
 
-/// Changes a role: what is named is added to what it has, unless -no-merge is given.
+/// Updates a role. Policies and identities are added to the existing ones, unless -no-merge is set.
 ///
 ///   curia acl role update -id=ID -name=readers -policy-name=read-more
 #[derive(Args, Debug, Default)]
@@ -74,7 +74,7 @@ pub(crate) struct RoleUpdate {
     about: Description,
     #[command(flatten)]
     grants: GrantFlags,
-    /// Makes the role exactly what is named here
+    /// Replaces the role with the given values instead of merging them into it
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! How are tokens, policies and roles printed? As Consul's `pretty` and `json` formats do.
+//! Prints tokens, policies and roles in Consul's `pretty` and `json` formats.
 
 #![allow(
     clippy::ptr_arg,
@@ -17,12 +17,12 @@ use crate::{
     },
 };
 
-/// In which form, and how much.
+/// Output format and level of detail.
 #[derive(Args, Debug, Default)]
 pub(super) struct Shape {
     #[command(flatten)]
     format: Format,
-    /// Prints hash and indexes as well
+    /// Also prints the hash and the Raft indexes
     #[arg(long)]
     meta: bool,
 }
@@ -37,9 +37,8 @@ impl Shape {
         if self.format.json()? {
             return say(indented(&String::from_utf8_lossy(body), "    "));
         }
-        let object = serde_json::from_slice(body).map_err(|error| {
-            CliError(format!("the server's answer is not as expected: {error}"))
-        })?;
+        let object = serde_json::from_slice(body)
+            .map_err(|error| CliError(format!("unexpected response from the server: {error}")))?;
         say(pretty(&object, self.meta).trim_end_matches('\n'))
     }
 }

@@ -1,4 +1,4 @@
-//! `curia acl token …` and `curia acl bootstrap`.
+//! `curia acl token` and `curia acl bootstrap`: manage tokens and create the first one.
 
 use clap::{ArgAction, Args, Subcommand};
 use curia_acl::ANONYMOUS_ACCESSOR;
@@ -16,7 +16,7 @@ use crate::{
     error::CliError,
 };
 
-/// Lists, reads, writes and deletes tokens.
+/// Lists, reads, creates, updates, clones and deletes tokens.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
     List(TokenList),
@@ -27,16 +27,16 @@ pub(crate) enum TokenCommand {
     Delete(TokenDelete),
 }
 
-/// Makes the first management token, once.
+/// Creates the initial management token. This can be done only once.
 ///
 ///   curia acl bootstrap
-///   echo SECRET | curia acl bootstrap -        (with a secret of your own, a UUID)
+///   echo SECRET | curia acl bootstrap -        # with your own secret, a UUID
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bootstrap {
     #[command(flatten)]
     shape: Shape,
-    /// File that holds the secret; - for standard input
+    /// File that contains the secret to use; - for standard input
     #[arg(value_name = "FILE")]
     args: Vec<String>,
     #[command(flatten)]
@@ -50,11 +50,11 @@ pub(crate) struct TokenList {
     shown: Shown,
 }
 
-/// Which token.
+/// Selects a token.
 #[derive(Args, Debug, Default)]
 struct Which {
-    /// Accessor id of the token, or the beginning of it; anonymous for the token of those who
-    /// bring none
+    /// Accessor ID of the token, or a unique prefix of it; "anonymous" selects the token that applies
+    /// to requests without one
     #[arg(
         long,
         value_name = "ID",
@@ -65,13 +65,13 @@ struct Which {
     accessor_id: String,
 }
 
-/// Roles to give.
+/// Roles to attach.
 #[derive(Args, Debug, Default)]
 struct RoleFlags {
-    /// Id of a role, or the beginning of it. Repeatable.
+    /// ID, or unique ID prefix, of a role to attach. Repeatable.
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     role_id: Vec<String>,
-    /// Name of a role. Repeatable.
+    /// Name of a role to attach. Repeatable.
     #[arg(long, value_name = "NAME", action = ArgAction::Append)]
     role_name: Vec<String>,
 }
@@ -85,35 +85,35 @@ struct RoleFlags {
 pub(crate) struct TokenRead {
     #[command(flatten)]
     which: Which,
-    /// The token that this command is run with
+    /// Shows the token that this command runs with
     #[arg(long = "self")]
     own: bool,
-    /// Writes out the policies and roles that it has, and what holds where they say nothing
+    /// Also prints the contents of the token's policies and roles, and the default policy
     #[arg(long)]
     expanded: bool,
     #[command(flatten)]
     shown: Shown,
 }
 
-/// Makes a token.
+/// Creates a token.
 ///
-///   curia acl token create -description='of web' -policy-name=web -role-name=reader
+///   curia acl token create -description='web token' -policy-name=web -role-name=reader
 ///   curia acl token create -service-identity=web:dc1 -expires-ttl=24h
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct TokenCreate {
-    /// Accessor id to give it [default: a new one]
+    /// Accessor ID of the new token [default: generated]
     #[arg(long, value_name = "ID")]
     accessor: Option<String>,
-    /// Secret to give it [default: a new one]
+    /// Secret ID of the new token [default: generated]
     #[arg(long, value_name = "ID")]
     secret: Option<String>,
     #[command(flatten)]
     about: Description,
-    /// It is of this datacenter only
+    /// Creates a token that is local to this datacenter
     #[arg(long)]
     local: bool,
-    /// How long it is good for [default: for ever]
+    /// Time after which the token expires, such as 24h [default: never expires]
     #[arg(long, value_name = "DURATION")]
     expires_ttl: Option<String>,
     #[command(flatten)]
@@ -124,7 +124,10 @@ pub(crate) struct TokenCreate {
     shown: Shown,
 }
 
-/// Changes a token. What is named replaces what it has of that kind; the rest stays.
+/// Updates a token.
+///
+/// Policies, roles or identities that are given replace the existing ones of the same kind;
+/// everything else is kept. Use the -append-* flags to add to them instead.
 ///
 ///   curia acl token update -accessor-id=ID -policy-name=web
 ///   curia acl token update -accessor-id=ID -append-policy-name=more
@@ -141,7 +144,7 @@ pub(crate) struct TokenUpdate {
     roles: RoleFlags,
     #[command(flatten)]
     append: AppendFlags,
-    /// Id of a role to add, or the beginning of it. Repeatable.
+    /// ID, or unique ID prefix, of a role to add. Repeatable.
     #[arg(long, value_name = "ID", action = ArgAction::Append)]
     append_role_id: Vec<String>,
     /// Name of a role to add. Repeatable.
@@ -153,9 +156,9 @@ pub(crate) struct TokenUpdate {
     shown: Shown,
 }
 
-/// Makes a token with what another may do.
+/// Creates a token with the same permissions as an existing one.
 ///
-///   curia acl token clone -accessor-id=ID -description='of web, second'
+///   curia acl token clone -accessor-id=ID -description='second web token'
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct TokenClone {

@@ -1,4 +1,4 @@
-//! `curia kv delete`: deletes a key, or those below a prefix.
+//! `curia kv delete`: deletes a key, or all keys with a prefix.
 
 use clap::Args;
 
@@ -8,7 +8,7 @@ use crate::{
     error::CliError,
 };
 
-/// Deletes a key, or the keys below a prefix.
+/// Deletes a key, or all keys with a prefix.
 ///
 ///   curia kv delete app/colour
 ///   curia kv delete -cas -modify-index=42 app/colour
@@ -16,16 +16,16 @@ use crate::{
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KvDelete {
-    /// Deletes only if the key's modify index is -modify-index
+    /// Check-and-set: deletes only if the key's modify index equals -modify-index
     #[arg(long)]
     cas: bool,
-    /// See -cas
+    /// Modify index that -cas expects
     #[arg(long, value_name = "INDEX")]
     modify_index: Option<String>,
     /// Deletes all keys that start with KEY
     #[arg(long)]
     recurse: bool,
-    /// The key, or with -recurse the prefix
+    /// The key, or the prefix with -recurse
     #[arg(value_name = "KEY")]
     args: Vec<String>,
     #[command(flatten)]

@@ -1,7 +1,7 @@
-//! `curia kv export`: keys as a JSON document that `curia kv import` and Consul's read.
+//! `curia kv export`: prints keys as JSON that `curia kv import` and `consul kv import` read.
 //!
-//! The document is an array of entries, indented with tabs, in key order. Indexes and sessions
-//! belong to the cluster and stay behind.
+//! The output is an array of entries in key order, indented with tabs. Indexes and sessions belong to the
+//! cluster and are not exported.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -13,14 +13,14 @@ use crate::{
     format::{go_json::null_is_empty, output::write_out},
 };
 
-/// Prints the keys below a prefix as JSON, for `curia kv import`.
+/// Prints all keys with a prefix as JSON, for `curia kv import`.
 ///
 ///   curia kv export app/ > app.json
-///   curia kv export                           (all keys)
+///   curia kv export                           # all keys
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KvExport {
-    /// What keys start with [default: all keys]
+    /// Prefix of the keys to export [default: all keys]
     #[arg(value_name = "PREFIX")]
     args: Vec<String>,
     #[command(flatten)]
@@ -77,7 +77,7 @@ pub(super) fn document(entries: &[Entry]) -> Result<Vec<u8>, CliError> {
     let mut serializer = serde_json::Serializer::with_formatter(&mut out, format);
     entries
         .serialize(&mut serializer)
-        .map_err(|error| CliError(format!("Error! cannot write the document: {error}")))?;
+        .map_err(|error| CliError(format!("Error! cannot write the output: {error}")))?;
     out.push(b'\n');
     Ok(out)
 }

@@ -1,4 +1,4 @@
-//! `curia kv get`: one key, or those below a prefix.
+//! `curia kv get`: reads a key, or all keys with a prefix.
 
 use clap::Args;
 
@@ -9,7 +9,7 @@ use crate::{
     format::output::write_out,
 };
 
-/// Reads a key, or the keys below a prefix.
+/// Reads a key, or all keys with a prefix.
 ///
 ///   curia kv get app/colour
 ///   curia kv get -detailed app/colour
@@ -21,19 +21,19 @@ pub(crate) struct KvGet {
     /// Prints the value in Base64
     #[arg(long)]
     base64: bool,
-    /// Prints indexes, flags and session as well
+    /// Also prints the indexes, flags and session
     #[arg(long)]
     detailed: bool,
-    /// Prints the names of the keys that start with KEY
+    /// Lists the names of the keys that start with KEY, without their values
     #[arg(long)]
     keys: bool,
-    /// Prints all keys that start with KEY
+    /// Prints all keys that start with KEY, with their values
     #[arg(long)]
     recurse: bool,
-    /// With -keys: cuts names after the first separator behind KEY
+    /// With -keys: truncates each name after the first separator that follows KEY
     #[arg(long, value_name = "TEXT", default_value = "/")]
     separator: String,
-    /// The key, or with -keys and -recurse the prefix
+    /// The key, or the prefix with -keys or -recurse
     #[arg(value_name = "KEY")]
     args: Vec<String>,
     #[command(flatten)]

@@ -1,8 +1,8 @@
-//! `curia kv import`: writes the keys of a document that `curia kv export` or Consul's has printed.
+//! `curia kv import`: writes the keys that `curia kv export` or `consul kv export` printed.
 //!
-//! Consul's sends one write per key. Here up to [`BATCH_OPS_MAX`] keys travel in one transaction,
-//! which is one entry of the log, so a million keys take minutes instead of hours. An import that
-//! fails says which key it was at, and can be run again, for it writes the same values.
+//! Consul sends one write per key. This command sends up to [`BATCH_OPS_MAX`] keys in one transaction,
+//! which is one log entry, so a million keys take minutes instead of hours. A failed import reports the
+//! key that it reached, and can be rerun because it writes the same values.
 
 use std::io::IsTerminal;
 
@@ -28,19 +28,20 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 /// How much of an entry is shown that cannot be read, characters.
 const SHOWN_CHARS: usize = 60;
 
-/// Writes the keys of a document that `curia kv export` has printed.
+/// Imports keys from the JSON that `curia kv export` prints.
 ///
 ///   curia kv import @app.json
 ///   curia kv export app/ | curia kv import -http-addr=other:8500 -
 ///   curia kv import -prefix=copy @app.json
 ///   curia kv import '[{"key": "app/colour", "flags": 0, "value": "Ymx1ZQ=="}]'
 ///
-/// Existing keys are overwritten; others stay as they are. What GET /v1/kv/PREFIX?recurse answers is
-/// such a document too. An import that fails names the key, and can be run again.
+/// Existing keys with the same names are overwritten; other keys are unchanged. The response of GET
+/// /v1/kv/PREFIX?recurse is also valid input. A failed import reports the key that it reached and
+/// can safely be run again.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KvImport {
-    /// Path to put before each key
+    /// Path to prepend to each key
     #[arg(
         long,
         value_name = "PREFIX",
@@ -48,7 +49,7 @@ pub(crate) struct KvImport {
         hide_default_value = true
     )]
     prefix: String,
-    /// The document: text, @FILE, or - for standard input
+    /// The JSON to import: text, @FILE, or - for standard input
     #[arg(value_name = "DATA")]
     args: Vec<String>,
     #[command(flatten)]
@@ -112,7 +113,7 @@ fn entry(text: &str, prefix: &str) -> Result<Entry, String> {
     {
         let key = entry.key;
         return Err(format!(
-            "key {key} is of another namespace or partition, and there is one of each here"
+            "key {key} belongs to another namespace or partition; only the default ones are supported"
         ));
     }
     if let Err(error) = STANDARD.decode(&entry.value) {

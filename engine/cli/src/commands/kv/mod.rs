@@ -1,4 +1,4 @@
-//! `curia kv …`: outputs and errors are Consul's, word for word.
+//! `curia kv`: the key/value commands, whose output and errors match Consul's exactly.
 
 mod delete;
 mod export;
@@ -57,8 +57,11 @@ fn number(flag: &str, text: &str) -> Result<u64, CliError> {
         .find_map(|(prefix, radix)| Some((lower.strip_prefix(prefix)?, *radix)))
         .filter(|(digits, _)| !digits.is_empty())
         .unwrap_or((lower.as_str(), 10));
-    u64::from_str_radix(digits, radix)
-        .or_else(|_| fail(format!("{flag}={text}: must be a whole number from 0")))
+    u64::from_str_radix(digits, radix).or_else(|_| {
+        fail(format!(
+            "{flag}={text}: must be a whole number, 0 or greater"
+        ))
+    })
 }
 
 /// The data of a put: text, `@FILE`, or `-` for standard input.
@@ -81,7 +84,7 @@ fn read_data(data: &str) -> Result<Vec<u8>, CliError> {
 mod tests {
     use super::*;
 
-    /// Found beside Consul 1.8.7: `-flags=0x10` was refused, and `-flags=010` was 10, where it is 8.
+    /// Numbers follow Go's flag syntax, as in Consul 1.8.7: `0x10` is 16 and `010` is 8.
     #[test]
     fn numbers_are_read_as_gos_flags_are() {
         for (text, meant) in [

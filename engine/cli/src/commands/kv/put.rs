@@ -1,4 +1,4 @@
-//! `curia kv put`: writes a key, by itself, if it has not changed, or as a lock.
+//! `curia kv put`: writes a key unconditionally, with check-and-set, or as a lock operation.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
@@ -12,22 +12,23 @@ use crate::{
 /// Writes a key.
 ///
 ///   curia kv put app/colour blue
-///   curia kv put app/config @config.json      (from a file; `-` for standard input)
+///   curia kv put app/config @config.json      # from a file; - for standard input
 ///   curia kv put -cas -modify-index=42 app/colour green
 ///   curia kv put -acquire -session=ID app/leader me
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KvPut {
-    /// The data is Base64 and is written decoded
+    /// Decodes DATA from Base64 before writing it
     #[arg(long)]
     base64: bool,
-    /// Writes only if the key's modify index is -modify-index (0: only if there is no such key)
+    /// Check-and-set: writes only if the key's modify index equals -modify-index (0: only if the key
+    /// does not exist)
     #[arg(long)]
     cas: bool,
-    /// See -cas
+    /// Modify index that -cas expects
     #[arg(long, value_name = "INDEX", default_value = "0")]
     modify_index: String,
-    /// Number to store with the key, yours to interpret
+    /// Unsigned integer to store with the key, for the application's own use
     #[arg(long, value_name = "N", default_value = "0")]
     flags: String,
     /// Acquires the key as a lock for -session
@@ -36,10 +37,10 @@ pub(crate) struct KvPut {
     /// Releases the lock that -session holds on the key
     #[arg(long)]
     release: bool,
-    /// Id of the session for -acquire and -release
+    /// ID of the session for -acquire and -release
     #[arg(long, value_name = "ID")]
     session: Option<String>,
-    /// The key and the data: text, @FILE, or - for standard input
+    /// The key and its value. DATA is text, @FILE, or - for standard input
     #[arg(value_name = "KEY [DATA]", allow_hyphen_values = true)]
     args: Vec<String>,
     #[command(flatten)]

@@ -1,10 +1,11 @@
-//! `curia lock`: runs a command while it holds a lock, and ends it when the lock is gone.
+//! `curia lock`: runs a command while holding a lock, and terminates it if the lock is lost.
 //!
-//! Keys, flags and sessions are those of Consul's lock library, so that its contenders and these
-//! exclude each other. One thread waits for the lock and then watches its key, one keeps the
-//! session; the main thread sleeps until one of them, the child or a signal has news. Whatever
-//! happens, the child does not outlive the lock by more than [`GRACE`], which is far below the
-//! lock-delay that keeps others out.
+//! Keys, flags and sessions are those of Consul's lock library, so the two exclude each other. One thread
+//! acquires the lock and then monitors its key, and another renews the session. The main thread sleeps
+//! until one of them, the child or a signal produces an event.
+//!
+//! Invariant: the child never outlives the lock by more than [`GRACE`], which is far below the lock-delay
+//! that keeps other contenders out.
 
 mod mutex;
 mod semaphore;
@@ -50,30 +51,30 @@ const MONITOR_WAIT: Duration = Duration::from_secs(60);
 /// Runs a command while holding a lock.
 ///
 ///   curia lock service/web/deploy ./deploy.sh
-///   curia lock -n=3 batch/workers ./work --queue=low    (up to 3 at a time)
+///   curia lock -n=3 batch/workers ./work --queue=low    # up to 3 holders at a time
 ///   curia lock -timeout=10s -child-exit-code nightly 'backup && prune'
 ///
-/// The lock is the key PREFIX/.lock, held by a session with a TTL of 15s; contenders that use
-/// Consul's lock library, in Consul's command line or elsewhere, share it. The command runs
-/// with CONSUL_LOCK_HELD=true. When it ends, the lock is released and the key deleted if nobody
-/// else wants it.
+/// The lock is the key PREFIX/.lock, held by a session with a TTL of 15s. It is compatible with
+/// `consul lock` and Consul's lock library. The command runs with CONSUL_LOCK_HELD=true. When it
+/// exits, the lock is released, and the key is deleted unless another contender is using it.
 ///
-/// If the lock is lost the command is sent SIGTERM, and SIGKILL 5 seconds later. Signals that
-/// this command is sent go to the child; one that asks to end (SIGINT, SIGTERM, SIGHUP,
-/// SIGQUIT) is followed by SIGTERM and SIGKILL, 5 seconds apart, and then the lock is released.
-/// The child leads a process group of its own and signals reach all of it, unless -pass-stdin
-/// keeps it at the terminal.
+/// If the lock is lost, the command receives SIGTERM, and SIGKILL 5 seconds later. Signals sent to
+/// `curia lock` are forwarded to the command. A terminating signal (SIGINT, SIGTERM, SIGHUP,
+/// SIGQUIT) is followed by SIGTERM and SIGKILL, 5 seconds apart, and then the lock is released. The
+/// command runs in its own process group and signals go to the whole group, unless -pass-stdin
+/// keeps it attached to the terminal.
 ///
-/// Exit code: 0 when the lock was held and the command has ended, whatever its own exit code
-/// was (2 with -child-exit-code if it failed); 1 when the lock was not obtained, or was lost.
+/// Exit code: 0 if the lock was held until the command exited, whatever the command's own exit
+/// code; 1 if the lock was not acquired or was lost; 2 if the command failed and -child-exit-code
+/// is set.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct LockFlags {
-    /// How many may hold the lock at a time; above 1 it is a semaphore, and all contenders must
-    /// give the same number
+    /// Maximum number of concurrent holders. Above 1 the lock is a semaphore, and all contenders must
+    /// use the same number
     #[arg(long = "n", value_name = "N", default_value = "1")]
     limit: String,
-    /// Name of the session [default: made of the command and the prefix]
+    /// Name of the session [default: derived from the command and the prefix]
     #[arg(
         long,
         value_name = "NAME",
@@ -81,8 +82,7 @@ pub(crate) struct LockFlags {
         hide_default_value = true
     )]
     name: String,
-    /// Gives up when the lock was not obtained after this time, such as 10s or 3m [default: waits
-    /// without end]
+    /// Maximum time to wait for the lock, such as 10s or 3m [default: no limit]
     #[arg(
         long,
         value_name = "DURATION",
@@ -93,22 +93,22 @@ pub(crate) struct LockFlags {
     /// Old name of -timeout
     #[arg(long = "try", value_name = "DURATION", hide = true)]
     attempt: Option<String>,
-    /// How many failed looks at the held lock in a row to ride out, one second apart
+    /// Number of consecutive retries, one second apart, when monitoring the held lock fails
     #[arg(long, value_name = "N", default_value = "3")]
     monitor_retry: String,
-    /// Exits with 2 if the command failed
+    /// Exits with code 2 if the command fails
     #[arg(long)]
     child_exit_code: bool,
-    /// Gives standard input to the command
+    /// Passes standard input to the command
     #[arg(long)]
     pass_stdin: bool,
-    /// Says what happens
+    /// Prints progress messages
     #[arg(long)]
     verbose: bool,
     /// Runs the command in a shell: $SHELL, or /bin/sh
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true", hide_possible_values = true, value_name = "BOOL")]
     shell: bool,
-    /// Prefix of the lock's keys, and the command to run
+    /// Key prefix of the lock, and the command to run
     #[arg(value_name = "PREFIX COMMAND", allow_hyphen_values = true)]
     args: Vec<String>,
     #[command(flatten)]
@@ -480,7 +480,9 @@ impl Holder<'_> {
                     Ok(Event::ChildEnded) => {
                         self.verbose("Child terminated");
                         if let Err(error) = child.reap_group(until) {
-                            eprintln!("Failed to end what the child had started: {error}");
+                            eprintln!(
+                                "Failed to terminate the child's remaining processes: {error}"
+                            );
                         }
                         return;
                     }
@@ -497,7 +499,8 @@ impl Holder<'_> {
 mod tests {
     use super::*;
 
-    /// `"$BASE/$NAME"` with a slash at the end of BASE was another lock than Consul's, and than our own.
+    /// A prefix such as `"$BASE/$NAME"`, with a trailing slash in BASE, names the same lock as in
+    /// Consul.
     #[test]
     fn a_prefix_is_one_lock_however_it_is_written() {
         for (given, meant) in [

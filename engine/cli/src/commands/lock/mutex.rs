@@ -1,6 +1,6 @@
-//! One holder at a time: the key `PREFIX/.lock`, acquired by a session, as Consul's library does.
+//! A lock with one holder: the key `PREFIX/.lock`, acquired by a session as in Consul's library.
 //!
-//! The key carries [`FLAGS`], by which contenders know that it is a lock and not someone's data.
+//! The key carries [`FLAGS`], which tell contenders that it is a lock and not application data.
 
 use std::{
     thread,

@@ -1,12 +1,12 @@
-//! Up to N holders: contender keys and one lock document, as Consul's library keeps them.
+//! A semaphore with up to N holders: contender keys and one lock document, as in Consul's library.
 //!
 //! ```text
 //! PREFIX/<session>   a contender's key, acquired by its session: it is alive while the key is held
 //! PREFIX/.lock       {"Limit":N,"Holders":{"<session>":true,…}}, changed by compare-and-set only
 //! ```
 //!
-//! A holder whose contender key nobody holds is dead, and its slot is anyone's. The decisions are
-//! those of [`Document`], which knows no server; all keys carry [`FLAGS`].
+//! A holder whose contender key is not held is dead, and any contender may take its slot. [`Document`]
+//! makes these decisions without I/O. All keys carry [`FLAGS`].
 
 use std::{
     collections::BTreeMap,

@@ -1,9 +1,9 @@
-//! The session behind a lock: made, kept alive, and its end noticed before the server's is felt.
+//! Creates and renews the session of a lock, and detects its expiry no later than the server.
 //!
-//! A session is renewed at every half of its TTL. The server ends it no earlier than one TTL after
-//! the last renewal that it answered, so one TTL after the last answered renewal *was sent* this
-//! side must stop to believe in it. Consul's library leaves that to the watch on the lock's key,
-//! which hears nothing over a connection that hangs.
+//! The session is renewed every half TTL. The server invalidates it no earlier than one TTL after the
+//! last renewal that it answered, so the client must consider it lost one TTL after the last answered
+//! renewal *was sent*. Consul's library relies on the watch of the lock's key instead, which detects
+//! nothing while the connection hangs.
 
 use std::{
     sync::{mpsc, mpsc::RecvTimeoutError},

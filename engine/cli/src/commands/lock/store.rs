@@ -1,4 +1,4 @@
-//! The calls that locks make, and which of their failures one rides out.
+//! The HTTP calls that locks make, and the classification of their failures as transient or final.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ impl Store {
             return Ok((Vec::new(), index));
         }
         let rows = serde_json::from_slice(&answered(reply)?).map_err(|error| Failure {
-            why: format!("the server's answer is not as expected: {error}"),
+            why: format!("unexpected response from the server: {error}"),
             passing: false,
         })?;
         Ok((rows, index))
@@ -145,8 +145,8 @@ pub(super) fn bytes(row: &Row) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// `curia lock -timeout=10s` could wait for five minutes more: with less than a millisecond left
-    /// it asked with `wait=0ms`.
+    /// A wait below one millisecond is rounded up: `wait=0ms` selects the server's default of five
+    /// minutes, which would overrun `-timeout`.
     #[test]
     fn no_wait_is_as_long_as_a_servers_own() {
         assert_eq!(wait_ms(Duration::from_micros(999)), 1);

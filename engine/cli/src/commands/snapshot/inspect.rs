@@ -1,4 +1,4 @@
-//! `curia snapshot inspect`: says what is in an archive, which need not be of this cluster.
+//! `curia snapshot inspect`: summarizes a snapshot archive, which may come from any cluster.
 
 use std::{
     ffi::OsStr,
@@ -22,21 +22,21 @@ use crate::{
     format::output::{Format, indented, say},
 };
 
-/// Shows what is in an archive: how many rows of which kind, and how long they are.
+/// Shows the number and size of the records in a snapshot file, by type.
 ///
 ///   curia snapshot inspect backup.snap
 ///   curia snapshot inspect -kvdetails -kvdepth=3 -kvfilter=app/ backup.snap
-///   curia snapshot inspect raft/snapshots/2-12426-1604593650375/state.bin    (of a Consul server's own)
+///   curia snapshot inspect raft/snapshots/2-12426-1604593650375/state.bin    # Consul's Raft snapshot
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Inspect {
-    /// Also shows which keys take how much, by the beginnings of their names
+    /// Also shows the number and size of keys, grouped by prefix
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false", hide_default_value = true, hide_possible_values = true, value_name = "BOOL")]
     kvdetails: bool,
-    /// With -kvdetails: how many segments of a name count
+    /// With -kvdetails: number of path segments to group by
     #[arg(long, value_name = "N", default_value_t = 2)]
     kvdepth: usize,
-    /// With -kvdetails: only keys that begin with this
+    /// With -kvdetails: includes only keys with this prefix
     #[arg(
         long,
         value_name = "PREFIX",
@@ -46,7 +46,7 @@ pub(crate) struct Inspect {
     kvfilter: String,
     #[command(flatten)]
     format: Format,
-    /// The archive
+    /// The snapshot file to inspect
     #[arg(value_name = "FILE")]
     args: Vec<String>,
 }

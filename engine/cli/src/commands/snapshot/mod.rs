@@ -1,4 +1,4 @@
-//! `curia snapshot`: archives of all of the state, which Consul reads and writes, too.
+//! `curia snapshot`: saves, restores and inspects snapshot archives, in a format shared with Consul.
 
 mod inspect;
 mod restore;
@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::error::CliError;
 
-/// Saves, restores and inspects archives of all of the state.
+/// Saves, restores and inspects snapshots of the cluster state.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     Save(save::Save),

@@ -1,4 +1,4 @@
-//! `curia snapshot restore`: has all servers take the state of an archive.
+//! `curia snapshot restore`: replaces the state on all servers with that of a snapshot archive.
 
 use clap::Args;
 
@@ -9,17 +9,17 @@ use crate::{
     format::output::say,
 };
 
-/// Makes the state that of an archive, of curia's or of Consul's.
+/// Replaces the cluster state with a snapshot saved by curia or Consul.
 ///
 ///   curia snapshot restore backup.snap
 ///
-/// What the archive does not have is deleted; who belongs to the cluster stays as it is. The archive is
-/// read as a whole first: a damaged one changes nothing. With ACLs it takes a token that may change them,
-/// and afterwards those of the archive count.
+/// Data that is not in the snapshot is deleted; cluster membership is unchanged. The whole file is
+/// verified first, so a damaged file changes nothing. With ACLs enabled, the token needs acl:write,
+/// and after the restore the snapshot's tokens and policies apply.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Restore {
-    /// The archive
+    /// The snapshot file to restore
     #[arg(value_name = "FILE")]
     args: Vec<String>,
     #[command(flatten)]

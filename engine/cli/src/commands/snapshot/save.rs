@@ -1,4 +1,4 @@
-//! `curia snapshot save`: fetches an archive, and looks at all of it before it has its name.
+//! `curia snapshot save`: downloads a snapshot archive and verifies it before giving it its final name.
 
 use std::{
     fs,
@@ -20,21 +20,24 @@ use crate::{
     format::output::say,
 };
 
-/// Saves all of the state in a file: keys, sessions, the catalog, prepared queries, config entries, ACLs.
+/// Saves a snapshot of the cluster state to a file.
 ///
 ///   curia snapshot save backup.snap
-///   curia snapshot save -stale backup.snap    (of any server, also without a leader)
-///   curia snapshot save -append-filename=dc,node backup.snap    (backup-dc1-server1.snap)
+///   curia snapshot save -stale backup.snap    # from any server, even without a leader
+///   curia snapshot save -append-filename=dc,node backup.snap    # backup-dc1-server1.snap
 ///
-/// It is of one moment, and no write waits for it. Consul restores it, too. With ACLs it takes a token
-/// that may change them, for all secrets are in the file: only its owner may read it.
+/// The snapshot is a point-in-time copy of the keys, sessions, catalog, prepared queries, config
+/// entries and ACLs. Saving it does not block writes, and Consul can restore it too. The file
+/// contains all token secrets, so only its owner can read it, and with ACLs enabled the token needs
+/// acl:write.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Save {
-    /// The file to write; one of this name is replaced, once the new one is whole
+    /// The file to write; an existing file is replaced only after the new one is complete
     #[arg(value_name = "FILE")]
     args: Vec<String>,
-    /// What of the server stands in the file's name, too: version, dc, node, status (leader or follower)
+    /// Comma-separated server details to append to the file name: version, dc, node, status (leader or
+    /// follower)
     #[arg(
         long,
         value_name = "LIST",
@@ -185,8 +188,8 @@ mod tests {
         assert_eq!(name_with("a.snap", "dc,status", &Value::Null), "a.snap");
     }
 
-    /// Found by reading: the archive was written to `FILE.unverified` even if there was such a file, and all could
-    /// read the secrets in it if they could read that one.
+    /// An existing `FILE.unverified` is not reused: its permissions could expose the secrets in the
+    /// archive.
     #[test]
     fn a_file_that_is_in_the_way_is_not_written_to() {
         let folder = tempfile::tempdir().expect("a folder");

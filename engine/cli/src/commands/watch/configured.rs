@@ -1,10 +1,11 @@
-//! How does a watch of a server's configuration run?
+//! Runs a watch that is defined in a server's configuration.
 //!
-//! In a process that the server has started (`server/watches.rs`), as `curia watch -agent=PID`. What to
-//! watch comes by standard input: there may be tokens in it, and everybody sees command lines. Unlike
-//! one that a user has started, it goes on when nobody answers at first, and when its handler fails. What
-//! handlers say goes to standard output and what the watch says to standard error; the server's log
-//! takes them at different levels.
+//! The server starts it as a separate process, `curia watch -agent=PID` (see
+//! `engine/server/src/watch_handlers.rs`). The definition arrives on standard input, because it may
+//! contain tokens and command lines are visible to all users. Unlike a watch that a user starts, it keeps
+//! running when the first query gets no response and when its handler fails. Handler output goes to
+//! standard output and the watch's own messages go to standard error; the server logs them at different
+//! levels.
 
 use std::{
     io,
@@ -34,7 +35,7 @@ use crate::{
 
 /// Runs the watch that `server`, a process, has written to standard input. `address` is where to ask.
 pub(crate) fn run(server: i32, address: &str) -> Result<ExitCode, CliError> {
-    let cannot = |error: io::Error| CliError(format!("cannot begin to watch: {error}"));
+    let cannot = |error: io::Error| CliError(format!("cannot start the watch: {error}"));
     signals::unblock();
     // SAFETY: the name is a C string that lives on.
     unsafe { libc::prctl(libc::PR_SET_NAME, c"curia-watch".as_ptr()) };
@@ -150,7 +151,7 @@ mod tests {
         (handler.join().unwrap(), outcome)
     }
 
-    /// Found by reading: when a reload had a watch no more, its end cut off what it was just posting.
+    /// When a reload removes a watch, a POST that is in progress still completes.
     #[test]
     fn what_is_being_posted_is_not_cut_off_by_a_signal() {
         let (post, handler) = handler("200 OK");
@@ -165,8 +166,8 @@ mod tests {
         handler.join().unwrap();
     }
 
-    /// Found by reading: where a handler sent elsewhere, a GET without the news went there with all headers, and
-    /// its success was taken for the handler's.
+    /// A handler's redirect is not followed: that would send all headers elsewhere in a GET without the
+    /// update, and its success would count as the handler's.
     #[test]
     fn news_is_not_posted_elsewhere() {
         let elsewhere = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,9 +1,9 @@
-//! How do `services` and `checks` of a file become definitions that can be registered?
+//! Parses and validates the `services` and `checks` definitions of configuration files.
 //!
-//! Consul's keys, in its files' spelling (`deregister_critical_service_after`) or its API's
-//! (`DeregisterCriticalServiceAfter`). Every rule of Consul's registration is checked here, so that
-//! a mistake is known at the start, by file and place. A check that would need a shell, or a
-//! protocol that curia does not speak, is refused: it would never say anything.
+//! Keys are Consul's, spelled as in its files (`deregister_critical_service_after`) or as in its API
+//! (`DeregisterCriticalServiceAfter`). Every rule of Consul's registration is checked here, so an error
+//! is reported at startup with its file and position. A check that needs a shell or an unsupported
+//! protocol is rejected, because it would never report a result.
 
 use std::time::Duration;
 
@@ -41,7 +41,8 @@ const CHECK_FOREIGN: [&str; 11] = [
     "alias_node",
 ];
 
-const ONE_THING: &str = "a check does one thing: give one of ttl, http, tcp and alias_service";
+const ONE_THING: &str =
+    "a check has exactly one type: give one of ttl, http, tcp and alias_service";
 
 /// Services and checks to register.
 #[derive(Debug, Default)]
@@ -293,8 +294,8 @@ fn check(value: &Value, at: &str, out: &mut Findings) -> Option<CheckDefinition>
         .filter(|id| !id.is_empty());
     for foreign in CHECK_FOREIGN {
         if fields.take(foreign).is_some() {
-            let why = "curia runs ttl, http, tcp and alias_service checks and no others: remove the \
-                       check, or have whoever runs it tell the result to a ttl check";
+            let why = "curia runs ttl, http, tcp and alias_service checks and no others: remove \
+                 the check, or run it externally and report the result to a ttl check";
             fields.error(foreign, why);
             return None;
         }

@@ -1,4 +1,4 @@
-//! Which definitions are read how, and what each mistake is told.
+//! Tests of parsing service and check definitions, and of the error for each mistake.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +156,8 @@ fn every_mistake_names_its_place() {
         ),
         (
             json!({"service": {"name": "a", "check": {"args": ["true"], "interval": "1s", "ttl": "1s"}}}),
-            "service.check.args: curia runs ttl, http, tcp and alias_service checks and no others: remove the check, or have whoever runs it tell the result to a ttl check",
+            "service.check.args: curia runs ttl, http, tcp and alias_service checks and no others: \
+             remove the check, or run it externally and report the result to a ttl check",
         ),
         (
             json!({"check": {"ttl": "1s"}}),
@@ -192,7 +193,7 @@ fn every_mistake_names_its_place() {
         ),
         (
             json!({"check": {"name": "a", "http": "http://a", "tcp": "a:1", "interval": "1s"}}),
-            "check: a check does one thing: give one of ttl, http, tcp and alias_service",
+            "check: a check has exactly one type: give one of ttl, http, tcp and alias_service",
         ),
         (
             json!({"check": {"name": "a", "ttl": "1s", "status": "fine"}}),
@@ -209,7 +210,7 @@ fn every_mistake_names_its_place() {
     }
 }
 
-/// Found beside Consul 1.8.7: it registers a check that has an id and no name; here the server did not start.
+/// Consul 1.8.7 registers a check that has an ID and no name.
 #[test]
 fn a_check_with_an_id_alone_is_called_by_it() {
     let (found, out) = read(json!({"check": {"id": "disk", "ttl": "1s"}}));
