@@ -1,9 +1,9 @@
-//! Do servers start as the test suites of Consul's client libraries start them?
+//! Tests of starting servers the way the test suites of Consul's client libraries do.
 //!
-//! The command lines and configuration files are those of python-consul's, py-consul's and
-//! node-consul's own suites, with real processes: started in a directory of files, or with flags,
-//! several side by side; asked until there is a leader; stopped with SIGINT or SIGTERM. And what only
-//! a running server shows of its configuration: sockets, rules, limits, reloads.
+//! The command lines and configuration files come from the suites of python-consul, py-consul and
+//! node-consul. Real processes are started from a directory of files or from flags, several side by side,
+//! polled until there is a leader, and stopped with SIGINT or SIGTERM. Also tested is the configuration
+//! that only a running server shows: sockets, rules, limits and reloads.
 
 use std::{
     fs,
@@ -208,8 +208,7 @@ fn py_consuls_dev_server_with_more_keys_ended_by_sigterm() {
     assert_eq!(warned, 2, "{log}");
 }
 
-/// Found by reading: executors wrote to standard output themselves. Where its reader stalled, each of them
-/// stopped at its next line, and the server answered nobody any more.
+/// A stalled reader of standard output must not block the executors.
 #[test]
 fn a_reader_of_the_log_that_stalls_costs_lines_and_no_answers() {
     let dir = dir();
@@ -230,7 +229,8 @@ fn a_reader_of_the_log_that_stalls_costs_lines_and_no_answers() {
     };
     let http = http(http_port);
     wait_for_leader(&http);
-    // Each is in the log with its URL: together more than twice what waits there (`cli/log_thread.rs`).
+    // Each is logged with its URL: in total more than twice the log queue
+    // (`engine/cli/src/logging/writer.rs`).
     let path = format!("/v1/status/leader?{}", "x".repeat(12_000));
     for _ in 0..800 {
         assert_eq!(http.get(&path).unwrap().status, 200);
@@ -293,8 +293,8 @@ fn node_consuls_servers_four_side_by_side() {
     }
 }
 
-/// Found by reading: servers on one address formed no cluster where they named each other's ports for gossip, as
-/// Consul's on one machine do, and nothing said why. By such a port none could be joined later either.
+/// Servers on one address may name each other by their gossip ports, as Consul servers on one
+/// machine do, both at bootstrap and in a later join.
 #[test]
 fn servers_on_one_address_join_by_their_gossip_ports() {
     let (dir, group) = (dir(), Group::empty());
@@ -420,8 +420,7 @@ fn a_killed_servers_socket_is_replaced() {
     agent.end(libc::SIGINT);
 }
 
-/// Found by reading: `config_entries.bootstrap` had no effect, and what was to be configured by these entries
-/// ran without them.
+/// The entries of `config_entries.bootstrap` are created if they do not exist.
 #[test]
 fn config_entries_of_the_configuration_are_made_where_they_are_missing() {
     let dir = dir();
@@ -537,7 +536,7 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
         (answer.status, answer.header("allow")),
         (405, "OPTIONS,PUT")
     );
-    // Found by reading: however many asked, `limits.request_limits` refused nobody.
+    // `limits.request_limits` rejects requests above the configured rate.
     let limits = json!({"request_limits": {"mode": "enforcing", "read_rate": 1}});
     let text = json!({"ports": {"http": http_port, "server": server}, "limits": limits});
     write(dir.path(), "config.json", text);
@@ -605,9 +604,9 @@ fn watches_run_until_a_reload_has_them_no_more_or_the_server_is_killed() {
     gone(&second);
 }
 
-/// Found by reading: when a reload had a watch no more, or the server ended, a signal killed the shell of a
-/// handler that was running: what the shell had started lived on, and the rest of the script was never run.
-/// For a handler that ignored the signal the server waited 5 s before it ended.
+/// When a reload removes a watch or the server stops, a running handler is left to finish: killing
+/// its shell would orphan its children and skip the rest of the script. The server does not wait 5
+/// s for a handler that ignores the signal.
 #[test]
 fn handlers_of_watches_run_to_their_end() {
     let dir = dir();

@@ -1,4 +1,4 @@
-//! `curia acl` against a real server with ACLs on: texts, and what a token may do.
+//! Tests of `curia acl` against a real server with ACLs enabled: output, and token permissions.
 
 use crate::{cli_support, cli_support::Dev};
 
@@ -63,7 +63,7 @@ fn tokens_policies_and_roles() {
     assert!(updated.out.starts_with("ID: "), "{updated:?}");
     assert!(updated.out.contains("Description:  e\n") && updated.out.contains("web/"));
     run(&["acl", "policy", "create"]).fails("Missing require '-name' flag");
-    // Who takes all rules away was told "updated", and nothing was taken.
+    // An update with empty rules removes all rules.
     let emptied = run(&[
         "acl",
         "policy",
@@ -88,7 +88,7 @@ fn tokens_policies_and_roles() {
     ]);
     assert_eq!(run(&["acl", "policy", "read", "-name=web"]).out, policy.out);
 
-    // Found by reading: a policy could be given by its whole id only.
+    // A policy can be given by a prefix of its ID.
     let by_id = ["acl", "role", "create", "-name=r", "-policy-id", &id[..8]];
     let role = run(&by_id);
     let role_id = field(&role.out, "ID").to_owned();
@@ -142,13 +142,13 @@ fn tokens_policies_and_roles() {
         "-append-policy-name=global-management",
     ]);
     assert!(updated.out.starts_with("AccessorID: "), "{updated:?}");
-    // Found by reading: Consul's name for the token of those who bring none was no token's.
+    // As in Consul, `anonymous` names the anonymous token.
     let anonymous = run(&["acl", "token", "read", "-id", "anonymous"]);
     assert_eq!(
         field(&anonymous.out, "AccessorID"),
         "00000000-0000-0000-0000-000000000002"
     );
-    // Found by reading: the server knew how to write a token out, and the command line refused to ask.
+    // `-expanded` prints the token's policies and roles in full.
     let expanded = run(&["acl", "token", "read", "-expanded", "-id", &accessor]);
     for part in [
         "Name:         web\n",
@@ -176,7 +176,8 @@ fn tokens_policies_and_roles() {
         &accessor,
         "-description=two",
     ]);
-    // Found beside Consul 1.8.7: only its oldest versions begin with a line of their own.
+    // As in Consul 1.8.7, the output starts with the token itself; only older versions print a line
+    // first.
     assert!(clone.out.starts_with("AccessorID: "), "{clone:?}");
     assert!(clone.out.contains("Description:      two\n"));
 

@@ -1,7 +1,7 @@
-//! Does a configuration mean the same in JSON and in HCL?
+//! Tests of the equivalence of JSON and HCL configurations.
 //!
-//! Random configurations are written in both, objects of HCL as blocks or as attributes at random,
-//! and must come out as the same [`AgentConfig`], warnings included, or as the same errors.
+//! Random configurations are written in both formats, with HCL objects randomly as blocks or attributes.
+//! Both must give the same [`AgentConfig`], including warnings, or the same errors.
 
 use std::{ffi::OsString, fmt::Write, fs};
 

@@ -1,4 +1,4 @@
-//! `curia lock` against a real server: who holds, who waits, and what a child sees of it.
+//! Tests of `curia lock` against a real server: holding, waiting, and the effects on the child process.
 
 use std::os::unix::process::ExitStatusExt;
 
@@ -52,7 +52,7 @@ fn a_command_runs_with_the_lock_and_leaves_nothing_behind() {
         );
     dev.run(&["kv", "get", "-keys", "-separator=", ""]).says("");
     sessions(&dev, 0);
-    // Found by reading: no server behind a proxy that speaks HTTPS could be reached.
+    // Locks also work through an HTTPS proxy.
     let (authority, key, certificate) = certified("127.0.0.1");
     let file = dev.dir().join("authority.pem");
     std::fs::write(&file, authority).unwrap();

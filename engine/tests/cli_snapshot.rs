@@ -1,4 +1,4 @@
-//! `curia snapshot` against a real server: texts and exit codes are Consul's.
+//! Tests of `curia snapshot` against a real server: messages and exit codes match Consul's.
 
 use std::{fs, os::unix::fs::PermissionsExt};
 

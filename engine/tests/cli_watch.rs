@@ -1,4 +1,4 @@
-//! `curia watch` against a real server: what handlers are given, and when.
+//! Tests of `curia watch` against a real server: what handlers receive, and when.
 
 use crate::{
     cli_support::{Dev, read},

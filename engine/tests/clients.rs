@@ -1,14 +1,13 @@
-//! Do clients that no one here wrote get what they expect, through the death of a leader?
+//! Tests of third-party Consul clients, including across the loss of the leader.
 //!
-//! `py-consul`, `consul` from npm and `rs-consul` each run a script of theirs (`tests/clients/`)
-//! against three servers. A script goes through its parts three times: while all servers run, when
-//! the leader has just been killed (nobody waits for the next: the servers hold what comes), and
-//! when the dead one is back. It asks for the kill and for the start on its standard output and is
-//! told on its standard input; a part that it did not report is a failure, so that nothing is left
-//! out by mistake.
+//! `py-consul`, `consul` from npm and `rs-consul` each run a script (`tests/clients/`) against three
+//! servers. A script runs its parts three times: with all servers up, right after the leader was killed
+//! (without waiting for an election: the servers hold incoming requests), and after the killed server is
+//! back. It requests the kill and the restart on standard output and gets the confirmation on standard
+//! input. A part that it does not report counts as a failure, so none is skipped by mistake.
 //!
-//! `scripts/clients` installs the clients and runs this; `cargo test` alone does not, since it must
-//! pass without Python and Node.
+//! `scripts/clients` installs the clients and runs these tests. `cargo test` alone does not, since it
+//! must pass without Python and Node.
 
 mod cluster;
 

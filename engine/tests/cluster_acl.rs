@@ -1,7 +1,6 @@
-//! Where do rights come from? Are ACLs off by default; are tokens, policies and roles kept as Consul
-//! keeps them; and do all servers know of every change?
+//! Tests of ACL management: off by default, Consul's rules for tokens, policies and roles, and replication.
 //!
-//! Real servers over HTTP, configured by a file, as users do.
+//! They use real servers over HTTP, configured by a file as in production.
 
 use curia_fsm::{acl::TokenSet, records::RecordOp};
 use curia_state::records::AclToken;

@@ -1,7 +1,6 @@
-//! Does every endpoint ask who may? What is allowed, what is refused and in which words, and what is
-//! left out of listings.
+//! Tests of authorization on every endpoint: what is allowed, the denial messages, and filtered listings.
 //!
-//! Real servers over HTTP, configured by a file, as users do.
+//! They use real servers over HTTP, configured by a file as in production.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -74,8 +73,8 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
         (names.json(), names.header(told)),
         (json!(["app/a", "app/b", "other"]), "true")
     );
-    // Found beside Consul 1.8.7: a folder was judged as a key of its name. Whoever may read one key in it did
-    // not find the way there, and whoever may read `app/` was told that there is something under it.
+    // As in Consul 1.8.7, a folder is listed if the token may read a key in it. Permission for the key
+    // `app/` alone does not reveal that there are keys under it.
     let one = r#"key "app/secret/x" { policy = "read" }"#;
     let one = bearer(server, "one", one);
     let folder = bearer(server, "folder", r#"key "app/" { policy = "read" }"#);
@@ -180,7 +179,7 @@ fn listing_needs_list_where_it_is_so_configured() {
         assert_eq!(get(server, path, &lister).status, 200);
     }
     assert_eq!(get(server, "/v1/kv/a/1", &reader).status, 200);
-    // Found by reading: a watch that had begun went on when its token could list no longer.
+    // A running watch ends when its token loses the permission to list.
     let mut watch = Watch::open(server, &format!("/v1/kv/a/?watch&token={lister}"));
     assert_eq!(watch.key("row"), "a/1");
     assert_eq!(watch.next().0, "synced");
@@ -232,7 +231,7 @@ fn sessions_and_config_entries_are_guarded_by_their_names() {
         t,
         r#"{"Node": "n1", "node": "n2"}"#,
     );
-    // The last one counts, as for Go, and that is the one by which it is judged.
+    // As in Go, the last value is used, and that is the one that is authorized.
     assert_eq!(said(&twice), lacks(server, t, "'session:write' on \"n2\""));
     assert_eq!(get(server, "/v1/session/list", t).json(), json!([]));
     // Config entries.
@@ -385,8 +384,8 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
             "{path}"
         );
     }
-    // Found by reading: filters were applied first, and whether anything was left out afterwards told
-    // of what may not be seen.
+    // The ACL filter runs before the request's filter. Otherwise the indication that results were
+    // removed would leak information about hidden ones.
     for filter in ["Node==n2", "Node==n3"] {
         for path in [
             "/v1/catalog/nodes",
@@ -483,8 +482,7 @@ fn the_catalog_is_changed_by_those_who_own_what_they_change() {
             json!({"Node": "n1", "Address": "10.0.0.1", "NodeMeta": {"a": "b"}, "Service": {"Service": "web", "ID": "web-2"}}),
             &of_n1,
         ),
-        // Found by reading: a node that is not there was made for whoever might register the
-        // service, as it was not to be updated.
+        // With `SkipNodeUpdate`, creating a missing node still requires permission for the node.
         (
             &web,
             json!({"Node": "n9", "SkipNodeUpdate": true, "Service": {"Service": "web", "ID": "web-9"}}),
@@ -743,7 +741,7 @@ fn services_of_the_agent_are_guarded_by_their_names() {
     }
     let maintain = "/v1/agent/maintenance?enable=true";
     assert_eq!(said(&put(server, maintain, t, "")), of_node);
-    // Found by reading: the request's token was dropped, and the catalog never learned of it.
+    // The request's token is used to sync the change to the catalog.
     assert_eq!(put(server, maintain, ROOT, "").status, 200);
     wait_for("the catalog shows maintenance", || {
         let checks = get(server, "/v1/health/node/s1", ROOT);
@@ -822,8 +820,8 @@ fn a_watch_tells_what_may_be_seen_at_that_moment() {
         set(key);
     }
     assert_eq!(watch.key("change"), "a/2");
-    // Found by reading: each hidden change made a word of progress, which told when there was one.
-    // There is one for 10 s without a change, and no more however slow this machine is.
+    // A hidden change must not cause a progress event, which would reveal its timing. There is one per
+    // 10 s without a change, and no more however slow this machine is.
     let (told, passed) = (watch.1, begun.elapsed());
     assert!(told <= passed.as_secs() / 10, "{told} in {passed:?}");
     // Recursive deletes are told if they concern anything that may be seen.

@@ -1,5 +1,6 @@
-//! The agents of real servers: what is registered survives, is in the catalog of all, and is run;
-//! the catalog knows who is alive.
+//! Tests of the agent on real servers: registrations persist and reach all catalogs, checks run.
+//!
+//! They also test that the catalog reflects which servers are alive.
 
 use std::{
     io::{Read, Write},
@@ -122,8 +123,7 @@ fn a_dead_server_turns_critical_and_its_sessions_end_until_it_is_back() {
         .map(|member| &member["Name"])
         .collect();
     assert_eq!(failed, [&json!(dead)]);
-    // Found by reading: members were looked for in the catalog by the names that they had when the cluster was
-    // formed. One that was called otherwise since was shown as alive, whatever became of it.
+    // A member's status stays correct when its node name has changed since bootstrap.
     for flag in &mut group[leader].flags {
         if flag.starts_with("-node=") {
             *flag = "-node=renamed".to_owned();
@@ -170,8 +170,8 @@ fn registrations_survive_a_kill_and_are_in_the_catalog_of_all() {
     });
     wait_for_checks(&group, other, &node, &wanted);
     wait_for_services(&group, other, &node, &["consul", "web/1"]);
-    // Found by reading: of a service that somebody took out of the catalog, the agent told a check that had
-    // changed. It was refused, and the service stayed away until everything was compared, a minute later.
+    // When a check changes for a service that was removed from the catalog, the service is restored
+    // without waiting a minute for the next full sync.
     let gone = json!({"Node": node, "ServiceID": "web/1"});
     put(&group, other, "/v1/catalog/deregister", &gone);
     for how in ["fail", "pass"] {
@@ -279,8 +279,8 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
     assert_eq!(outputs["ttl"]["Output"], "TTL expired");
     let passing = get(&group, 0, "/v1/health/service/web?passing").unwrap();
     assert_eq!(passing, json!([]));
-    // Found by reading: whatever `check_output_max_size` said, no more than 4096 bytes of a body were kept; and
-    // a small limit was used up by the URL.
+    // The output limit (`check_output_max_size`) may exceed 4096 bytes, and the URL does not use up a
+    // small limit.
     STATUS.store(200, Ordering::Relaxed);
     let url = format!("http://127.0.0.1:{port}/");
     let kept = [("whole", 0, &*body), ("end", 60, &body[body.len() - 60..])];
@@ -296,8 +296,8 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
         }
         Ok(())
     });
-    // Found by reading: each change put off the comparison of everything. While something kept changing, a
-    // service that somebody took out of the catalog stayed away.
+    // Local changes do not postpone the full sync: a service removed from the catalog is restored even
+    // while something keeps changing.
     for (kind, body) in [
         ("service", json!({"Name": "quiet"})),
         ("check", json!({"Name": "busy", "TTL": "1h"})),

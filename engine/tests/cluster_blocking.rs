@@ -1,7 +1,8 @@
-//! When does a blocking query return, and with what?
+//! Tests of blocking queries: when they return, and with what result.
 //!
-//! Real servers over HTTP. A test that says "does not wake" asks the server: its gauge of waiters
-//! still counts the one, and its counter of the woken has not moved.
+//! They use real servers over HTTP. To show that a query does not wake, a test reads the server's
+//! metrics: the gauge of blocked queries still includes it, and the counter of woken queries is
+//! unchanged.
 
 use std::{
     io::{Read, Write},

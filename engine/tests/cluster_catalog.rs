@@ -1,4 +1,4 @@
-//! The catalog over HTTP, on real servers: registering, asking, waiting, and being refused.
+//! Tests of the catalog over HTTP on real servers: registration, reads, blocking queries and errors.
 
 use std::{thread, thread::JoinHandle};
 
@@ -304,7 +304,7 @@ fn a_change_wakes_those_whose_result_it_changes() {
         "/v1/catalog/nodes",
         "/v1/catalog/services",
         "/v1/catalog/node/web-node",
-        // Found by reading: it shows no checks, and woke for each that changed.
+        // This endpoint shows no checks, so a change of a check must not wake it.
         "/v1/catalog/service/web",
     ]
     .map(|path| (path, Waiter::start(server, path)));

@@ -1,4 +1,4 @@
-//! Do many connections, idle or malformed, keep out or drown what matters?
+//! Tests of connection floods: idle or malformed connections must not lock out peers or flood the log.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -36,9 +36,8 @@ fn lines_with(server: &Server, text: &str) -> usize {
     log.lines().filter(|line| line.contains(text)).count()
 }
 
-/// Clients, probes and peers shared their places on the server port. Idle connections that took
-/// them all locked a server out that was started again: it could neither reach the leader nor be
-/// reached by it, and nothing was said.
+/// Idle client connections on the server port must not take the slots of peers: a restarted server
+/// must reach the leader and be reached by it.
 #[test]
 fn a_server_that_is_started_again_gets_in_through_idle_connections() {
     raise_descriptor_limit();
@@ -105,8 +104,9 @@ fn put(mut connection: &TcpStream, key: &str, value: &[u8]) -> (String, String) 
     (head, String::from_utf8(text).unwrap())
 }
 
-/// Found by reading: clients could take all descriptors. The log could not open its next segment then, which
-/// counts as a failed write, and the server ended; and a server that was started again could not get in.
+/// Clients must not exhaust the file descriptors. The WAL needs one for its next segment (a failure
+/// to open it is a failed write, which stops the server), and a restarted peer needs one to
+/// connect.
 #[test]
 fn clients_leave_descriptors_for_the_log_and_for_other_servers() {
     raise_descriptor_limit();
@@ -155,7 +155,7 @@ fn clients_leave_descriptors_for_the_log_and_for_other_servers() {
     assert_eq!(group[leader].ended(), None);
 }
 
-/// A storm of malformed connections made a line of log for each: 26,000 of them.
+/// A flood of malformed connections must not produce one log line each.
 #[test]
 fn malformed_connections_make_a_line_a_second_at_most() {
     const STORM: usize = 2000;
@@ -180,7 +180,7 @@ fn malformed_connections_make_a_line_a_second_at_most() {
     assert!(lines <= most, "{lines} lines in {most} s");
 }
 
-/// An address that cannot be resolved was complained of with every attempt, ten times a second.
+/// An unresolvable address is retried ten times a second, but not logged at every attempt.
 #[test]
 fn an_address_that_cannot_be_resolved_is_complained_of_once() {
     const ATTEMPTS: usize = 15;

@@ -1,4 +1,4 @@
-//! What do servers do whose disks are full or damaged? (Reliability promises 5, 7 and 15.)
+//! Tests of servers whose disks are full or damaged.
 
 use std::{
     fs,
@@ -102,7 +102,7 @@ fn a_full_ext4_is_no_different() {
     full_and_back_on(group, disk, &[]);
 }
 
-/// The same while images are written, which need space as well.
+/// The same while snapshots are written, which also need space.
 #[test]
 fn a_disk_that_is_full_of_images_and_log_is_no_worse() {
     full_and_back(&[
@@ -199,8 +199,8 @@ fn a_follower_with_a_full_disk_holds_up_nobody_and_catches_up() {
     );
 }
 
-/// A leader whose disk is full refuses writes and says so. Found by reading: it went on leading for as long as
-/// it lived, and so refused the writes of a cluster that had space on its other servers.
+/// A leader whose disk is full rejects writes and reports it. It also gives up leadership, so that
+/// the servers that have space can accept writes.
 #[test]
 fn a_leader_with_a_full_disk_says_so_loses_nothing_and_lets_another_lead() {
     let mut group = Group::new(3, &[]);
@@ -363,7 +363,7 @@ fn a_damaged_log_is_repaired_from_the_peers() {
         }
         group.wait_for_equal_states();
     }
-    // The damage stays mended: the log reads back whole from the disk alone.
+    // The repair is durable: the log reads back intact from the disk alone.
     let said = group[damaged].log_text().matches("corrupt record").count();
     group[damaged].stop();
     group[damaged].start();
@@ -405,7 +405,7 @@ fn a_damaged_tail_is_asked_for_and_not_cut() {
     assert!(reported > 0, "no damage was seen: the test proves nothing");
 }
 
-/// What the damaged record held may be gone from the peers' logs as well, into their images.
+/// The peers may already have compacted the damaged record's entries into their snapshots.
 #[test]
 fn a_damaged_log_that_the_peers_have_compacted_is_replaced_by_an_image() {
     let mut group = Group::formed(
@@ -427,8 +427,7 @@ fn a_damaged_log_that_the_peers_have_compacted_is_replaced_by_an_image() {
     assert_eq!(group.wait_for_equal_states().len(), 200);
 }
 
-/// Found by reading: a reload during a repair said that it had changed the bounds for compaction, and the shards were
-/// opened with the old ones.
+/// Compaction limits that are reloaded during a repair apply when the shards are opened.
 #[test]
 fn a_reload_during_a_repair_counts() {
     let mut group = Group::formed(3, &[]);
@@ -455,7 +454,7 @@ fn a_reload_during_a_repair_counts() {
     });
 }
 
-/// Each waited until the other had said its term, for as long as both were damaged.
+/// Two damaged servers must not deadlock, each waiting for the other's term.
 #[test]
 fn two_of_five_with_damaged_tails_come_back_together() {
     let mut group = Group::formed(5, &[]);
@@ -478,8 +477,8 @@ fn two_of_five_with_damaged_tails_come_back_together() {
     assert_eq!(group.wait_for_equal_states().len(), 40);
 }
 
-/// Servers under repair gave each other nothing. With one bad sector each, unseen until all were started again,
-/// none came back, though two good copies of every entry were left.
+/// Servers under repair serve each other. With one bad sector each, undetected until all restart,
+/// two good copies of every entry remain and all servers recover.
 #[test]
 fn servers_that_are_all_damaged_make_each_other_whole() {
     let mut group = Group::formed(3, &[]);
@@ -512,7 +511,7 @@ fn servers_that_are_all_damaged_make_each_other_whole() {
     assert_eq!(group.wait_for_equal_states().len(), 31);
 }
 
-/// A server refused to start for a bit of its image, though its peers had others.
+/// A server with a flipped bit in its snapshot starts with a snapshot from a peer.
 #[test]
 fn a_damaged_image_is_replaced_by_a_peers() {
     let mut group = Group::formed(
@@ -550,8 +549,7 @@ fn a_damaged_image_is_replaced_by_a_peers() {
     }
 }
 
-/// Each executor repairs its own log, while the others serve or repair theirs. A server whose second
-/// log was damaged did not start.
+/// Each executor repairs its own log while the others serve or repair theirs.
 #[test]
 fn the_log_of_each_executor_is_repaired_from_the_peers() {
     let mut group = Group::formed(3, &["-executors=2", "-shards=2"]);
@@ -649,7 +647,7 @@ fn a_lone_server_with_a_damaged_log_refuses_and_says_where() {
         !numbers.is_empty(),
         "the offset of the batch is named: {said}"
     );
-    // It changed nothing: with the byte mended it starts and has everything.
+    // It changed nothing: with the byte restored, the server starts and has all data.
     flip(&segment, 2_000_000);
     group[0].start();
     group.wait_for_leader();

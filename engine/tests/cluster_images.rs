@@ -1,4 +1,4 @@
-//! Is the log kept short, and does whoever needs the image get it, whatever ends in between?
+//! Tests of log compaction and snapshot transfer, including servers that are killed in between.
 
 use std::{net::SocketAddr, thread::sleep, time::Duration};
 
@@ -7,7 +7,8 @@ use crate::{
     cluster::{check, group::Group, load::Load, server::Server, wait_for},
 };
 
-/// Images after a few entries, and nothing kept behind them: who was away needs one.
+/// Takes a snapshot every few entries and keeps no log behind it, so a server that was down needs
+/// one.
 const SMALL: [&str; 3] = [
     "-set=raft_snapshot_threshold=50",
     "-set=raft_snapshot_interval=50ms",
@@ -52,7 +53,7 @@ fn a_server_comes_back_from_image_and_log() {
         "older images are removed: {:?}",
         group[0].images()
     );
-    // The image really was what it came back from.
+    // The server did recover from the snapshot.
     group[0].stop();
     group[0].start();
     group.wait_for_leader();
@@ -80,8 +81,8 @@ fn number_after(line: &str, name: &str) -> u64 {
     digits.collect::<String>().parse().expect(name)
 }
 
-/// Every server that got an image stopped itself as soon as it had it: consensus was told that the
-/// image is applied before its checkpoint was durable.
+/// A received snapshot is reported to Raft as applied only after its checkpoint is durable.
+/// Otherwise the server stops itself.
 #[test]
 fn images_under_load_and_kills_lose_nothing() {
     let mut group = Group::formed(3, &SMALL);
@@ -90,7 +91,7 @@ fn images_under_load_and_kills_lose_nothing() {
         load.wait_for_more(80);
         let at = (group.wait_for_leader() + round) % 3;
         group[at].kill();
-        // Long enough for the others to write an image and forget the log behind it.
+        // Long enough for the others to write a snapshot and compact the log behind it.
         let other = (at + 1) % 3;
         let images = group[other].images();
         load.wait_for_more(60);
@@ -111,7 +112,7 @@ fn images_under_load_and_kills_lose_nothing() {
     );
 }
 
-/// Values that make an image of many pieces.
+/// Values large enough for a snapshot of many chunks.
 fn fill(group: &Group, at: usize, round: u8) {
     for key in 0..120 {
         group[at].put_through_elections(&format!("/v1/kv/fill/{key}"), &vec![round; 200_000]);

@@ -1,4 +1,4 @@
-//! Does bad input end only with whoever sent it?
+//! Tests of invalid input, which must affect only the client that sent it.
 
 use std::{
     io::{Read, Write},
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// Both doors of the server serve others as before.
+/// The server still serves other clients over both protocols.
 fn serves(server: &Server) {
     let answer = server.http().put("/v1/kv/others", b"unaffected").unwrap();
     assert!(answer.is_true(), "{} {}", answer.status, answer.text());
@@ -167,7 +167,7 @@ fn a_command_that_makes_no_sense_is_refused_in_words() {
     ));
 }
 
-/// A native client that closed its sending side got none of the answers under way.
+/// A native client that closes its sending side still receives the pending responses.
 #[test]
 fn half_closed_connections_get_their_answers() {
     let group = Group::formed(1, &[]);
@@ -199,8 +199,8 @@ fn half_closed_connections_get_their_answers() {
     assert_eq!(answered, 20, "what was asked before the close is answered");
 }
 
-/// A native client that did not read what it had asked for ended the whole server: the task that
-/// waits for the socket runs at once when it is spawned, and found the buffer borrowed.
+/// A native client that does not read its responses must not stop the server. The task that waits
+/// for the socket runs as soon as it is spawned, so the buffer must not be borrowed at that moment.
 #[test]
 fn those_who_send_slowly_or_do_not_read_hold_up_nobody() {
     let group = Group::formed(1, &[]);

@@ -1,5 +1,4 @@
-//! Does every acknowledged write survive whoever is killed, and is nothing acknowledged without a
-//! quorum? (Reliability promises 1 and 2.)
+//! Tests of killed servers: every acknowledged write survives, and none is acknowledged without a quorum.
 
 use std::{
     net::SocketAddr,

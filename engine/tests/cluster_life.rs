@@ -1,4 +1,4 @@
-//! Do servers start, find each other, serve, stop and come back as issue and design promise?
+//! Tests of the server life cycle: start, bootstrap, serving, shutdown and restart.
 
 use std::{fs, net::SocketAddr, thread::sleep, time::Duration};
 
@@ -55,8 +55,8 @@ fn dev_serves_stops_on_either_signal_and_leaves_nothing_behind() {
     }
 }
 
-/// One start in ten was refused with "in use by another process": the dead process's io_uring
-/// held the listening socket for some milliseconds more.
+/// A killed process's io_uring holds the listening socket for a few more milliseconds. An immediate
+/// restart must not fail with "in use by another process".
 #[test]
 fn a_killed_server_can_be_started_again_at_once() {
     let mut group = Group::empty();
@@ -99,8 +99,9 @@ fn a_sole_server_comes_back_from_its_data_directory_alone() {
     }
 }
 
-/// Found by reading: the peer set kept the old address of a sole server that had moved. The leader wrote it
-/// into the catalog and the agent the new one, in turns, and each woke whoever waited for the node.
+/// The peer set follows the new address of a single server. Otherwise the leader and the agent
+/// would alternately write the old and the new address to the catalog, and wake the node's blocking
+/// queries each time.
 #[test]
 fn a_sole_server_that_moved_is_shown_where_it_is() {
     let mut group = Group::empty();
@@ -239,8 +240,8 @@ fn a_follower_answers_through_the_leader_after_the_old_one_is_gone() {
 
 // ---------------------------------------------------------------- shards
 
-/// A server that was asked before it knew its cluster took it for one of a single shard: it looked
-/// for the key in shard 0, found nothing, and said so; a write went where nobody would read it.
+/// A server that does not know its cluster yet must not assume a single shard: a read would miss
+/// the key in shard 0, and a write would go where no read finds it.
 #[test]
 fn a_starting_server_does_not_guess_where_a_key_belongs() {
     let mut group = Group::formed(1, &["-shards=8", "-executors=2"]);
@@ -271,7 +272,8 @@ fn a_starting_server_does_not_guess_where_a_key_belongs() {
     }
 }
 
-/// With several shards a recursive delete of any prefix was carried out, in one shard.
+/// With several shards, a recursive delete that spans shards is rejected, not applied to one of
+/// them.
 #[test]
 fn what_spans_shards_is_refused_by_name() {
     let group = Group::formed(1, &["-shards=4"]);
@@ -322,8 +324,8 @@ fn an_empty_server_that_finds_a_cluster_does_not_bootstrap_and_says_so() {
     let seeds = format!("-retry-join={}", group[0].server_address());
     group.add_plain(&["-bootstrap".to_owned(), seeds]).start();
     stays_outside(&group[4]);
-    // Found by reading: nor one that is told to join only such a one. It had formed its own before it asked
-    // whom that one named.
+    // Nor one that joins only such a server: it must query the servers named by that one before it
+    // bootstraps its own cluster.
     let seeds = format!("-retry-join={}", group[4].server_address());
     group.add_plain(&["-bootstrap".to_owned(), seeds]).start();
     stays_outside(&group[5]);
@@ -396,7 +398,7 @@ fn a_wiped_server_stays_outside_until_it_is_added() {
     stays_outside(&group[wiped]);
 }
 
-/// Found by reading: one server with a wrong number ended all the others.
+/// One server with a wrong `-bootstrap-expect` must not stop the others.
 #[test]
 fn servers_that_expect_different_numbers_say_so_and_wait_until_one_is_corrected() {
     let mut group = Group::empty();
@@ -457,7 +459,7 @@ fn a_second_process_on_the_same_directory_or_port_is_refused_by_name() {
     first_write(&group[0]);
 }
 
-/// A server that was started with the data of another voted and acknowledged in its name.
+/// A server started with another server's data must not vote or acknowledge in that server's name.
 #[test]
 fn the_directory_of_another_server_is_refused_by_name() {
     let mut group = Group::formed(3, &[]);
@@ -543,7 +545,7 @@ fn a_stopping_server_under_load_ends_cleanly() {
     history.check(&group.wait_for_equal_states());
 }
 
-/// SIGHUP, which Consul's operators send to have the configuration read again, ended the server.
+/// Consul operators send SIGHUP to reload the configuration; it must not stop the server.
 #[test]
 fn a_hang_up_does_not_end_a_server() {
     let group = Group::empty();
@@ -557,8 +559,8 @@ fn a_hang_up_does_not_end_a_server() {
     assert!(server.ended().is_none());
 }
 
-/// Found by reading: the lock went with the first executor, while the others still wrote and acknowledged. A successor,
-/// or `curia log repair`, could take a log that was alive.
+/// The lock is held until the last executor has stopped writing. Otherwise a successor or
+/// `curia log repair` could open a log that is still in use.
 #[test]
 fn the_data_directory_is_locked_until_the_process_is_gone() {
     let mut group = Group::formed(1, &["-executors=2", "-shards=2"]);

@@ -1,5 +1,4 @@
-//! What does a long listing cost the servers on its way, when its client does not read it? And is it whole
-//! for one that does?
+//! Tests of long listings: bounded server memory if the client stalls, and complete results if it reads.
 
 use std::{
     fs,
@@ -80,9 +79,9 @@ fn settled(server: &Server) -> usize {
     before.0
 }
 
-/// Each listing that a follower forwarded lay in its memory as fast as the leader sent it, and each
-/// that crossed from another executor as fast as that one could: 40 clients that did not read cost
-/// a follower 1.8 GB. With two executors half of the clients' listings cross both.
+/// Flow control bounds the memory of a listing that a follower forwards, and of one that crosses
+/// from another executor. Without it, 40 clients that do not read cost a follower 1.8 GB. With two
+/// executors, half of the listings take both paths.
 #[test]
 fn clients_that_do_not_read_cost_no_server_more_than_their_windows() {
     const CLIENTS: usize = 24;
@@ -119,8 +118,8 @@ fn clients_that_do_not_read_cost_no_server_more_than_their_windows() {
     checks_of_any_number_are_listed([&group[leader], &group[follower]]);
 }
 
-/// A document about records was made in one go in the shard's turn, and refused (`413`) if it was longer
-/// than 16 MiB, such as `/v1/health/state/any` with tens of thousands of checks.
+/// A JSON result about records may exceed 16 MiB, such as `/v1/health/state/any` with tens of
+/// thousands of checks. It is not rejected with `413`.
 fn checks_of_any_number_are_listed(servers: [&Server; 2]) {
     const CHECKS: usize = 36;
     let output = "x".repeat(480_000);
@@ -217,8 +216,8 @@ fn reply(raw: &mut Raw) -> (u64, bool, usize) {
     (frame.request.0, reply.more, rows)
 }
 
-/// A forwarded listing is a window ahead of the credit for it, goes on when credit comes, and ends
-/// when its asker says that it is gone: nothing waits for ever then.
+/// A forwarded listing runs one window ahead of its credit, continues when credit arrives, and ends
+/// when the requester cancels it, so nothing waits forever.
 #[test]
 fn a_forwarded_listing_waits_for_credit_and_ends_with_its_asker() {
     let group = Group::formed(3, &[STEADY]);
@@ -247,7 +246,8 @@ fn a_forwarded_listing_waits_for_credit_and_ends_with_its_asker() {
         }
     }
     assert_eq!(rows, ROWS);
-    // Its number is free again, so nothing is left of it; and so when the asker goes early.
+    // Its request ID is free again, so no state is left; the same holds when the requester leaves
+    // early.
     for _ in 0..3 {
         raw.send(&listing(1));
         for _ in 0..limits::REPLY_WINDOW_PIECES {

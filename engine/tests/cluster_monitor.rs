@@ -1,4 +1,4 @@
-//! What goes on until somebody leaves: the log and the metrics of a real server, read along.
+//! Tests of the streaming log and metrics endpoints of a real server.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},

@@ -1,5 +1,4 @@
-//! What do servers do that cannot hear all the others? (Reliability promise 1; pre-vote and
-//! check-quorum.)
+//! Tests of network partitions, including pre-vote and check-quorum.
 
 use std::{net::SocketAddr, thread::sleep, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What may a server say that slept while others went on? (Reliability promise 1.)
+//! Tests of paused servers, which must not return stale results after the others have moved on.
 
 use std::{net::SocketAddr, thread, time::Duration};
 
@@ -95,9 +95,9 @@ fn pauses_under_load_lose_nothing_and_let_no_read_go_back() {
     history.check(&group.wait_for_equal_states());
 }
 
-/// A request forwarded to a leader that sleeps for ever held its client for ever: the connection
-/// stands, and no answer comes. It must end: a read by asking the next leader, a write by saying
-/// that nobody knows.
+/// A request forwarded to a paused leader gets no response although the connection stays open. It
+/// must still complete: a read is retried on the next leader, and a write reports an unknown
+/// outcome.
 #[test]
 fn a_request_that_lies_with_a_sleeping_leader_is_given_an_answer() {
     let mut group = Group::formed(3, &[]);

@@ -1,4 +1,4 @@
-//! Prepared queries over HTTP, on real servers: kept, explained, executed, waited for, refused.
+//! Tests of prepared queries over HTTP on real servers: storage, explain, execute, blocking and errors.
 
 use std::thread;
 
@@ -699,8 +699,7 @@ fn queries_are_guarded_by_their_names_and_executed_with_their_tokens() {
         (403, "ACL not found".into())
     );
 
-    // Changing: the old name and the new one. The old one was once looked up in a way that found
-    // nothing, and then nothing was asked.
+    // An update requires permission for both the old name and the new one.
     let renamed = |id: &str, name: &str, token: &str| {
         put(server, &at(id), token, named(name, "web").to_string())
     };

@@ -1,4 +1,4 @@
-//! Does a server say what is true, and nothing alarming of what is normal?
+//! Tests of log messages: they are accurate, and normal operation produces no warnings.
 
 use wire::{FrameKind, Hello, Role, ServerId, Uuid, limits};
 
@@ -10,8 +10,8 @@ use crate::{
     },
 };
 
-/// A server of two executors that was stopped before its cluster had formed said that it was done,
-/// waited a second for an executor that waited for a cluster, and warned of a log that was not there.
+/// A server with two executors that is stopped before bootstrap exits at once: it neither waits for
+/// an executor that is waiting for a cluster, nor warns of a missing log.
 #[test]
 fn a_server_stops_at_once_before_there_is_a_cluster() {
     let mut group = Group::new(3, &["-executors=2"]);
@@ -23,7 +23,7 @@ fn a_server_stops_at_once_before_there_is_a_cluster() {
     assert!(!log.contains("stopped without waiting"), "{log}");
 }
 
-/// With `-http-port=0` the log said `:0`, which nobody can connect to.
+/// With `-http-port=0` the log shows the port that was assigned, not `:0`.
 #[test]
 fn a_port_that_was_chosen_is_logged() {
     let mut group = Group::new(1, &["-http-port=0"]);
@@ -36,8 +36,8 @@ fn a_port_that_was_chosen_is_logged() {
     assert_eq!(http.get("/v1/agent/version").unwrap().status, 200);
 }
 
-/// A member that learned of the new cluster a moment before the others reached out to them; they
-/// warned that it was of another cluster than theirs, of 00000000-….
+/// A member may learn of the new cluster just before the others and contact them. They must not
+/// warn that it belongs to a different cluster than their own, which is still 00000000-….
 #[test]
 fn a_peer_that_knows_of_the_cluster_first_is_no_cause_for_alarm() {
     let mut group = Group::new(3, &[]);

@@ -1,4 +1,4 @@
-//! Sessions and locks on real servers, while leaders are killed.
+//! Tests of sessions and locks on real servers while leaders are killed.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -206,8 +206,8 @@ fn count_as(http: &Http, id: &str) -> Count {
     }
 }
 
-/// Clients that make a session as soon as a server answers were refused ("Missing node registration",
-/// "Missing check 'serfHealth' registration"): the leader had not yet put their server into the catalog.
+/// A session created as soon as a server responds must not fail with "Missing node registration" or
+/// "Missing check 'serfHealth' registration" because the leader has not yet registered that server.
 #[test]
 fn a_session_can_be_made_as_soon_as_there_is_a_leader() {
     let mut group = Group::new(3, &[]);

@@ -1,9 +1,9 @@
-//! What breaks when everything happens at once, for as long as one cares to wait?
+//! Tests of random combined faults under load, for a configurable duration.
 //!
-//! Random kills, pauses and stops of random sets of servers under load, with images every few
-//! dozen entries. A minute of it runs with the other tests; to hunt:
-//! `CURIA_TORMENT_SECONDS=600 cargo test -p engine --test servers cluster_torment`. A failure prints the
-//! seed of its choices, which `CURIA_TORMENT_SEED` repeats (not the processes' timing).
+//! Random sets of servers are killed, paused and stopped, with a snapshot every few dozen entries. About
+//! a minute of this runs with the other tests. For a longer run: `CURIA_TORMENT_SECONDS=600 cargo test -p
+//! engine --test servers cluster_torment`. A failure prints its seed; `CURIA_TORMENT_SEED` repeats the
+//! random choices, but not the timing of the processes.
 
 use std::{
     env,
@@ -22,7 +22,7 @@ use crate::cluster::{
     wait_for,
 };
 
-/// Each torment without the variable.
+/// Duration of each test unless `CURIA_TORMENT_SECONDS` is set.
 const SECONDS: u64 = 12;
 
 /// A small generator: the choices need to be repeatable, not good (splitmix64).
@@ -219,8 +219,8 @@ fn three_servers_in_a_network_that_comes_and_goes() {
     history.check(&group.wait_for_equal_rows(&history.prefixes()));
 }
 
-/// One server's log is damaged whenever it is down, and all are killed: the others' copies must
-/// mend it, and nothing may be lost or made up. Never all copies are damaged.
+/// One server's log is damaged whenever it is down, and all servers are killed. It must be repaired
+/// from the other copies, with nothing lost or invented. At no time are all copies damaged.
 #[test]
 fn a_server_whose_disk_rots() {
     let mut dice = Dice::new();

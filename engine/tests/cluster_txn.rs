@@ -1,4 +1,4 @@
-//! Transactions on real servers: through whichever of them, before and after a change of leader.
+//! Tests of transactions on real servers, through each server and across a change of leader.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! `/v1/operator/usage` and the gauges beside it, on real servers.
+//! Tests of `/v1/operator/usage` and the related gauges on real servers.
 
 use std::thread;
 
@@ -182,7 +182,7 @@ fn counts_are_waited_for() {
     let heard = waiter.join().expect("the client ends with an answer");
     assert!(index(&heard) > before);
     assert_eq!(heard.json()["Usage"]["dc1"]["BillableServiceInstances"], 2);
-    // Found by reading: alerts that were made for Consul hang on these gauges, and they were not there.
+    // Alerts written for Consul depend on these gauges.
     let session = put(server, "/v1/session/create", "", r#"{"TTL": "60s"}"#);
     assert_eq!(session.status, 200, "{}", session.text());
     for (name, value) in [

@@ -1,7 +1,7 @@
-//! Is every change told once and in order, whoever is killed, and wherever a watch goes on?
+//! Tests of watch streams: every change is delivered once and in order, across kills and resumption.
 //!
-//! Real servers. Loads write each key once, so that what a watch of everything was told must be
-//! the final listing in the order of its modify indexes: nothing lost, nothing twice.
+//! They use real servers. The workloads write each key once, so the events of a watch on all keys must
+//! equal the final listing in order of modify index, with nothing lost or duplicated.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -283,7 +283,7 @@ fn watches_miss_nothing_and_repeat_nothing_whoever_is_killed() {
     assert!(streams > 3, "{streams} streams: nobody was cut off");
 }
 
-/// The history of a server that was killed comes back from its log, cursors of before included.
+/// A killed server rebuilds its history from its log, so earlier cursors stay valid.
 #[test]
 fn a_restarted_server_knows_its_history_from_its_log() {
     let mut group = Group::formed(1, &[]);
@@ -323,7 +323,8 @@ fn a_restarted_server_knows_its_history_from_its_log() {
     );
 }
 
-/// An image holds rows and no history: what came before it is gone, and is said to be.
+/// A snapshot holds rows but no history, so a watch from an earlier index is told that the history
+/// is gone.
 #[test]
 fn a_history_ends_at_the_image_that_a_server_starts_from() {
     let flags = [
@@ -399,8 +400,8 @@ fn a_slow_watcher_costs_nobody_anything_and_is_reset() {
         let watches = metric(server, "curia.http.watches");
         check(watches == 0.0, || format!("{watches} watches"))
     });
-    // Found by reading: whoever listed a quiet prefix and watched from the index of that listing was
-    // told to start over, again and again, since all that was remembered was written elsewhere.
+    // A watch from the index of a listing of an idle prefix must not be reset repeatedly just because
+    // all retained history concerns other keys.
     let listed = server.http().get("/v1/kv/quiet/?recurse");
     let listed = listed.expect("an answer");
     let from = format!("quiet/?watch&index={}", listed.header("x-consul-index"));

@@ -1,7 +1,8 @@
-//! Consul's surprises, on a real server: what clients have come to depend on, number by number.
+//! Tests of surprising Consul behaviour that clients depend on, on a real server.
 //!
-//! The numbers are those of the project's list of gotchas. Not here: 28 (tombstones are reaped through the
-//! log), which takes a quarter of an hour and is tested by `shard::duties` with a clock of its own.
+//! The numbers in the test names follow the project's list of gotchas. Number 28 (tombstones are reaped
+//! through the log) takes a quarter of an hour, so `engine/shard/src/leader_tasks` tests it with a
+//! simulated clock.
 
 use std::{
     io::{Read, Write},
@@ -410,7 +411,7 @@ fn gotcha_21_a_blocked_query_returns_when_the_state_is_replaced() {
         let put = http.put("/v1/kv/k", format!("first {salt}").as_bytes());
         assert!(put.is_ok_and(|put| put.is_true()));
     }
-    // The second image is behind all that it will know then.
+    // The second snapshot comes after everything that it will know by then.
     for _ in 0..2 {
         let images = group[leader].images();
         wait_for("an image is written", || {
@@ -622,7 +623,7 @@ fn gotcha_19_autopilots_health_is_429_while_somebody_is_not_well() {
         (&rest["Healthy"], &rest["FailureTolerance"]),
         (&json!(false), &json!(0))
     );
-    // Who is more patient finds nobody ill.
+    // With a longer threshold, no server is unhealthy.
     let config = json!({"LastContactThreshold": "1h"}).to_string();
     let put = http.put("/v1/operator/autopilot/configuration", config.as_bytes());
     assert!(put.expect("an answer").is_true());

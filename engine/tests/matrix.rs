@@ -1,13 +1,13 @@
-//! Does every route do what Consul's users expect of it, for everyone who may ask?
+//! Tests of every HTTP route against the behaviour that Consul's users expect, for every kind of caller.
 //!
-//! One table (`matrix/table`) says of each route what it answers when all is well, what is wrong
-//! with what it refuses, whether it has consistency modes, what its blocking queries wake for, and
-//! which right it takes. The tests below multiply it out: each row × each server × each mode; each
-//! row × no token, an unknown one, one for something else, one that may read, one that may write,
-//! one that may do everything; each row × every spelling of its path.
+//! One table (`matrix/table`) gives for each route its successful response, its errors, whether it has
+//! consistency modes, which changes wake its blocking queries, and which permission it requires. The
+//! tests run the combinations: each row × each server × each mode; each row × no token, an unknown token,
+//! an unrelated one, a read token, a write token and a management token; each row × every spelling of its
+//! path.
 //!
-//! The engine's own list of routes ([`curia_gateway::route_table::ROUTES`]) is what its gate lets in, so a
-//! route that is served and not in the table fails [`the_table_knows_every_route`].
+//! The server accepts only the routes in [`curia_gateway::route_table::ROUTES`], so a route that is
+//! served but missing from the table fails [`the_table_knows_every_route`].
 
 #[path = "matrix/parts.rs"]
 mod parts;

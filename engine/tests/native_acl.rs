@@ -1,9 +1,9 @@
-//! Is a native client judged as one over HTTP is?
+//! Tests of authorization in the native protocol, which must match that of the HTTP API.
 //!
-//! One table (`native_acl/table.rs`, `questions.rs`) has a row for each kind of request of the native protocol, with its
-//! twin over HTTP and a rule that grants it. Each row is asked through both doors by nobody, with an
-//! unknown token, with one that may read, with one that may write, and by the all-powerful: both doors
-//! must refuse in the same words, or show the same. A kind of request without a row fails
+//! One table (`native_acl/table.rs`, `questions.rs`) has a row for each kind of native request, with its
+//! HTTP equivalent and a rule that grants it. Each row is sent over both protocols with no token, an
+//! unknown token, a read token, a write token and a management token. Both protocols must deny it with
+//! the same message or return the same result. A kind of request without a row fails
 //! [`every_kind_of_request_has_a_row`].
 
 use crate::cluster;
@@ -290,7 +290,7 @@ fn the_client_shows_its_tokens() {
         "a secret is printed"
     );
 
-    // A follower judges what it forwards, and never says more than it would over HTTP.
+    // A follower authorizes what it forwards, and never reveals more than it would over HTTP.
     for at in group.followers() {
         let mut raw = connect(&group.servers[at], &mine);
         let read = |key: &'static [u8]| Ask::Read(QueryBody::KvGet { key: key.into() });
@@ -348,8 +348,8 @@ fn count(folder: &Path, bytes: &[u8]) -> usize {
     counts.sum()
 }
 
-/// A connection outlives the rights that it began with: each request is judged by those of its moment,
-/// and one that waits by those of its end.
+/// A connection outlives the permissions that it started with: each request is authorized when it
+/// arrives, and a blocking one again when it returns.
 #[test]
 fn rights_end_in_the_middle_of_a_connection() {
     let group = guarded(1, json!({}));
@@ -420,9 +420,10 @@ fn rights_end_in_the_middle_of_a_connection() {
     });
 }
 
-/// The judge of bodies once took `skip_node_update` for `SkipNodeUpdate`, and the handler did not: with
-/// a right to one service any node could be moved. Both doors judge the command itself now. In the same
-/// way a service of a transaction that gave no id took the place of the one whose id is its name.
+/// Both protocols authorize the parsed command, not the request body, so authorization and
+/// execution cannot read it differently. Otherwise `skip_node_update` in place of `SkipNodeUpdate`
+/// would let a token for one service move any node, and a service without an ID in a transaction
+/// would replace the one whose ID is its name.
 #[test]
 fn what_is_judged_is_what_is_done() {
     let group = guarded(1, json!({}));
@@ -467,7 +468,8 @@ fn what_is_judged_is_what_is_done() {
     );
 }
 
-/// A server that is alone has no peers, and took a client for one that gave it its own raft id back.
+/// A single server has no peers, so it must not accept a client that presents the server's own Raft
+/// ID as one.
 #[test]
 fn nobody_passes_for_the_server_itself() {
     let group = guarded(1, json!({}));

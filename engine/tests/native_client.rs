@@ -1,4 +1,4 @@
-//! Does the native client keep its promises to its callers, whatever the servers do?
+//! Tests of the native client's guarantees to its callers, whatever the servers do.
 //!
 //! Each test is a conversation with scripted servers on loopback; none asserts on wall time.
 

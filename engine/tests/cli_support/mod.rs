@@ -1,7 +1,7 @@
-//! How is the command line tested against a real server?
+//! Support for testing the command line against a real server.
 //!
-//! One `curia agent -dev` per test, and commands as processes of their own. They are started by
-//! the test's thread and waited for; what is to happen in between is waited for, not slept for.
+//! Each test has its own `curia agent -dev` and runs commands as separate processes. The test's thread
+//! starts them and waits for them. Intermediate states are polled for, never awaited with a fixed sleep.
 #![allow(dead_code, reason = "each test binary uses its part")]
 
 use std::{

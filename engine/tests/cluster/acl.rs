@@ -1,4 +1,4 @@
-//! How are servers with ACLs on started, and asked with a token?
+//! Starts test servers with ACLs enabled and sends them requests with a token.
 
 use serde_json::{Value, json};
 

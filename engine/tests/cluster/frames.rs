@@ -1,4 +1,4 @@
-//! What may come in on a server port that is not a well-behaved peer?
+//! Sends raw frames to a server port, to act as a misbehaving peer or client.
 
 use std::{
     io,

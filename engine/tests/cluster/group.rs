@@ -1,4 +1,4 @@
-//! Some servers that belong together: how are they brought up, and when are they one cluster?
+//! Starts a group of test servers and waits until they form one cluster.
 
 use std::{
     net::{IpAddr, Ipv4Addr},

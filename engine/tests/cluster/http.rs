@@ -1,7 +1,7 @@
-//! What does an HTTP client see, and what may it conclude?
+//! The HTTP client of the cluster tests, which distinguishes failed requests from unknown outcomes.
 //!
-//! One connection per request, and never a second attempt: so a refused connection proves that
-//! nothing was asked, and any other break leaves the outcome open.
+//! Each request uses one connection and is never retried. A refused connection therefore proves that
+//! nothing was sent, and any other failure leaves the outcome unknown.
 
 use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
 

@@ -1,12 +1,12 @@
-//! Is every acknowledged write found again, nothing else, and in an order that could have been?
+//! Workloads that check that every acknowledged write is present, nothing else is, and the order is valid.
 //!
-//! Two kinds of load, each with a check that is complete for it:
+//! There are two workloads, each with a check that is complete for it:
 //!
-//! - [`Load`]: every write goes to a key of its own, so a lost one cannot hide behind a later one.
-//!   Its fate is *acknowledged*, *refused* (nothing happened) or *unknown*.
-//! - [`Clock`]: a number that only grows, written by compare-and-set and read everywhere with
-//!   `default` and `consistent`. A read that began after a number was known must not give a
-//!   smaller one: for such a register that is linearizability.
+//! - [`Load`]: every write goes to its own key, so a later write cannot hide a lost one. The outcome of
+//!   a write is *acknowledged*, *refused* (nothing happened) or *unknown*.
+//! - [`Clock`]: an increasing number, written by compare-and-set and read on all servers in `default` and
+//!   `consistent` mode. A read that starts after a number is known must not return a smaller one; for such
+//!   a register, that is linearizability.
 
 use std::{
     collections::BTreeMap,
@@ -195,13 +195,13 @@ impl History {
             .count()
     }
 
-    /// Judges the rows that were found when everything was over.
+    /// Checks the rows that are present at the end of the run.
     pub fn check(&self, rows: &[Row]) {
         let found = self.check_contents(rows);
         self.check_order(&found);
     }
 
-    /// The same where each shard counts its own indexes: order is judged within a prefix.
+    /// The same for shards that each have their own indexes: order is checked within a prefix.
     pub fn check_in_shards(&self, rows: &[Row]) {
         let found = self.check_contents(rows);
         for prefix in self.prefixes() {
@@ -363,7 +363,7 @@ impl Clock {
         });
     }
 
-    /// Ends the threads and judges.
+    /// Stops the threads and checks the results.
     pub fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {

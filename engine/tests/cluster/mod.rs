@@ -1,12 +1,12 @@
-//! How are real servers started, tormented and judged from outside?
+//! The harness that starts real servers, injects faults and checks the servers from outside.
 //!
-//! Every test has loopback addresses and a directory on the real disk of its own, so tests run in
-//! parallel. Servers are `curia` processes as a user starts them; nothing of the engine is linked
-//! into what judges them but the frame format. A failing test prints the ends of its servers'
-//! logs and leaves their data directories in place.
+//! Every test has its own loopback addresses and its own directory on the real disk, so tests can run in
+//! parallel. Servers are `curia` processes, started as a user starts them; the checks use no engine code
+//! except the frame format. A failing test prints the ends of its servers' logs and leaves their data
+//! directories in place.
 //!
-//! Invariant: processes are started by the test's own thread (they die with it) and ended only by
-//! their own ids.
+//! Invariant: processes are started by the test's own thread (they die with it) and are killed only by
+//! their own IDs.
 
 // Each test binary uses a part of this.
 #![allow(dead_code)]

@@ -1,7 +1,7 @@
 //! File systems of a few MiB that can be filled, frozen and broken.
 //!
-//! They need the right to mount. Where it is missing, the test that asks is told so and says
-//! loudly that it tested nothing.
+//! They require permission to mount. Without it, the test prints a prominent notice that it tested
+//! nothing.
 
 use std::{
     ffi::{CStr, CString},

@@ -1,9 +1,9 @@
-//! How do servers come to not hear each other?
+//! Creates network partitions between test servers.
 //!
-//! The test's thread moves into a network namespace of its own, and with it every process and
-//! thread it starts; there, routing rules drop what goes from one address to another. Loopback of
-//! the machine is not touched. It needs the right to make namespaces; where that is missing the
-//! test says loudly that it tested nothing.
+//! The test's thread moves into its own network namespace, which every process and thread that it starts
+//! inherits. Routing rules there drop traffic from one address to another; the machine's loopback is not
+//! affected. This requires permission to create namespaces. Without it, the test prints a prominent
+//! notice that it tested nothing.
 
 use std::{cell::RefCell, io, net::IpAddr, process::Command};
 

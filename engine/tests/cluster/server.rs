@@ -1,4 +1,4 @@
-//! One `curia agent` process: how is it started, watched and ended?
+//! Starts, observes and stops one `curia agent` process.
 
 use std::{
     fs,
@@ -280,7 +280,7 @@ impl Server {
         files
     }
 
-    /// Names of its finished images.
+    /// Names of its completed snapshots.
     pub fn images(&self) -> Vec<String> {
         let Ok(files) = fs::read_dir(self.data.join("images")) else {
             return Vec::new();

@@ -1,6 +1,6 @@
-//! A server that follows a script: what each connection says is up to the test.
+//! A scripted server: the test decides what each connection sends.
 //!
-//! Bound before it is scripted, so that servers can name each other.
+//! It is bound before it gets its script, so that servers can refer to each other's addresses.
 
 use std::{
     io::{Read, Write},

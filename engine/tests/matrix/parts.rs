@@ -1,6 +1,6 @@
-//! The table, and the cluster that is asked.
+//! The route table and the cluster that the matrix runs against.
 //!
-//! What is wrong is collected, so that one run shows all of it.
+//! Failures are collected, so that one run reports all of them.
 
 pub mod raw;
 mod rights;
@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    /// Has a request of the all-powerful answered, which must succeed.
+    /// Sends a request with the management token; it must succeed.
     fn root(&mut self, request: &Ask, id: &str) -> Answer {
         self.asked += 1;
         let number = self.asked.to_string();

@@ -1,7 +1,7 @@
-//! How is a request sent whose path nobody touches on its way?
+//! Sends HTTP requests with the path exactly as given.
 //!
-//! HTTP clients tidy paths up; here the bytes go out as they are, over HTTP/1.0, whose answers end
-//! with their connection.
+//! HTTP clients normalize paths. This one sends the bytes unchanged, over HTTP/1.0, where a response ends
+//! when the connection closes.
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,4 @@
-//! Each row as nobody, as the bearer of an unknown token, of one for something else, of one that
-//! refuses, may read, may write, may do everything.
+//! Tests of each row with no token and with unknown, unrelated, deny, read, write and management tokens.
 
 use super::{Filled, Row, World, row::Right};
 use crate::cluster::acl::ROOT;

@@ -1,9 +1,9 @@
-//! What can be said of a route, and how is it written down?
+//! The row type of the route table, which describes the expected behaviour of one route.
 //!
-//! In paths and bodies `$N` is a number that no request had before, and `$ID` the id of what the
-//! request made that comes before.
+//! In paths and bodies, `$N` is a number that no earlier request used, and `$ID` is the ID of the object
+//! that the preceding request created.
 
-/// A request of the all-powerful.
+/// A request with the management token.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask {
     pub method: &'static str,

@@ -1,10 +1,9 @@
-//! Does a path mean the same to whoever routes it and to whoever judges it?
+//! Tests of path spellings: routing and authorization must interpret a path in the same way.
 //!
-//! With ACLs on, `GET /v%31/operator/raft/configuration` and `PUT /v%31/agent/reload` were once
-//! carried out for everyone: the route was taken from the decoded path and the need from the one
-//! that was sent, and what did not begin with `/v1/` needed nothing. So every row is asked for in
-//! every spelling of its path: one that leads to the same route is answered as the plain one, and
-//! every other one is not answered at all, not even to the all-powerful.
+//! If the route came from the decoded path and the required permission from the raw one,
+//! `GET /v%31/operator/raft/configuration` and `PUT /v%31/agent/reload` would bypass ACLs. Every row is
+//! therefore requested in every spelling of its path. A spelling that leads to the same route gets the
+//! same response as the plain path; any other is not served, even with a management token.
 
 use super::{Filled, Row, World, row::Right};
 use crate::cluster::acl::ROOT;

@@ -1,4 +1,4 @@
-//! Does a blocking query return at a change that concerns it, and at no other?
+//! Tests of each blocking query: it returns on a relevant change, and on no other.
 
 use std::{
     thread::{scope, sleep},
@@ -63,8 +63,8 @@ impl World {
         }
     }
 
-    /// Who may no longer ask when the answer is there is not given it. What is about one thing (a
-    /// node's coordinate, a config entry) was once only judged when the question came.
+    /// A blocking query is authorized again when it returns, so a caller that has lost the permission
+    /// gets no result. This includes reads of a single item (a node's coordinate, a config entry).
     pub fn ended_rights(&mut self, row: &Row) {
         let (Right::Needs { rule, .. } | Right::Hides { rules: rule, .. }) = row.right else {
             return;

@@ -1,6 +1,7 @@
-//! Which kinds of requests are there, and of which is one?
+//! Enumerates the kinds of native requests and classifies a request.
 //!
-//! What is a number on the wire is listed there; of questions serde knows the variants.
+//! Kinds that are a number on the wire come from the `wire` crate's lists; the kinds of queries come from
+//! serde's list of variants.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Every kind of question of the native protocol, with its twin over HTTP.
+//! Every kind of query of the native protocol, with its HTTP equivalent.
 
 use bytes::Bytes;
 use curia_fsm::{

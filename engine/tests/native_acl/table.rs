@@ -1,4 +1,4 @@
-//! Every kind of command of the native protocol, with its twin over HTTP; [`questions`] has what is read.
+//! Every kind of command of the native protocol, with its HTTP equivalent; reads are in [`questions`].
 
 use bytes::Bytes;
 use curia_fsm::{
@@ -512,7 +512,8 @@ fn acl_commands() -> Vec<Row> {
     ]
 }
 
-/// What both doors say of an answer: not how fresh it is, and of a transaction which rows.
+/// The part of a response that both protocols return: no freshness metadata, and for a transaction,
+/// which rows.
 pub fn common(answer: Value) -> Value {
     let row = |row: &Value| match &row["KV"]["Key"] {
         Value::String(key) => key.clone().into(),

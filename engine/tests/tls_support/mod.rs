@@ -1,4 +1,4 @@
-//! Certificates, and a proxy that speaks HTTPS before a server.
+//! Test certificates, and an HTTPS proxy in front of a server.
 #![allow(dead_code, reason = "each test binary uses its part")]
 
 use std::{

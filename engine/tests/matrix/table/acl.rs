@@ -1,4 +1,4 @@
-//! Tokens, policies and roles.
+//! Table rows for tokens, policies and roles.
 
 use super::super::row::{Ask, Row, put, row};
 
@@ -30,8 +30,8 @@ pub fn rows() -> Vec<Row> {
         row("PUT", "/v1/acl/auth-method", "/v1/acl/auth-method").gives(500, NO_METHODS),
         row("PUT", "/v1/acl/binding-rule", "/v1/acl/binding-rule").gives(500, NO_METHODS),
     ];
-    // Found with Ansible's `consul_auth_method: state=absent`: it asks for the method first, and a 500 there
-    // failed the play, where Consul's 404 is all that it wants.
+    // Ansible's `consul_auth_method: state=absent` reads the method first. It needs Consul's 404; a 500
+    // fails the play.
     for (method, status) in [("GET", 404), ("PUT", 500), ("DELETE", 500)] {
         rows.push(
             row(
@@ -64,7 +64,8 @@ fn tokens() -> Vec<Row> {
             .reads(RULE, READ),
         row("GET", "/v1/acl/token/self", "/v1/acl/token/self")
             .gives(200, "\"SecretID\"")
-            // Found beside Consul 1.8.7: nobody was shown the anonymous token as their own.
+            // As in Consul 1.8.7, a request without a token is not shown the anonymous token as its
+            // own.
             .own(
                 (404, "Supplied token does not exist"),
                 (404, "Supplied token does not exist"),

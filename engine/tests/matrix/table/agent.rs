@@ -1,4 +1,4 @@
-//! What is asked of one server: its agent, and user events.
+//! Table rows for the endpoints of a single server: its agent, and user events.
 
 use super::super::row::{Ask, Mark, Row, put, row};
 
@@ -149,7 +149,7 @@ fn services() -> Vec<Row> {
         .reads(SEE_WEB, OF_WEB)
         .refuses("/v1/agent/health/service/id/none", 404, "\"Service\":null")
         .refuses("/v1/agent/health/service/id/", 400, "Missing serviceID"),
-        // Found here: the text was not looked at when the JSON was.
+        // The text format requires the same permission as JSON.
         row(
             "GET",
             "/v1/agent/health/service/id/{id}",

@@ -1,4 +1,4 @@
-//! The catalog, health and coordinates.
+//! Table rows for the catalog, health and coordinates.
 
 use super::super::row::{Ask, Row, put, row};
 

@@ -1,4 +1,4 @@
-//! Sessions, config entries, and the cluster itself.
+//! Table rows for sessions, config entries and the cluster itself.
 
 use super::super::row::{Ask, Row, put, row};
 
@@ -103,7 +103,7 @@ fn config() -> Vec<Row> {
             .json("{\"Kind\": \"proxy-defaults\", \"Name\": \"global\"}")
             .gives(200, "true")
             .writes("mesh = \"$A\"", "'mesh:write'"),
-        // Found beside Consul 1.8.7: it was shown to the bearer of a token that is none.
+        // As in Consul 1.8.7, this entry is not shown to a request with an unknown token.
         row(
             "GET",
             "/v1/config/{kind}",

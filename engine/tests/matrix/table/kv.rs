@@ -1,4 +1,4 @@
-//! Keys and transactions.
+//! Table rows for keys and transactions.
 
 use super::super::row::{Row, put, row};
 

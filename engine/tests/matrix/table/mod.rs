@@ -1,4 +1,4 @@
-//! What each route does, by family.
+//! The route table: the expected behaviour of each route, by family.
 
 pub mod acl;
 pub mod agent;

@@ -1,4 +1,4 @@
-//! Prepared queries, each of a name of its own. `cluster_queries` holds what those without take.
+//! Table rows for prepared queries, each with a unique name. `cluster_queries` covers unnamed queries.
 
 use super::{
     super::row::{Ask, Row, put, row},
