@@ -1,8 +1,8 @@
-//! How do a fuzzer's choices become commands that a cluster could have agreed on?
+//! Generates commands that a cluster could have committed from a fuzzer's input.
 //!
-//! Everything that [`records::check`] or a leader lets into the log may come out: names, ids and
-//! sessions are drawn from few, so that commands meet each other's rows; numbers are mostly small,
-//! and indexes mostly of commands before.
+//! Any command that [`records::check`] or a leader admits to the log may be generated. Names, ids and
+//! sessions come from small sets, so that commands touch the same rows. Numbers are mostly small, and
+//! indexes are mostly those of earlier commands.
 
 use std::collections::BTreeMap;
 

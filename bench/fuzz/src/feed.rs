@@ -1,8 +1,7 @@
-//! How do a fuzzer's bytes become choices?
+//! Turns a fuzzer's input bytes into a sequence of choices.
 //!
-//! Read from the front, one choice after the other, so that a byte that the fuzzer changes changes
-//! one choice and leaves those before it alone. Bytes that have run out are zeros: every input is
-//! a whole script, and the empty one is the dullest.
+//! The input is read from the front, so a mutated byte changes one choice and none before it. Reads
+//! past the end return zeros: every input is a complete script, and the empty input is the simplest.
 
 use wire::limits;
 

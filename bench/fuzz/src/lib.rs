@@ -1,10 +1,10 @@
-//! What do the parts of curia that read bytes do with bytes that nobody meant?
+//! Fuzz targets for the parts of curia that parse bytes.
 //!
-//! A [`Target`](targets::Target) takes any input and panics if a promise is broken. Half of them
-//! take bytes as they come; the others read a script from them ([`feed`]), so that every input gets
-//! past magic numbers and checksums. They ask for more than the absence of crashes: what is read and
-//! written again is the same, two ways to the same state agree, a reference decides alike, what
-//! the disk holds is never believed when it is wrong.
+//! A [`Target`](targets::Target) takes any input and panics if a property is violated. Half of the
+//! targets take raw bytes; the others read a script from them ([`feed`]), so that every input gets past
+//! magic numbers and checksums. They check more than the absence of crashes: decoding and encoding
+//! round-trip, two paths to the same state agree, a reference implementation decides alike, and corrupt
+//! data on disk is never accepted.
 //!
 //! ```text
 //! scripts/fuzz smoke | long ──► bin/curia_fuzz (libFuzzer, coverage-guided) ──┐

@@ -1,4 +1,4 @@
-//! How do a fuzzer's choices become questions about the state?
+//! Generates state queries from a fuzzer's input.
 
 use curia_fsm::{records::RecordOp, txn_catalog::MixedTxn};
 use curia_query::{
@@ -17,7 +17,7 @@ const FILTERS: [&str; 5] = [
     "not Service.Tags is empty",
 ];
 
-/// A question.
+/// A query.
 pub fn question(feed: &mut Feed<'_>) -> RecordQuery {
     match feed.below(8) {
         0 => RecordQuery::Acl(acl(feed)),

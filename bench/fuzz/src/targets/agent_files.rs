@@ -1,7 +1,7 @@
-//! Does a registration come back from its file as it was, and is any other file refused?
+//! Fuzzes the agent's registration files: registrations round-trip, and invalid files are rejected.
 //!
-//! `{what, …}`: a body as a client registers it, which is kept in files and loaded by another start;
-//! or the bytes of a file.
+//! `{what, …}`: either a registration body from a client, which is persisted and then loaded as after a
+//! restart, or the raw bytes of a file.
 
 use curia_registry::local::{CheckDefinition, Local, Origin, Place, ServiceDefinition};
 

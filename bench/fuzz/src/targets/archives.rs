@@ -1,8 +1,9 @@
-//! Is no damage taken for an archive, and can what is taken be restored?
+//! Fuzzes snapshot archives: damage is detected, and an accepted archive can be restored.
 //!
-//! Edits to the files of an archive, which are packed again afterwards: their sums were made before, so
-//! whatever is still taken must say what it said. Or edits to its rows, which no sum protects from whoever
-//! made them: rows that are taken can be restored, and an archive of that state restores to the same.
+//! One mode edits the files of an archive and packs them again. The checksums predate the edits, so an
+//! archive that is still accepted must have unchanged content. The other mode edits the rows, as the
+//! author of an archive can despite the checksums. Accepted rows must be restorable, and an archive of
+//! the resulting state must restore to the same state.
 
 use std::{
     io::{Read, Write},

@@ -1,8 +1,8 @@
-//! Is every command that is let in at the door one that the state machine can carry out?
+//! Fuzzes command validation: the state machine can apply every command that is accepted.
 //!
-//! `{kind, …}`: MessagePack as the body of a command of each kind, or the bytes of a whole command.
-//! What [`curia_fsm::records::check`] accepts from a client is proposed; if applying it then failed, every
-//! server would stop. Accepted commands are applied to a state with rows in it and judged by
+//! `{kind, …}`: MessagePack as the body of a command of each kind, or the bytes of a complete command.
+//! A command that [`curia_fsm::records::check`] accepts from a client is proposed; if applying it then
+//! failed, every server would stop. Accepted commands are applied to a populated state and checked by
 //! [`machine`](super::machine).
 
 use std::sync::OnceLock;
@@ -53,7 +53,7 @@ fn check(command: Bytes) {
     machine::check(&script, 5, at, &[]);
 }
 
-/// A question of any bytes, asked of a state with rows in it.
+/// Runs a query of arbitrary bytes against a populated state.
 fn question(bytes: &[u8]) {
     if let Ok(question) = RecordQuery::decode(bytes) {
         machine::check(rows(), 5, 0, &[question]);

@@ -1,4 +1,4 @@
-//! Is a configuration file understood or refused, and is a tree the same tree in HCL and in JSON?
+//! Fuzzes configuration files: each is parsed or rejected, and HCL and JSON give the same tree.
 //!
 //! `{what, text}`: a file in JSON, a file in HCL, or a JSON tree that is written in HCL and read.
 

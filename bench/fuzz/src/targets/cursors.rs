@@ -1,9 +1,9 @@
-//! Does a watch that goes on from any cursor hear everything once, and nothing twice?
+//! Fuzzes watch cursors: a watch that resumes from any cursor receives each change exactly once.
 //!
-//! A script of commands on keys is applied; two histories keep what each changed, one of them all of
-//! it and one as much as fits. Whoever reads from a cursor, in as many answers as it takes, hears
-//! what the whole history tells behind that cursor of the rows with its prefix; the short history
-//! tells the same or says that it is gone. The rows follow from the changes alone.
+//! A script of KV commands is applied, and two histories record the changes: one complete, one limited
+//! in size. A reader that starts at a cursor must receive, over any number of replies, the changes to
+//! its prefix that the complete history has after that cursor. The limited history must return the same
+//! or report that they are gone. The rows must follow from the changes alone.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Does an expression mean what its parts mean?
+//! Fuzzes filter expressions: a compound expression evaluates consistently with its parts.
 //!
-//! The text of a filter, for each shape of rows. What is understood must hold of each row as its
-//! parts do: `not (E)` where E does not, `(E) and (E)`, `(E) or (E)` and `((E))` where E does; and
-//! blanks around it change nothing.
+//! The input is the text of a filter, tried on each row type. If it parses as E, then `not (E)` must
+//! match the rows that E does not, and `(E) and (E)`, `(E) or (E)` and `((E))` the rows that E does.
+//! Surrounding whitespace must change nothing.
 
 use std::sync::OnceLock;
 

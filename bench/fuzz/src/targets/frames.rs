@@ -1,7 +1,7 @@
-//! Does a stream of frames mean the same however it is split, and is every frame kept whole?
+//! Fuzzes frame decoding: a stream yields the same intact frames however it is split.
 //!
-//! Bytes as they come; with the first bit set, the checksums of whatever looks like a frame are
-//! made right first, so that what lies behind them is reached.
+//! The input is raw bytes. If the first bit is set, the checksums of anything that looks like a frame
+//! are fixed first, so that the code behind the checksum test is reached.
 
 use bytes::BytesMut;
 use wire::{Frame, FrameDecoder, WireError, limits};

@@ -1,7 +1,7 @@
-//! Can what a body asks for be done?
+//! Fuzzes HTTP request bodies: every server can apply the command that a body produces.
 //!
-//! `{endpoint, body}`. A command that comes of a body must be one that every server can apply. (By
-//! which names it is judged is no question any more: what is judged is that command.)
+//! `{endpoint, body}`. Authorization is based on that command, not on the body, so the names that are
+//! authorized need no separate check.
 
 use curia_fsm::{Fsm, records};
 use curia_http::{fuzz, fuzz::Endpoint};

@@ -1,7 +1,7 @@
-//! Do paths, query strings, event ids and Go's little languages mean one thing only?
+//! Fuzzes the parsers of paths, query strings, event ids and Go's text formats.
 //!
-//! `{what, text}`. A clean path is not redirected again; what is read and written again stays as it
-//! is; what a text means is what the standard library, or plain arithmetic, makes of it.
+//! `{what, text}`. A clean path is not redirected again, parsing and formatting round-trip, and a
+//! parsed value agrees with the standard library or with plain arithmetic.
 
 use curia_http::fuzz;
 use curia_syntax::{
@@ -39,7 +39,7 @@ pub fn run(data: &[u8]) {
                     "{text:?}"
                 );
             }
-            // What an escape hides is not shown to whoever judges by the path.
+            // Code that decides by the path does not see what an escape hides.
             assert!(!fuzz::need(&METHODS[method], text).is_empty());
         }
         1 => {

@@ -1,8 +1,8 @@
-//! Is an image that is not exactly one refused, and is one that is taken the state that it holds?
+//! Fuzzes the Raft snapshot loader: invalid snapshots are rejected, and valid ones round-trip.
 //!
-//! Edits to the image of a state with rows in every family, after which every checksum and digest
-//! that can be made right is made right: then only what the rows say is wrong. Or any bytes. An
-//! image means the same however it is split, and one that is taken is written again byte for byte.
+//! The input is either raw bytes or edits to the snapshot of a state with rows in every family. After
+//! the edits, checksums and digests are fixed where possible, so that only the rows are wrong. A
+//! snapshot loads the same however it is split, and an accepted one is written again byte for byte.
 
 use std::sync::OnceLock;
 
@@ -17,7 +17,7 @@ const EDITS_MAX: usize = 6;
 const HEADER_DIGEST_AT: usize = 48;
 const FOOTER_DIGEST_AT: usize = 24;
 
-/// Loads an image.
+/// Loads a snapshot.
 pub fn run(data: &[u8]) {
     let mut feed = Feed::new(data);
     let (any, seal) = (feed.byte() == 255, feed.byte() < 230);
@@ -109,7 +109,7 @@ fn make_right(bytes: &mut [u8]) {
     }
 }
 
-/// An image with rows in most tables.
+/// A snapshot with rows in most tables.
 fn whole() -> &'static [u8] {
     static WHOLE: OnceLock<Vec<u8>> = OnceLock::new();
     WHOLE.get_or_init(|| machine::image(&commands::some_of_each()))

@@ -1,9 +1,8 @@
-//! Can any bytes in a log's segments stop recovery other than with an error?
+//! Fuzzes WAL recovery with arbitrary segment contents: it may fail, but only with an error.
 //!
-//! A log is written, then sectors of it are overwritten with the fuzzer's bytes and made right
-//! again: stamp and check hold, what they hold does not. No checksum stands before the parser then.
-//! Recovery, inspection and the repair of a tail may refuse; they may not panic, and what is
-//! offered can be read or is refused in words.
+//! A log is written, and then some sectors are overwritten with the fuzzer's bytes and given a valid
+//! stamp and checksum, so that the bytes reach the parser. Recovery, inspection and tail repair may
+//! return an error but must not panic. Reading a recovered entry must succeed or return an error.
 
 use curia_io::{
     Disk,

@@ -1,9 +1,9 @@
-//! Is damage ever believed, or anything whole given up?
+//! Fuzzes WAL crashes and corruption: recovery never accepts damaged data or discards intact data.
 //!
-//! A script writes a log, ends with a cut of the power or at rest, and damages what lies on the
-//! disk. The script knows what was written and what was acknowledged: a lone server that opens has
-//! every acknowledged batch, in order, and nothing that was never written; damage that takes
-//! something away is refused. With peers, whatever is offered is right, or said to be in doubt.
+//! A script writes a log, ends with a power cut or with the log idle, and damages the data on disk. The
+//! script knows what was written and what was acknowledged. A single server that opens the log has
+//! every acknowledged batch, in order, and nothing that was never written; if damage has destroyed
+//! data, it refuses to open. With peers, all recovered data is correct or marked as in doubt.
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
@@ -143,7 +143,7 @@ impl Life {
                 let term = model.term(index);
                 self.checkpoint(shard, index, term);
             }
-            // An installed image beyond the log.
+            // An installed snapshot beyond the log.
             10 => self.checkpoint(shard, last + 1, term),
             11 => self.rest(),
             12 => self.now_ns += 200_000_000,
@@ -219,8 +219,8 @@ impl Life {
         }
     }
 
-    /// The device does everything, and that comes to an end. Once it did not (`bug-round-and-round`): long entries
-    /// wasted two segments however they were carried, and the heads that carrying wrote allowed more of it.
+    /// Completes all device operations, which must come to an end. Relocating long entries can waste two
+    /// segments in any arrangement, and the headers that it writes must not allow further relocation.
     fn rest(&mut self) {
         for _ in 0..ROUNDS_MAX {
             for begun in std::mem::take(&mut self.begun) {

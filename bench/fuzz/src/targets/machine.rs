@@ -1,10 +1,9 @@
-//! Is the state a function of the log and of nothing else?
+//! Fuzzes the state machine: the state is a function of the log and of nothing else.
 //!
-//! A script of commands is applied by three servers: one command at a time, in runs, and by one
-//! that is replaced from an image in the middle. All must answer the same, hold the same digest,
-//! write the same image, and answer every question alike; every index must agree with its table. The
-//! index of a question never falls, and is greater when the answer is another: who waits for one is woken
-//! by the other.
+//! Three replicas apply a script of commands: one singly, one in batches, and one that is replaced from
+//! a snapshot midway. All must return the same outcomes, hold the same digest, write the same snapshot
+//! and answer every query alike, and every index must agree with its table. The index of a query never
+//! decreases, and it increases when the result changes, so that blocking queries are woken.
 
 use bytes::Bytes;
 use curia_fsm::{Fsm, Outcome};
@@ -67,7 +66,10 @@ pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, question
         apply(&mut in_runs, run, &mut outcomes[1]);
     }
     assert_eq!(outcomes[0], outcomes[1], "a run is not its commands");
-    assert_eq!(outcomes[0], outcomes[2], "an image is not its state");
+    assert_eq!(
+        outcomes[0], outcomes[2],
+        "a snapshot differs from its state"
+    );
     one_by_one.store().tables().check();
     replaced.store().tables().check();
     let bytes = image(&one_by_one);
@@ -94,8 +96,8 @@ pub(super) fn check(script: &[Entry], run_length: usize, image_at: u64, question
     }
 }
 
-/// Whether somebody may wait for another answer. What the judge of a command looks up it asks once, and its
-/// index is not that of the rows it reads: taking that for a lost wake-up was a mistake here (`bug-looked-up`).
+/// Whether a client can block on this query. Lookups that authorize a command are made once, and their
+/// index is not that of the rows they read, so they cannot miss a wake-up.
 fn waits(question: &RecordQuery) -> bool {
     use AclQuery::{QueryName, ServiceOf, SessionNode};
     let looked_up = matches!(
@@ -110,13 +112,13 @@ fn apply(fsm: &mut Fsm, entries: &[Entry], outcomes: &mut Vec<Outcome>) {
     applied.expect("every command here is one of this build's");
 }
 
-/// The image of a state.
+/// The snapshot of a state.
 pub(super) fn image(fsm: &Fsm) -> Vec<u8> {
     let configuration = Bytes::from_static(b"members");
     image_of(fsm, Uuid([7; 16]), ShardId(0), configuration)
 }
 
-/// The image of a state that is somebody's.
+/// The snapshot of a state, for the given cluster, shard and configuration.
 pub(super) fn image_of(fsm: &Fsm, cluster: Uuid, shard: ShardId, configuration: Bytes) -> Vec<u8> {
     let mut writer = SnapshotWriter::new(fsm.view(), cluster, shard, configuration);
     let mut bytes = Vec::new();
@@ -126,7 +128,7 @@ pub(super) fn image_of(fsm: &Fsm, cluster: Uuid, shard: ShardId, configuration: 
     bytes
 }
 
-/// The state of an image that comes in pieces.
+/// The state of a snapshot that arrives in pieces.
 fn load(bytes: &[u8], piece: usize) -> Fsm {
     let mut loader = SnapshotLoader::new();
     for piece in bytes.chunks(piece.max(1)) {

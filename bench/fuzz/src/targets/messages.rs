@@ -1,8 +1,8 @@
-//! Does a message that was read mean the same after it was written again?
+//! Fuzzes protocol messages: a decoded message survives encoding and decoding again.
 //!
-//! Payload and blob of each kind of frame, without the frame: `{kind, blob length, blob, payload}`.
-//! What a receiver's decoder lets through, a sender must be able to write, and the next receiver
-//! must read the same.
+//! The input is the payload and blob of each kind of frame, without the frame: `{kind, blob length,
+//! blob, payload}`. A sender must be able to encode whatever a decoder accepts, and the next receiver
+//! must decode the same message.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! What is fuzzed?
+//! The table of fuzz targets.
 
 mod agent_files;
 mod archives;

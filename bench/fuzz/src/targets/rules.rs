@@ -1,16 +1,16 @@
-//! Does the authorizer decide as the documentation of the rules says?
+//! Fuzzes the ACL authorizer against a reference implementation of the documented rules.
 //!
-//! A script draws policies; each is written in HCL or JSON, read, and must be what was drawn. All
-//! of them together are judged by a reference written for this: the rule for exactly this name,
-//! else the longest prefix, else the default. Questions about prefixes are answered by asking the
-//! reference for every name of a small universe, in which every rule has names of its own.
+//! A script generates policies; each is written in HCL or JSON, parsed, and must equal what was
+//! generated. The combined policies are compared with the reference: the rule for the exact name, else
+//! the longest prefix, else the default. For queries about a prefix, the reference is evaluated on
+//! every name of a small universe in which every rule has names of its own.
 
 use curia_acl::{Access, Authorizer, Fallback, Resource, Rule, Rules, Scope};
 
 use super::rules_text;
 use crate::feed::Feed;
 
-/// Names of rules and questions are of these; `z` is in no rule.
+/// The alphabet of the names in rules and queries; `z` is in no rule.
 const LETTERS: [char; 3] = ['a', 'b', '/'];
 const RULE_NAME_LETTERS_MAX: usize = 3;
 const ACCESS: [Access; 4] = [Access::Deny, Access::Read, Access::Write, Access::List];
@@ -147,7 +147,7 @@ fn universe() -> Vec<String> {
     names
 }
 
-/// The rules as they are, looked through for each question.
+/// The unindexed rules, scanned for each query.
 struct Reference<'r> {
     rules: Vec<&'r Rule>,
     fallback: Fallback,

@@ -1,7 +1,7 @@
-//! Does a policy's text mean the same when it is written again, in both languages?
+//! Fuzzes the ACL policy parser: rules round-trip through both HCL and JSON.
 //!
-//! Any text that is understood is written as HCL and as JSON from the rules that it means, and
-//! must mean the same rules.
+//! The rules of any text that parses are written as HCL and as JSON, and both must parse to the same
+//! rules.
 
 use curia_acl::{Access, RULES_BYTES_MAX, Resource, Rule, Rules, Scope};
 

@@ -1,9 +1,9 @@
-//! Does each request of a native client end once, and is no write made twice or lost in silence?
+//! Fuzzes the native client's session: each request ends once, and no write is duplicated or silently lost.
 //!
-//! A script of requests, connections that carry as much as it says, answers of a server that
-//! answers what it has seen, out of order or with any bytes, and time that passes. Each ticket
-//! ends exactly once per time it was made; a write is handed back to be made again only if no
-//! server can have seen the whole of it, or one said that it was not the leader.
+//! A script issues requests, limits how many bytes each connection carries, advances time, and has a
+//! server reply to the requests it has received, out of order or with arbitrary bytes. Each pending
+//! request completes exactly once per submission. A write is returned for a retry only if no server can
+//! have received all of it, or if a server replied that it is not the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
