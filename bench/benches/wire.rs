@@ -1,7 +1,7 @@
-//! What do encoding and decoding cost per frame and per command?
+//! Benchmarks of encoding and decoding, per frame and per command.
 //!
-//! The design allows no per-entry allocation and counts nanoseconds here against microseconds of
-//! system calls: these figures say when that stops being true.
+//! The design allows no per-entry allocation and assumes that the codec costs nanoseconds where system
+//! calls cost microseconds. These figures show when that stops being true.
 
 use std::hint::black_box;
 

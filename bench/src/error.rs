@@ -1,8 +1,8 @@
-//! What went wrong, whose fault is it, and what should the person at the terminal do?
+//! The error type of `curia-bench` and its exit codes.
 //!
-//! Five kinds, because five different people fix them: the caller (usage), the host
-//! (environment), the tested servers (server), the tested product's correctness (violation),
-//! and the kernel (io). The exit code tells them apart in scripts.
+//! There are five kinds, one per source of the problem: the command line (usage), the host
+//! (environment), a server under test (server), the correctness of the product under test (violation),
+//! and the kernel (io). The exit code lets scripts tell usage errors and violations from the rest.
 
 use std::io;
 

@@ -1,28 +1,30 @@
-//! How fast is curia, what does a commit cost, and is what it promised still there?
+//! The library behind `curia-bench`, which measures curia's performance and verifies its guarantees.
 //!
-//! The library behind `curia-bench`. Real server processes on loopback addresses, data on a real
-//! disk, closed-loop load from one cheap thread, and every figure from its source: latency from
-//! the client's clock into HdrHistograms, CPU from the kernel's process clocks, flushes from the
-//! disk's own counter, bytes from the log writer. `ls` tells the flow:
+//! Measurements use real server processes on loopback addresses, data on a real disk, and closed-loop
+//! load from one lightweight thread. Every figure comes from its source: latency from the client's
+//! clock into HdrHistograms, CPU time from the kernel's process clocks, flushes from the disk's own
+//! counter, and bytes from the log writer.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`harness::quorum`] | the arithmetic of the deployment table |
-//! | [`harness::volume`], [`harness::process`], [`harness::machine`] | what the kernel knows: disk, processes, host |
-//! | [`harness::guard`] | no child process and no scratch directory outlives us |
-//! | [`harness::http`] | a lean HTTP/1.1 client: one parser, one-shot requests |
-//! | [`harness::cluster`] | server processes of one product, started, killed, restarted |
-//! | [`measure::load`] | keys, values, the ledger of what was acknowledged, and the load generators |
-//! | [`measure::floor`] | the physical limit, with no engine code |
-//! | [`measure::counters`], [`measure::subject`] | costs over one slice of load, and what is measured in turns |
-//! | [`verify::checker`] | what clients saw, and whether it is possible |
-//! | [`verify::storage`] | the engine's proofs of storage, on every core |
-//! | [`verify::nemesis`] | real servers tormented, and their clients' records |
-//! | [`verify::sim`] | whole clusters in one thread and virtual time, under faults of every kind |
+//! | [`harness::quorum`] | quorum size and fault tolerance for the deployment table |
+//! | [`harness::volume`], [`harness::process`], [`harness::machine`] | disk, process and host facts |
+//! | [`harness::guard`] | cleanup of child processes and scratch directories |
+//! | [`harness::http`] | a minimal HTTP/1.1 client: one parser, one-shot requests |
+//! | [`harness::cluster`] | starts, kills and restarts the server processes of one product |
 //! | [`harness::report`] | tables, histograms and files under `perf-reports/` |
-//! | [`harness::command`] | one file per sub-command |
+//! | [`harness::command`] | options and progress display that subcommands share |
+//! | [`measure::load`] | keys, values, the ledger of acknowledged writes, and the load generators |
+//! | [`measure::floor`] | the hardware limit, with no engine code |
+//! | [`measure::counters`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
+//! | [`measure::commands`] | the subcommands that measure |
+//! | [`verify::checker`] | client histories and their linearizability checkers |
+//! | [`verify::storage`] | the engine's storage fault tests, run on every core |
+//! | [`verify::nemesis`] | fault injection on real servers, with recorded client histories |
+//! | [`verify::sim`] | deterministic simulation of clusters, in one thread and virtual time |
+//! | [`verify::commands`] | the subcommands that verify |
 //!
-//! Invariant: a figure is printed only if it was measured; what could not be is printed as `–`.
+//! Invariant: a figure is printed only if it was measured; a missing figure is printed as `–`.
 
 pub mod harness;
 pub mod measure;

@@ -1,15 +1,15 @@
-//! `curia-bench`: a table of modes.
+//! The `curia-bench` binary: parses the command line and runs the subcommand.
 
 use std::process::ExitCode;
 
 use bench::{harness::guard, measure::floor};
 use clap::{Parser, Subcommand};
 
-/// The simulator allocates some million times a second, and spends a tenth of its time on that with libc's.
+/// The simulator makes millions of allocations a second; libc's allocator would take a tenth of its time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measures curia: what a commit costs, how long it takes, and whether it is still there.
+/// Measures curia's performance and verifies its guarantees.
 #[derive(Parser)]
 #[command(name = "curia-bench", version)]
 struct Cli {
@@ -19,39 +19,39 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Mode {
-    /// The deployment table: latency, cost and proof for each cluster size.
+    /// Measure: commit latency, cost and fault tolerance for each cluster size.
     CommitLatency(bench::measure::commands::latency::Options),
-    /// The physical limit of this host, with no engine code.
+    /// Measure: the lowest commit latency this host allows, with no engine code.
     Floor(bench::measure::commands::floor::Options),
-    /// curia and a peer in turns on the same ladder.
+    /// Measure: curia against etcd or Consul, alternating under the same load.
     Compare(bench::measure::commands::compare::Options),
-    /// Memory of a million keys, and the time of a restart.
+    /// Measure: memory use with a million keys, and restart time.
     Memory(bench::measure::commands::memory::Options),
-    /// Time without writes after the leader is killed.
+    /// Measure: how long writes are unavailable after the leader is killed.
     Failover(bench::measure::commands::failover::Options),
-    /// Two builds of curia in turns on the same load.
+    /// Measure: two builds of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
-    /// What blocking queries cost while they wait.
+    /// Measure: the memory and throughput cost of blocked queries.
     Waiters(bench::measure::commands::waiters::Options),
-    /// How long a start and a stop take.
+    /// Measure: startup and shutdown time.
     Starts(bench::measure::commands::starts::Options),
-    /// Proof of storage: power cuts at every write boundary.
+    /// Verify: recovery from a simulated power cut at every write boundary.
     Images(bench::verify::commands::images::Options),
-    /// Proof of storage: every bit of a log and of an image flipped.
+    /// Verify: detection of every single-bit flip in a log and in a snapshot.
     Flips(bench::verify::commands::flips::Options),
-    /// Proof of storage: the N-th operation fails, for every N.
+    /// Verify: recovery when the N-th disk operation fails, for every N.
     NthFault(bench::verify::commands::nth_fault::Options),
-    /// Real servers killed, cut off, slowed and damaged; histories judged.
+    /// Verify: linearizability on real servers under kills, partitions and disk faults.
     Nemesis(bench::verify::commands::nemesis::Options),
-    /// Judges a history that was kept.
+    /// Verify: linearizability of a saved history file.
     Judge(bench::verify::commands::check_history::Options),
-    /// A short run that checks correctness, for CI.
+    /// Verify: a short run of writes and reads on a real cluster, for CI.
     Smoke(bench::measure::commands::smoke::Options),
-    /// Whole clusters in virtual time, under faults of every kind, by seed.
+    /// Verify: clusters in a deterministic simulator with injected faults, by seed.
     Simulate(bench::verify::commands::simulate::Options),
-    /// Whether the simulator finds the faults that are planted for it.
+    /// Verify: that the simulator and the crash images detect every planted fault.
     Mutants(bench::verify::commands::mutants::Options),
-    /// One server of the floor; started by `floor`.
+    /// Measure: one server of the floor; started by `floor`.
     #[command(hide = true)]
     FloorServer(floor::ServerOptions),
 }

@@ -1,4 +1,4 @@
-//! What do all sub-commands share: where to run, what to write, how to show progress?
+//! Options and helpers that subcommands share: data directory, executables, reports and progress display.
 
 use std::{
     path::{Path, PathBuf},
@@ -22,17 +22,17 @@ use crate::{
     },
 };
 
-/// Options of every sub-command.
+/// Options of every subcommand.
 #[derive(Args, Debug, Clone)]
 pub struct Common {
     /// Directory on the disk to measure; scratch directories are made and removed in it
     /// [default: bench-data beside this executable].
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Leave the scratch directories behind.
+    /// Keep the scratch directories after the run.
     #[arg(long)]
     pub(crate) keep_data: bool,
-    /// Measure on a memory file system all the same: no figure of a disk will come of it.
+    /// Allow a data directory on a memory file system; the figures then say nothing about a disk.
     #[arg(long)]
     pub(crate) allow_tmpfs: bool,
     /// Where reports are written.
@@ -63,7 +63,7 @@ impl Common {
             Some(dir) => dir.clone(),
             None => beside_us("bench-data")?,
         };
-        // Judged before anything is made: a refused place is left as it was.
+        // Checked before anything is created, so a rejected directory is left unchanged.
         let absolute = std::path::absolute(&data_dir).context(|| "resolve --data-dir".into())?;
         let existing = absolute.ancestors().find(|dir| dir.is_dir());
         let volume = Volume::of(existing.unwrap_or(Path::new("/")))?;
@@ -247,28 +247,28 @@ impl ShapeOptions {
     }
 }
 
-/// The ladder of concurrencies.
+/// The concurrency levels (rungs) to measure.
 #[derive(Args, Debug, Clone)]
 pub struct LadderOptions {
-    /// Requests in flight, rung by rung.
+    /// Numbers of requests in flight; each is measured as one level.
     #[arg(long, value_delimiter = ',', default_value = "1,16,64,256,1024")]
     pub in_flight: Vec<usize>,
-    /// Seconds for each rung.
+    /// Seconds to measure each level.
     #[arg(long, default_value_t = 5.0)]
     pub seconds: f64,
-    /// Requests for each rung, instead of seconds.
+    /// Requests for each level, instead of --seconds.
     #[arg(long, conflicts_with = "seconds")]
     pub requests: Option<u64>,
-    /// Seconds of the same load before each rung is measured.
+    /// Seconds of warm-up load before each level is measured.
     #[arg(long, default_value_t = 1.0)]
     pub warm_up: f64,
-    /// Slices that a rung is cut into, to take turns with what it is compared to.
+    /// Slices per level; they alternate with those of the system it is compared with.
     #[arg(long, default_value_t = 5)]
     pub rounds: u32,
     /// What each request does.
     #[arg(long, value_enum, default_value = "put")]
     pub op: Op,
-    /// How exact reads are.
+    /// Consistency mode of reads.
     #[arg(long, value_enum, default_value = "default")]
     pub consistency: Consistency,
 }

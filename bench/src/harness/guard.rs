@@ -1,14 +1,13 @@
-//! Who cleans up when a run ends in a way nobody planned?
+//! Cleans up child processes and scratch directories, however a run ends.
 //!
-//! Child processes and scratch directories are registered the moment they exist. They go when
-//! their guard is dropped; on SIGINT, SIGTERM and SIGHUP, which one thread waits for; and on a
-//! panic, by a hook, because release builds abort instead of unwinding. Should all of that fail
-//! (SIGKILL), the kernel kills the children: each asks for it with `PR_SET_PDEATHSIG` before it
-//! becomes the server. That signal follows the *thread* that started the child, so children are
-//! started only from threads that live as long as they.
+//! Both are registered as soon as they exist. They are removed when their guard is dropped; on SIGINT,
+//! SIGTERM and SIGHUP, which one thread waits for; and on a panic, by a hook, because release builds
+//! abort instead of unwinding. If none of these runs (SIGKILL), the kernel kills the children: each
+//! sets `PR_SET_PDEATHSIG` before it executes the server. That signal follows the *thread* that started
+//! the child, so children are started only from threads that live as long as they do.
 //!
-//! Invariant: only processes started here are ever signalled, and a pid is forgotten under the
-//! same lock under which it is reaped, so it cannot have passed to somebody else.
+//! Invariant: only processes started here are ever signalled. A pid is unregistered under the same lock
+//! under which it is reaped, so a signal cannot reach a process that reuses the pid.
 
 use std::{
     fs, io,

@@ -1,7 +1,7 @@
-//! Which machine, kernel and commit does a figure belong to?
+//! Describes the machine, kernel and commit of a measurement.
 //!
-//! Enough to judge and repeat a measurement, and nothing that names a host or a place on it:
-//! reports are published.
+//! The description is enough to assess and repeat the measurement. It contains no host name and no
+//! path, because reports are published.
 
 use std::{fs, process::Command};
 

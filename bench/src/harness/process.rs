@@ -1,10 +1,10 @@
-//! What has a server process cost so far?
+//! Reads the resource usage of a server process.
 //!
-//! CPU comes from the process's CPU-time clock (`clock_getcpuclockid(3)`): nanoseconds, of all
-//! its threads and kernel io workers, those that have ended included. `/proc/PID/stat` counts the
-//! same in ticks of 10 ms, too coarse for a thousand commits; summing `/proc/PID/task/*/schedstat`
-//! forgets threads that ended. Context switches exist only per task, so a task that ended
-//! between two samples takes its switches with it: fine for servers, whose threads stay.
+//! CPU time comes from the process's CPU-time clock (`clock_getcpuclockid(3)`): nanoseconds, for all
+//! its threads and kernel I/O workers, including those that have exited. `/proc/PID/stat` counts the
+//! same in ticks of 10 ms, too coarse for a thousand commits; the sum of `/proc/PID/task/*/schedstat`
+//! omits threads that have exited. Context switches are counted only per task, so those of a task that
+//! exits between two samples are lost. That is acceptable for servers, whose threads are long-lived.
 
 use std::{collections::BTreeMap, fs, path::Path};
 

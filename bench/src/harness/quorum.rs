@@ -1,8 +1,7 @@
-//! How many servers must agree, and how many may fail?
+//! Computes quorum size and fault tolerance from the cluster size.
 //!
-//! Raft §5.2: a quorum is any majority, so that two quorums always share a server. Even sizes
-//! tolerate no more failures than the odd size below them, which is what the deployment table
-//! is there to show.
+//! Raft §5.2: a quorum is any majority, so two quorums always share a server. An even size tolerates no
+//! more failures than the odd size below it, as the deployment table shows.
 
 /// Fewest servers that may commit in a cluster of `servers` (≥ 1).
 pub const fn quorum(servers: usize) -> usize {

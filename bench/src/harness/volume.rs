@@ -1,8 +1,8 @@
-//! Where does the data really lie, and how often was that disk flushed?
+//! Identifies the file system and disk under the data directory, and counts the disk's flushes.
 //!
-//! A commit latency measured on tmpfs is a measurement of nothing: there is no disk to wait for.
-//! So the file system is looked at first, and the flushes of a run are counted where they cannot
-//! be talked away: in `/proc/diskstats` of the whole device (partitions do not count flushes).
+//! Commit latency on tmpfs is meaningless, because there is no disk to wait for, so the file system is
+//! checked first. Flushes are counted independently of the product, in `/proc/diskstats` of the whole
+//! device (partitions do not count flushes).
 
 use std::{
     fs,

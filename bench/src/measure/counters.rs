@@ -1,8 +1,8 @@
-//! What did a slice of load cost, summed over all servers and the disk?
+//! Counts the cost of a slice of load, summed over all servers and the disk.
 //!
-//! Counters are read while no request is outstanding, before and after; the difference belongs to
-//! the requests between. Reading them costs the servers something too (a metrics request each),
-//! so the order is: metrics, then the kernel's counters; load; the kernel's counters, then metrics.
+//! Counters are read before and after the slice, while no request is outstanding, so the difference
+//! belongs to the slice's requests. Reading metrics costs each server a request, so the order is:
+//! metrics, kernel counters, load, kernel counters, metrics.
 
 use std::{collections::BTreeMap, time::Duration};
 

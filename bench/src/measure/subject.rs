@@ -1,7 +1,7 @@
-//! What is being measured: one running cluster, the load on it, and what it acknowledged.
+//! The subject of a measurement: one running cluster, its load, and the writes it acknowledged.
 //!
-//! A subject is measured in slices, so that several (curia, a peer, the floor) can take turns
-//! on a host that drifts, and slices of one rung are merged afterwards.
+//! A subject is measured in slices, so that several (curia, a peer, the floor) can alternate on a host
+//! whose performance drifts. The slices of one rung are merged afterwards.
 
 use std::{
     net::SocketAddr,
@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-/// How requests travel.
+/// The protocol that carries requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -290,7 +290,7 @@ fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
         }
         (Product::Consul(_), Protocol::Native) => {
             return Err(Error::Usage(
-                "Consul's own protocol is for its agents: pass --peer-protocol http".into(),
+                "Consul can be measured only over HTTP: pass --peer-protocol http".into(),
             ));
         }
         (Product::Etcd(_), Protocol::Native) => {

@@ -1,8 +1,9 @@
-//! A stand-in for `curia agent` that keeps its promises unless told otherwise.
+//! A fake `curia agent` that behaves correctly unless it is configured to misbehave.
 //!
-//! All servers of a cluster share one directory of values, so replication is no question. Alive
-//! is who listens on the server port; the leader is the first of those; a write is
-//! acknowledged if a quorum is alive. The server port speaks frames to whoever says Hello.
+//! All servers of a cluster share one directory of values, so there is no replication. A server is
+//! alive if it listens on the server port, and the first live server is the leader. A write is
+//! acknowledged if a quorum is alive. The server port serves the native protocol to a client that sends
+//! Hello.
 
 use std::{
     collections::HashMap,
@@ -100,7 +101,7 @@ fn listens(address: SocketAddr) -> bool {
     }
 }
 
-/// On a busy machine a lone stand-in fell behind with accepting, took itself for dead, and refused a write.
+/// A fake that is slow to accept on a busy machine must not count itself as dead and refuse writes.
 #[test]
 fn one_that_is_slow_to_accept_is_alive() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,8 +1,8 @@
-//! Does the harness measure, prove, notice cheats, and clean up after itself?
+//! Tests of the harness: it measures, detects violations, and cleans up after itself.
 //!
-//! Against a scripted stand-in for curia, because a harness that has only ever met an honest
-//! product proves nothing: the stand-in can be told to acknowledge without a quorum, to forget,
-//! to crash. It is this very test executable, started again through a one-line script.
+//! The tests run against a scripted fake of curia, because a correct product cannot show that the
+//! harness detects anything. The fake can be configured to acknowledge without a quorum, to lose
+//! writes, or to crash. It is this test executable, started again through a one-line script.
 
 mod fake;
 
@@ -183,7 +183,7 @@ fn commit_latency_measures_proves_and_reports() {
     assert!(fs::metadata(report.join("histograms.hlog")).unwrap().len() > 500);
 }
 
-/// A proof that cannot fail proves nothing.
+/// The fault tolerance check must be able to fail.
 #[test]
 fn a_product_that_acknowledges_without_a_quorum_is_caught() {
     let bench = Bench::new();
@@ -210,8 +210,7 @@ fn a_product_that_acknowledges_without_a_quorum_is_caught() {
 #[test]
 fn a_product_that_forgets_what_it_acknowledged_is_caught() {
     let bench = Bench::new();
-    // What is forgotten shows only if no later write of the key hid it: with every fiftieth, one run
-    // in eight had nothing to show.
+    // A lost write is visible only if no later write of the key hides it, so the fake loses many.
     let output = bench.run("smoke", &["--keys", "100"], &[(fake::FORGETS_EVERY, "5")]);
     assert_eq!(output.status.code(), Some(3), "{}", text(&output));
     assert!(
@@ -350,7 +349,7 @@ fn wrong_arguments_name_the_flag() {
     }
 }
 
-/// Found by reading: a torment without deaths waited for its fiftieth for ever.
+/// A run whose faults kill no server can never reach `--kills`, so it is a usage error.
 #[test]
 fn kills_are_not_waited_for_where_no_fault_kills() {
     let output = Bench::new().run("nemesis", &["--faults", "pause"], &[]);

@@ -1,6 +1,6 @@
-//! How is Consul itself started?
+//! Starts Consul servers.
 //!
-//! Asked and spoken to it is as curia is: that is what curia promises.
+//! Probes and load use the same HTTP requests as for curia, whose API is compatible.
 
 use std::{path::Path, process::Command};
 

@@ -1,6 +1,6 @@
-//! How is curia started, asked and spoken to?
+//! Starts and probes curia servers, and encodes HTTP requests for them.
 //!
-//! By the flags and paths that Consul has, so this would load Consul just as well.
+//! Only Consul's flags and paths are used, so the same requests also work against Consul.
 
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 

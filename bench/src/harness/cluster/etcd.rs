@@ -1,7 +1,7 @@
-//! How is etcd started, asked and spoken to?
+//! Starts and probes etcd servers, and encodes requests for their JSON gateway.
 //!
-//! Its native protocol is gRPC; `load::grpc` speaks the little of it that a load needs. The JSON
-//! gateway is here for probes and verification, and as a second, slower way to load it: inside
+//! etcd's native protocol is gRPC; `measure::load::grpc` implements the subset that the load needs. The
+//! JSON gateway serves for probes and verification, and as a second, slower way to apply load: inside
 //! etcd the gateway is a gRPC client of its own server.
 
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};

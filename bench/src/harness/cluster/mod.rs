@@ -1,4 +1,4 @@
-//! How do several servers of one product live on one machine, and die when told to?
+//! Runs a cluster of one product on one machine: starts, kills and restarts its servers.
 //!
 //! Each server is a real process with its own loopback address, its own data directory on the
 //! measured disk, and its output in a file there. Ports are the same on every address, so a run

@@ -1,8 +1,8 @@
-//! How does the bench speak HTTP without spending the servers' CPU?
+//! A minimal HTTP/1.1 client that uses little CPU.
 //!
-//! Servers and load generator share the cores, so each cycle spent here is one that the product
-//! loses. A general client brings pools, bodies as streams and a runtime; the bench needs one
-//! request in flight per connection, a status and a body. Heads are parsed by `httparse`.
+//! Servers and load generator share the cores, so each cycle spent here is lost to the product. A
+//! general client brings pools, streamed bodies and a runtime; the bench needs one request in flight
+//! per connection, a status and a body. Response heads are parsed by `httparse`.
 
 mod response;
 

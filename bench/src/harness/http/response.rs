@@ -1,8 +1,8 @@
-//! Where does one HTTP response end, however its bytes arrive?
+//! An incremental parser of HTTP responses.
 //!
-//! Push style: the caller receives into [`ResponseReader::space`] and asks for the next response.
-//! Bodies by `Content-Length` and chunked (etcd's gateway); a body that only ends with the
-//! connection is refused, since a keep-alive load generator cannot use it.
+//! The caller receives into [`ResponseReader::space`] and then asks for the next response. Bodies are
+//! delimited by `Content-Length` or chunked (etcd's gateway). A body that ends only with the connection
+//! is rejected, since a keep-alive load generator cannot use it.
 //!
 //! Invariant: the responses are the same for every split of the same bytes.
 

@@ -1,4 +1,4 @@
-//! What is left of a run, so that somebody else can judge and repeat it?
+//! Writes the report of a run, with what a reader needs to assess and repeat it.
 //!
 //! `perf-reports/<kind>/<date>-<commit>/`: `report.md` to read, `raw.json` with every figure, and
 //! `histograms.hlog`, all latency histograms in HdrHistogram's interval log format (V2 compressed,
@@ -77,7 +77,7 @@ impl Report {
         self.tables.push(table);
     }
 
-    /// Adds a sentence that a reader needs to judge the figures; it is printed as well.
+    /// Adds a sentence that a reader needs to interpret the figures; it is printed as well.
     pub fn note(&mut self, note: impl Into<String>) {
         let note = note.into();
         println!("* {note}");

@@ -1,4 +1,4 @@
-//! Which figures belong to one rung, and under which names?
+//! The figures and column names of one report row, which covers one rung (concurrency level).
 
 use std::collections::BTreeMap;
 

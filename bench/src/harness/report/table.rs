@@ -1,6 +1,4 @@
-//! How does a table read well both in a terminal and in a Markdown file?
-//!
-//! Markdown's own form with padded cells is both.
+//! Formats tables as Markdown with padded cells, readable both in a terminal and in a file.
 
 /// A titled table of text cells.
 #[derive(Clone, Debug, Default)]

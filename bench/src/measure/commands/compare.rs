@@ -1,7 +1,8 @@
-//! `curia-bench compare`: how many times faster, dearer or slower than a peer, on one ladder?
+//! `curia-bench compare`: measures curia against a peer product at the same concurrency levels.
 //!
-//! Both clusters run at the same time and take turns in slices: hosts drift, so only ratios of
-//! neighbouring slices mean anything. While one is measured the other only sends heartbeats.
+//! Both clusters run at the same time and receive load in alternating slices. Host performance drifts,
+//! so only ratios of neighbouring slices are meaningful. While one cluster is measured, the other only
+//! sends heartbeats.
 
 use std::process::Command;
 
@@ -25,7 +26,7 @@ use crate::{
     },
 };
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -44,10 +45,10 @@ pub struct Options {
     peer: Peer,
     #[command(flatten)]
     peer_binary: PeerBinary,
-    /// How curia is spoken to.
+    /// Protocol for curia.
     #[arg(long, value_enum, default_value = "native")]
     protocol: Protocol,
-    /// How the peer is spoken to [default: native; http for Consul].
+    /// Protocol for the peer [default: native; http for Consul].
     #[arg(long, value_enum)]
     peer_protocol: Option<Protocol>,
 }

@@ -1,10 +1,10 @@
-//! `curia-bench failover`: how long is nothing written after the leader is killed?
+//! `curia-bench failover`: measures how long writes are unavailable after the leader is killed.
 //!
-//! Under load on all servers the leader gets `kill -9`. The time runs from just before the kill
-//! to the first acknowledgement of a write that was sent after it: an answer to an earlier write
-//! might have been on its way. Requests that died with the leader occupy their slots until they
-//! time out, so from the kill on a new one is added every few milliseconds. Then the server is started again, the cluster becomes whole, and
-//! the next leader dies. At the end every acknowledged write is read back.
+//! With load on all servers, the leader gets `kill -9`. The time runs from just before the kill to the
+//! first acknowledgement of a write that was sent after it; the reply to an earlier write might already
+//! have been in transit. Requests lost with the leader occupy their slots until they time out, so after
+//! the kill a new slot is added every few milliseconds. Then the server is restarted, the cluster
+//! recovers, and the next leader is killed. At the end every acknowledged write is read back.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ const FAILOVER_MAX: Duration = Duration::from_secs(30);
 /// A restarted server gets this long to settle before the next kill.
 const SETTLE: Duration = Duration::from_millis(1500);
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -52,7 +52,7 @@ pub struct Options {
     /// Requests in flight, over all servers.
     #[arg(long, default_value_t = 48)]
     in_flight: usize,
-    /// How requests travel.
+    /// Protocol of the requests.
     #[arg(long, value_enum, default_value = "native")]
     protocol: Protocol,
 }
@@ -107,7 +107,7 @@ impl Watch for Assassin<'_> {
 pub fn run(options: &Options) -> Result<()> {
     if options.servers < 3 {
         return Err(Error::Usage(
-            "--servers must be at least 3: fewer survive no failure".into(),
+            "--servers must be at least 3: a smaller cluster tolerates no failure".into(),
         ));
     }
     if options.kills == 0 || options.in_flight == 0 {

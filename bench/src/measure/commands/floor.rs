@@ -1,4 +1,4 @@
-//! `curia-bench floor`: what would a commit cost here if there were no product at all?
+//! `curia-bench floor`: measures the minimum commit latency of this host, with no engine code.
 
 use clap::Args;
 use serde::Serialize;
@@ -24,7 +24,7 @@ use crate::{
 /// Rounds before anything is recorded.
 const WARM_UP_ROUNDS: u64 = 50;
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub struct Options {
     /// (256 commits of 64 + 256 bytes: --payload 106496 --message 98304 --batch 256).
     #[arg(long, default_value_t = 1)]
     batch: u64,
-    /// Turns that the sizes take with each other.
+    /// Slices that the samples are split into, alternating with and without the client.
     #[arg(long, default_value_t = 5)]
     rounds: u64,
 }

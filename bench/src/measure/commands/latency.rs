@@ -1,9 +1,9 @@
-//! `curia-bench commit-latency`: the deployment table, measured.
+//! `curia-bench commit-latency`: measures the deployment table.
 //!
-//! For each cluster size: start it, fill the key space, let the log reach recycled segments, then
-//! climb the ladder. The rung with one request in flight takes turns with the physical floor, so
-//! that their ratio is of one moment. Then the table is proved, and everything that was
-//! acknowledged all along is read back.
+//! For each cluster size it starts the cluster, fills the key space, writes until the log recycles
+//! segments, and then measures each rung (concurrency level). The rung with one request in flight
+//! alternates with the hardware floor, so that their ratio is taken under the same conditions. Then the
+//! table's fault tolerance is verified, and every acknowledged write is read back.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ const CONDITION_IN_FLIGHT: usize = 256;
 /// Floor rounds for each turn.
 const FLOOR_ROUNDS: u64 = 500;
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -48,20 +48,21 @@ pub struct Options {
     /// Cluster sizes.
     #[arg(long, default_value = "1-7")]
     servers: Sizes,
-    /// How requests travel; several are measured one after the other on the same cluster.
+    /// Protocols of the requests; several are measured one after the other on the same cluster.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "native")]
     protocol: Vec<Protocol>,
-    /// Take turns with the physical floor at one request in flight.
+    /// Also measure the hardware floor, alternating with the load at one request in flight.
     #[arg(long, action = clap::ArgAction::Set, default_value_t = true, num_args = 0..=1,
           default_missing_value = "true", value_name = "BOOL")]
     with_floor: bool,
-    /// Kill servers and show what still commits and what does not.
+    /// Kill servers to verify that writes commit with a quorum and not without one.
     #[arg(long, action = clap::ArgAction::Set, default_value_t = true, num_args = 0..=1,
           default_missing_value = "true", value_name = "BOOL")]
     prove: bool,
     #[command(flatten)]
     proof: prove::ProofOptions,
-    /// At most this long writing until new segments are recycled ones instead of zero-filled.
+    /// Time limit, in seconds, for writing until the log recycles segments instead of zero-filling new
+    /// ones.
     #[arg(long, default_value_t = 30.0)]
     condition_seconds: f64,
 }

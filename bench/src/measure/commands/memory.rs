@@ -1,8 +1,8 @@
-//! `curia-bench memory`: how much memory do a million keys take, and how long is a restart?
+//! `curia-bench memory`: measures the memory that a million keys take, and the restart time.
 //!
-//! Loads every key once, reads each server's resident memory, then kills all servers at once
-//! (`kill -9`) and starts them on the same data. The time runs from the first kill to the first
-//! acknowledged write: process ends, starts, recovery, election and first contact included.
+//! Writes every key once, reads each server's resident memory, then kills all servers at once (`kill
+//! -9`) and restarts them on the same data. The time runs from the first kill to the first acknowledged
+//! write. It includes process exit and start, recovery, election and connecting.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ const ATTEMPT: Duration = Duration::from_secs(1);
 /// Memory is read this long after the last write, when transient buffers are gone.
 const SETTLE: Duration = Duration::from_secs(2);
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub struct Options {
     /// Cluster sizes.
     #[arg(long, default_value = "1,3")]
     servers: Sizes,
-    /// How the keys are written.
+    /// Protocol for writing the keys.
     #[arg(long, value_enum, default_value = "native")]
     protocol: Protocol,
 }

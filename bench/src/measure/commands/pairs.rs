@@ -1,8 +1,8 @@
-//! `curia-bench pairs`: is one build slower than another?
+//! `curia-bench pairs`: compares the throughput of two curia builds.
 //!
-//! Two clusters, one of each build, take turns under the same load: the machine's noise falls on
-//! both. Each pair of turns gives a ratio, after to before; which of the two goes first alternates.
-//! The median is the verdict, the spread says what it is worth.
+//! Two clusters, one of each build, receive the same load in alternating runs, so that noise on the
+//! machine affects both. Each pair of runs gives a ratio, after to before; the order within a pair
+//! alternates. The median is the result, and the spread shows how reliable it is.
 
 use std::path::PathBuf;
 
@@ -22,15 +22,15 @@ use crate::{
     },
 };
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
     common: Common,
-    /// The curia executable to compare with.
+    /// The baseline curia executable.
     #[arg(long)]
     before: PathBuf,
-    /// The curia executable that is judged [default: the one beside this executable].
+    /// The curia executable under test [default: the one beside this executable].
     #[arg(long)]
     after: Option<PathBuf>,
     #[command(flatten)]
@@ -40,10 +40,10 @@ pub struct Options {
     /// Servers of each cluster.
     #[arg(long, default_value_t = 3)]
     servers: usize,
-    /// How the servers are asked.
+    /// Protocol of the requests.
     #[arg(long, value_enum, default_value = "http")]
     protocol: Protocol,
-    /// Pairs of turns.
+    /// Number of before/after pairs to measure.
     #[arg(long, default_value_t = 10)]
     pairs: usize,
 }

@@ -1,9 +1,9 @@
-//! Is the deployment table true of this product?
+//! Verifies the "quorum" and "may fail" columns of the deployment table by killing servers.
 //!
-//! The columns "quorum" and "may fail" are claims. With as many servers killed as may fail, the
-//! leader among them, writes must still be acknowledged; with one more, none may be, for a stated
-//! time, whichever server is asked; when they return, writes must work again, and every write
-//! that was ever acknowledged must be there: through the leader, and in each server's own copy.
+//! With as many servers killed as may fail, the leader among them, writes must still be acknowledged.
+//! With one more killed, no server may acknowledge a write for a stated time. When the servers return,
+//! writes must succeed again, and every write that was ever acknowledged must be readable, both through
+//! the leader and from each server's own replica.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 /// How long a cluster that must commit may take until it does.
 const COMMIT_MAX: Duration = Duration::from_secs(30);
 
-/// Options of the proof.
+/// Options of the fault tolerance check.
 #[derive(Args, Debug, Clone)]
 pub struct ProofOptions {
     /// Seconds for which nothing may be acknowledged without a quorum.
@@ -218,7 +218,7 @@ fn writes(in_flight: usize, until: Until) -> Rung {
     }
 }
 
-/// The proofs as a table.
+/// The results as a table.
 pub fn table(proofs: &[Proof]) -> Table {
     let mut table = Table::new(
         "The table proved: kill -9, leader first",

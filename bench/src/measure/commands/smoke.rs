@@ -1,8 +1,8 @@
-//! `curia-bench smoke`: does everything hang together? For CI: seconds, not minutes.
+//! `curia-bench smoke`: a correctness check for CI that takes seconds.
 //!
-//! Three servers, each protocol, writes and all kinds of reads, then everything acknowledged is
-//! read back from every server. Asserts correctness only: figures of a busy CI machine mean
-//! nothing, so none is judged. They are printed for the curious.
+//! Runs writes and all kinds of reads against three servers over each protocol, then reads every
+//! acknowledged write back from every server. Figures are printed but not checked, because those of a
+//! busy CI machine are meaningless.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]

@@ -1,14 +1,13 @@
-//! `curia-bench starts`: how long after its start does a server serve, and how long after the
-//! signal is it gone?
+//! `curia-bench starts`: measures a server's startup and shutdown times.
 //!
 //! Test suites of client libraries start a server, wait for `/v1/status/leader`, and stop it with
-//! SIGINT. Here each is done again and again, for `agent -dev` and for a lone server that finds its
-//! data: from just before the process is made to the first 200 that names a leader; and from the
-//! signal to the end of the process, while many clients have blocking queries open. A stop must be
-//! a clean one: another exit status, or a server that does not end, fails the run.
+//! SIGINT. This command repeats both steps, for `agent -dev` and for a single server with existing
+//! data. Startup runs from just before the process is spawned to the first 200 that names a leader.
+//! Shutdown runs from the signal to process exit, while many clients have blocking queries open.
+//! Shutdown must be clean: another exit status, or a server that does not exit, fails the run.
 //!
-//! Such suites also run side by side, each with a server of its own: `--beside` starts and stops so
-//! many at the same time, and measures each.
+//! Such suites also run in parallel, each with its own server: `--beside` starts and stops that many
+//! servers at the same time, and measures each.
 
 use std::{
     fs::File,
@@ -43,7 +42,7 @@ const LOOK: Duration = Duration::from_millis(1);
 /// How long one answer may take.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -53,13 +52,13 @@ pub struct Options {
     /// Starts of each kind.
     #[arg(long, default_value_t = 30)]
     starts: u32,
-    /// Blocking queries that wait when the signal comes, each on a connection of its own.
+    /// Blocking queries that are open when the signal is sent, each on its own connection.
     #[arg(long, default_value_t = 1000)]
     waiters: usize,
-    /// Keys that the lone server has.
+    /// Keys in the data of the single server.
     #[arg(long, default_value_t = 10_000)]
     keys: usize,
-    /// Servers that are started at the same time, and stopped at the same time, each on its own.
+    /// Number of independent servers to start and stop at the same time.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=250))]
     beside: u8,
 }
@@ -101,7 +100,7 @@ pub fn run(options: &Options) -> Result<()> {
     }
     raise_descriptor_limit();
     let Product::Curia(binary) = options.curia.product()? else {
-        return Err(Error::Usage("only curia is started here".into()));
+        return Err(Error::Usage("starts supports only curia".into()));
     };
     let site = options.common.site()?;
     let mut report = options.common.report("starts", &site);
@@ -285,7 +284,7 @@ impl Lot<'_> {
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(20)..].join("\n");
         Error::Server(format!(
-            "{}: {what}; its last words:\n{last}",
+            "{}: {what}; last lines of its output:\n{last}",
             self.kind.says()
         ))
     }
@@ -366,8 +365,8 @@ impl Started<'_> {
     }
 }
 
-/// Lets this process have as many descriptors as it may, for a connection for each waiter; how many
-/// those are.
+/// Raises this process's descriptor limit to the maximum, since each blocking query needs a connection.
+/// Returns the limit.
 pub(crate) fn raise_descriptor_limit() -> usize {
     let mut limit = libc::rlimit {
         rlim_cur: libc::RLIM_INFINITY,

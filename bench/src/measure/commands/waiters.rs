@@ -1,9 +1,9 @@
-//! `curia-bench waiters`: what does a blocking query cost while it waits?
+//! `curia-bench waiters`: measures the cost of blocked queries.
 //!
-//! Parks many on the leader, over native connections and over HTTP (one connection each), each on a
-//! key of its own that does not exist; reads the leader's resident memory before and after; and
-//! writes other keys, without them and while they wait, in rounds. Which of the two comes first
-//! changes from round to round, so that what drifts meanwhile favours neither.
+//! Opens many blocking queries on the leader, over native connections and over HTTP (one connection
+//! each), each on its own key that does not exist. Reads the leader's resident memory before and after,
+//! and measures writes to other keys with and without the blocked queries, in rounds. The order
+//! alternates from round to round, so that drift favours neither.
 
 use std::{
     io::{Read, Write},
@@ -40,10 +40,10 @@ const PARK_MAX: Duration = Duration::from_secs(120);
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// What is measured begins this long after the last of them was parked, or has gone.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Descriptors that this process and the server need for everything but waiters.
+/// Descriptors that this process and the server need for everything but blocking queries.
 const OTHER_DESCRIPTORS: usize = 500;
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -55,23 +55,23 @@ pub struct Options {
     /// Servers.
     #[arg(long, default_value_t = 3)]
     servers: usize,
-    /// Waiters over native connections.
+    /// Blocking queries over native connections.
     #[arg(long, default_value_t = 100_000)]
     native: usize,
     /// Native connections that share them.
     #[arg(long, default_value_t = 100)]
     connections: usize,
-    /// Waiters over HTTP, each with a connection of its own; bounded by the number of descriptors
-    /// that this process and the server may have.
+    /// Blocking queries over HTTP, each on its own connection; capped by the file descriptor limit of this
+    /// process and the server.
     #[arg(long, default_value_t = 19_500)]
     http: usize,
     /// Writes in flight.
     #[arg(long, default_value_t = 64)]
     in_flight: usize,
-    /// Seconds of each turn of writes.
+    /// Seconds for each measurement of writes.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Turns without waiters and with them.
+    /// Rounds; each measures writes with and without the blocking queries.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
 }
@@ -286,7 +286,7 @@ fn push(kind: FrameKind, request: u64, payload: Bytes, out: &mut BytesMut) {
 
 fn connect(address: SocketAddr) -> Result<TcpStream> {
     TcpStream::connect_timeout(&address, CONNECT_MAX).context(|| {
-        format!("{address}: connecting (is the bound on open files high enough? see `ulimit -n`)")
+        format!("{address}: connecting (the open file limit may be too low; see `ulimit -n`)")
     })
 }
 
@@ -302,7 +302,8 @@ fn await_waiters(subject: &mut Subject, leader: usize, count: usize) -> Result<(
             return Ok(());
         }
         if Instant::now() > deadline {
-            let what = format!("{waiting} wait after {PARK_MAX:?}, and not {count}");
+            let what =
+                format!("{waiting} queries are blocked after {PARK_MAX:?}, expected {count}");
             return Err(subject.cluster().failure(&what));
         }
         std::thread::sleep(Duration::from_millis(100));

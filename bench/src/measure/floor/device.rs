@@ -1,8 +1,8 @@
-//! What is the cheapest durable write?
+//! The cheapest durable write, which the floor uses.
 //!
-//! One `pwritev2` with `RWF_DSYNC` and `O_DIRECT` at the next offset of a file that was filled
-//! with zeros and flushed before: neither its size nor its extents change, so the file system's
-//! journal has no part in it. The file is used round and round.
+//! It is one `pwritev2` with `RWF_DSYNC` and `O_DIRECT` at the next offset of a file that was
+//! zero-filled and flushed beforehand. Neither the file's size nor its extents change, so the file
+//! system's journal is not involved. The offset wraps around at the end of the file.
 
 use std::{
     fs::{File, OpenOptions},

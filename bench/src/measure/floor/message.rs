@@ -1,4 +1,4 @@
-//! What do the floor's processes say to each other?
+//! The format of the messages between the floor's processes.
 //!
 //! ```text
 //! 0        4         8        16

@@ -1,14 +1,14 @@
-//! How fast could this host commit at all?
+//! The floor: the lowest commit latency that this host's disk and network allow.
 //!
-//! A durable write in parallel with one round trip to a quorum, and nothing else: no engine code,
-//! no log format, no consensus. One process per server, blocking std threads, `TCP_NODELAY`,
-//! `pwritev2` with `RWF_DSYNC` and `O_DIRECT` into a file that was written before (so that no
-//! write changes metadata). The leader sends to its followers, writes its own disk while they
-//! work, and answers once a quorum (itself counted) is durable; followers write, then acknowledge.
-//! A follower that fell behind writes all that waits at once, as a real log would.
+//! A commit here is a durable write in parallel with one round trip to a quorum, with no engine code,
+//! log format or consensus. It uses one process per server, blocking std threads, `TCP_NODELAY`, and
+//! `pwritev2` with `RWF_DSYNC` and `O_DIRECT` into a pre-written file (so that no write changes
+//! metadata). The leader sends to its followers, writes to its own disk meanwhile, and replies once the
+//! write is durable on a quorum (counting itself); followers write, then acknowledge. A follower that
+//! has fallen behind writes all pending messages at once, as a real log would.
 //!
-//! Every cluster latency is printed as a ratio to this, taken in turns in the same run, because
-//! hosts drift by a factor of two over minutes.
+//! Every cluster latency is printed as a ratio to the floor, measured alternately in the same run,
+//! because host performance drifts by a factor of two over minutes.
 
 mod device;
 mod message;
@@ -32,7 +32,7 @@ use crate::{
 
 /// Port that floor servers listen on, on their own loopback addresses.
 const PORT: u16 = 8390;
-/// Name of the hidden sub-command that is one floor server.
+/// Name of the hidden subcommand that is one floor server.
 pub const SERVER_COMMAND: &str = "floor-server";
 /// How long the servers may take to write their files and connect.
 const START_MAX: Duration = Duration::from_secs(60);

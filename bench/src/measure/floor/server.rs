@@ -1,11 +1,11 @@
-//! One server of the floor: what is the least that a leader and a follower must do?
+//! One server of the floor: a minimal leader or follower.
 //!
-//! A follower with several messages waiting makes them durable with one write and answers once,
-//! for the last. The leader's own write is made by the thread that also sends and collects: a
-//! second thread would have to be woken, which costs more than it hides, since followers need
-//! at least as long.
+//! A follower with several pending messages makes them durable with one write and acknowledges only the
+//! last. The leader writes on the thread that also sends and collects acknowledgements: waking a second
+//! thread would cost more than it saves, since followers need at least as long.
 //!
-//! Invariant: `Done` for a round leaves only after a quorum, the leader or not, has it durable.
+//! Invariant: `Done` for a round is sent only after the round is durable on a quorum, which need not
+//! include the leader.
 
 use std::{
     io::{ErrorKind, Read, Write},
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{Context, Error, Result, harness::quorum::quorum};
 
-/// Arguments of the hidden sub-command.
+/// Arguments of the hidden subcommand.
 #[derive(Args, Debug)]
 pub struct ServerOptions {
     #[arg(long)]

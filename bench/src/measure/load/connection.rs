@@ -1,4 +1,4 @@
-//! What happens on one non-blocking connection, from dialling to its end?
+//! The state machine of one non-blocking connection of the load generator.
 //!
 //! ```text
 //! Down ──dial──▶ Connecting ──▶ Greeting ──Event::Ready──▶ Ready

@@ -1,8 +1,8 @@
-//! How does curia's native frame protocol look to the load generator?
+//! The load generator's client for curia's native protocol.
 //!
-//! Few connections, many requests in flight on each, one Propose or Query frame for each request
-//! and one Reply frame back under the same request id. This is the protocol without a client
-//! library around it: what is measured is the servers, and the least that a client must do.
+//! It uses few connections with many requests in flight on each: one Propose or Query frame per
+//! request, and one Reply frame with the same request id. It bypasses the client library, so that the
+//! measurement covers the servers and only the minimum work of a client.
 
 use std::net::SocketAddr;
 

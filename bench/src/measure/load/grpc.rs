@@ -1,10 +1,10 @@
-//! How does etcd's own protocol look to the load generator?
+//! The load generator's client for etcd's native protocol, gRPC.
 //!
-//! gRPC over HTTP/2, as much of it as unary `KV.Put` and `KV.Range` need: a client library would
-//! bring an async runtime and spend the servers' CPU. Requests use indexed headers, so the server
-//! decodes what a good client would send it. Answers are judged without decoding headers: gRPC
-//! sends a message only on success, an error comes as trailers alone (gRPC over HTTP/2,
-//! "Trailers-Only"). We announce a header table of size 0 and never look into a header block.
+//! It implements as much of gRPC over HTTP/2 as unary `KV.Put` and `KV.Range` need; a client library
+//! would bring an async runtime and take CPU from the servers. Requests use indexed headers, so the
+//! server decodes what an efficient client would send. Responses are classified without decoding
+//! headers: gRPC sends a message only on success, and an error as trailers alone (gRPC over HTTP/2,
+//! "Trailers-Only"). The client announces a header table of size 0 and never parses a header block.
 //!
 //! ```text
 //! 0        3      4       5          9

@@ -1,6 +1,6 @@
-//! How does HTTP/1.1 look to the load generator? One connection for each request in flight.
+//! The load generator's HTTP/1.1 client, with one connection per request in flight.
 //!
-//! Pipelining would be cheaper and is not what Consul's clients do.
+//! Pipelining would be cheaper, but Consul's clients do not use it.
 
 use std::net::SocketAddr;
 
@@ -18,7 +18,7 @@ pub trait Dialect {
     fn put(&self, host: SocketAddr, key: &[u8], value: &[u8], out: &mut BytesMut);
     /// Appends a whole request that reads `key`.
     fn get(&self, host: SocketAddr, key: &[u8], consistency: Consistency, out: &mut BytesMut);
-    /// Judges the answer to a request of kind `op`.
+    /// Classifies the response to a request of kind `op`.
     fn judge(&self, op: Op, response: &Response) -> Verdict;
 }
 

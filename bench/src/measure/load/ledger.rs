@@ -1,10 +1,10 @@
-//! Which value may each key hold now?
+//! Tracks which values each key may hold, so that lost writes are detected.
 //!
-//! Every write carries its key's next sequence number, and each key is written by one slot only,
-//! one request at a time. So after any crash the value of a key must be at least the last
-//! acknowledged one and at most the last one sent. After a write whose outcome is unknown the key
-//! is never written again in this ledger's life: the lost request might still take effect after a
-//! later one, and then nothing could be told from the value.
+//! Every write carries its key's next sequence number, and each key is written by one slot only, one
+//! request at a time. So after any crash a key's sequence number must be at least the last one
+//! acknowledged and at most the last one sent. After a write with an unknown outcome, the ledger never
+//! writes that key again: the lost request might take effect after a later one, and the value could
+//! then not be checked.
 //!
 //! Values differ on every write, because a write that changes nothing is cheaper for some
 //! products (Consul does not move the modify index).
@@ -201,7 +201,7 @@ impl Ledger {
             .map(|(key, _)| key as u32)
     }
 
-    /// Judges the value found under `key` (`None`: no such key).
+    /// Checks the value found under `key` (`None`: no such key).
     pub fn check(&self, key: u32, found: Option<&[u8]>) -> std::result::Result<(), String> {
         let entry = self.entries[key as usize];
         let Some(found) = found else {

@@ -1,11 +1,13 @@
-//! What is asked of the servers, how fast, and how do we know what they promised?
+//! Closed-loop load generation: the workload, its measurements and the record of acknowledged writes.
 //!
-//! Closed loop: `in_flight` slots, each with one request outstanding, sending the next when the
-//! answer is there. A rung starts with every slot idle and ends when the last answer has come, so
-//! that counters read before and after belong to exactly these requests. Requests sent are all
-//! recorded, also those answered after the clock ran out: leaving out the slow ones at the end
-//! would flatter the tail. (A closed loop does hide queueing that an open one would show: while
-//! the servers stall, nobody new arrives. The maximum is printed for that reason.)
+//! Each of `in_flight` slots has one request outstanding and sends the next when the reply arrives. A
+//! *rung* is a run at one concurrency level. It starts with every slot idle and ends with the last
+//! reply, so that counters read before and after cover exactly its requests. Every request sent is
+//! recorded, including those answered after the time ran out: omitting the slow ones at the end would
+//! understate tail latency.
+//!
+//! A closed loop hides queueing that an open loop would show, because no new requests arrive while the
+//! servers stall. The maximum latency is printed for that reason.
 
 mod connection;
 mod frames;
@@ -53,7 +55,7 @@ pub enum Op {
     Get,
 }
 
-/// How exact a read must be (Consul's modes).
+/// The consistency mode of a read, as in Consul.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {

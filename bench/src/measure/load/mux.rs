@@ -1,13 +1,13 @@
-//! How does one thread keep a thousand requests in flight without stealing the servers' CPU?
+//! The load generator's event loop, which keeps a thousand requests in flight on one thread.
 //!
-//! One epoll (through `mio`) over non-blocking connections, slots spread over them, and per turn
-//! one `read` and one `write` for each connection that has anything to say: on a connection that
-//! carries many slots, answers and new requests are batched as a good client would. Nothing is
-//! allocated per request once buffers have grown. How requests and answers look is the
-//! [`Session`]'s business, so that curia and its peers are loaded by the same machine.
+//! It must take little CPU from the servers. It uses one epoll instance (through `mio`) over
+//! non-blocking connections, with the slots spread over them. Each iteration makes one `read` and one
+//! `write` per active connection, so replies and new requests are batched on a connection that carries
+//! many slots, as in an efficient client. Nothing is allocated per request once buffers have grown. A
+//! [`Session`] encodes requests and decodes replies, so the same loop drives curia and its peers.
 //!
-//! A connection that breaks is made again after [`RECONNECT_AFTER`], to the next target; writes
-//! outstanding on it have an unknown outcome and are not repeated.
+//! A broken connection is reopened after [`RECONNECT_AFTER`], to the next target. Writes outstanding on
+//! it have an unknown outcome and are not retried.
 
 use std::{
     io,

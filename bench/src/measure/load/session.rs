@@ -1,4 +1,4 @@
-//! What does a protocol look like to the load generator?
+//! The interface between the load generator and a protocol.
 //!
 //! Sans-io, as the engine's own core: bytes in, events out. [`Sessions`] make a [`Session`]
 //! for each connection; a slot is the load generator's name for one request in flight.

@@ -1,15 +1,15 @@
-//! How is a history kept, so that it can be judged again?
+//! Reads and writes history files, so that a history can be checked again.
 //!
-//! JSON lines, to be read with any tool: the first line names the format, each further one is an
-//! operation as `serde` writes [`Operation`].
+//! The format is JSON lines, readable with any tool: the first line names the format, and each further
+//! line is an [`Operation`] as `serde` writes it.
 //!
 //! ```text
 //! {"format":"curia-history","version":1,"operations":1}
 //! {"client":3,"call":{"Get":{"key":"a"}},"called_ns":17,"answer":[29,{"Row":[null,4]}]}
 //! ```
 //!
-//! Invariant: what is read is what was written (`files_read_back_as_they_were`), and a file that
-//! is cut short or of another version is an error, never a shorter history.
+//! Invariant: a history reads back as it was written (`files_read_back_as_they_were`). A file that is
+//! truncated or of another version is an error, never a shorter history.
 
 use std::{
     fs::File,
@@ -137,7 +137,7 @@ mod tests {
         let path = dir.path().join("history.jsonl");
         write(&sample(), &path).unwrap();
         assert_eq!(read(&path).unwrap(), sample());
-        // The form is fixed: files of last year are judged again.
+        // The format is fixed, so that old files can be checked again.
         let text = std::fs::read_to_string(&path).unwrap();
         assert_eq!(
             text.lines().nth(2).unwrap(),

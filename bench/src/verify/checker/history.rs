@@ -1,11 +1,11 @@
-//! What did clients call, when, and what were they told?
+//! The history of a run: each client call, its times and its response.
 //!
-//! Times are nanoseconds of one clock, the simulator's or the machine's monotonic one. A call
-//! whose answer never came, or said "perhaps", has no answer: it may have taken place at any time
-//! after its call, or never. A call that was refused before anything happened is left out, or
-//! recorded as [`Answer::Refused`], which a judge holds the store to: it must not have happened.
+//! Times are nanoseconds of one clock, the simulator's or the machine's monotonic clock. A call whose
+//! response never arrived, or reported an unknown outcome, has no answer: it may have taken effect at
+//! any time after it was made, or never. A call that was refused before it had any effect is omitted,
+//! or recorded as [`Answer::Refused`]; a checker then verifies that it did not take effect.
 //!
-//! Values are unique per write, so that a value tells which write it is from.
+//! Values are unique per write, so a value identifies its write.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,17 +1,16 @@
-//! Did anybody hold a lock that was another's, by what clients were told?
+//! Checks mutual exclusion of locks and the lifetime of sessions, from the responses that clients received.
 //!
-//! Here time counts, which the other judges know nothing of: a session has a TTL, and a lock that was
-//! lost with its session stays free for its lock-delay. What a client can be sure of is judged, and
-//! nothing else:
+//! Unlike the other checkers, this one depends on durations: a session has a TTL, and a lock that was
+//! lost with its session stays free for its lock-delay. Only what a client can be sure of is checked:
 //!
-//! | it is told | so that |
+//! | response | requirement |
 //! |---|---|
-//! | a lock is its own | whoever had it before gave it back, or its session ended, its lock-delay ago |
-//! | a session is gone | it was ended, or its TTL has passed since its last renewal was called |
-//! | a session is gone | it never comes back |
+//! | a lock is acquired | the previous holder released it, or its session ended at least its lock-delay ago |
+//! | a session is gone | it was destroyed, or its TTL has passed since its last renewal was called |
+//! | a session is gone | it never reappears |
 //!
-//! A renewal counts from its call, since its answer may be late by any time. Clocks of servers may run
-//! fast: [`LockHistory::fastest_ppm`].
+//! A renewal counts from its call, since its response may be delayed by any amount. Server clocks may
+//! run fast: [`LockHistory::fastest_ppm`].
 
 use std::collections::BTreeMap;
 
@@ -97,7 +96,7 @@ impl LockHistory {
     }
 }
 
-/// Judges a history; how many answers were held against time.
+/// Checks a history; how many answers were held against time.
 ///
 /// # Errors
 /// The first thing that cannot be, in a sentence.

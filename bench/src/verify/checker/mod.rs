@@ -1,18 +1,18 @@
-//! Is what clients saw possible for a store that does one operation at a time?
+//! Checkers that decide whether a history of client operations is linearizable.
 //!
-//! Both the simulator and the torment of real processes record a [`History`] of what clients
-//! called and were answered. Two judges that were written apart, and share nothing but these
-//! types, read it: a bug in one is not a bug in the other.
+//! The simulator and the fault injection on real processes both record a [`History`] of calls and
+//! responses. Two independent checkers read it. They share nothing but these types, so a bug in one is
+//! not a bug in the other.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`history`] | what clients called, when, and what they were told |
+//! | [`history`] | client calls, their times and their responses |
 //! | [`file`] | histories as files of JSON lines |
-//! | [`wgl`] | the complete judge: a search for an order that explains everything |
-//! | [`indexed`] | the linear-time judge: by the places in the log that answers carry |
-//! | [`locks`] | sessions and locks, where time counts |
+//! | [`wgl`] | the complete checker: searches for an order that explains every response |
+//! | [`indexed`] | the linear-time checker: uses the log indexes that responses carry |
+//! | [`locks`] | sessions and locks, with TTLs and lock-delays |
 //!
-//! Invariant: a judge never looks at the store, only at the history.
+//! Invariant: a checker reads only the history, never the store.
 
 pub mod file;
 pub mod history;
@@ -22,18 +22,18 @@ pub mod wgl;
 
 pub use history::{Answer, Call, History, Operation, Row, Step};
 
-/// What the judges found together.
+/// What the checkers found together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Objects that the complete judge went through.
+    /// Objects that the complete checker went through.
     pub objects: usize,
-    /// What no store could have answered; one text each, with the name of its judge.
+    /// What no store could have answered; one text each, with the name of its checker.
     pub violations: Vec<String>,
     /// What could not be decided within the bounds.
     pub undecided: Vec<String>,
 }
 
-/// Lets both judges of keys read a history, without a look at any log.
+/// Lets both KV checkers read a history, without a look at any log.
 pub fn all(history: &History) -> Findings {
     let verdict = wgl::judge(history, &wgl::Rules::default());
     let by = |what: Vec<String>| what.into_iter().map(|text| format!("wgl: {text}"));

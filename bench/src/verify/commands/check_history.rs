@@ -1,6 +1,7 @@
-//! `curia-bench judge`: is this history possible?
+//! `curia-bench judge`: checks a saved history for linearizability.
 //!
-//! Reads what `nemesis` (or whoever writes the same JSON lines) kept, and lets every judge read it.
+//! Reads a history that `nemesis` saved, or any file in the same JSON lines format, and runs both
+//! checkers on it.
 
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use clap::Args;
 
 use crate::{Error, Result, verify::checker};
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     /// The history, as JSON lines.
@@ -35,7 +36,7 @@ pub fn run(options: &Options) -> Result<()> {
     ) {
         (true, true) => Ok(()),
         (true, false) => Err(Error::Environment(
-            "not everything could be decided within the bounds".into(),
+            "some objects could not be decided within the checker's memory limit".into(),
         )),
         (false, _) => Err(Error::Violation(findings.violations.join("\n"))),
     }

@@ -1,4 +1,4 @@
-//! `curia-bench flips`: is every flipped bit noticed, placed, and mended by peers?
+//! `curia-bench flips`: verifies that every flipped bit is detected, located and repaired from peers.
 
 use std::sync::Mutex;
 
@@ -14,15 +14,15 @@ use crate::{
 /// Bits that a thread takes at a time.
 const RANGE_BITS: u64 = 4096;
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
     common: Common,
-    /// Bytes of the log, and of the image: every bit of both is flipped.
+    /// Size in bytes of the log and of the snapshot; every bit of both is flipped.
     #[arg(long, default_value_t = 64 * 1024)]
     bytes: u64,
-    /// Every so-manieth flip of the log is mended from a peer and compared, 1 for all.
+    /// Repair the log from a peer and compare it after every N-th flip; 1 for all.
     #[arg(long, default_value_t = 1)]
     mend_every: u64,
 }

@@ -1,7 +1,7 @@
-//! `curia-bench images`: what can the power leave, and what does recovery make of it?
+//! `curia-bench images`: verifies recovery from crash images, the disk states that a power cut can leave.
 //!
-//! Each seed is a life of a log, a damaged log that is mended, and a server that writes images;
-//! at every write boundary of each the power fails in every way, and again within the recovery.
+//! Each seed runs three scenarios: writing a log, repairing a damaged log, and writing snapshots. At
+//! every write boundary of each, the power fails in every way, and again during recovery.
 
 use clap::Args;
 use curia_fault::{mutant, mutant::Mutant};
@@ -13,23 +13,23 @@ use crate::{
     verify::storage::{Common, Crowd, broken, sum},
 };
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
     common: Common,
-    /// Crash images to recover and compare, at least; a seed that was begun is finished.
+    /// Minimum number of crash images to recover and compare; the last seed runs to its end.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     images: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// With this planted fault; see `curia-bench mutants`.
+    /// Enable this planted fault; see `curia-bench mutants`.
     #[arg(long, value_parser = Mutant::named)]
     mutant: Option<Mutant>,
 }
 
-/// A proof that takes a seed and counts `images`.
+/// A fault test that takes a seed and counts `images`.
 type Proof = fn(u64) -> std::result::Result<Tally, Violation>;
 
 /// What a seed goes through.

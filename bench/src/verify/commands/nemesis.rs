@@ -1,9 +1,9 @@
-//! `curia-bench nemesis`: does every promise hold while everything goes wrong?
+//! `curia-bench nemesis`: verifies curia's guarantees on real servers under fault injection.
 //!
-//! Clusters of the given sizes, one after the other, each tormented until its share of kills is
-//! done, in rounds that are judged (see [`crate::verify::nemesis`]). It prints the seed, which repeats what
-//! is chosen though not when processes are scheduled, and ends with an error at the first thing that
-//! is not as promised, leaving everything about it in place. There is a report in either case.
+//! Runs clusters of the given sizes one after another. Each is subjected to faults until its share of
+//! the kills is done, in rounds whose histories are checked (see [`crate::verify::nemesis`]). The
+//! printed seed reproduces the random choices, but not process scheduling. The run ends with an error
+//! at the first violation and keeps all related data. A report is written in either case.
 
 use std::{
     path::{Path, PathBuf},
@@ -38,7 +38,7 @@ use crate::{
     },
 };
 
-/// Kills of a round, after which it is judged.
+/// Kills of a round, after which it is checked.
 const KILLS_PER_ROUND: u64 = 40;
 /// A round without kills is over after this.
 const ROUND_MAX: Duration = Duration::from_secs(60);
@@ -47,7 +47,7 @@ const CYCLES_PER_GENERATION: u64 = 2;
 /// Decided calls that show that clients are served again.
 const SERVED: u64 = 40;
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
@@ -57,19 +57,19 @@ pub struct Options {
     /// Cluster sizes, one after the other; at least 3 each.
     #[arg(long, default_value = "3,5")]
     servers: Sizes,
-    /// Servers to kill in all, with `kill -9` or power cuts.
+    /// Total number of server kills, by `kill -9` or power cut.
     #[arg(long, default_value_t = 50)]
     kills: u64,
-    /// Goes on for at least this long, seconds.
+    /// Minimum duration, in seconds.
     #[arg(long, default_value_t = 0)]
     seconds: u64,
-    /// Repeats the choices of another run [default: from the clock].
+    /// Seed of the random choices, to repeat those of another run [default: from the clock].
     #[arg(long)]
     seed: Option<u64>,
     /// Only these faults [default: all that the host allows].
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// Clients.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 8)]
     clients: usize,
 }
@@ -91,14 +91,14 @@ struct Row {
 pub fn run(options: &Options) -> Result<()> {
     if options.servers.0.iter().any(|size| !(3..=9).contains(size)) {
         return Err(Error::Usage(
-            "--servers takes sizes from 3 to 9: fewer survive no failure".into(),
+            "--servers takes sizes from 3 to 9: a smaller cluster tolerates no failure".into(),
         ));
     }
     if options.clients == 0 {
         return Err(Error::Usage("--clients must be at least 1".into()));
     }
     let Product::Curia(binary) = options.curia.product()? else {
-        return Err(Error::Usage("only curia is tormented".into()));
+        return Err(Error::Usage("nemesis supports only curia".into()));
     };
     let site = options.common.site()?;
     let seed = options.seed.unwrap_or_else(|| {
@@ -127,7 +127,7 @@ pub fn run(options: &Options) -> Result<()> {
         }
         if options.kills > 0 && !faults.iter().any(|fault| fault.kills()) {
             return Err(Error::Usage(
-                "none of these --faults kills a server: add `kill`, or say --kills 0 and for how many --seconds".into(),
+                "none of these --faults kills a server: add `kill`, or pass --kills 0 and --seconds".into(),
             ));
         }
         let share = |total: u64| {
@@ -160,7 +160,7 @@ pub fn run(options: &Options) -> Result<()> {
     conclude(&options.common, &mut report, &rows, broken)
 }
 
-/// What was found, without the servers' words behind it and without a path: reports are published.
+/// The error's first line, without server output or paths, because reports are published.
 fn first_line(error: &Error, home: &Path) -> String {
     let text = error.to_string();
     let line = text.lines().next().unwrap_or_default();
@@ -195,7 +195,7 @@ fn conclude(
     match undecided {
         0 => Ok(()),
         n => Err(Error::Environment(format!(
-            "{n} objects could not be decided within the judge's memory"
+            "{n} objects could not be decided within the checker's memory limit"
         ))),
     }
 }
@@ -209,7 +209,7 @@ fn allowed(wanted: &[Fault], place: &Place) -> (Vec<Fault>, Vec<Fault>) {
     wanted.iter().partition(|fault| place.meets(fault.need()))
 }
 
-/// One size's torment.
+/// The fault injection run for one cluster size.
 struct Run {
     binary: PathBuf,
     size: usize,
@@ -250,7 +250,7 @@ impl Run {
                 rounds += 1;
                 self.round(rounds, &mut servers, &mut torment, &mut counts, home)?;
                 progress.line(format!(
-                    "{} servers, round {rounds}: {} kills, {} operations judged, {:.0} s",
+                    "{} servers, round {rounds}: {} kills, {} operations checked, {:.0} s",
                     self.size,
                     torment.done.kills,
                     counts.operations,
@@ -262,7 +262,7 @@ impl Run {
         progress.clear();
         let broken = result.err().map(|error| {
             final_checks::save_data(&mut servers, home);
-            // Not all that can be found is found by the judges.
+            // Not every violation is found by the checkers.
             counts.violations = counts.violations.max(1);
             let seed = format!(
                 "seed {}, round {rounds}, {:?}: {error}",
@@ -357,7 +357,7 @@ fn register_node(servers: &Servers) -> Result<()> {
     }
 }
 
-/// Deletes a judged round's keys; if that fails they only take space.
+/// Deletes a checked round's keys; if that fails they only take space.
 fn forget(servers: &Servers, prefix: &str) {
     let mut link = Http::new(servers.http()[0]);
     link.ask("DELETE", &format!("/v1/kv/{prefix}?recurse"), b"");
@@ -430,8 +430,8 @@ mod tests {
         assert_eq!(faults.len() + missing.len(), Fault::all().len());
     }
 
-    /// A full disk had 64 KiB left, in which a server's images fitted, and its log recycled its segments: no
-    /// server ever noticed, and every report counted the fault as made.
+    /// A fault that no server notices tests nothing. For example, snapshots can fit into the last blocks of
+    /// a full disk while the log recycles its segments.
     #[test]
     fn a_fault_without_effect_fails_the_run() {
         let mut done = Done::default();
@@ -449,8 +449,7 @@ mod tests {
         assert!(done.check_effects().is_ok());
     }
 
-    /// Found by reading: a run that found something left no report, and those that did had "0" for a
-    /// constant in the column of violations.
+    /// A run that finds a violation still writes a report, with the actual number of violations.
     #[test]
     fn a_run_that_finds_something_is_reported_too() {
         let root = tempfile::tempdir().expect("a temporary directory");

@@ -1,4 +1,4 @@
-//! `curia-bench nth-fault`: what if the N-th operation fails, for every N of a script?
+//! `curia-bench nth-fault`: verifies recovery when the N-th disk operation of a script fails, for every N.
 
 use clap::Args;
 use curia_snapshot::fault_tests::fail_each;
@@ -9,12 +9,12 @@ use crate::{
     verify::storage::{Common, Crowd, broken, sum},
 };
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Debug)]
 pub struct Options {
     #[command(flatten)]
     common: Common,
-    /// Turns of the script; each writes at least one batch.
+    /// Number of steps in the script; each writes at least one batch.
     #[arg(long, default_value_t = 2000)]
     turns: u64,
 }

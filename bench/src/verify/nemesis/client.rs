@@ -1,12 +1,12 @@
-//! What do clients do, and what do they write down?
+//! The nemesis's clients, which issue operations and record the history.
 //!
-//! One thread each, one call at a time, to any server. Keys are of *generations*: after every few
-//! faults clients go on to new ones, so that each object has few enough operations to be judged
-//! completely. Within a generation there are registers (both protocols), pairs that change in
-//! transactions, a tree that is deleted as one, and locks with sessions of their own (HTTP).
+//! Each client has one thread and makes one call at a time, to any server. Keys belong to
+//! *generations*: every few faults the clients move on to new keys, so that each object has few enough
+//! operations to be checked completely. A generation has registers (both protocols), pairs that change
+//! in transactions, a tree that is deleted recursively, and locks with their own sessions (HTTP).
 //!
-//! Invariant: a value is written once, ever; an operation is written down before it is known what
-//! becomes of the next.
+//! Invariant: each value is written only once, and an operation is recorded before the outcome of the
+//! next is known.
 
 use std::{
     collections::HashMap,
@@ -38,7 +38,7 @@ const PAIRS: usize = 2;
 /// Most answers kept that no server should give.
 const ODD_MAX: usize = 20;
 
-/// What clients and torment share.
+/// State that the clients share with the fault schedule.
 #[derive(Debug)]
 pub struct Stage {
     /// Time zero of the round's history.

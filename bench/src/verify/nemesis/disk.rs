@@ -1,11 +1,12 @@
-//! How does a server get a disk that fills, slows down and loses power?
+//! Small disks for servers, which can be filled, throttled and powered off.
 //!
-//! An ext4 of some MiB on a loop device, whose file is an ordinary one or a [`Recorder`]'s. It is
-//! filled with ballast, slowed by the block I/O controller (cgroup v1, which works with direct
-//! I/O), and unplugged by its recorder. A server without such a disk lies on the host's.
+//! A disk is an ext4 file system of a few MiB on a loop device, backed by an ordinary file or by a
+//! [`Recorder`]. It is filled with a ballast file, throttled by the block I/O controller (cgroup v1,
+//! which works with direct I/O), and powered off by its recorder. A server without such a disk uses the
+//! host's.
 //!
-//! Invariant: at the end the file system is unmounted and its loop device free, also when a step
-//! in between failed.
+//! Invariant: at the end the file system is unmounted and its loop device is freed, even if an earlier
+//! step failed.
 
 use std::{
     fs,
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::{Context, Error, Result};
 
-/// Size of a disk: a server's log, two images and what it wants to keep free.
+/// Size of a disk: a server's log, two snapshots and the space it keeps free.
 pub const DISK_BYTES: usize = 80 << 20;
 /// Least that a file system gives away, bytes.
 const BLOCK_BYTES_MIN: usize = 1024;
@@ -163,7 +164,7 @@ impl Disk {
         self.mount.join("ballast")
     }
 
-    /// Takes all the space that is left: the images of a tormented server fit into a few blocks.
+    /// Takes all the remaining space, since the snapshots of these servers fit into a few blocks.
     pub fn fill(&self) -> Result<()> {
         let what = || format!("fill {}", self.mount.display());
         let file = File::options()

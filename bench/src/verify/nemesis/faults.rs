@@ -1,4 +1,4 @@
-//! What can be done to servers?
+//! The kinds of faults that the nemesis injects into real servers.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -11,17 +11,17 @@ pub enum Fault {
     Kill,
     /// SIGSTOP, and SIGCONT later.
     Pause,
-    /// Two servers do not hear each other, or one hears nobody and is not heard.
+    /// A partition in both directions, between two servers or between a minority and the rest.
     Cut,
-    /// One server does not hear another, which hears it; deaf and mute servers.
+    /// A partition in one direction: between two servers, or all traffic to or from one server.
     OneWay,
-    /// The way between two servers comes and goes, every some tens of milliseconds.
+    /// The link between two servers goes down and up, every few tens of milliseconds.
     Flapping,
-    /// Single packets between servers are lost, from a few in a hundred to half of them.
+    /// Packets between servers are lost, from a few percent to half of them.
     Loss,
-    /// Packets from one server to another wait in a narrow queue.
+    /// Packets from one server to another are delayed in a rate-limited queue.
     Delay,
-    /// A server's disk takes some hundred KiB a second.
+    /// A server's disk is throttled to a few hundred KiB a second.
     Throttle,
     /// A server's disk is full.
     Full,
@@ -29,7 +29,7 @@ pub enum Fault {
     Clock,
     /// A server starts with an empty data directory; it gets its own back later.
     Wipe,
-    /// Bits of a stopped server's log or images are flipped.
+    /// Bits of a stopped server's log or snapshots are flipped.
     Rot,
     /// A server's machine loses power: what was written and not flushed is lost, kept or torn, at
     /// random.

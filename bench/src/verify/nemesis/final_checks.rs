@@ -1,11 +1,10 @@
-//! When the faults are over: is it one cluster again, and is what clients saw possible?
+//! The checks after the faults have ended: replicas converge, and the history is linearizable.
 //!
-//! Every server must come to hold what the leader says the newest state is; every key is read once
-//! more and written down with the rest; then both judges read the history. Whoever finds something
-//! keeps everything: data directories, what the servers said, and the history, with the command that
-//! judges it again.
+//! Every server must reach the state that the leader reports as the newest. Every key is then read once
+//! more and added to the history, and both checkers run on it. On a failure the data directories, the
+//! servers' output and the history are kept, and the command that checks the history again is printed.
 //!
-//! Invariant: a round without operations proves nothing, and is a failure.
+//! Invariant: a round without operations verifies nothing, and is a failure.
 
 use std::{
     collections::BTreeMap,
@@ -157,7 +156,7 @@ pub struct Counts {
     pub unknown: u64,
     /// Reads.
     pub reads: u64,
-    /// Objects that were judged.
+    /// Objects that were checked.
     pub objects: u64,
     /// Objects too large to be decided.
     pub undecided: u64,
@@ -196,7 +195,7 @@ impl Counts {
     }
 }
 
-/// Lets both judges read a history; `Err` with what they found.
+/// Lets both checkers read a history; `Err` with what they found.
 pub fn judge(history: &History, counts: &mut Counts) -> Result<()> {
     let verdict = checker::all(history);
     counts.objects += verdict.objects as u64;
@@ -241,7 +240,7 @@ pub fn keep(error: &Error, history: Option<&History>, home: &Path) -> Error {
     if let Some(history) = history {
         let path = home.join("history.jsonl");
         match checker::file::write(history, &path) {
-            Ok(()) => text += &format!("\nto judge it again: curia-bench judge {}", path.display()),
+            Ok(()) => text += &format!("\nto check it again: curia-bench judge {}", path.display()),
             Err(error) => text += &format!("\nthe history could not be kept: {error}"),
         }
     }

@@ -1,8 +1,8 @@
-//! How does a call travel over HTTP, and what does the answer prove?
+//! Sends a client's call over HTTP and classifies the response.
 //!
-//! As Consul's clients do it. A connection is kept until something goes wrong on it; one that the
-//! server has closed meanwhile is noticed before a request is sent on it, so that its outcome is not
-//! unknown for nothing.
+//! Requests are made as Consul's clients make them. A connection is reused until an error occurs on it.
+//! A connection that the server has closed is detected before a request is sent on it, which avoids a
+//! needless unknown outcome.
 
 use std::{
     io::{ErrorKind, Read, Write},

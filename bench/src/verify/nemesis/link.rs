@@ -1,8 +1,8 @@
-//! What may be concluded from how a call ended?
+//! The outcomes of a client's call, common to both protocols.
 //!
-//! A call that no server was connected to did not happen. One whose bytes left and whose answer
-//! did not come may have happened, or happen later. An answer that no server should give is kept
-//! and fails the run.
+//! A call that never had a connection to a server did not take effect. A call that was sent but not
+//! answered may have taken effect, or may do so later. A response that no server should give is
+//! recorded and fails the run.
 
 use crate::verify::checker::Answer;
 

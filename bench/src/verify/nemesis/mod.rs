@@ -1,27 +1,26 @@
-//! What becomes of clients' data when everything goes wrong that can?
+//! Fault injection on real server processes, with linearizability checks of the clients' history.
 //!
-//! Real servers, real processes, real faults; clients that write down what they called and what
-//! they were told; and two judges who know nothing but that. A run goes in rounds: torment under
-//! load, then everything is healed, the servers must become one cluster of equal copies again,
-//! everything is read, and the round's history is judged. Rounds keep histories small enough to be
-//! judged completely, however long the run.
+//! Clients record their calls and the responses, and two checkers read only that history. A run
+//! proceeds in rounds: faults are injected under load, then all faults are healed, the replicas must
+//! converge, every key is read, and the round's history is checked. Rounds keep histories small enough
+//! to be checked completely, however long the run.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`random`] | choices that a seed repeats |
-//! | [`faults`] | what can be done to servers, and its names |
-//! | [`network`] | namespaces for network and mounts; who hears whom |
-//! | [`recorder`] | a file that remembers which writes a power cut would lose |
-//! | [`disk`] | small disks that can be filled, slowed, and lose power |
-//! | [`servers`] | the processes |
-//! | [`link`], [`http`], [`native`] | one call, and what its answer proves |
-//! | [`client`] | what clients do, and their records |
+//! | [`random`] | random choices that a seed reproduces |
+//! | [`faults`] | the kinds of faults and their names |
+//! | [`network`] | network and mount namespaces; network faults |
+//! | [`recorder`] | a file that tracks which writes a power cut would lose |
+//! | [`disk`] | small disks that can be filled, throttled and powered off |
+//! | [`servers`] | the server processes |
+//! | [`link`], [`http`], [`native`] | one call, and the classification of its response |
+//! | [`client`] | the clients and their histories |
 //! | [`schedule`] | one cycle of faults |
-//! | [`final_checks`] | heal, compare, read, judge, keep what is needed |
+//! | [`final_checks`] | convergence, final reads, history checks, and saving the data of a failure |
 //!
-//! Invariants: never are all good copies of an entry destroyed (bit rot and power cuts keep to the
-//! rules in [`schedule`]); only processes started here are signalled; a fault that cannot be made on
-//! a host is named, and never counted as made.
+//! Invariants: faults never destroy all good copies of an entry (bit rot and power cuts follow the
+//! rules in [`schedule`]). Only processes started here are signalled. A fault that the host does not
+//! support is reported, and never counted as injected.
 
 pub mod client;
 pub mod disk;

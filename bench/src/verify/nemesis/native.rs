@@ -1,7 +1,7 @@
-//! How does a call travel over the native protocol, and what does the answer prove?
+//! Sends a client's call over the native protocol and classifies the response.
 //!
-//! By the client library that users have, so that its promise is judged as well: a write is never
-//! sent twice, and what it calls refused or timed out did not happen.
+//! Calls go through the public client library, so its guarantees are checked as well: a write is never
+//! sent twice, and a call that it reports as refused or timed out did not take effect.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -106,7 +106,7 @@ fn judge(call: &Call, error: &ClientError) -> Heard {
     }
 }
 
-/// Failures that a tormented server may answer with, each of which promises that nothing happened.
+/// Errors that a server may return under faults, each of which guarantees that nothing happened.
 fn is_promise(kind: wire::FailureKind) -> bool {
     use wire::FailureKind::{Busy, DiskFull, NoLeader, NotLeader, NotMember, ShuttingDown};
     matches!(

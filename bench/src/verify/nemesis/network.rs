@@ -1,12 +1,12 @@
-//! Where do servers live that may be cut off from each other?
+//! Runs the servers in private namespaces and injects network faults between them.
 //!
-//! This process moves into a network and a mount namespace of its own, and with it every process
-//! and thread that it starts from then on. Loopback of the machine is not touched, and whatever is
-//! mounted goes when the last process goes, however it ends. Within, routing rules drop what goes
-//! from one address to another, a packet filter drops a share of it, and an htb queue makes some of
-//! it wait: netem, which could do all that, cannot be had everywhere.
+//! This process moves into its own network and mount namespaces, and so does every process and thread
+//! that it starts afterwards. The machine's loopback interface is not touched, and mounts disappear
+//! with the last process, however it exits. Inside, routing rules drop all packets from one address to
+//! another, a packet filter drops a fraction, and an htb queue delays some. netem could do all three,
+//! but is not available everywhere.
 //!
-//! Invariant: what is not possible on a host is found out here, once, by trying it.
+//! Invariant: the host's capabilities are detected here, once, by trying each.
 
 use std::{
     fmt::Display,

@@ -1,7 +1,7 @@
-//! How does a seed repeat a run's choices?
+//! The nemesis's seeded random number generator.
 //!
-//! It repeats what was chosen, in the order it was chosen in; not the timing of real processes.
-//! Each client and the torment have dice of their own, so that one does not reshuffle the others.
+//! A seed reproduces the choices and their order, but not the timing of real processes. Each client and
+//! the fault schedule have their own generator, so that the draws of one do not shift those of another.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 pub struct Dice(u64);
 
 impl Dice {
-    /// Dice for one purpose of a run.
+    /// A generator for one purpose of a run.
     pub fn new(seed: u64, purpose: u64) -> Self {
         let mut dice = Self(seed ^ purpose.wrapping_mul(0xd134_2543_de82_ef95));
         dice.next();

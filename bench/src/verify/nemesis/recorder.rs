@@ -1,14 +1,14 @@
-//! Which writes does a disk lose when its power goes?
+//! Emulates a disk that loses unflushed writes on a power cut.
 //!
-//! Those since its last flush, any of them, and of the last ones perhaps only some sectors. So a
-//! disk is emulated by a file that remembers what was written and not flushed. The file is served
-//! by FUSE from this process; a loop device on top of it makes a block device, on which an ordinary
-//! file system lies. (The host has no device-mapper, and submissions of io_uring cannot be
-//! intercepted in the process.) The kernel's page cache, the file system's journal and the servers'
-//! own flushes are thus all tried as they are; only the platter is ours.
+//! A real disk may lose any write since its last flush, and may keep only some sectors of the latest
+//! ones. The emulation is a file that tracks unflushed writes. This process serves the file through
+//! FUSE; a loop device turns it into a block device, which holds an ordinary file system.
+//! (Device-mapper is not assumed to be available, and io_uring submissions cannot be intercepted in the
+//! process.) The kernel's page cache, the file system's journal and the servers' flushes are therefore
+//! all real; only the medium is emulated.
 //!
-//! Invariant: after a power cut the disk holds every write that was flushed, and of each other
-//! sector either what was flushed or what was written later.
+//! Invariant: after a power cut the disk holds every flushed write, and each other sector holds either
+//! its flushed content or a later write.
 
 use std::{
     ffi::OsStr,

@@ -1,12 +1,12 @@
-//! What is done to the servers, in which order, and what must never be done at once?
+//! Schedules the faults on real servers, and limits which may be combined.
 //!
-//! A run is cycles. In each, some *weather* begins (a cut, a slow disk, a paused server…), then
-//! servers are killed in it, and come back in it or after it; then the weather ends. The atlas of
-//! what may be lost (as TigerBeetle's): flushed data is damaged on one chosen server only, for the
-//! whole run, and only when all others run and it was whole since; a power cut takes unflushed data
-//! only, so it may hit all.
+//! A run consists of cycles. In each, a background fault begins (a partition, a slow disk, a paused
+//! server…), servers are killed while it lasts and restart during or after it, and then the background
+//! fault ends. As in TigerBeetle's fault atlas, data loss is limited. Flushed data is damaged on only
+//! one server, chosen for the whole run, and only when all others are running and it has recovered from
+//! earlier damage. A power cut loses only unflushed data, so it may hit all servers.
 //!
-//! Invariant: after [`Torment::heal`] no fault is in force and every server runs.
+//! Invariant: after [`Torment::heal`] no fault is active and every server is running.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +38,7 @@ pub struct Done {
     pub out_of_space: u64,
     /// Bits flipped.
     pub bits: u64,
-    /// Of these, in images.
+    /// Of these, in snapshots.
     pub image_bits: u64,
     /// Starts after flipped bits that found the damage, and had it repaired by the peers.
     pub repairs: u64,
@@ -106,7 +106,7 @@ impl Torment {
         }
     }
 
-    /// One cycle: weather, kills in it, and the end of both.
+    /// One cycle: a background fault, kills while it lasts, and the end of both.
     pub fn cycle(&mut self, servers: &mut Servers) -> Result<()> {
         let weather: Vec<Fault> = self
             .faults
@@ -154,7 +154,7 @@ impl Torment {
         self.done.count(Fault::Kill);
         self.rest(0, 500);
         if self.dice.once_in(4) {
-            // They come back only when the weather is over.
+            // They restart only when the background fault has ended.
             return Ok(());
         }
         for at in victims {
@@ -453,7 +453,7 @@ fn rename(from: &Path, to: &Path) -> Result<()> {
         .context(what)
 }
 
-/// Files of the log and images. What says who a server is belongs to no peer, and is not damaged.
+/// Log and snapshot files. A server's identity has no copy on a peer, so it is not damaged.
 fn damageable(data: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for folder in ["log-0", "images"] {

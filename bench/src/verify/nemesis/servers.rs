@@ -1,10 +1,10 @@
-//! How are the tormented processes started, ended and found alive?
+//! Starts, kills and monitors the server processes of a nemesis run.
 //!
-//! They are `curia agent` processes as a user starts them, on loopback addresses, with limits so
-//! small that images, compaction and new segments happen all the time. Their output is appended to
-//! one file each, which is kept with the data when a run fails.
+//! They are ordinary `curia agent` processes on loopback addresses, with limits so small that
+//! snapshots, compaction and new segments occur constantly. Each server's output is appended to a file,
+//! which is kept with the data when a run fails.
 //!
-//! Invariant: a server that ends by itself is never taken for one that was killed.
+//! Invariant: a server that exits by itself is never mistaken for one that was killed.
 
 use std::{
     fs,
@@ -255,8 +255,8 @@ impl Servers {
         lines[lines.len().saturating_sub(LINES)..].join("\n")
     }
 
-    /// Starts one, and waits until it has opened its log and its state, or has ended by itself: then true. That it
-    /// answers proves nothing: it does so while it still reads them.
+    /// Starts one, and waits until it has opened its log and its state, or has ended by itself: then true.
+    /// That it answers proves nothing: it does so while it still reads them.
     pub fn start_ends(&mut self, position: usize, patience: Duration) -> Result<bool> {
         let said = |servers: &Self| servers.said(position, ": serving: cluster=");
         let (deadline, before) = (Instant::now() + patience, said(self));
@@ -287,7 +287,7 @@ impl Servers {
         curia::status(&self.nodes[position], &self.nodes, PROBE_MAX)
     }
 
-    /// Who leads, by the word of any that runs; for choosing victims, not for judging.
+    /// The leader according to any running server; used to choose fault targets, not for checks.
     pub fn leader(&self) -> Option<usize> {
         (0..self.count())
             .filter(|at| self.is_running(*at) && !self.all[*at].paused)

@@ -1,19 +1,20 @@
-//! Which sectors may rot, of any server and while it runs?
+//! Injects bit rot into the sectors of any running server, within the limits of the fault atlas.
 //!
-//! The second half of the fault [`atlas`](super::fault_atlas). Sectors of all servers lose a bit or cannot be
-//! read any more, and nobody knows until they are read: for a follower, for a damaged peer, or at the next
-//! start, which may be that of all servers at once. Each is tried on a copy of its disk first, and rots
-//! only if afterwards, among the servers that are not forsaken,
+//! This is the second half of the [fault atlas](super::fault_atlas). A sector gets a flipped bit or
+//! becomes unreadable. The damage stays latent until the sector is read: for a follower, for a damaged
+//! peer, or at the next start, which may be that of all servers at once. Each fault is tried on a copy
+//! of the disk first. It is injected only if a copy remains among the servers that are not *forsaken*
+//! (see the atlas):
 //!
-//! | what is lost | is left |
+//! | lost | remaining copy |
 //! |---|---|
-//! | an entry, which its server knows to be committed | with another that knows so too, or in a whole snapshot |
-//! | a snapshot | as a whole one that reaches as far, or with a server that has lost nothing and can make one |
+//! | an entry that its server knows is committed | on another that also knows, or in an intact snapshot |
+//! | a snapshot | an intact one at least as recent, or a server that has lost nothing and can make one |
 //!
-//! Terms, votes, checkpoints and the ends of logs have no copy anywhere: only the forsaken lose those.
+//! Terms, votes, checkpoints and log tails have no copy elsewhere, so only forsaken servers lose those.
 //!
-//! Invariant: what is left stays so, whatever servers do afterwards. Committed entries leave a log only
-//! for a new snapshot.
+//! Invariant: a remaining copy survives whatever the servers do afterwards. Committed entries leave a
+//! log only when a new snapshot replaces them.
 
 use std::collections::BTreeMap;
 
@@ -110,7 +111,7 @@ impl World {
         remains.collect()
     }
 
-    /// Draws a sector of a server, which rots if that can be mended; `None` if nothing did.
+    /// Draws a sector of a server and corrupts it if it can be repaired; `None` if nothing was corrupted.
     fn try_rot(&mut self, at: usize, survey: &mut Survey) -> Option<()> {
         let (server, draw) = (&self.servers[at], &mut self.nemesis.draw);
         let mut after = survey.clone();
@@ -130,7 +131,7 @@ impl World {
                 let hit = in_log(&copy, &remains.log, draw)?;
                 hit.strike(&copy);
                 let found = read(&copy, at, &self.plan);
-                // What is not done to the disk is judged all the same.
+                // Damage that is not applied to the real disk is still checked on the copy.
                 assert!(
                     !forgets_unawares(&found, &remains.log),
                     "server {at} would forget something over {hit:?}, and have no doubt"
@@ -180,7 +181,8 @@ fn in_image(disk: &MemDisk, name: SnapshotName, draw: &mut Draw) -> Option<Hit> 
     })
 }
 
-/// Rather near the end of the log, which is still needed, and near the beginning of a block, where records are.
+/// Rather near the end of the log, which is still needed, and near the beginning of a block, where records
+/// are.
 fn in_log(disk: &MemDisk, log: &Recovered, draw: &mut Draw) -> Option<Hit> {
     let (end, block) = (log.report.end.as_ref()?, BLOCK_BYTES as u64);
     let (mut segment, mut blocks) = (SegmentNo::parse(&end.file)?, end.offset / block);

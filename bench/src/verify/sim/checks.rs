@@ -1,14 +1,14 @@
-//! What is true of each server by itself, turn after turn?
+//! Checks the read and watch invariants of each server after every event loop turn.
 //!
-//! | it holds | that |
+//! | subject | invariant |
 //! |---|---|
-//! | watches | nobody waits for a change that has happened (reliability promise 20) |
-//! | answers to those who waited | there was a change, or their time was over |
-//! | indexes | the index of a listing never falls while a server runs |
-//! | reads of mode `default` and `consistent` | whoever answers has applied all that anybody had heard of when they were asked |
-//! | reads of mode `consistent`, and others without a lease | a quorum has answered what the leader sent after they came |
+//! | watches | no query stays blocked on a change that has happened |
+//! | replies to blocking queries | there was a change, or the wait time was over |
+//! | indexes | the index of a listing never decreases while a server runs |
+//! | `default` and `consistent` reads | the server has applied every index known when the read began |
+//! | `consistent` reads, and others without a lease | a quorum has answered a message sent since they came |
 //!
-//! The second and third need what nobody is sure of otherwise: clocks that do not jump.
+//! The second and third checks require clocks that do not jump, which is otherwise not assumed.
 
 use ahash::AHashMap;
 use curia_shard::{Answered, Effects, Reply, Ticket};

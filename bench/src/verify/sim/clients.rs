@@ -1,4 +1,4 @@
-//! What do clients go through, from a call to its answer?
+//! Simulated clients: the path of a request from the call to its response.
 //!
 //! ```text
 //!   call ─► ask ─► (a server) ─► heard: answered            the history has the answer
@@ -6,9 +6,9 @@
 //!            └────────────────────┘      unknown, cut off    the history has none
 //! ```
 //!
-//! As the production router does, a request that was refused before anything happened is asked
-//! again, of another server; one of which nobody knows what became of it never is, unless it is a
-//! read. A refusal is a promise too: what was refused must not be in the log at the end.
+//! Like the production router, a client retries a request on another server if it was refused before it
+//! had any effect. It never retries a request with an unknown outcome, unless it is a read. A refusal
+//! is checked too: a refused request must not be in the log at the end.
 
 use std::collections::BTreeMap;
 

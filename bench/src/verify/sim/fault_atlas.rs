@@ -1,13 +1,14 @@
-//! What may be destroyed?
+//! The fault atlas, which decides what data storage faults may destroy.
 //!
-//! The *fault atlas* (TigerBeetle's word) leaves a good copy of everything that was acknowledged, so that
-//! the cluster must stay right and come back whole. It has two halves. Fewer servers than make a majority
-//! are *forsaken*: anything of their logs and snapshots may go, votes too, as many at once as chance will have
-//! it. Which they are is settled for a whole run: a misdirected write may be found long after. All others
-//! [`rot`](super::bit_rot) sector by sector. A lone server is never damaged: nobody could help it.
+//! The *fault atlas* (TigerBeetle's term) leaves a good copy of everything that was acknowledged, so
+//! the cluster must stay correct and recover completely. It has two halves. A minority of servers is
+//! *forsaken*: any part of their logs and snapshots may be destroyed, votes included, on any number of
+//! them at once. The set is fixed for the whole run, because a misdirected write may be detected much
+//! later. All other servers suffer [bit rot](super::bit_rot) sector by sector. A single server is never
+//! damaged, since it has no peer to repair from.
 //!
-//! One more thing is spared, because the log's README names it as a limit: the writes at the very
-//! tail, which nothing yet names durable, are not lost behind the server's back.
+//! One more case is excluded, because docs/internals/wal.md lists it as a limitation: writes at the
+//! very tail, which no later write marks as durable yet, are not lost silently.
 
 use std::{collections::VecDeque, ops::Range};
 

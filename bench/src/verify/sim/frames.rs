@@ -1,7 +1,8 @@
-//! Would what a server sends be read by its peer?
+//! Checks that messages between simulated servers survive the wire encoding.
 //!
-//! Simulated servers hand each other values; real ones send bytes, and a reader that refuses them ends the
-//! connection. So parcels are written and read as in production, and must come out as they went in.
+//! Simulated servers pass values to each other. Real servers send bytes, and a receiver that rejects
+//! them closes the connection. So messages are encoded and decoded as in production, and must
+//! round-trip.
 
 use std::fmt::Debug;
 
@@ -35,7 +36,7 @@ impl Frames {
         }
     }
 
-    /// Writes a parcel and reads it.
+    /// Encodes a message and decodes it.
     pub fn check(&mut self, parcel: &Parcel) -> Result<(), Broken> {
         match parcel {
             Parcel::Raft(_) if !self.of_raft => Ok(()),

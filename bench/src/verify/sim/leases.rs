@@ -1,17 +1,18 @@
-//! Does a leader lead for as long as it believes?
+//! Checks leader leases and leadership confirmations against what followers actually sent.
 //!
-//! Two leaders at a time do harm only if a client asks the old one in that very moment. So what a
-//! leader believes is held against what its followers have really said, turn after turn:
+//! Two simultaneous leaders cause a visible error only if a client queries the old one at that moment.
+//! So the leader's assumptions are checked directly, after every turn:
 //!
-//! | it believes | so |
+//! | the leader assumes | requirement |
 //! |---|---|
-//! | that a follower, or a quorum, has confirmed it as of some time | so many have answered what it sent then, or later, in this term |
-//! | that nobody else can be elected yet (a lease) | nobody leads in a later term while that lasts |
-//! | that a read may be answered | nobody led in a later term when the read came, and a quorum has answered since |
-//! | that it leads at all | no two election timeouts have passed without a word of a quorum |
+//! | a follower or quorum confirmed it at time T | they answered what it sent at T or later, in this term |
+//! | no other server can be elected yet (a lease) | no server leads in a later term while the lease lasts |
+//! | a read may be served | no server led in a later term when the read came; a quorum has answered since |
+//! | it is the leader | it has heard from a quorum within two election timeouts |
 //!
-//! And nobody is elected meanwhile: who has answered a leader votes for nobody else for nearly an
-//! election timeout, whatever it hears since, nor does who starts anew and may have answered one before.
+//! Followers are checked too. A server that has answered a leader votes for no other server for nearly
+//! an election timeout, whatever it receives meanwhile. The same holds after a restart, since the
+//! server may have answered a leader before it.
 
 use ahash::AHashMap;
 use curia_consensus::Replica;

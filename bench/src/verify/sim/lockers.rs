@@ -1,12 +1,12 @@
-//! Who takes locks, keeps sessions alive, and lets them die?
+//! Simulated clients that take locks, renew sessions and let them expire.
 //!
-//! *Lockers* live in a shard of their own, beside what the judges of keys know of: their sessions
-//! have short TTLs, their locks lock-delays, and time decides who holds what. Each makes a session,
-//! takes and gives back locks that others want too, renews in time or too late, and now and then goes
-//! silent and begins anew. They stop with the clients; what they leave behind must end by itself.
+//! *Lockers* use a shard of their own, which the KV checkers do not see: their sessions have short TTLs
+//! and their locks have lock-delays, so ownership depends on time. Each locker creates a session,
+//! acquires and releases contended locks, renews in time or too late, and occasionally goes silent and
+//! starts over. Lockers stop with the other clients; the sessions they leave behind must expire.
 //!
-//! What they were told is judged by [`judge::locks`](crate::verify::checker::locks), and what servers held
-//! meanwhile by [`tenure`](super::session_checks).
+//! [`checker::locks`](crate::verify::checker::locks) checks the responses they received, and
+//! [`session_checks`](super::session_checks) checks the servers' state.
 
 use bytes::Bytes;
 use curia_fsm::{

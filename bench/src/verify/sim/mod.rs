@@ -1,30 +1,29 @@
-//! Would curia keep its promises in a world where everything goes wrong?
+//! A deterministic simulator that checks curia's guarantees under injected faults.
 //!
-//! A deterministic simulator after FoundationDB's and TigerBeetle's: whole clusters of the shipped
-//! shard loop, consensus, log, state machine and snapshots, in one thread and virtual time, under one
-//! seed that decides everything. A run that fails fails again, for as long as it takes to
-//! understand it: `curia-bench simulate --seed N`.
+//! Like the simulators of FoundationDB and TigerBeetle, it runs complete clusters of the shipped shard
+//! loop, consensus, WAL, state machine and snapshots in one thread and in virtual time. One seed
+//! determines the whole run, so every failure can be replayed: `curia-bench simulate --seed N`.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`random`], [`queue`] | chance and time |
-//! | [`plan`] | what the seed's world is like |
-//! | [`world`] | servers, network, disks and clients go through time together |
-//! | [`server`], [`restart`], [`network`] | one server and its disks; its ends and beginnings; the links between them |
-//! | [`frames`] | whether what travels can be written and read |
-//! | [`clients`], [`workload`] | what is asked for, and what clients are told |
-//! | [`lockers`], [`session_checks`] | sessions and locks against time: what is asked for, and what is held |
-//! | [`readers`] | listings and watches, and whether they are told the truth |
-//! | [`restorers`] | archives, and whether they are restored whole or not at all |
-//! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | what goes wrong, and what may never be destroyed |
+//! | [`random`], [`queue`] | random numbers and virtual time |
+//! | [`plan`] | the parameters and faults that a seed selects |
+//! | [`world`] | the event loop over servers, network, disks and clients |
+//! | [`server`], [`restart`], [`network`] | one server and its disks; crashes and restarts; the network |
+//! | [`frames`] | round trip of messages through the wire encoding |
+//! | [`clients`], [`workload`] | client requests and their responses |
+//! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
+//! | [`readers`] | listings and watches, and checks of their results |
+//! | [`restorers`] | snapshot archive restores, and checks of their atomicity |
+//! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | fault injection, and limits on what it may destroy |
 //! | [`repair`] | servers under repair |
-//! | [`recorder`] | what is true of all servers together |
-//! | [`checks`], [`raft_checks`], [`leases`] | what is true of each server by itself |
-//! | [`replica_state`] | where those keep what they know of a server in a shard |
-//! | [`trial`], [`shrink`] | one seed from its beginning to its verdict; the least that still fails |
+//! | [`recorder`] | invariants across all servers |
+//! | [`checks`], [`raft_checks`], [`leases`] | invariants of each server |
+//! | [`replica_state`] | the checks' state per server and shard |
+//! | [`trial`], [`shrink`] | the run of one seed; minimization of a failing seed |
 //!
-//! Invariants: nothing here reads a clock, a random source or a hash map in its own order; the code
-//! under test is the one that ships, driven through `curia_shard` and `curia_io`.
+//! Invariants: nothing here reads a real clock or random source, or depends on the order of a hash map.
+//! The code under test is the code that ships, driven through `curia_shard` and `curia_io`.
 
 mod bit_rot;
 mod checks;

@@ -1,9 +1,8 @@
-//! Who does harm, when, and to whom?
+//! The simulator's nemesis, which chooses when to inject which fault into which server.
 //!
-//! From time to time one of the plan's faults strikes, and after a while it relents. How many
-//! servers are down or cut off at a time is left to chance: a cluster without a majority must be
-//! safe too. What is never allowed is to destroy all good copies of something: see
-//! [`atlas`](super::fault_atlas).
+//! From time to time one of the plan's faults begins, and after a while it ends. The number of servers
+//! that are down or partitioned at a time is random, because a cluster without a majority must be safe
+//! too. No fault may destroy all good copies of any data: see the [fault atlas](super::fault_atlas).
 
 use std::collections::BTreeMap;
 
@@ -249,8 +248,7 @@ mod tests {
 
     use super::{super::plan::Wish, *};
 
-    /// Found by reading: each planted fault of a snapshot, which stops nobody, pardoned one server that
-    /// stopped later, whatever it stopped for.
+    /// A planted snapshot fault stops no server, so it must not excuse a server that stops later.
     #[test]
     fn a_planted_fault_excuses_what_it_leads_to_and_nothing_else() {
         let mut world = World::new(Plan::draw(&Wish::in_peace(1, 100, 3)));

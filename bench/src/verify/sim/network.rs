@@ -1,8 +1,9 @@
-//! Which messages arrive, and when?
+//! The simulated network, which decides whether and when each message arrives.
 //!
-//! Links are one-way: each is cut by so many faults, and open when none cuts it. What passes is
-//! late, lost, doubled or overtaken as the plan says. (In production a link is one TCP connection,
-//! which does none of this but break. The simulated one is worse on purpose: raft asks for no more.)
+//! Links are one-way. Each counts the faults that cut it, and is open when the count is zero. Messages
+//! are delayed, lost, duplicated or reordered according to the plan. (In production a link is one TCP
+//! connection, which can only break. The simulated link is deliberately worse, since Raft requires no
+//! more.)
 
 use super::{plan::Plan, random::Draw};
 

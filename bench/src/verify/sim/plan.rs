@@ -1,8 +1,7 @@
-//! What will this seed's world be like?
+//! The plan of a run: the parameters and faults that its seed selects.
 //!
-//! Swarm testing (Groce and others, ISSTA 2012): the seed first draws which faults exist at all,
-//! then how often each strikes. A world with every fault at once hides what a world with two of
-//! them shows.
+//! Swarm testing (Groce and others, ISSTA 2012): the seed first selects which faults exist at all, then
+//! how often each occurs. A run with every fault enabled hides bugs that a run with two of them shows.
 
 use curia_fault::{buggify::Point, mutant::Mutant};
 use wire::ShardId;
@@ -15,37 +14,37 @@ pub const MS: u64 = 1_000_000;
 /// A kind of fault, by the name that `--without` takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, clap::ValueEnum)]
 pub enum Fault {
-    /// Messages are late.
+    /// Messages are delayed.
     Delay,
     /// Messages are lost.
     Loss,
-    /// Messages come twice.
+    /// Messages are duplicated.
     Duplicate,
-    /// Messages overtake each other.
+    /// Messages are reordered.
     Reorder,
     /// Messages outlive the connection that they were sent on.
     Ghosts,
-    /// One server is cut off from all others, both ways.
+    /// One server is partitioned from all others, in both directions.
     Isolate,
-    /// The servers fall apart into two groups.
+    /// The servers are partitioned into two groups.
     Split,
-    /// One server is no longer heard by another.
+    /// Messages from one server to another are dropped, in that direction only.
     OneWay,
-    /// One server hears nothing.
+    /// One server receives no messages.
     Deaf,
-    /// One server is not heard.
+    /// No messages from one server arrive.
     Mute,
-    /// Two groups that only one server sees both of.
+    /// Two groups are partitioned, and only one server reaches both.
     Bridge,
-    /// A link that comes and goes.
+    /// A link goes down and up repeatedly.
     Flapping,
     /// The power of one server fails.
     Crash,
     /// The power of all servers fails at once.
     Blackout,
-    /// A server is stopped and started in order.
+    /// A server is shut down cleanly and restarted.
     Restart,
-    /// A server stands still for a while.
+    /// A server is paused for a while.
     Pause,
     /// A server's clock jumps forward.
     ClockJump,
@@ -53,29 +52,29 @@ pub enum Fault {
     Drift,
     /// Clocks run at very different rates: only `consistent` reads are exact.
     WildDrift,
-    /// Operations on a disk take long.
+    /// Disk operations are slow.
     SlowDisk,
-    /// A disk stands still for a while.
+    /// A disk stalls for a while.
     StalledDisk,
     /// A disk is full for a while.
     FullDisk,
-    /// A write to a log fails, and with it its server until it is started again.
+    /// A write to a log fails, which stops the server until it is restarted.
     FailedWrite,
     /// A write or rename of a snapshot fails.
     FailedImage,
     /// Sectors of a log read back with a flipped bit.
     Corrupt,
-    /// A write that was acknowledged is not there.
+    /// A write that the disk acknowledged is lost.
     LostWrite,
-    /// A write went to another place.
+    /// A write lands at the wrong offset.
     Misdirected,
     /// Small segments, caches and thresholds.
     SmallLimits,
-    /// Half of the crashes end a process and nothing else: what it wrote is in the kernel's cache.
+    /// Half of the crashes kill only the process, so its writes survive in the kernel's cache.
     Kill,
-    /// No fault: the engine makes choices that are right, and rare otherwise (`curia_fault::buggify`).
+    /// Not a fault: the engine makes valid choices that are otherwise rare (`curia_fault::buggify`).
     RareChoices,
-    /// Sectors of all servers go bad while they run, as long as a good copy of each is left.
+    /// Sectors of any running server are corrupted, as long as a good copy of each remains.
     Rot,
 }
 
@@ -272,7 +271,8 @@ impl Plan {
             })
             .collect();
         let shards = *draw.pick(&[1, 1, 1, 2, 3]);
-        // Of their own, so that worlds without them, in which seeds failed once, stay as they were.
+        // A separate random stream, so that runs without these clients stay the same and their seeds still
+        // replay.
         let mut company = Draw::new(wish.seed, 19);
         let (lock_shard, reads) = (company.chance(400).then_some(shards), company.chance(400));
         let (few, leisure) = (draw.within(1, 12), draw.spread(MS, 32 * MS));

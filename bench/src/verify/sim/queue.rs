@@ -1,11 +1,11 @@
-//! What happens next?
+//! The simulator's event queue, ordered by virtual time.
 //!
-//! Virtual time goes from one happening to the next. Two at the same moment come in the order they
-//! were asked for, so that nothing is left to the queue's whim.
+//! Time jumps from one event to the next. Events at the same time are delivered in the order in which
+//! they were scheduled, so the order is deterministic.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-/// Bits of a key that say where in `whats` a happening lies: 16 million at a time.
+/// Bits of a key that give an event's position in `whats`: 16 million at a time.
 const PLACE_BITS: u32 = 24;
 /// What is due within so long is due soon, ns.
 const SOON_NS: u64 = 4_000_000;
@@ -13,7 +13,7 @@ const SOON_NS: u64 = 4_000_000;
 /// Time, order and place in `whats` as one number: a heap moves and compares what it holds all the time.
 type Key = Reverse<u128>;
 
-/// Happenings to come.
+/// Scheduled events.
 pub struct Queue<T> {
     /// Nearly everything passes through here, and so not by the many time limits that lie in `later`.
     soon: BinaryHeap<Key>,
@@ -51,7 +51,7 @@ impl<T> Queue<T> {
                 self.whats.len() - 1
             }
         };
-        assert!(place < 1 << PLACE_BITS, "happenings breed without end");
+        assert!(place < 1 << PLACE_BITS, "too many pending events");
         let low = self.order << PLACE_BITS | place as u64;
         let heap = match at_ns < self.now_ns + SOON_NS {
             true => &mut self.soon,
@@ -60,7 +60,7 @@ impl<T> Queue<T> {
         heap.push(Reverse(u128::from(at_ns) << 64 | u128::from(low)));
     }
 
-    /// The next happening and its time.
+    /// The next event and its time.
     pub fn next(&mut self) -> Option<(u64, T)> {
         let Reverse(key) = match self.soon.peek() > self.later.peek() {
             true => self.soon.pop(),

@@ -1,16 +1,18 @@
-//! What has a server promised to its peers, and does it keep to that?
+//! Checks that each server keeps the promises that Raft has it make to its peers.
 //!
-//! A broken promise does harm only if two or three things more go wrong, which may take millions of
-//! seeds. So each is held against what the server does itself:
+//! A broken promise causes a visible error only if two or three more things go wrong, which may take
+//! millions of seeds. So each promise is checked directly against the server's own behaviour:
 //!
-//! | it promised | so |
+//! | promise | check |
 //! |---|---|
-//! | not to disturb others | it stands for election only if a quorum would vote for it (pre-vote, Ongaro's thesis §9.6) |
-//! | a vote | it gives none to another server in that term (Raft paper §5.2), whatever happens to it |
-//! | to hold entries | they are in its log when it starts, unless a later leader had them cut |
-//! | either of them | it outlasts a power cut at the moment when the word leaves: tried on a copy of the disk |
-//! | to hold entries that are committed since | they are in its log whenever it takes part again, whatever was damaged and repaired |
-//! | that an entry is committed | it is of its own term (§5.4.2), and on its disk unless a quorum has it without: tried on a copy |
+//! | not to disrupt | it campaigns only if a quorum would elect it (pre-vote, Ongaro's thesis §9.6) |
+//! | a vote | it votes for no other server in that term (Raft paper §5.2), whatever happens to it |
+//! | to hold entries | they are in its log when it starts, unless a later leader truncated them |
+//! | a vote or entries | they survive a power cut at the moment the message is sent |
+//! | to hold entries, since committed | they are in its log when it rejoins, after any damage and repair |
+//! | an entry is committed | it is of its own term (§5.4.2), and on its disk or a quorum of others |
+//!
+//! Power cuts for these checks are applied to a copy of the disk.
 
 use ahash::AHashMap;
 use curia_consensus::Replica;

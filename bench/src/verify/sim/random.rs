@@ -1,8 +1,8 @@
-//! Where does chance come from, so that it can be had again?
+//! The simulator's seeded random number generator.
 //!
-//! One seed, split by purpose: what the network draws does not move what the workload draws, so
-//! that a run in which one fault is left out stays close to the run with it. SplitMix64 (Steele,
-//! Lea, Flood 2014) is enough to draw faults from, and is the same everywhere.
+//! One seed is split into a stream per purpose. The network's draws do not shift the workload's, so a
+//! run with one fault disabled stays close to the run with it. SplitMix64 (Steele, Lea, Flood 2014) is
+//! good enough for choosing faults, and gives the same numbers on every platform.
 
 use std::hash::Hasher;
 

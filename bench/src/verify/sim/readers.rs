@@ -1,16 +1,16 @@
-//! Who lists prefixes and follows their changes, and were they told the truth?
+//! Simulated clients that list and watch prefixes, and the checks of their results.
 //!
-//! *Listers* list a prefix again and again, often as blocking queries that wait for a newer index.
-//! Some ask for the sessions instead: whether those who wait for records are woken is for [`super::checks`].
-//! *Followers* watch one: rows first, then each change, from server to server with the cursor that they
-//! have. Whatever they are told must be what the log says, as the judge of keys has read it:
+//! *Listers* list a prefix repeatedly, often as blocking queries that wait for a newer index. Some list
+//! sessions instead; [`super::checks`] verifies that blocking queries on records are woken. *Followers*
+//! watch a prefix: they receive the rows and then each change, and resume on another server from their
+//! cursor. Every result must agree with the log, as the linear-time checker has replayed it:
 //!
-//! | told | must be |
+//! | result | requirement |
 //! |---|---|
-//! | a listing | the prefix as it was at one place in the log, not before what was known when it was asked for |
-//! | a lister's next index | no less than the one before |
-//! | the rows that a watch begins with | the prefix as it was at their index |
-//! | changes | each once, in order, and none left out, up to the last |
+//! | a listing | the prefix at one log index, no older than what was known when it was requested |
+//! | a lister's next index | no less than the previous one |
+//! | the initial rows of a watch | the prefix at their index |
+//! | changes | each exactly once and in order, up to the last |
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ const PREFIXES: [&str; 4] = ["", "p0/", "p1/", "p2/k2"];
 /// Longest wait for a change, ms.
 const WAIT_MS_MAX: u64 = 200;
 
-/// A key's versions, as the judge of keys has found them.
+/// A key's versions, as the KV checker has found them.
 pub type Versions = BTreeMap<String, Vec<Version>>;
 
 /// A listing.

@@ -1,13 +1,13 @@
-//! What is true of all servers together, and does it stay so?
+//! Checks Raft's safety properties across all servers.
 //!
-//! The recorder sees what no server can: every leader, every entry that is sent, every run that is
-//! applied, on all servers.
+//! The recorder has a global view: every leader, every entry sent and every batch applied, on all
+//! servers.
 //!
-//! | it holds | that |
+//! | subject | invariant |
 //! |---|---|
-//! | leaders | a term has one leader at most (Raft paper §5.2, election safety) |
-//! | entries | an entry of one index and term is the same everywhere, and so is the term of the one before it (§5.3, log matching) |
-//! | committed | what one server applied at an index, every server applies there (§5.4, state machine safety) |
+//! | leaders | a term has at most one leader (Raft paper §5.2, election safety) |
+//! | entries | the same index and term imply the same entry and preceding term (§5.3, log matching) |
+//! | committed | all servers apply the same entry at an index (§5.4, state machine safety) |
 //! | digests | states at the same applied index are equal |
 
 use std::collections::BTreeMap;
@@ -115,8 +115,9 @@ impl Recorder {
         Ok(())
     }
 
-    /// The only server starts with a log that ends at `last`: requests that had places behind it never happened.
-    /// It needs nobody's vote, so it may have lost a term too, and give the same places in the same term anew.
+    /// The only server starts with a log that ends at `last`: requests that had places behind it never
+    /// happened. It needs nobody's vote, so it may have lost a term too, and give the same places in the
+    /// same term anew.
     pub fn starts_alone(&mut self, shard: ShardId, last: Index) {
         let recorded = &mut self.shards[usize::from(shard.0)];
         recorded.proposed.retain(|_, (index, _)| *index <= last);
@@ -233,8 +234,7 @@ mod tests {
         assert!(broken.contains("0 and 1 both lead in term 2"), "{broken}");
     }
 
-    /// Found by reading: two logs with the same entry and different ones before it went unseen until
-    /// both were applied.
+    /// Two logs with the same entry but different predecessors are detected before either is applied.
     #[test]
     fn an_entry_stands_behind_the_same_one_everywhere() {
         let mut recorder = Recorder::new(1);

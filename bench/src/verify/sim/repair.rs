@@ -1,7 +1,8 @@
-//! How does a server that lost something get it back?
+//! Simulates the repair of a server that has lost data.
 //!
-//! It asks its peers as in production: the questions are those of [`ShardRepair`], the answers to others under
-//! repair those of [`RepairResponder`]; only the mailbox is the simulator's.
+//! The server fetches the data from its peers with the production code: [`ShardRepair`] makes the
+//! requests, and [`RepairResponder`] answers those of other servers under repair. Only the transport is
+//! simulated.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -25,10 +26,10 @@ use super::{
 };
 use crate::harness::quorum::quorum;
 
-/// Between two rounds of questions of a damaged server, ns.
+/// Between two rounds of repair requests of a damaged server, ns.
 const ROUND_NS: u64 = 20 * MS;
-/// Of a thousand answers that leave a shard whole, those after which it is given what else comes in that round: a real
-/// server takes all that one wake-up brings before it looks.
+/// Of a thousand answers that leave a shard whole, those after which it is given what else comes in that
+/// round: a real server takes all that one wake-up brings before it looks.
 const TAKES_ON: u32 = 750;
 
 /// A server that repairs its log, or fetches a snapshot.
@@ -40,7 +41,7 @@ pub struct Repair {
     shard_repair: ShardRepair,
     /// The last term in which somebody had been elected when it began to ask.
     newest: Term,
-    /// Who has answered a question about the present shard.
+    /// The servers that have answered a request about the current shard.
     heard: BTreeSet<ServerId>,
     verified: Verified,
 }
@@ -71,7 +72,7 @@ impl World {
             .count();
         self.counts.repairs_at_once += u64::from(others > 0);
         self.counts.repairs_of_most += u64::from(others + 1 >= quorum(self.servers.len()));
-        self.tell(|| format!("server {at} repairs its log, or an image: {lost_image:?}"));
+        self.tell(|| format!("server {at} repairs its log, or a snapshot: {lost_image:?}"));
         let shards: VecDeque<ShardId> = match lost_image {
             Some(shard) => [shard].into(),
             None => damaged(&recovered, &shards(&self.plan)).into(),
@@ -153,7 +154,8 @@ impl World {
         flushed.or_else(|failure| self.repair_failed(at, &failure.to_string()))
     }
 
-    /// A disk has failed a repair. As the process does, the server stops and says why; somebody starts it again.
+    /// A disk failed during a repair. Like the real process, the server stops with the reason and is
+    /// restarted.
     pub(super) fn repair_failed(&mut self, at: usize, failure: &str) -> Result<(), Broken> {
         if !self.servers[at].is_excused() {
             return Err(format!(
@@ -166,7 +168,7 @@ impl World {
         Ok(())
     }
 
-    /// What a server under repair answers, if this is a question.
+    /// The response of a server under repair, if this is a request.
     fn aid(&mut self, at: usize, shard: ShardId, parcel: &Parcel) -> Option<Transfer> {
         let server = &mut self.servers[at];
         let ward = server.ward.as_deref_mut()?;

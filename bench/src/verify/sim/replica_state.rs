@@ -1,6 +1,6 @@
-//! What is known of each server in each shard?
+//! The checks' state for each server in each shard.
 //!
-//! The checkers look that up after every turn, so it lies in a table, and is not hashed.
+//! It is looked up after every turn, so it is stored in an array instead of a hash map.
 
 use std::ops::{Index, IndexMut};
 

@@ -1,8 +1,8 @@
-//! How does a server end, and what must be true when it begins again?
+//! Stops and restarts simulated servers, and checks their recovered state.
 //!
-//! It ends by a power cut, by `kill -9`, by a disk that failed, or in order. Then it starts as in
-//! production: it reads its log, repairs what was damaged, and opens its shards. What it believes is
-//! held against what it has promised before it says a word.
+//! A server stops through a power cut, `kill -9`, a disk failure or a clean shutdown. It then starts as
+//! in production: it reads its log, repairs any damage, and opens its shards. Before it sends any
+//! message, its recovered state is checked against its earlier votes and acknowledgements.
 
 use curia_shard::{Effects, Event, Ticket};
 use wire::{Index, ShardId};
@@ -180,7 +180,7 @@ impl World {
                 Ok(false) => return self.admit(at, log, recovered, Some(shard)),
                 Err(why) => return self.repair_failed(at, &why),
             }
-            self.tell(|| format!("server {at} takes a newer image: {why}"));
+            self.tell(|| format!("server {at} takes a newer snapshot: {why}"));
             let clock_ns = self.servers[at].clock_ns(self.now_ns);
             return match log.flush_blocking(&self.servers[at].log_disk, clock_ns) {
                 Ok(()) => self.open(at, log, recovered),

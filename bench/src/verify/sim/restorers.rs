@@ -1,13 +1,13 @@
-//! Is an archive restored whole or not at all, whatever happens meanwhile?
+//! Simulated clients that restore snapshot archives, and the check that a restore is atomic.
 //!
-//! *Restorers* live in a shard of their own. Each restores one archive after the other as
-//! `PUT /v1/snapshot` does: `Begin`, the pieces, `Commit`, each said again until it is answered. They get
-//! in each other's way, leaders change between two pieces, and snapshots are made of what is staged.
+//! *Restorers* use a shard of their own. Each restores one archive after another as `PUT /v1/snapshot`
+//! does: `Begin`, the pieces, `Commit`, each retried until it is answered. Restores overlap, leaders
+//! change between two pieces, and Raft snapshots are taken of staged data.
 //!
-//! | it holds | that |
+//! | subject | invariant |
 //! |---|---|
-//! | every state that a server is seen in | has the keys of one archive, all of them and no others |
-//! | which archive that is, and each answer | is what a model makes of the steps in the log |
+//! | every observed state of a server | it has exactly the keys of one archive |
+//! | which archive that is, and each response | they match a model's replay of the steps in the log |
 
 use std::collections::{BTreeMap, BTreeSet};
 

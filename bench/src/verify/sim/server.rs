@@ -1,8 +1,7 @@
-//! What is one simulated server made of?
+//! One simulated server: the shipped [`Core`] with an in-memory disk, an inbox and its own clock.
 //!
-//! The shipped [`Core`] on a disk in memory, an inbox, and a clock of its own. Its clock is like
-//! `CLOCK_BOOTTIME`: it never goes back while the server runs, counts pauses, drifts, and begins
-//! anew when the power failed.
+//! The clock behaves like `CLOCK_BOOTTIME`: it never goes back while the server runs, counts pauses,
+//! drifts, and restarts after a power failure.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +47,7 @@ pub struct Server {
     pub paused_until_ns: u64,
     /// What its last turn decided is done only then, ns of true time.
     pub holds_until_ns: u64,
-    /// When the background lane has done all it was given, ns of true time.
+    /// When the background worker finishes its queued work, ns of true time.
     pub lane_free_ns: u64,
     /// Nothing is answered by its disk until then, ns of true time.
     pub stalled_until_ns: u64,
@@ -64,9 +63,9 @@ pub struct Server {
     lacked_space: bool,
     /// Starts in a row that came to nothing.
     pub failed_starts: u32,
-    /// Whether anything on its disks may be destroyed ([`atlas`](super::fault_atlas)).
+    /// Whether anything on its disks may be destroyed ([fault atlas](super::fault_atlas)).
     pub forsaken: bool,
-    /// Where sectors have rotted ([`rot`](super::bit_rot)): in a snapshot of that shard, or else in the log.
+    /// Where sectors have [rotted](super::bit_rot): in a snapshot of that shard, or else in the log.
     pub rotten: Vec<Option<ShardId>>,
     /// The repair under way.
     pub ward: Option<Box<Repair>>,

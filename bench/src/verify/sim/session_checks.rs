@@ -1,15 +1,16 @@
-//! Did sessions live and locks stay free for as long as was promised, by what servers held?
+//! Checks session TTLs and lock-delays against the servers' state.
 //!
-//! [`judge::locks`](crate::verify::checker::locks) goes by what lockers were told. Here it is the state that
-//! counts: whenever any server has applied more of the lockers' log than all before it, who lives and
-//! who holds what is noted with the true time. At the end the notes are read beside the log:
+//! [`checker::locks`](crate::verify::checker::locks) checks the responses that lockers received; this
+//! file checks the state. Whenever a server has applied more of the lockers' log than any server
+//! before, the live sessions and lock holders are recorded with the true time. At the end these records
+//! are compared with the log:
 //!
-//! | it holds | that |
+//! | subject | invariant |
 //! |---|---|
-//! | a session that ended by itself | has not been renewed for its TTL |
-//! | a lock that was lost with its session | stays free for its lock-delay |
-//! | a lock that changes hands | was given back, or its session ended |
-//! | a session that nobody renews | ends within two TTLs, once faults have stopped and a leader is there |
+//! | a session that expired | it was not renewed for its TTL |
+//! | a lock that was lost with its session | it stays free for its lock-delay |
+//! | a lock that changes holder | it was released, or its session ended |
+//! | a session that is not renewed | it ends within two TTLs, once faults have stopped and a leader exists |
 
 use std::collections::BTreeMap;
 
@@ -92,7 +93,7 @@ impl Tenure {
         }
     }
 
-    /// Judges the notes. `decided` says where in the log a request is, and `calm_ns` when faults
+    /// Checks the notes. `decided` says where in the log a request is, and `calm_ns` when faults
     /// stopped, if all time counts here from then on.
     ///
     /// # Errors

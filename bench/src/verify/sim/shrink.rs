@@ -1,8 +1,9 @@
-//! Which of all this is needed for a seed to fail?
+//! Minimizes a failing seed.
 //!
-//! A failing seed is made smaller as long as it fails: fewer operations first, then one fault after
-//! the other is left out. Draws are split by purpose, but a world without a fault still takes
-//! another course; what is left out and no longer fails is put back. What remains is a command line.
+//! The run is reduced for as long as it still fails: first the number of operations, then one fault
+//! after another is disabled. Random streams are split by purpose, but a run without a fault still
+//! takes a different course, so a fault is enabled again if the failure disappears. The result is a
+//! command line.
 
 use super::{Fault, Plan, Wish};
 

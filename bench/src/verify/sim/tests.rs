@@ -1,4 +1,4 @@
-//! Is the simulator itself to be trusted?
+//! Tests of the simulator itself.
 
 use curia_fault::{buggify, buggify::Point};
 

@@ -1,9 +1,9 @@
-//! How does one seed go, from its beginning to its verdict?
+//! Runs one seed through its three phases: safety, liveness and verdict.
 //!
-//! *Safety*: operations under faults, while the recorder looks on. *Liveness*: faults stop, and
-//! within [`CALM_NS_MAX`] of virtual time every server must be up, hold the same log and state, and
-//! each shard must take a write. *Verdict*: everything that was acknowledged, refused and read is
-//! held against what the log says.
+//! *Safety*: operations run under faults while the recorder checks invariants. *Liveness*: faults stop,
+//! and within [`CALM_NS_MAX`] of virtual time every server must be up and hold the same log and state,
+//! and each shard must accept a write. *Verdict*: every acknowledgement, refusal and read is checked
+//! against the log.
 
 use curia_fault::{buggify, mutant};
 use curia_shard::Ticket;
@@ -26,7 +26,7 @@ pub const CALM_NS_MAX: u64 = 60_000 * MS;
 const LOOK_NS: u64 = 10 * MS;
 /// No run ends before a request is answered whose answer is due for so long, ns.
 const LATE_NS: u64 = 100 * MS;
-/// The first of every so many seeds is also read by the complete judge, which takes its time.
+/// The first of every so many seeds is also read by the complete checker, which takes its time.
 const SEARCHED_EVERY: u64 = 20;
 /// Memory of its search, bytes. This is also what bounds its time: a seed that takes minutes counts as one
 /// that does not end.
@@ -196,7 +196,7 @@ impl World {
         )
     }
 
-    /// Lets the linear-time judge read a shard's history, with the places that the log tells of, and
+    /// Lets the linear-time checker read a shard's history, with the places that the log tells of, and
     /// holds every server's state against the one that it comes to.
     fn judge(&mut self, shard: u16) -> Result<(), Broken> {
         let recorded = self.recorder.shard(ShardId(shard));
@@ -234,7 +234,7 @@ impl World {
         Ok(())
     }
 
-    /// Both judges of sessions and locks, where clocks do not jump.
+    /// Both checkers of sessions and locks, where clocks do not jump.
     fn judge_locks(&mut self) -> Result<(), Broken> {
         let (Some(shard), false) = (self.lockers.shard, self.plan.has(Fault::ClockJump)) else {
             return Ok(());
@@ -285,7 +285,7 @@ impl World {
     }
 }
 
-/// Lets the complete judge read a history. It finds the places of operations by itself, and is told only
+/// Lets the complete checker read a history. It finds the places of operations by itself, and is told only
 /// which of those without an answer never took place: each of them would double what there is to search.
 fn search(history: &History, places: &[Place]) -> wgl::Verdict {
     let mut history = history.clone();
@@ -306,7 +306,7 @@ mod tests {
     use super::{super::world::Unanswered, *};
     use crate::verify::checker::{Call, Operation, Step};
 
-    /// Found by reading: whoever was never answered gave up after a while, and that was all.
+    /// A request that is never answered fails the run, even if its client gives up.
     #[test]
     fn a_request_that_nobody_answers_is_noticed() {
         let plan = Plan {
@@ -325,7 +325,7 @@ mod tests {
         assert!(!world.is_well());
     }
 
-    /// Found by reading: the complete judge read the histories of real servers only.
+    /// The complete checker also runs on the simulator's histories.
     #[test]
     fn the_complete_judge_reads_what_a_seed_has_left() {
         let outcome = run(&Wish::of(1, 50)).expect("nothing is wrong");
@@ -357,8 +357,7 @@ mod tests {
         assert_eq!(verdict(done, Place::At(2)).violations.len(), 1);
     }
 
-    /// A failure that was planted in the disk of snapshots struck during a repair. The server stopped, as it should,
-    /// and that was taken for a broken promise.
+    /// A planted failure of the snapshot disk during a repair stops the server, which is not a violation.
     #[test]
     fn a_repair_may_stop_for_a_planted_failure() {
         for seed in [13_275, 15_332] {
@@ -366,7 +365,8 @@ mod tests {
         }
     }
 
-    /// The atlas let a write be lost that nothing named durable yet, which no log can tell from a torn one.
+    /// The atlas spares writes that no later write marks as durable: a log cannot tell their loss from a
+    /// torn write.
     #[test]
     fn writes_that_nothing_names_are_spared() {
         for seed in [36_108, 52_625, 64_282] {
@@ -374,8 +374,8 @@ mod tests {
         }
     }
 
-    /// A lone server lost a term with a request that it had not answered, and began the same term anew. An entry of
-    /// its own came to stand in the request's place, and the judge missed the request in the state.
+    /// A single server may lose a term with an unanswered request and begin the same term again. Another
+    /// entry then takes the request's index, and the checker must not expect the request in the state.
     #[test]
     fn what_a_lone_server_lost_unanswered_never_happened() {
         for seed in [26_219, 28_237] {

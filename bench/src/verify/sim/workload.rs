@@ -1,8 +1,8 @@
-//! What do clients ask for, and what does their answer mean?
+//! Generates the simulated clients' operations and interprets the responses.
 //!
-//! Like faults, kinds of operations are drawn per seed: some worlds know nothing but locks, others
-//! nothing but transactions. Keys are few, so that clients meet. Conditions are drawn from what the
-//! client saw last, so that they sometimes hold.
+//! Like faults, the kinds of operations are selected per seed: some runs use only locks, others only
+//! transactions. There are few keys, so that clients contend. Conditions are based on what the client
+//! last saw, so that they sometimes hold.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub struct Mix {
     lease_holds: bool,
 }
 
-/// A call, and what only its asker knows of it.
+/// A call, and what only its caller knows of it.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     /// What.

@@ -1,8 +1,9 @@
-//! How do servers, network, disks and clients go through virtual time together?
+//! The simulator's event loop, which advances servers, network, disks and clients in virtual time.
 //!
-//! One thread and one queue of happenings. A server's turn takes whatever has reached its inbox, as
-//! the production executor does, and its effects become happenings again: a message arrives, a disk
-//! answers, a client hears. Nothing but the queue and the draws decides what comes next.
+//! There is one thread and one event queue. In a *turn*, a server processes everything in its inbox, as
+//! the production executor does, and its effects become new events: a message arrives, a disk operation
+//! completes, a client receives a response. Only the queue and the seeded random numbers determine the
+//! next event.
 
 use std::{collections::BTreeMap, hash::Hash, mem};
 
@@ -37,7 +38,7 @@ use super::{
 pub enum Parcel {
     /// Raft messages of one turn.
     Raft(Vec<RaftEnvelope>),
-    /// A piece of a snapshot, or a question or answer about entries.
+    /// A piece of a snapshot, or a request or response about entries.
     Transfer(Transfer),
     /// A damaged server asks for entries.
     EntriesFetch(EntriesFetch),
@@ -128,7 +129,7 @@ pub enum Happening {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
-    /// Happenings.
+    /// Events.
     pub events: u64,
     /// Turns of servers.
     pub turns: u64,
@@ -156,7 +157,7 @@ pub struct Counts {
     pub locks: u64,
     /// Listings and changes that were held against the log.
     pub reads: u64,
-    /// Objects that the complete judge went through.
+    /// Objects that the complete checker went through.
     pub searched: u64,
     /// Those of which it could not say within its bounds.
     pub undecided: u64,
@@ -666,9 +667,9 @@ impl World {
         Ok(())
     }
 
-    /// One parcel per peer and shard, with all its messages of this turn. Those to one peer share their
-    /// way, as in production they leave in one flush; but each message goes on its own where they may
-    /// overtake each other.
+    /// One network message per peer and shard, with all its Raft messages of this turn. Those to one peer
+    /// share their delivery, as in production they leave in one flush; but each Raft message travels
+    /// separately when messages may be reordered.
     fn send_raft(&mut self, at: usize, effects: &mut Effects) {
         let apart = self.network.reorders();
         let mut flushed = None;
@@ -776,7 +777,7 @@ impl World {
         for op in effects.files.drain(..) {
             let takes_ns = self.disk_time();
             let server = &mut self.servers[at];
-            // The lane does one thing after the other.
+            // The background worker runs one job at a time.
             let from_ns = self.now_ns.max(server.lane_free_ns);
             let ready_ns = from_ns.max(server.stalled_until_ns) + takes_ns;
             server.lane_free_ns = ready_ns;

@@ -1,9 +1,9 @@
-//! Does the storage keep its promises, over millions of disks that only chance can draw?
+//! Runs the storage fault tests at scale, over millions of randomly generated disk states.
 //!
-//! The engine's own proofs ([`curia_wal::fault_tests`], [`curia_snapshot::fault_tests`]), which its tests
-//! run for seconds, run here for as long as is wanted: on every core, with a progress bar, and with
-//! a report. A promise that is broken ends the run with the seed, bit or operation that shows it
-//! again. Nothing here touches a real disk.
+//! The engine's fault tests ([`curia_wal::fault_tests`], [`curia_snapshot::fault_tests`]) run for
+//! seconds in its unit tests. Here they run for as long as requested, on every core, with a progress
+//! bar and a report. A violation ends the run and prints the seed, bit or operation that reproduces it.
+//! No real disk is used.
 
 mod parallel;
 
@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// What all proofs of storage take.
+/// Options of all storage fault tests.
 #[derive(Args, Debug, Clone)]
 pub struct Common {
     /// Threads [default: one for each core].

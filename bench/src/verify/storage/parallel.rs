@@ -1,8 +1,8 @@
-//! How do all cores work on one proof?
+//! Distributes a storage fault test over all cores.
 //!
-//! Each thread takes the next number (a seed, a range of bits, an operation) until there is none
-//! or a promise is broken. What they counted is added up by proof. Should the engine itself panic,
-//! the number is printed before the process ends.
+//! Each thread takes the next number (a seed, a range of bits, an operation) until none is left or a
+//! violation is found. Counts are summed per test. If the engine panics, the number is printed before
+//! the process exits.
 
 use std::{
     cell::Cell,
@@ -17,10 +17,10 @@ use std::{
 use curia_wal::fault_tests::{Tally, Violation};
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// What one proof has counted.
+/// The counts of one fault test.
 #[derive(Clone, Debug)]
 pub struct Part {
-    /// The proof.
+    /// The name of the fault test.
     pub name: &'static str,
     /// Its counts.
     pub tally: Tally,
@@ -68,7 +68,7 @@ impl Crowd {
         self.bar.position()
     }
 
-    /// Does one proof and notes what it counted.
+    /// Runs one fault test and records its counts.
     ///
     /// # Errors
     /// The promise that it found broken.
@@ -130,7 +130,7 @@ impl Crowd {
         }
     }
 
-    /// What was counted, by proof.
+    /// The counts, by fault test.
     pub fn finish(self) -> Vec<Part> {
         self.bar.finish_and_clear();
         let mut parts = self.parts.into_inner().expect("all threads ended");

@@ -1,22 +1,22 @@
-//! Is a history possible, judged by the places in the log that answers carry?
+//! The linear-time checker, which orders a history by the log indexes that responses carry.
 //!
-//! Every change has an index, the place in the log where it was decided, and a store that is
-//! linearizable does its operations in that order. So there is no search: changes are put in the
-//! order of their indexes and carried out on a plain [`Model`], which says what each of them, and
-//! each read, should have been answered. Three passes, all of them linear but for sorting:
+//! Every change has an index, its position in the log, and a linearizable store executes operations in
+//! that order. So no search is needed: changes are sorted by index and applied to a plain [`Model`],
+//! which gives the expected response to each change and each read. There are three passes, all linear
+//! except for sorting:
 //!
-//! 1. *Places.* The answer says its index; or a read showed the value that the write wrote, and with
-//!    it the index; or the caller read the log ([`Place`]).
-//! 2. *Replay.* In the order of indexes on the model: was the condition true that was answered as
-//!    true? Each key's versions are noted.
-//! 3. *Time.* What was answered before something else was called comes before it in the log. A read
-//!    stands at some index at which the key was as it was read; the least that time allows for is
-//!    taken, which leaves the most room to all others.
+//! 1. *Places.* A write's index comes from its response, from a read that returned its value, or from the
+//!    caller, who has read the log ([`Place`]).
+//! 2. *Replay.* Changes are applied to the model in index order, and the reported result of each condition is
+//!    checked. Each key's versions are recorded.
+//! 3. *Time.* An operation that completed before another was called must precede it in the log. A read is
+//!    placed at an index at which the key had the value read. The lowest index that real time allows is
+//!    chosen, which constrains other operations least.
 //!
-//! What has no place (an acknowledged write whose index nobody said and whose value nobody saw, or
-//! one of which nobody knows what came of it) clouds the keys that it may have touched: of those,
-//! only what is certain in any case is judged. The simulator knows all places, so nothing is
-//! clouded there.
+//! An operation without a known index (an acknowledged write whose index was not returned and whose
+//! value was never read, or a write with an unknown outcome) *clouds* the keys that it may have
+//! touched: their state is uncertain, and only what holds in every case is checked. The simulator knows
+//! all indexes, so no key is clouded there.
 
 mod model;
 #[cfg(test)]
@@ -91,7 +91,7 @@ struct Checker<'h> {
     judged: usize,
 }
 
-/// Judges a history. `places` is empty, or says of each operation where it was decided.
+/// Checks a history. `places` is empty, or says of each operation where it was decided.
 ///
 /// # Errors
 /// The first thing that cannot be.
@@ -422,7 +422,7 @@ impl<'h> Checker<'h> {
         Ok(())
     }
 
-    /// Makes the model follow an answer that cannot be judged.
+    /// Makes the model follow an answer that cannot be checked.
     fn force(&mut self, index: u64, step: &Step) {
         if let Some((key, value)) = written(step) {
             let set = Step::Set {

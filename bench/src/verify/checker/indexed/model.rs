@@ -1,7 +1,7 @@
-//! What does a store do that does one thing at a time?
+//! The sequential model of the store for the linear-time checker.
 //!
-//! Consul's KV rules as its documentation tells them, in the plainest form: a map of keys and a set
-//! of sessions. It knows nothing of the engine.
+//! It implements Consul's documented KV rules in the simplest form, with a map of keys and a set of
+//! sessions. It is independent of the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 

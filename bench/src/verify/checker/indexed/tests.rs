@@ -1,6 +1,6 @@
-//! Is every kind of lie found, and nothing else?
+//! Tests of the linear-time checker: it detects every kind of anomaly and accepts valid histories.
 //!
-//! Each test takes a history that is possible and plants one lie in it.
+//! Each test takes a valid history and plants one anomaly in it.
 
 use super::*;
 
@@ -371,8 +371,8 @@ fn an_unknown_delete_clouds_its_key_and_no_other() {
     assert_eq!(judged.clouded, 1);
 }
 
-/// A false alarm of nemesis (seed 500025621). A delete that was never answered made a cas fail. The model knew of no
-/// delete, carried out the cas, and accused the next read of having missed it.
+/// An unanswered delete may make a cas fail. The model must not apply that cas, or it would report the next
+/// read as having missed it.
 #[test]
 fn what_failed_on_a_clouded_key_has_changed_nothing() {
     let delete = Call::Step(Step::Delete {

@@ -1,8 +1,8 @@
-//! Every order of a small history, tried one after the other: what the search must agree with.
+//! A brute-force checker that tries every order of a small history, as a reference for the search.
 //!
-//! Written to be obviously right and nothing else. Indexes are not looked up beforehand: each
-//! placed operation is an unknown number, every answer that names one is an equation, and an order
-//! explains a history if the equations have a solution that grows along the order.
+//! Its only goal is to be obviously correct. Indexes are not looked up beforehand: the index of each
+//! placed operation is an unknown, every response that names an index is an equation, and an order
+//! explains a history if the equations have a solution that increases along the order.
 
 use std::collections::BTreeMap;
 

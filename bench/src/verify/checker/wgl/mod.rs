@@ -1,29 +1,29 @@
-//! Is there one order of all operations that explains every answer?
+//! The complete checker, which searches for an order of operations that explains every response.
 //!
-//! The complete judge: the search of Wing and Gong with Lowe's list and memory ("Testing for
-//! linearizability", 2017), object by object. It tries to place operations one after the other,
-//! never one before another that had ended before it began, and goes back when nothing fits. What
-//! it has tried is remembered as (which operations are placed, the state), so that no
-//! configuration is looked at twice. If it comes to the end the history is linearizable; if it
-//! runs out of choices, it is not, and both are proofs; if it runs out of memory it says so.
+//! It runs the search of Wing and Gong with Lowe's linked list and memoization ("Testing for
+//! linearizability", 2017), object by object. It places operations one at a time, never before an
+//! operation that ended before it began, and backtracks when none fits. Visited configurations (the set
+//! of placed operations, and the state) are cached, so none is explored twice. If the search reaches
+//! the end, the history is linearizable; if it runs out of choices, it is not. Both results are proofs.
+//! If it runs out of memory, it reports the object as undecided.
 //!
-//! What makes it fast enough for histories with faults:
+//! These rules make it fast enough for histories with faults:
 //!
-//! - An operation that leaves the state alone is placed where it first fits: had it a later place,
-//!   this one would do as well. So reads never cause a second try.
-//! - Where the place in the log is known, operations are only placed in its order.
-//! - Operations whose outcome is unknown may be placed at any time after their call, or never; they
-//!   are tried last.
+//! - An operation that does not change the state is placed where it first fits, since a later position
+//!   would be no better. So reads never cause backtracking.
+//! - Operations with known log indexes are placed only in index order.
+//! - Operations with an unknown outcome may be placed at any time after their call, or never; they are tried
+//!   last.
 //!
-//! A stale read may be old, but must tell of a state that was: it is a read that began at the
-//! beginning of time.
+//! A stale read may be old, but must return a state that existed. It is treated as a read that was
+//! called at time zero.
 //!
 //! | file | job |
 //! |---|---|
-//! | `objects` | keys that must be judged together, strings as numbers |
+//! | `objects` | groups keys that must be checked together, and interns strings |
 //! | `model` | Consul's rules, one operation at a time |
 //!
-//! Invariant: never "linearizable" or "violation" without a proof.
+//! Invariant: "linearizable" and "violation" are never reported without a proof.
 
 mod model;
 mod objects;
@@ -40,7 +40,7 @@ use objects::Object;
 
 use super::History;
 
-/// What the judge is told, and what it may use.
+/// What the checker is told, and what it may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     /// What destroyed sessions do with their locks.
@@ -61,7 +61,7 @@ impl Default for Rules {
 /// What came of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Objects that were judged.
+    /// Objects that were checked.
     pub objects: usize,
     /// Operations in them.
     pub operations: usize,
@@ -80,7 +80,7 @@ impl Verdict {
     }
 }
 
-/// Judges a whole history.
+/// Checks a whole history.
 pub fn judge(history: &History, rules: &Rules) -> Verdict {
     let mut verdict = Verdict::default();
     let objects = match objects::split(history) {

@@ -1,15 +1,14 @@
-//! What would a store do that did one operation at a time?
+//! The sequential model of the store for the complete checker.
 //!
-//! Consul's rules for keys and locks, as a function from a state and an operation to the next
-//! state, or to "it could not have answered that here". Strings are numbers by now
-//! ([`super::objects`]); a state holds the keys of one object only, and is small enough to be
-//! kept by the million.
+//! It states Consul's rules for keys and locks as a function from a state and an operation to the next
+//! state, or to a rejection if the response is impossible in that state. Strings are already interned
+//! ([`super::objects`]). A state holds the keys of one object only, so millions fit in memory.
 //!
-//! Modify indexes are part of the state where the history tells them, and 0 where it does not: a
-//! comparison with an unknown index is never held against the store. Over HTTP a write is not told
-//! its index, but a value is unique, so whoever reads it names the index for everybody.
+//! Modify indexes are part of the state where the history reveals them, and 0 elsewhere; a comparison
+//! with an unknown index is never a violation. Over HTTP a write does not return its index, but values
+//! are unique, so any read of the value reveals it.
 //!
-//! Invariant: `apply` refuses only what no store could have done.
+//! Invariant: `apply` rejects only what no correct store could have done.
 
 use ahash::{AHashMap, AHashSet};
 

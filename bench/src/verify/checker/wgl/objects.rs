@@ -1,12 +1,12 @@
-//! Which keys have to be judged together, and which can be judged apart?
+//! Partitions a history into objects: groups of keys that can be checked independently.
 //!
-//! Linearizability is local (Herlihy and Wing): a history is linearizable if it is so for each
-//! object. Objects are as small as the operations allow: a key is one of its own, unless a
-//! transaction, a recursive delete or a session joins it with others. Joining is by a union-find
-//! over keys and sessions.
+//! Linearizability is local (Herlihy and Wing): a history is linearizable if it is linearizable for
+//! each object. Objects are as small as the operations allow. Each key is its own object unless a
+//! transaction, a recursive delete or a session joins it with others. Joining uses a union-find over
+//! keys and sessions.
 //!
-//! Invariant: every operation of the history is in exactly one object, or said nothing and asked
-//! for nothing that could have had an effect.
+//! Invariant: every operation of the history is in exactly one object, unless it observed nothing and
+//! could have had no effect.
 
 use std::collections::BTreeMap;
 
@@ -142,7 +142,7 @@ fn key_of(step: &Step) -> Option<&str> {
     }
 }
 
-/// Everything that a call touches. Calls without names have no effect that could be judged.
+/// Everything that a call touches. Calls without names have no effect that could be checked.
 fn names(call: &Call, answer: &Option<(u64, Answer)>, all_keys: &[String]) -> Vec<Name> {
     let mut names = Vec::new();
     let mut of_step = |step: &Step| {

@@ -1,5 +1,7 @@
-//! Each kind of lie is planted and must be found; each odd truth must be believed; and on small
-//! random histories the search agrees with trying every order.
+//! Tests of the complete checker.
+//!
+//! Each kind of anomaly is planted and must be detected, unusual but valid histories must be accepted,
+//! and on small random histories the search must agree with brute force.
 
 use super::{
     super::{Answer, Call, History, Operation, Row, Step},
@@ -440,7 +442,7 @@ fn random_history(dice: &mut Dice) -> History {
         });
         store.sessions.push(id.to_owned());
     }
-    // The search judges keys apart where it may, and then does not compare their indexes; trying
+    // The search checks keys apart where it may, and then does not compare their indexes; trying
     // every order does. A transaction that nobody answered makes one object of both keys.
     history.operations.push(Operation {
         client: 9,

@@ -1,9 +1,9 @@
-//! `curia-bench mutants`: does the harness find every fault that is planted for it?
+//! `curia-bench mutants`: verifies that the harness detects every planted fault.
 //!
-//! For each mutant of `curia_fault::mutant` it runs seed after seed of the simulator, and now and then one
-//! of the crash images, until one fails. Each finding is tried again on the same seed without the
-//! mutant. If that fails as well it has found something else, which is worse: it does not count, the
-//! hunt goes on, and the run fails in the end. Before all that a control run must find nothing.
+//! For each mutant of `curia_fault::mutant` it runs simulator seeds, and occasionally a crash image
+//! seed, until one fails. The failing seed is then run without the mutant. If it fails again, it has
+//! exposed a different bug: it does not count, the search continues, and the run fails at the end.
+//! First of all, a control run without a mutant must pass.
 
 use std::collections::BTreeSet;
 
@@ -15,37 +15,37 @@ use crate::{Error, Result};
 mod search;
 mod summary;
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// Only these mutants, by name.
     #[arg(long, value_delimiter = ',', value_parser = Mutant::named)]
     only: Vec<Mutant>,
-    /// Only so many of them, drawn by `--seed`.
+    /// Only this many mutants, chosen at random by `--seed`.
     #[arg(long, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     sample: Option<usize>,
-    /// What `--sample` draws by.
+    /// Seed for `--sample`.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Most seeds of the simulator for each mutant.
+    /// Maximum number of simulator seeds per mutant.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
-    /// The first of them.
+    /// The first simulator seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// Longest time for each mutant, seconds; a hunt that ends by it is told as such.
+    /// Time limit per mutant, in seconds.
     #[arg(long, default_value_t = 3600)]
     seconds: u64,
-    /// Operations of clients in each seed.
+    /// Client operations per seed.
     #[arg(long, default_value_t = 1000)]
     operations: u64,
     /// Seeds of the control run without a mutant.
     #[arg(long, default_value_t = 100)]
     control: u64,
-    /// Mutants at a time [default: as many as there are cores]
+    /// Mutants to run in parallel [default: the number of cores]
     #[arg(long, default_value_t = super::simulate::cores(), hide_default_value = true)]
     jobs: usize,
-    /// Succeeds although a mutant was not found: to measure where the harness stands.
+    /// Succeed even if a mutant is not detected, to measure the harness's coverage.
     #[arg(long)]
     survey: bool,
     /// Where the report is written, in the folder `reliability`.
@@ -86,13 +86,13 @@ fn verdict(control: &search::Control, hunts: &[search::Hunt], survey: bool) -> R
     let unsound: BTreeSet<_> = hunts.iter().flat_map(|hunt| &hunt.unsound).collect();
     if let Some((command, why)) = unsound.first() {
         return Err(Error::Violation(format!(
-            "{} seeds of the hunts fail without any mutant: {why}\nreplay: {command}",
+            "{} seeds of the searches fail without any mutant: {why}\nreplay: {command}",
             unsound.len()
         )));
     }
     if !lost.is_empty() && !survey {
         return Err(Error::Violation(format!(
-            "{} of {} mutants live: {}",
+            "{} of {} mutants were not detected: {}",
             lost.len(),
             hunts.len(),
             lost.join(", ")
@@ -107,7 +107,7 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: such a seed was counted, and neither its number nor what it had found was told.
+    /// A seed that also fails without the mutant fails the run, and is reported with its number and error.
     #[test]
     fn a_seed_that_fails_without_a_mutant_fails_the_run() {
         let found = |unsound| search::Hunt {

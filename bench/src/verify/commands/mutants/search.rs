@@ -1,4 +1,4 @@
-//! How is one mutant hunted down?
+//! Searches for a seed that detects a mutant.
 
 use std::{
     sync::{
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// Every so-manieth seed is also one of [`images`], which knows more of disks.
+/// One in this many seeds is also run by [`images`], which covers disk faults in more depth.
 const IMAGES_EVERY: u64 = 10;
 
 /// A seed that shows a mutant.
@@ -31,9 +31,9 @@ pub struct Found {
     pub why: String,
 }
 
-/// What became of a hunt.
+/// The result of the search for one mutant.
 pub struct Hunt {
-    /// Who was hunted.
+    /// The mutant that was searched for.
     pub mutant: Mutant,
     /// Where it was found.
     pub found: Option<Found>,
@@ -126,7 +126,7 @@ pub fn control(options: &Options) -> Result<Control> {
     Ok(control)
 }
 
-/// Hunts all of them, so many at a time.
+/// Searches for all the mutants, several in parallel.
 pub fn all(options: &Options, mutants: &[Mutant]) -> Result<Vec<Hunt>> {
     share_out(options.jobs, mutants.len(), |at, worker| {
         let hunt = hunt(options, mutants[at], worker)?;

@@ -1,4 +1,4 @@
-//! What is said of the hunts?
+//! Prints the results of the mutant searches and writes their report.
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -18,7 +18,7 @@ use crate::{
 /// Longest reason in the table, characters.
 const WHY_CHARS_MAX: usize = 110;
 
-/// By what a mutant was found, from what was said of it.
+/// Maps a fragment of a failure message to the checker that reported it.
 const CHECKERS: &[(&str, &str)] = &[
     (
         "panic: a message that needs batch",
@@ -89,7 +89,7 @@ fn shorten(why: &str) -> String {
     }
 }
 
-/// One hunt in a line, while others go on.
+/// One search's result as a line, printed while the others continue.
 pub fn line(hunt: &Hunt) -> String {
     let name = hunt.mutant.name();
     let seconds = hunt.took.as_secs_f64();
@@ -214,8 +214,7 @@ mod tests {
         assert_eq!(checker("shard 0: operation 7: no"), "linear-time judge");
     }
 
-    /// Found by reading: whatever spoke of a server and was not in the table counted for the final states, which had
-    /// found none of the eight mutants that were put down to them.
+    /// A message that matches no fragment counts as "other", even if it names a server.
     #[test]
     fn what_is_not_known_is_put_down_to_no_checker() {
         let differs = "shard 0: server 1: k: should be None, is Some(..)";

@@ -1,9 +1,9 @@
-//! `curia-bench simulate`: whole clusters in virtual time, by seed.
+//! `curia-bench simulate`: runs the deterministic simulator over a range of seeds.
 //!
-//! Every seed is a run of its own, so they share the cores. A run may take hours: it says each
-//! minute how far it is, adds what it has come to to a record, and survives whatever a seed does
-//! ([`worker`]). Each failure is printed with the command that replays it, the first one is made smaller
-//! at the end; see [`crate::verify::sim`].
+//! Seeds are independent, so they run in parallel on all cores. A run may take hours: each minute it
+//! prints its progress and appends its results to a record, and it survives a seed that crashes or
+//! hangs ([`worker`]). Each failure is printed with the command that replays it, and the first is
+//! minimized at the end; see [`crate::verify::sim`].
 
 mod record;
 mod worker;
@@ -31,7 +31,7 @@ use crate::{
     },
 };
 
-/// Options of the sub-command.
+/// Options of the subcommand.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// How many seeds, from `--first` on.
@@ -40,44 +40,43 @@ pub struct Options {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// Only this seed, twice: it must be the same both times.
+    /// Run only this seed, twice; both runs must be identical.
     #[arg(long)]
     seed: Option<u64>,
-    /// Looks for the least that fails as the seed does.
+    /// Search for the smallest run of the seed that still fails.
     #[arg(long, requires = "seed")]
     shrink: bool,
-    /// Operations of clients in each seed.
+    /// Client operations per seed.
     #[arg(long, default_value_t = 1000)]
     operations: u64,
-    /// Servers, from 1 to 7 [default: as the seed draws].
+    /// Servers, from 1 to 7 [default: chosen by the seed].
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
     servers: Option<u8>,
-    /// Threads, each with its own seeds [default: as many as there are cores]
+    /// Seeds to run in parallel [default: the number of cores]
     #[arg(long, default_value_t = cores(), hide_default_value = true)]
     jobs: usize,
-    /// Faults that do not exist in any seed.
+    /// Faults to disable in every seed.
     #[arg(long, value_enum, value_delimiter = ',')]
     without: Vec<Fault>,
-    /// With this planted fault; see `curia-bench mutants`.
+    /// Enable this planted fault; see `curia-bench mutants`.
     #[arg(long, value_parser = Mutant::named)]
     mutant: Option<Mutant>,
-    /// File that what the run comes to is appended to, each minute.
+    /// Append the run's results to this file every minute.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Runs nothing, and says what the runs in these records came to together; a seed that was run twice
-    /// counts twice.
+    /// Run nothing and print the totals of these record files; a seed that was run twice counts twice.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     sum: Vec<PathBuf>,
-    /// Writes a report of what the run came to, or the records that are summed.
+    /// Write a report of the run, or of the summed records.
     #[arg(long, conflicts_with = "seed")]
     report: bool,
     /// Where reports are written.
     #[arg(long, default_value = "perf-reports")]
     report_dir: PathBuf,
-    /// Say on the error output what goes on.
+    /// Trace the simulation's events on standard error.
     #[arg(long)]
     tell: bool,
-    /// Runs the seeds that another process asks for.
+    /// Run the seeds that a parent process requests.
     #[arg(long, hide = true)]
     worker: bool,
 }
@@ -194,7 +193,7 @@ fn make_smaller(wish: &Wish) -> Result<()> {
         println!("SEED={}: nothing fails", wish.seed);
         return Ok(());
     };
-    println!("Making seed {} smaller…", wish.seed);
+    println!("Shrinking seed {}…", wish.seed);
     let fails = |wish: &Wish| worker.attempt(wish).ok()?.err();
     let (least, why) = shrink::shrink(wish, why, fails);
     Err(Error::Violation(format!(
@@ -225,7 +224,7 @@ fn replay(wish: &Wish) -> Result<()> {
 mod tests {
     use super::*;
 
-    /// Found by reading: a seed that passed, and broke a promise when it was run again, counted as passed.
+    /// A seed that passes its first run and fails its second counts as failed.
     #[test]
     fn a_second_run_that_fails_is_a_failure() {
         let run = |seed| sim::run(&Wish::of(seed, 10));

@@ -1,7 +1,7 @@
-//! What did all seeds come to, in this run and in those before it?
+//! Records and sums the results of simulator runs.
 //!
-//! A record is a file of JSON lines. Each minute a run adds what it has come to since its last line,
-//! so that nothing is lost with the run, and records of many runs and machines can be summed.
+//! A record is a file of JSON lines. Each minute a run appends its results since the previous line, so
+//! that they survive an interrupted run, and records from many runs and machines can be summed.
 
 use std::{
     collections::BTreeSet,
@@ -309,7 +309,7 @@ mod tests {
         assert!(sum.contains("| seeds | 60 |"), "{sum}");
         assert!(sum.contains("| seeds per second | 10.0 |"), "{sum}");
         assert!(sum.contains("\nlost\n  replay\n"), "{sum}");
-        // Found by reading: what a long run came to was kept without command and machine.
+        // The report of a long run includes its command and machine.
         totals.report(dir.path(), true).expect("a report");
         let folder = fs::read_dir(dir.path().join("reliability/simulate")).expect("its folder");
         let run = folder.last().expect("one").expect("it can be read").path();

@@ -1,9 +1,9 @@
-//! How does a run of many seeds go on when one of them ends the process?
+//! Runs seeds in child processes, so that a crashing seed does not end the run.
 //!
-//! In a release build a panic aborts, and code under test may also run for ever or out of stack. So
-//! seeds are run by child processes, one for each job, which take the command that replays a seed
-//! from their standard input and give back what it came to: the command that a failure is printed
-//! with is the very one that failed. A child that is gone is replaced, and its memory with it.
+//! In a release build a panic aborts, and the code under test may also loop forever or overflow its
+//! stack. So each job has a child process, which reads a seed's replay command from its standard input
+//! and returns the result. The command printed with a failure is therefore exactly the one that failed.
+//! A child that exits is replaced, which also frees its memory.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -26,7 +26,8 @@ use crate::{
     },
 };
 
-/// A seed that takes more of a processor than this never ends. By the clock it may take any time on a busy machine.
+/// A seed that takes more of a processor than this never ends. By the clock it may take any time on a busy
+/// machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What a seed came to, or which promise was broken.
@@ -49,7 +50,8 @@ impl Process {
         let program = std::env::current_exe().context(|| "find this program".to_owned())?;
         let mut command = Command::new(&program);
         command.args(["simulate", "--worker"]);
-        // What a seed has freed the next one needs: giving it back to the kernel in between costs a tenth of the time.
+        // What a seed has freed the next one needs: giving it back to the kernel in between costs a tenth
+        // of the time.
         command.env("MIMALLOC_PURGE_DELAY", "-1");
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let started = ChildGuard::spawn(&mut command);
