@@ -490,7 +490,7 @@ fn tokens_that_have_ended_are_refused_and_deleted() {
             "it ended long ago"
         );
         let log = server.log_text();
-        check(log.contains("deleted tokens that have ended: 1"), || {
+        check(log.contains("deleted expired tokens: 1"), || {
             "not yet".to_owned()
         })
     });

@@ -105,7 +105,7 @@ fn images_under_load_and_kills_lose_nothing() {
     let fetched = group
         .servers
         .iter()
-        .filter(|server| server.log_text().contains("installed the leader's image"));
+        .filter(|server| server.log_text().contains("installed the leader's snapshot"));
     assert!(
         fetched.count() > 0,
         "nobody ever needed an image: the test proves nothing"
@@ -138,13 +138,13 @@ fn a_follower_far_behind_is_killed_while_it_fetches_the_image() {
     for pause_ms in [0, 5, 20, 50, 100, 200] {
         let said = group[behind]
             .log_text()
-            .matches("fetching the image")
+            .matches("fetching the snapshot")
             .count();
         group[behind].start();
         wait_for("a fetch begins", || {
             let now = group[behind]
                 .log_text()
-                .matches("fetching the image")
+                .matches("fetching the snapshot")
                 .count();
             check(now > said || installed(&group[behind]), || {
                 "it does not".to_owned()
@@ -164,7 +164,7 @@ fn the_leader_is_killed_while_a_follower_fetches_its_image() {
     for pause_ms in [0, 30, 100] {
         wait_for("a fetch begins", || {
             check(
-                group[behind].log_text().contains("fetching the image"),
+                group[behind].log_text().contains("fetching the snapshot"),
                 || "it does not".to_owned(),
             )
         });
@@ -177,7 +177,7 @@ fn the_leader_is_killed_while_a_follower_fetches_its_image() {
 }
 
 fn installed(server: &Server) -> bool {
-    server.log_text().contains("installed the leader's image")
+    server.log_text().contains("installed the leader's snapshot")
 }
 
 fn converges(group: &Group, behind: usize) {

@@ -428,7 +428,7 @@ fn gotcha_21_a_blocked_query_returns_when_the_state_is_replaced() {
     let answer = waiting.join().unwrap();
     assert_eq!(answer.status, 200);
     assert!(answer.header("x-consul-index").parse::<u64>().unwrap() < 1_000_000);
-    group[away].wait_for_log("installed the leader's image");
+    group[away].wait_for_log("installed the leader's snapshot");
 }
 
 /// Sorted names and lengths of the files in an archive.
