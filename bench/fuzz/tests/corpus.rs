@@ -1,23 +1,32 @@
-//! Every input that was ever worth keeping still keeps every promise.
+//! Replays every corpus input through its fuzz target, without a fuzzer.
 //!
-//! The corpora are what the coverage-guided runs have found, minimised, and the inputs of every bug
-//! that was found, `bug-*`. Replaying them takes no fuzzer.
+//! A target's corpus is `corpus/TARGET.tar.gz`. Regression inputs are plain files in `corpus/TARGET/`.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs::{self, File},
+    io::Read,
+    path::{Path, PathBuf},
+};
 
+use flate2::read::GzDecoder;
 use fuzz::targets::TARGETS;
 
+/// The name and the bytes of each input of a target.
 fn corpus(target: &str) -> Vec<(PathBuf, Vec<u8>)> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join("corpus")
-        .join(target);
-    let mut files: Vec<PathBuf> = fs::read_dir(&folder)
-        .unwrap_or_else(|error| panic!("{}: {error}", folder.display()))
-        .map(|entry| entry.expect("the folder was opened").path())
-        .collect();
-    files.sort();
-    let read = |path: PathBuf| (path.clone(), fs::read(path).expect("it was listed"));
-    files.into_iter().map(read).collect()
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    let packed = folder.join(format!("{target}.tar.gz"));
+    let file = File::open(&packed).unwrap_or_else(|error| panic!("{}: {error}", packed.display()));
+    let mut inputs = Vec::new();
+    for entry in tar::Archive::new(GzDecoder::new(file)).entries().unwrap() {
+        let (mut entry, mut input) = (entry.unwrap(), Vec::new());
+        entry.read_to_end(&mut input).unwrap();
+        inputs.push((packed.join(entry.path().unwrap()), input));
+    }
+    for entry in fs::read_dir(folder.join(target)).into_iter().flatten() {
+        let path = entry.unwrap().path();
+        inputs.push((path.clone(), fs::read(path).unwrap()));
+    }
+    inputs
 }
 
 #[test]
@@ -32,7 +41,7 @@ fn every_corpus_is_kept() {
             }
         }
     }
-    assert!(broken.is_empty(), "promises are broken by {broken:#?}");
+    assert!(broken.is_empty(), "these inputs fail: {broken:#?}");
 }
 
 #[test]
