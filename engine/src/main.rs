@@ -1,4 +1,4 @@
-//! The `curia` binary: nothing but the command line.
+//! The `curia` binary.
 
 use std::process::ExitCode;
 
@@ -12,6 +12,7 @@ fn main() -> ExitCode {
 
 /// Starts a server and runs it until it is signalled.
 fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
+    refuse_planted_faults()?;
     // A disk may keep this waiting. Until signals are taken they end the process.
     let log_file = curia_cli::logging::logger::open_file(&config)?;
     // Before any thread is started: threads inherit what is blocked.
@@ -29,6 +30,20 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     let done = run_agent(config, signals, source);
     log::logger().flush();
     done
+}
+
+/// Cargo unifies features, so a `curia` that is built together with `bench` contains the simulator's
+/// planted faults. Only tests may serve from such a binary.
+fn refuse_planted_faults() -> Result<(), String> {
+    const ALLOW: &str = "CURIA_ALLOW_PLANTED_FAULTS";
+    if !curia_fault::COMPILED_IN || std::env::var_os(ALLOW).is_some_and(|value| value == "1") {
+        return Ok(());
+    }
+    Err(format!(
+        "this binary contains the simulator's planted faults, because it was built with the \
+         `bench` package or the feature `simulation`. Build it with `cargo build --release -p \
+         engine`; tests set {ALLOW}=1"
+    ))
 }
 
 /// A panic in a task would end its executor and leave a process that serves nothing.

@@ -102,10 +102,11 @@ fn images_under_load_and_kills_lose_nothing() {
     let history = load.finish();
     group.wait_for_leader();
     history.check(&group.wait_for_equal_states());
-    let fetched = group
-        .servers
-        .iter()
-        .filter(|server| server.log_text().contains("installed the leader's snapshot"));
+    let fetched = group.servers.iter().filter(|server| {
+        server
+            .log_text()
+            .contains("installed the leader's snapshot")
+    });
     assert!(
         fetched.count() > 0,
         "nobody ever needed an image: the test proves nothing"
@@ -177,7 +178,9 @@ fn the_leader_is_killed_while_a_follower_fetches_its_image() {
 }
 
 fn installed(server: &Server) -> bool {
-    server.log_text().contains("installed the leader's snapshot")
+    server
+        .log_text()
+        .contains("installed the leader's snapshot")
 }
 
 fn converges(group: &Group, behind: usize) {

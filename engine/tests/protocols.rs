@@ -1,6 +1,6 @@
-//! Does each door of a server answer as it should? Without a cluster behind it.
+//! Tests of the command line and the native client against fake servers, with no cluster.
 //!
-//! One program, for each costs ten seconds to link; `scripts/tests` runs its modules as if they were many.
+//! They are one program to save link time; `scripts/tests` runs its modules in parallel.
 
 mod cli_agent;
 mod cli_files;
@@ -9,5 +9,4 @@ mod cli_https;
 mod cli_kv;
 mod fake_server;
 mod native_client;
-mod repository;
 mod tls_support;

@@ -1,51 +1,45 @@
-//! Does the repository keep its own rules?
-//!
-//! The rules that a compiler does not check: modules import only from steps below them, the core
-//! names no runtime, each bound has a test that reaches it, files open with what they are for.
+//! Checks the rules of the repository that the compiler does not check.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-/// Top to bottom. A module may import only from those after it.
-const STAIRCASE: [&str; 17] = [
-    "cli",
-    "server",
-    "client",
-    "cluster",
+/// The top-level modules of the crates that are grouped into folders, from bottom to top. A module
+/// imports only from those before it. Between crates, Cargo enforces the order.
+const MODULE_ORDER: [(&str, &str); 3] = [
+    (
+        "server",
+        "reply transport driver routing rpc startup leader watch_handlers reload signals executor start",
+    ),
+    (
+        "http",
+        "error connection request auth response handler endpoints validate dispatch serve fuzz",
+    ),
+    (
+        "cli",
+        "error format process logging client watch config commands flags args help fuzz",
+    ),
+];
+
+/// Crates that name no runtime, socket, thread, clock or random source.
+const SANS_IO: [&str; 9] = [
     "shard",
     "consensus",
     "snapshot",
-    "log",
-    "documents",
+    "wal",
+    "query",
     "fsm",
     "state",
     "acl",
-    "filter",
-    "hcl",
-    "io",
-    "mutant",
-    "buggify",
+    "syntax",
 ];
 
-/// Steps that are sans-io: no runtime, socket, thread, clock or random source by name.
-const SANS_IO: [&str; 10] = [
-    "shard",
-    "consensus",
-    "snapshot",
-    "log",
-    "documents",
-    "fsm",
-    "state",
-    "acl",
-    "filter",
-    "hcl",
-];
-
-/// What those steps must not name.
-const OUTSIDE: [&str; 9] = [
+/// What those crates must not name.
+const OUTSIDE: [&str; 11] = [
     "glommio",
+    "curia_runtime",
+    "curia_io::random",
     "std::net",
     "std::thread",
     "Instant::now",
@@ -57,148 +51,192 @@ const OUTSIDE: [&str; 9] = [
 ];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("the engine lies in the workspace")
-        .to_owned()
+    let engine = Path::new(env!("CARGO_MANIFEST_DIR"));
+    engine.parent().expect("the workspace").to_owned()
 }
 
-fn rust_files(dir: &Path, out: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(dir) else {
-        return;
-    };
-    for entry in entries.flatten() {
-        let path = entry.path();
-        if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
-            rust_files(&path, out);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            out.push(path);
+fn read(path: impl AsRef<Path>) -> String {
+    let path = root().join(path);
+    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// The files with this extension below these folders.
+fn files(folders: &[&str], extension: &str) -> Vec<PathBuf> {
+    let mut left: Vec<PathBuf> = folders.iter().map(|folder| root().join(folder)).collect();
+    let mut found = Vec::new();
+    while let Some(path) = left.pop() {
+        if path.is_dir() && !path.ends_with("target") {
+            left.extend(
+                fs::read_dir(&path)
+                    .unwrap()
+                    .map(|entry| entry.unwrap().path()),
+            );
+        } else if path.extension().is_some_and(|its| its == extension) {
+            found.push(path);
         }
     }
+    assert!(!found.is_empty(), "{folders:?} have no .{extension} files");
+    found
 }
 
-/// The code of a file without its tests, which may use what they like.
-fn code_without_tests(path: &Path) -> String {
-    let text = fs::read_to_string(path).expect("the file was just listed");
-    text.split("#[cfg(test)]")
-        .next()
-        .unwrap_or_default()
-        .to_owned()
-}
-
-fn step_of(path: &Path) -> Option<String> {
-    let inside = path.strip_prefix(root().join("engine/src")).ok()?;
-    let first = inside
-        .components()
-        .next()?
-        .as_os_str()
-        .to_string_lossy()
-        .into_owned();
-    Some(first.trim_end_matches(".rs").to_owned())
+fn rust_files() -> Vec<PathBuf> {
+    files(&["engine", "wire", "bench"], "rs")
 }
 
 /// Whether a file holds tests only.
 fn is_test_file(path: &Path) -> bool {
-    let in_tests = path.components().any(|part| part.as_os_str() == "tests");
-    in_tests || path.file_name().is_some_and(|name| name == "tests.rs")
+    let inside = path.strip_prefix(root()).expect("it is in the workspace");
+    inside
+        .iter()
+        .any(|part| part == "tests" || part == "tests.rs")
 }
 
-#[test]
-fn modules_import_only_from_steps_below() {
-    let mut files = Vec::new();
-    rust_files(&root().join("engine/src"), &mut files);
-    assert!(files.len() > 20, "the engine's sources were not found");
-    let mut wrong = Vec::new();
-    for path in files.iter().filter(|path| !is_test_file(path)) {
-        let Some(step) = step_of(path) else { continue };
-        let Some(at) = STAIRCASE.iter().position(|name| *name == step) else {
-            assert!(
-                ["lib", "main"].contains(&step.as_str()),
-                "{step} has no place on the staircase"
-            );
+/// Each source file of an internal crate, without its comments and tests.
+fn sources(name: &str) -> Vec<(PathBuf, String)> {
+    let mut all = files(&[&format!("engine/{name}/src")], "rs");
+    all.retain(|path| !is_test_file(path));
+    let code = |path: PathBuf| {
+        let text = read(&path);
+        let shipped = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let lines = shipped.lines().filter_map(|line| line.split("//").next());
+        (path, lines.collect::<Vec<_>>().join("\n"))
+    };
+    all.into_iter().map(code).collect()
+}
+
+/// The first segment of each path that follows `prefix`, also inside the braces of a `use`.
+fn named_after<'c>(code: &'c str, prefix: &str) -> Vec<&'c str> {
+    let word = |text: &'c str| {
+        let mut words = text
+            .trim_start()
+            .split(|c: char| c != '_' && !c.is_alphanumeric());
+        words.next().unwrap_or_default()
+    };
+    let mut names = Vec::new();
+    for (at, _) in code.match_indices(prefix) {
+        let rest = &code[at + prefix.len()..];
+        if !rest.starts_with('{') {
+            names.push(word(rest));
             continue;
-        };
-        for (number, line) in code_without_tests(path).lines().enumerate() {
-            let line = line.split("//").next().unwrap_or_default();
-            for above in &STAIRCASE[..at] {
-                let imports = line.contains(&format!("crate::{above}::"))
-                    || line.starts_with(&format!("    {above}::")) && !line.contains('(');
-                if imports {
-                    wrong.push(format!(
-                        "{}:{}: {step} imports {above}",
-                        path.display(),
-                        number + 1
-                    ));
-                }
+        }
+        let mut depth = 0;
+        for (at, c) in rest.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (0, _) => break,
+                (1, '{' | ',') => names.push(word(&rest[at + 1..])),
+                _ => {}
             }
         }
     }
-    assert!(
-        wrong.is_empty(),
-        "imports that go up the staircase:\n{}",
-        wrong.join("\n")
-    );
+    names
+}
+
+#[test]
+fn imports_are_found_in_paths_and_in_braces() {
+    let code = "use crate::{a::{x, y}, b};\nlet _ = crate::c::f(d, e);";
+    assert_eq!(named_after(code, "crate::"), ["a", "b", "c"]);
+}
+
+#[test]
+fn modules_import_only_from_those_below() {
+    let mut wrong = Vec::new();
+    for (name, order) in MODULE_ORDER {
+        let position = |module: &str| order.split(' ').position(|known| known == module);
+        for (path, code) in sources(name) {
+            let inside = path.strip_prefix(root().join("engine").join(name).join("src"));
+            let inside = inside.unwrap().with_extension("");
+            let parts: Vec<_> = inside.iter().filter(|part| *part != "mod").collect();
+            let module = parts[0].to_str().unwrap();
+            if module == "lib" {
+                continue;
+            }
+            let own = position(module)
+                .unwrap_or_else(|| panic!("{name}::{module} is not in MODULE_ORDER"));
+            for prefix in ["crate::", &"super::".repeat(parts.len())] {
+                let imported = named_after(&code, prefix).into_iter();
+                let above = imported.filter(|other| position(other) > Some(own));
+                wrong.extend(above.map(|other| format!("{} imports {other}", path.display())));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "imports from above: {wrong:#?}");
 }
 
 #[test]
 fn the_core_names_no_runtime() {
     let mut wrong = Vec::new();
-    for step in SANS_IO {
-        let mut files = Vec::new();
-        rust_files(&root().join("engine/src").join(step), &mut files);
-        assert!(!files.is_empty(), "{step} has no files");
-        for path in files.iter().filter(|path| !is_test_file(path)) {
-            for (number, line) in code_without_tests(path).lines().enumerate() {
-                let line = line.split("//").next().unwrap_or_default();
-                for name in OUTSIDE {
-                    if line.contains(name) {
-                        wrong.push(format!("{}:{}: {name}", path.display(), number + 1));
-                    }
-                }
-            }
-        }
+    for (path, code) in SANS_IO.into_iter().flat_map(sources) {
+        let named = OUTSIDE.iter().filter(|name| code.contains(**name));
+        wrong.extend(named.map(|name| format!("{}: {name}", path.display())));
     }
+    assert!(wrong.is_empty(), "sans-io code names {wrong:#?}");
+}
+
+#[test]
+fn every_file_opens_with_a_statement() {
+    let mut wrong = rust_files();
+    wrong.retain(|path| {
+        let text = read(path);
+        let first = text.lines().next().unwrap_or_default();
+        !(path.ends_with("generated.rs") || first.starts_with("//! ") && first.ends_with('.'))
+    });
     assert!(
         wrong.is_empty(),
-        "the sans-io core names the outside:\n{}",
-        wrong.join("\n")
+        "the first line must be a `//!` sentence that names the thing: {wrong:#?}"
     );
 }
 
 #[test]
-fn every_file_says_what_it_is_for() {
-    let mut files = Vec::new();
-    for package in ["engine", "wire", "bench"] {
-        rust_files(&root().join(package), &mut files);
+fn internal_crates_say_that_they_are_internal() {
+    let crates = fs::read_dir(root().join("engine")).unwrap();
+    let mut crates: Vec<PathBuf> = crates.map(|entry| entry.unwrap().path()).collect();
+    crates.retain(|path| path.join("Cargo.toml").exists());
+    assert!(crates.len() > SANS_IO.len());
+    for path in crates {
+        let is_marked = read(path.join("src/lib.rs")).contains("//! Internal to curia")
+            && read(path.join("Cargo.toml")).contains("publish = false");
+        assert!(is_marked, "{}", path.display());
     }
-    let silent: Vec<String> = files
-        .iter()
-        .filter(|path| !path.ends_with("generated.rs"))
-        .filter(|path| !fs::read_to_string(path).is_ok_and(|text| text.starts_with("//!")))
-        .map(|path| path.display().to_string())
-        .collect();
-    assert!(
-        silent.is_empty(),
-        "files without an opening text:\n{}",
-        silent.join("\n")
+}
+
+#[test]
+fn links_between_documents_resolve() {
+    let mut pages = files(&["docs", "bench", "perf-reports"], "md");
+    pages.extend(
+        [
+            "README.md",
+            "ARCHITECTURE.md",
+            "CHANGELOG.md",
+            "CONTRIBUTING.md",
+        ]
+        .map(|page| root().join(page)),
     );
+    let mut wrong = Vec::new();
+    for page in pages {
+        for link in read(&page).split("](").skip(1) {
+            let target = link.split([')', '#']).next().unwrap_or_default();
+            if !target.contains("://") && !page.parent().unwrap().join(target).exists() {
+                wrong.push(format!("{}: {target}", page.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "broken links: {wrong:#?}");
 }
 
 #[test]
 fn every_limit_is_named_by_a_test() {
-    let limits =
-        fs::read_to_string(root().join("wire/src/limits.rs")).expect("the table of limits");
+    let limits = read("wire/src/limits.rs");
     let names: Vec<&str> = limits
         .lines()
         .filter_map(|line| line.strip_prefix("pub const "))
         .filter_map(|rest| rest.split(':').next())
         .collect();
     assert!(names.len() > 10, "the table of limits was not understood");
-    let mut files = Vec::new();
-    for package in ["engine", "wire", "bench"] {
-        rust_files(&root().join(package), &mut files);
-    }
-    let tests: String = files
+    let tests: String = rust_files()
         .iter()
         .filter_map(|path| {
             let text = fs::read_to_string(path).ok()?;
@@ -228,6 +266,7 @@ fn the_top_level_is_what_it_should_be() {
         "bench",
         "perf-reports",
         "scripts",
+        "docs",
     ];
     let documents = [
         "README.md",
@@ -260,11 +299,10 @@ fn the_top_level_is_what_it_should_be() {
     }
 }
 
-/// Cargo does not look for test files by itself (`autotests`): one that nobody names would never run.
+/// Cargo does not look for test files by itself (`autotests`): one that no program names would never run.
 #[test]
 fn every_test_file_belongs_to_a_program() {
-    let read = |path: &str| fs::read_to_string(root().join(path)).expect("it is there");
-    let programs = read("engine/tests/servers.rs") + &read("engine/tests/doors.rs");
+    let programs = read("engine/tests/servers.rs") + &read("engine/tests/protocols.rs");
     let manifest = read("engine/Cargo.toml");
     let files = fs::read_dir(root().join("engine/tests")).expect("the tests");
     for entry in files.flatten() {

@@ -1,6 +1,6 @@
-//! Does `curia` as a user starts it keep its promises? A module for each subject, real processes in each.
+//! Process tests: real `curia` servers, started as a user starts them, with one module per subject.
 //!
-//! One program, for each costs ten seconds to link; `scripts/tests` runs its modules as if they were many.
+//! They are one program to save link time; `scripts/tests` runs its modules in parallel.
 
 mod agent_starts;
 mod cli_acl;
@@ -35,4 +35,6 @@ mod cluster_watch;
 mod gotchas;
 mod matrix;
 mod native_acl;
+mod planted_faults;
+mod released_client;
 mod tls_support;

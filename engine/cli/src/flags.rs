@@ -78,6 +78,9 @@ pub(crate) enum Command {
     /// Inspects and repairs the write-ahead log of a stopped server.
     #[command(subcommand)]
     Log(LogCommand),
+    /// Generates man pages and shell completions.
+    #[command(subcommand)]
+    Generate(crate::commands::generate::GenerateCommand),
     Version(VersionFlags),
 }
 

@@ -108,6 +108,7 @@ pub fn run<E: Display>(
         Command::Operator(OperatorCommand::Autopilot(command)) => autopilot::run(&command),
         Command::Log(LogCommand::Inspect(inspect)) => log_tools::inspect(&inspect.dir),
         Command::Log(LogCommand::Repair(repair)) => log_tools::repair(&repair),
+        Command::Generate(command) => commands::generate::run(&command, definition()),
         Command::Version(flags) => show_version(&flags),
     };
     ended(done.map(|()| ExitCode::SUCCESS))
@@ -153,8 +154,13 @@ enum Stop {
     Wrong(String),
 }
 
+/// All commands and flags, with their help.
+fn definition() -> clap::Command {
+    help::complete(Curia::command())
+}
+
 fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Curia, Stop> {
-    let curia = help::complete(Curia::command());
+    let curia = definition();
     let args = args::normalise(args, &curia).map_err(Stop::Wrong)?;
     let matches = curia.try_get_matches_from(args);
     matches

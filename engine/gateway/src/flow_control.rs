@@ -65,6 +65,12 @@ type Accounts<K> = RefCell<AHashMap<K, Rc<Account>>>;
 #[derive(Debug)]
 pub struct Windows<K: Eq + Hash>(Rc<Accounts<K>>);
 
+impl<K: Copy + Eq + Hash> Default for Windows<K> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<K: Copy + Eq + Hash> Windows<K> {
     /// No windows yet.
     pub fn new() -> Self {

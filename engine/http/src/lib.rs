@@ -7,8 +7,8 @@
 //! ```text
 //! connection/   TCP and Unix listeners, sockets, timeouts, admission, the access log
 //! request/      path, route, parameters, body, read options, tenants, http_config rules
-//! response/     headers, JSON, streamed listings, server-sent events, gzip
 //! auth/         the request's token, and the permission that each route requires
+//! response/     headers, JSON, streamed listings, server-sent events, gzip
 //! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads
 //! endpoints/    one module per family below /v1/
 //!

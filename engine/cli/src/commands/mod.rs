@@ -6,6 +6,7 @@ pub(crate) mod catalog;
 pub(crate) mod config_entries;
 mod document_file;
 pub(crate) mod event;
+pub(crate) mod generate;
 pub(crate) mod kv;
 pub(crate) mod lock;
 pub(crate) mod log_tools;

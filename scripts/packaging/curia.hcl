@@ -1,0 +1,14 @@
+# A single server that listens on loopback only. `curia agent -help` lists all keys.
+server   = true
+data_dir = "/var/lib/curia"
+
+# For a cluster, edit this part on every server before its first start, because membership is fixed
+# at bootstrap: remove `bootstrap`, set `bind_addr` to this machine's address, and enable the last
+# two lines. The server port (8300) is not authenticated, so keep it on a trusted network.
+bootstrap = true
+bind_addr = "127.0.0.1"
+# bootstrap_expect = 3
+# retry_join       = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+
+# The address of the HTTP API (port 8500). ACLs are off by default.
+client_addr = "127.0.0.1"
