@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Format, lints, builds, benchmark smoke, simulator, fuzzers, tests, clients of others: what has to pass before a
-# commit lands. Stages that only want processors run beside those that mostly wait; their output is shown at their end.
+# The check that every commit must pass: format, lints, every unit and process test, third-party
+# clients, the package, and a sample of each long run. scripts/campaign has the long runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,71 +13,77 @@ stage() {
 }
 
 out=$(mktemp -d)
-declare -A asides
-end() {
+declare -A groups
+clean_up() {
   local group
-  for group in "${asides[@]}"; do kill -- "-$group" 2>/dev/null || true; done
+  for group in "${groups[@]}"; do kill -- "-$group" 2>/dev/null || true; done
   rm -rf "$out"
 }
-trap end EXIT
+trap clean_up EXIT
 
-# A stage beside the next ones.
-aside() {
-  set -m # a process group of its own, so that it can be ended with all that it has started
-  stage "$@" >"$out/$1" 2>&1 &
+# Starts a CPU-bound stage at low priority, to run while the following stages wait for servers.
+background() {
+  local name=$1
+  shift
+  set -m # a process group of its own, so that its children can be stopped with it
+  stage "$name" nice -n 15 "$@" >"$out/$name" 2>&1 &
   set +m
-  asides[$1]=$!
+  groups[$name]=$!
 }
 
-# Waits for one, and shows what it said.
+# Waits for a background stage and prints its output.
 finish() {
   local failed=0
-  wait "${asides[$1]}" || failed=$?
-  unset "asides[$1]"
+  wait "${groups[$1]}" || failed=$?
+  unset "groups[$1]"
   cat "$out/$1"
   return $failed
 }
 
 command -v clippy-driver >/dev/null || { echo "clippy is needed: rustup component add clippy" >&2; exit 1; }
 command -v cc >/dev/null || { echo "a C compiler (cc) is needed: apt-get install build-essential" >&2; exit 1; }
-
-# Only root can make the faults of a network; to others nemesis says what it leaves out.
+scripts/need shellcheck shellcheck --version
+scripts/need dpkg-dev dpkg-shlibdeps --version
+# Only root can inject network faults; for other users nemesis reports which faults it leaves out.
 if [ "$(id -u)" = 0 ]; then
   scripts/need iproute2 ip -V
   scripts/need nftables nft --version
 fi
 
-# Nothing is built twice here: keeping track of what changed would cost time and disk.
-export CARGO_INCREMENTAL=0
-# A panic names its line without them.
-export CARGO_PROFILE_DEV_DEBUG=false
-# What is inlined is compiled once more for each unit, and two cores have no use for sixteen.
+# The settings below would invalidate a developer's own build, so the check has its own folder.
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}/check
+# Everything is built once, and a panic names its line without debug information.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+# Inlined code is compiled once per unit, and two cores have no use for sixteen.
 export CARGO_PROFILE_DEV_CODEGEN_UNITS=4
+# Clippy compiles the tests, which saves a separate pass over all dependencies. The odd word is its
+# argument separator.
+export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
+# One build serves all stages, so its `curia` contains the planted faults.
+export CURIA_ALLOW_PLANTED_FAULTS=1
+curia=$CARGO_TARGET_DIR/debug/curia
+bench=$CARGO_TARGET_DIR/debug/curia-bench
+
+# One mutant for each part of the harness.
+mutants=AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd
+mutants+=,VoteNotWritten,FollowerAcksBeforeFlush,CommitOfOlderTerm,LeaseFromReceipt,ReadWithoutRound
+mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,CasIgnoresIndex,LockTakenTwice
+mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys
 
 stage format cargo fmt --all -- --check
-# What the README builds. The workspace as a whole has the simulator's planted faults compiled in.
-stage release cargo check --release --package engine
-# As `cargo clippy --workspace --all-targets -- -D warnings`, by the compiler that builds the tests: a look of
-# its own at all that they depend on would take five minutes. (Clippy parts its arguments by that odd word.)
-export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
-stage lints cargo test --workspace --all-targets --no-run
-# The programs that the tests use serve for the rest, too: they are optimised and have every assertion on. A
-# release simulates faster, but by less than its build takes.
-curia_bench=target/debug/curia-bench
-# Before the machine is busy: a single election fails it.
-stage smoke $curia_bench smoke
-aside simulator nice -n 15 $curia_bench simulate --seeds 5000 --operations 1000
-# Ahead of the simulator: the tests wait for their build, which holds cargo's lock.
-aside fuzzers nice -n 8 scripts/fuzz smoke
-# A harness that finds nothing may be blind: these are planted for it, some for each part of it.
-stage mutants $curia_bench mutants --seeds 300 --operations 400 --control 0 --no-report --only \
-  AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd,VoteNotWritten,VoteFreedWithSegment,VoteBeforeFlush,FollowerAcksBeforeFlush,LeaderCountsUnflushed,TermForgottenAtStart,AllCommittedAtStart,CommitOfOlderTerm,VoteInSilence,NoCheckQuorum,LeaseFromReceipt,ReadWithoutRound,FollowerAnswersDefault,ImageNamedEarly,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,WokenForNothing,ApplyOutOfOrder,DigestBeforeSettled,CasIgnoresIndex,LockTakenTwice,SessionKeepsLocks,SessionEndsEarly,TxnNotUndone,TombstoneNotWritten,DamagedGiveNothing,RestoreKeepsKeys
-# Without the faults that damage or unplug disks: those are for the long runs.
-stage nemesis $curia_bench nemesis --kills 50 --no-report \
-  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe
+stage shellcheck shellcheck .ci/run scripts/{check.sh,quick,campaign,package,test-package} scripts/packaging/{postinst,prerm,postrm}
+stage build cargo test --locked --workspace --all-targets --no-run
+# First, while the machine is idle: a single election fails it.
+stage smoke "$bench" smoke
+stage package scripts/test-package "$curia"
+background simulator "$bench" simulate --seeds 500 --operations 1000 --jobs 1
+background mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 stage tests scripts/tests
 stage clients scripts/clients
-finish fuzzers
+# Without the faults that damage or unplug disks, which the campaign has.
+stage nemesis "$bench" nemesis --kills 10 --no-report \
+  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe
+finish mutants
 finish simulator
 echo
 echo "all stages passed in $((SECONDS / 60)) min $((SECONDS % 60)) s"
