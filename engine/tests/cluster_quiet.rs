@@ -54,7 +54,7 @@ fn a_peer_that_knows_of_the_cluster_first_is_no_cause_for_alarm() {
     };
     raw.send(&frame(FrameKind::Hello, 0, hello.encode()));
     raw.expect_close();
-    group[0].wait_for_log("server early is of cluster");
+    group[0].wait_for_log("server early is in cluster");
     group.start_all();
     group.wait_for_leader();
     for server in &group.servers {

@@ -179,7 +179,7 @@ mod tests {
         };
         let first = Admitted::archive(&load, &limits).unwrap();
         let refused = Admitted::archive(&load, &limits).unwrap_err();
-        assert!(refused.text.contains("snapshots"), "{}", refused.text);
+        assert!(refused.text.contains("snapshot saves"), "{}", refused.text);
         drop(first);
         assert!(Admitted::archive(&load, &limits).is_ok());
     }

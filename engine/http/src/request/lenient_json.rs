@@ -62,7 +62,7 @@ mod tests {
     struct Body {
         checkid: String,
         meta: BTreeMap<String, String>,
-        context: Option<LenientObject<Box<Body>>>,
+        inner: Option<LenientObject<Box<Body>>>,
     }
 
     #[test]
@@ -70,7 +70,7 @@ mod tests {
         let text = r#"{"CheckID": "a", "META": {"Key": "v"}, "Inner": {"checkId": "b", "meta": null}, "x": 1}"#;
         let LenientObject(body) = serde_json::from_str::<LenientObject<Body>>(text).expect("fits");
         assert_eq!((&*body.checkid, &*body.meta["Key"]), ("a", "v"));
-        assert_eq!(body.context.expect("given").0.checkid, "b");
+        assert_eq!(body.inner.expect("given").0.checkid, "b");
         for bad in [r#"{"CheckID": 1}"#, "[]", r#"{"Inner": []}"#] {
             assert!(
                 serde_json::from_str::<LenientObject<Body>>(bad).is_err(),

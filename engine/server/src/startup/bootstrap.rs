@@ -522,7 +522,7 @@ mod tests {
     fn nobody_promises_before_it_has_asked_its_own_seeds() {
         let (bootstrap_state, proposal) = (new_desk(), proposal());
         let answer = bootstrap_state.propose(&proposal);
-        assert!(!answer.accepted && answer.reason.contains("s2 has not yet asked"));
+        assert!(!answer.accepted && answer.reason.contains("s2 has not yet probed"));
         bootstrap_state.asked_all.set(true);
         assert!(bootstrap_state.propose(&proposal).accepted);
     }
