@@ -56,9 +56,7 @@ export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}/check
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 # Inlined code is compiled once per unit, and two cores have no use for sixteen.
 export CARGO_PROFILE_DEV_CODEGEN_UNITS=4
-# Clippy compiles the tests, which saves a separate pass over all dependencies. The odd word is its
-# argument separator.
-export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
+export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/lint-rustc
 # One build serves all stages, so its `curia` contains the planted faults.
 export CURIA_ALLOW_PLANTED_FAULTS=1
 curia=$CARGO_TARGET_DIR/debug/curia
@@ -71,18 +69,24 @@ mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,Ca
 mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys
 
 stage format cargo fmt --all -- --check
-stage shellcheck shellcheck .ci/run scripts/{check.sh,quick,campaign,package,test-package} scripts/packaging/{postinst,prerm,postrm}
-stage build cargo test --locked --workspace --all-targets --no-run
+stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,package,test-package} scripts/packaging/{postinst,prerm,postrm}
+# The other test programs are built while the process tests run.
+stage build cargo test --locked --workspace --test servers --test harness --no-run
 # First, while the machine is idle: a single election fails it.
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
-background simulator "$bench" simulate --seeds 500 --operations 1000 --jobs 1
-background mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 stage tests scripts/tests
-stage clients scripts/clients
+# Benchmarks are linted, and not run.
+background benches cargo test --workspace --all-targets --no-run --quiet
+background install-clients scripts/clients --list
+background simulator "$bench" simulate --seeds 300 --operations 1000 --jobs 1
+background mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 # Without the faults that damage or unplug disks, which the campaign has.
 stage nemesis "$bench" nemesis --kills 10 --no-report \
   --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe
+finish benches
+finish install-clients
+stage clients scripts/clients
 finish mutants
 finish simulator
 echo

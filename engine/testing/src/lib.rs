@@ -43,6 +43,11 @@ impl Server {
     pub fn with(limits: HttpLimits, set_up: impl FnOnce(&mut State)) -> Self {
         let mut state = State::default();
         set_up(&mut state);
+        Self::serve(limits, state)
+    }
+
+    /// Not generic, so that the HTTP handlers are compiled here once and not in each test program.
+    fn serve(limits: HttpLimits, state: State) -> Self {
         let state = Arc::new(Mutex::new(state));
         let (stop, drain) = (
             Arc::new(AtomicBool::new(false)),

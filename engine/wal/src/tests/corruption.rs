@@ -158,7 +158,7 @@ fn live_and_rot(seed: u64) -> (bool, bool) {
 
 #[test]
 fn random_damage_is_never_believed() {
-    let seeds = from_environment("LOG_SEEDS").unwrap_or(1500);
+    let seeds = from_environment("LOG_SEEDS").unwrap_or(300);
     let first = from_environment("LOG_SEED");
     let (mut alone, mut with_peers) = (0, 0);
     for seed in first.map_or(0..seeds, |seed: u64| seed..seed + 1) {

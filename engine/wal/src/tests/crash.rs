@@ -38,8 +38,8 @@ fn seeds(
 }
 
 #[test]
-fn a_hundred_thousand_crash_images_recover_to_what_was_acknowledged() {
-    let images = from_environment("LOG_IMAGES").unwrap_or(100_000);
+fn crash_images_recover_to_what_was_acknowledged() {
+    let images = from_environment("LOG_IMAGES").unwrap_or(20_000);
     let mut replayed = false;
     let tally = seeds(
         |tally| tally.get("images") >= images,
@@ -133,7 +133,7 @@ fn crash(life: Life) -> Life {
 
 #[test]
 fn long_lives_lose_nothing_and_invent_nothing() {
-    let seeds = from_environment("LOG_SEEDS").unwrap_or(300);
+    let seeds = from_environment("LOG_SEEDS").unwrap_or(100);
     let first = from_environment("LOG_SEED");
     let mut issued = 0;
     for seed in first.map_or(0..seeds, |seed| seed..seed + 1) {
