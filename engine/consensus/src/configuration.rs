@@ -20,7 +20,7 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// A configuration of these members, whatever order they come in.
+    /// Creates a configuration; `members` may be in any order.
     pub fn new(cluster_id: ClusterId, shards: u16, mut members: Vec<Member>) -> Self {
         for member in &mut members {
             member.leader = false;
@@ -39,7 +39,7 @@ impl Configuration {
         Ok(Self::new(table.cluster_id, table.shards, table.members))
     }
 
-    /// Bytes for checkpoints and snapshots.
+    /// Encodes the configuration for checkpoints and snapshots.
     pub fn encode(&self) -> Bytes {
         Bootstrap {
             cluster_id: self.cluster_id,
@@ -49,7 +49,7 @@ impl Configuration {
         .encode()
     }
 
-    /// The same as raft-rs wants it.
+    /// The configuration as raft-rs's `ConfState`.
     pub fn conf_state(&self) -> ConfState {
         let ids = |voter: bool| {
             self.members

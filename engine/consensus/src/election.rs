@@ -31,7 +31,7 @@ impl ElectionTimer {
         }
     }
 
-    /// The timeout in ticks for this term after so many campaigns of this replica.
+    /// The timeout in ticks for `term`, after `campaigns` campaigns of this replica.
     pub fn ticks(&self, term: u64, campaigns: u64) -> usize {
         let mut key = [0u8; 32];
         for (at, part) in [self.seed, self.server, term, campaigns]
@@ -44,12 +44,11 @@ impl ElectionTimer {
     }
 }
 
-/// Turns passing time into raft ticks.
+/// Converts elapsed time to Raft ticks.
 ///
-/// After a pause (SIGSTOP, a starved host) the missed ticks are not made up for: the sockets hold
-/// what arrived meanwhile, and a server that fed a whole election timeout before reading them
-/// would campaign against a leader that never left. Safety does not hang on ticks: the lease is
-/// measured on a clock that counts suspension.
+/// Ticks missed during a pause (SIGSTOP, a starved host) are skipped: the sockets hold what arrived
+/// meanwhile, and a server that fed a full election timeout before reading them would campaign against a live
+/// leader. Safety does not depend on ticks: the lease is measured on a clock that includes suspended time.
 #[derive(Clone, Debug)]
 pub struct TickFeeder {
     tick_ns: u64,

@@ -18,7 +18,7 @@ use raft::{
 };
 use wire::{Index, Term};
 
-/// What an entry costs beside its payload, bytes (struct, deque slot, shared-bytes handle).
+/// Memory overhead of an entry, bytes (struct, deque slot, shared-bytes handle).
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The snapshot a leader offers to a follower that is behind its log. Opaque to raft.
@@ -26,9 +26,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 pub struct SnapshotDescriptor {
     /// Last index in the snapshot.
     pub index: Index,
-    /// Its term.
+    /// Term of the entry at `index`.
     pub term: Term,
-    /// The encoded configuration that goes with it.
+    /// The encoded configuration of the snapshot.
     pub configuration: Bytes,
 }
 
@@ -43,7 +43,7 @@ pub struct WantedEntries {
 }
 
 impl WantedEntries {
-    /// What to hand to raft-rs once the entries are at hand.
+    /// The contexts to pass back to raft-rs once the entries have been read.
     pub fn into_contexts(self) -> Vec<GetEntriesContext> {
         self.contexts
     }
@@ -52,7 +52,7 @@ impl WantedEntries {
 /// A shard's log as raft-rs sees it.
 pub struct EntryStore {
     initial: RaftState,
-    /// First index that can still be had, from memory or disk.
+    /// First index that is available, from memory or disk.
     first: u64,
     /// First index that is on disk.
     disk_first: u64,
@@ -68,7 +68,7 @@ pub struct EntryStore {
     image_conf: ConfState,
     image_wanted: Cell<bool>,
     wanted: RefCell<Vec<WantedEntries>>,
-    /// Read from disk for a follower. All of them are applied, so no leader ever replaces one.
+    /// Entries read from disk for a follower. All are applied, so no leader ever replaces them.
     fetched: Vec<Entry>,
 }
 
@@ -106,8 +106,8 @@ impl EntryStore {
         }
     }
 
-    /// Another bound for the entries that are kept although they are no longer on disk; it counts
-    /// from the next compaction on.
+    /// Sets the limit on entries kept in memory although they are no longer on disk. Takes effect at the next
+    /// compaction.
     pub fn set_trailing_entries_max(&mut self, trailing_entries_max: u64) {
         self.trailing_entries_max = trailing_entries_max;
     }
@@ -148,7 +148,7 @@ impl EntryStore {
         self.last = self.last.min(first - 1);
     }
 
-    /// Forgets cached entries up to `applied`, oldest first, until the cache fits its bound.
+    /// Evicts cached entries up to `applied`, oldest first, until the cache fits its limit.
     pub fn shrink_cache(&mut self, applied: u64) {
         let bytes_max = buggify!(CacheForgets, 0, self.cache_bytes_max);
         while self.cache_bytes > bytes_max
@@ -174,7 +174,7 @@ impl EntryStore {
         self.cache_bytes
     }
 
-    /// The log on disk now begins at `first`. What the cache still holds from before it stays
+    /// Records that the log on disk now begins at `first`. Earlier entries that are still cached stay
     /// available, so that a follower only a little behind needs no snapshot.
     pub fn compact(&mut self, first: Index) {
         if first.0 > self.disk_first {
@@ -207,7 +207,7 @@ impl EntryStore {
         self.first = first;
     }
 
-    /// A snapshot replaced everything up to (`index`, `term`); the log begins anew behind it.
+    /// Resets the log to begin after an installed snapshot that ends at (`index`, `term`).
     pub fn install(&mut self, index: Index, term: Term, conf_state: ConfState) {
         self.initial.conf_state = conf_state;
         self.first = index.0 + 1;
@@ -220,7 +220,7 @@ impl EntryStore {
         self.fetched.clear();
     }
 
-    /// The newest snapshot that a lagging follower can be given.
+    /// Sets the snapshot that is offered to lagging followers.
     pub fn offer_image(&mut self, image: SnapshotDescriptor, conf_state: ConfState) {
         self.image = Some(image);
         self.image_conf = conf_state;
@@ -233,35 +233,35 @@ impl EntryStore {
         image.map_or_else(Default::default, |image| (image.index, image.term))
     }
 
-    /// A peer wants a snapshot that is not there.
+    /// Records that a peer needs a snapshot that does not exist yet.
     pub fn want_image(&self) {
         self.image_wanted.set(true);
     }
 
-    /// Whether raft-rs or a peer asked for a snapshot that is not there, since last asked.
+    /// Whether raft-rs or a peer requested a missing snapshot since the last call.
     pub fn take_image_wanted(&self) -> bool {
         self.image_wanted.take()
     }
 
-    /// What raft-rs asked for that is only on disk.
+    /// Takes raft-rs's requests for entries that are only on disk.
     pub fn take_wanted(&self) -> Vec<WantedEntries> {
         std::mem::take(&mut *self.wanted.borrow_mut())
     }
 
-    /// Entries read from disk, kept until the next ones are.
+    /// Stores entries read from disk, replacing those of the previous read.
     pub fn put_fetched(&mut self, entries: Vec<Entry>) {
         self.fetched = entries;
     }
 
     /// Whether the entries read from disk are still those of the log, as they must be.
     pub fn fetched_is_current(&self) -> bool {
-        // By log matching those before the last one are, too. What was compacted is in a snapshot.
+        // By log matching, checking the last entry is enough. Compacted entries are in a snapshot.
         self.fetched.last().is_none_or(|last| {
             last.index < self.first || self.term_of(last.index) == Some(last.term)
         })
     }
 
-    /// First index that can be had.
+    /// First available index.
     pub fn first(&self) -> Index {
         Index(self.first)
     }
@@ -271,7 +271,7 @@ impl EntryStore {
         Index(self.last)
     }
 
-    /// Term of an entry of the retained log, or of the one just before it.
+    /// Term of an entry of the retained log, or of the entry just before its start.
     pub fn term_of(&self, index: u64) -> Option<u64> {
         if index + 1 < self.first || index > self.last {
             return None;

@@ -17,19 +17,19 @@ use arrayvec::ArrayVec;
 use curia_fault::mutant;
 use wire::limits::MEMBERS_MAX;
 
-/// What the voters have echoed to this leader in its present term.
+/// The stamps that the voters have echoed to this leader in its current term.
 #[derive(Clone, Debug, Default)]
 pub struct QuorumClock {
     echoed: BTreeMap<u64, u64>,
 }
 
 impl QuorumClock {
-    /// Forgets everything: at each change of term or role, and before a leadership transfer.
+    /// Clears all stamps: at each change of term or role, and before a leadership transfer.
     pub fn reset(&mut self) {
         self.echoed.clear();
     }
 
-    /// A voter echoed a stamp of this term.
+    /// Records that `voter` echoed a stamp of this term.
     pub fn echo(&mut self, voter: u64, sent_at_ns: u64) {
         let newest = self.echoed.entry(voter).or_default();
         *newest = (*newest).max(sent_at_ns);
@@ -49,8 +49,8 @@ impl QuorumClock {
         voters: &[u64],
         is_quorum: impl Fn(&[u64]) -> bool,
     ) -> Option<u64> {
-        // Asked for by every `default` read, so without an allocation.
-        // Filled and read in place: a leader comes here in most turns.
+        // Every `default` read calls this, so it does not allocate. The arrays are filled and read in place:
+        // a leader runs this in most turns.
         let mut stamps = ArrayVec::<(u64, u64), MEMBERS_MAX>::new();
         for &voter in voters {
             let stamp = match voter == own {
@@ -71,8 +71,8 @@ impl QuorumClock {
     }
 }
 
-/// The longest tick that a lease is counted in, ns. `raft_multiplier` makes ticks longer, and is changed server
-/// by server: a leader must not rely on a promise that a follower with shorter ones does not make.
+/// The longest tick used to compute a lease, ns. `raft_multiplier` lengthens ticks and is changed server by
+/// server: a leader must not rely on a promise that a follower with shorter ticks does not make.
 pub const LEASE_TICK_NS_MAX: u64 = 50_000_000;
 
 /// Length of the lease: (election ticks − 1) × tick ÷ 1.2. The lost tick is the follower's rounding, the

@@ -12,9 +12,9 @@ use curia_fault::buggify;
 use raft::eraftpb::{Entry, Message};
 use wire::limits;
 
-/// Cuts an append into messages of at most [`limits::APPEND_BYTES_MAX`] of entries each (a single
-/// longer entry has one of its own) and [`limits::ENTRIES_PER_MESSAGE_MAX`] of them. Any other
-/// message, and an append that is short enough, comes out as it is.
+/// Splits an append into messages of at most [`limits::APPEND_BYTES_MAX`] of payload (a longer entry gets its
+/// own message) and [`limits::ENTRIES_PER_MESSAGE_MAX`] entries. Other messages, and appends within the
+/// limits, are returned unchanged.
 pub fn split_append(mut message: Message) -> impl Iterator<Item = Message> {
     let mut rest: VecDeque<Entry> = VecDeque::new();
     if !fits(&message) {

@@ -22,7 +22,7 @@ use crate::{
     lease::lease_ns,
 };
 
-/// Timing and bounds of a replica. Ticks are fed by the caller.
+/// Timing and limits of a replica. Ticks are fed by the caller.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
     /// This server's raft id.
@@ -35,8 +35,8 @@ pub struct ReplicaConfig {
     pub heartbeat_ticks: usize,
     /// A follower waits between once and twice this many ticks for its leader.
     pub election_ticks: usize,
-    /// Seed of the election timeouts, and what tells this process from the server's earlier ones:
-    /// random at each start.
+    /// Seed of the election timeouts. Random at each start, so it also distinguishes this process from the
+    /// server's earlier ones.
     pub seed: u64,
     /// Proposed but uncommitted payload bytes, beyond which proposals are refused.
     pub uncommitted_bytes_max: u64,
@@ -45,14 +45,14 @@ pub struct ReplicaConfig {
     pub restarted: bool,
 }
 
-/// A message that may leave now.
+/// A message that may be sent now.
 #[derive(Debug)]
 pub struct Outgoing {
-    /// To whom.
+    /// The recipient.
     pub to: ServerId,
     /// The message with its stamps.
     pub envelope: RaftEnvelope,
-    /// What had to be durable before it may leave; asserted again where it leaves.
+    /// The batch that must be durable before the message is sent; asserted again at sending.
     pub requires: Lsn,
 }
 
@@ -61,27 +61,27 @@ pub struct Outgoing {
 pub enum RoleChange {
     /// This server was elected at this term.
     Elected(Term),
-    /// This server led and leads no more.
+    /// This server lost leadership.
     Deposed,
 }
 
 /// What a drain produced.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Messages that may leave now.
+    /// Messages that may be sent now.
     pub send: Vec<Outgoing>,
     /// Committed entries, in order, to be applied now.
     pub committed: Vec<Entry>,
-    /// A snapshot was accepted by raft: replace the state and say so with [`Replica::installed`].
+    /// Raft accepted a snapshot: replace the state, then call [`Replica::applied`].
     pub install: bool,
     /// Role changes in order.
     pub roles: Vec<RoleChange>,
 }
 
-/// Why a proposal was not taken. Nothing happened.
+/// Why a proposal was rejected. It had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// This server does not lead.
+    /// This server is not the leader.
     NotLeader,
     /// Leadership is being handed over.
     Transferring,
@@ -89,7 +89,7 @@ pub enum ProposeError {
     Backlog,
 }
 
-/// A ready whose bytes are on their way to the disk.
+/// A `Ready` whose bytes are not durable yet.
 #[derive(Debug)]
 struct Unpersisted {
     lsn: Lsn,
@@ -120,24 +120,24 @@ pub struct Replica {
     term_start: Index,
     silent_until_ns: u64,
     campaigns: u64,
-    /// The election timeout of a term and campaign, ticks.
+    /// The cached election timeout: (term, campaigns, ticks).
     drawn: (u64, u64, usize),
     elections: u64,
     was_leader: bool,
-    /// The commit index that the followers were told last.
+    /// The commit index last broadcast to the followers.
     told: Index,
     seen_term: u64,
     last_contact_ns: u64,
-    /// What the leader had committed when this server heard it again after an election timeout of silence;
-    /// the greatest of all until it has said so.
+    /// The leader's commit index when contact resumed after an election timeout of silence; `u64::MAX` until
+    /// an append reports it.
     missed: Index,
-    /// As the leader: the newest time of which a quorum has confirmed that it led, ns.
+    /// On the leader: the latest time at which a quorum confirmed its leadership, ns.
     confirmed_ns: u64,
     last_leader: ServerId,
 }
 
 impl Replica {
-    /// Opens a replica on what recovery found. `applied` is what the state machine holds.
+    /// Opens a replica on the recovered log. `applied` is the state machine's applied index.
     pub fn new(
         config: ReplicaConfig,
         configuration: Configuration,
@@ -155,9 +155,9 @@ impl Replica {
             check_quorum: !mutant!(NoCheckQuorum),
             pre_vote: !mutant!(NoPreVote),
             batch_append: true,
-            // Followers learn what is committed with the next append, or once the leader rests
-            // ([`Self::tell_commit`]): a message of its own for each commit would cost each
-            // follower a wake-up, and the leader another for the answer.
+            // Followers learn the commit index with the next append, or once the leader is idle
+            // ([`Self::tell_commit`]): a separate message per commit would cost each follower a wake-up, and
+            // the leader another for the response.
             skip_bcast_commit: true,
             max_uncommitted_size: config.uncommitted_bytes_max,
             max_committed_size_per_ready: buggify!(
@@ -203,7 +203,7 @@ impl Replica {
             clock: QuorumClock::default(),
             term_start: Index(u64::MAX),
             campaigns: 0,
-            // Of no term that there is.
+            // Matches no real term, so `after_input` computes the first timeout.
             drawn: (u64::MAX, 0, 0),
             elections: 0,
             was_leader: false,
@@ -249,13 +249,13 @@ impl Replica {
         raft.set_randomized_election_timeout(ticks);
     }
 
-    /// One tick has passed. Ticks that are due are fed *before* the messages of a turn: fed after,
-    /// they would count time from before a heartbeat against the promise that the heartbeat renews.
-    /// `disk_stalled` says that the oldest write is older than an election
-    /// timeout: such a leader must not hold the cluster, such a follower must not campaign.
+    /// Advances the replica by one tick. Due ticks are fed *before* the messages of a turn: fed after, they
+    /// would count time from before a heartbeat against the promise that the heartbeat renews. `disk_stalled`
+    /// means that the oldest pending write is older than an election timeout: a leader then steps down, and a
+    /// follower does not campaign.
     pub fn tick(&mut self, disk_stalled: bool) {
         self.tell_commit();
-        // A sole voter has nobody to hand over to: its clients wait for its disk either way.
+        // A sole voter has no successor: its clients wait for its disk either way.
         let alone = self.voters == [self.config.id.0];
         if disk_stalled && !alone {
             if self.is_leader() {
@@ -267,8 +267,8 @@ impl Replica {
             // and would stop the server if it campaigned: entries before the snapshot are not there.
             let elapsed = self.node.raft.election_elapsed;
             self.node.tick();
-            // A campaign or pre-vote began: the next one waits for another draw, or two servers
-            // that drew alike would collide for ever.
+            // A campaign or pre-vote began: draw a new timeout, or two servers with equal timeouts would
+            // collide forever.
             if !self.is_leader() && self.node.raft.election_elapsed <= elapsed {
                 self.campaigns += 1;
             }
@@ -276,13 +276,13 @@ impl Replica {
         self.after_input(0);
     }
 
-    /// Whether followers may not know yet what is committed here.
+    /// Whether this leader's commit index has advanced since it was last broadcast.
     pub fn has_commit_to_tell(&self) -> bool {
         self.is_leader() && self.commit() > self.told
     }
 
-    /// Tells the followers what is committed, if this leader has not done so since. To be called
-    /// when nothing else goes out (Consul's `CommitTimeout`), and at each tick.
+    /// Broadcasts the commit index if it has advanced. Call this when nothing else is being sent (Consul's
+    /// `CommitTimeout`), and at each tick.
     pub fn tell_commit(&mut self) {
         if self.has_commit_to_tell() && !buggify!(CommitUntold) {
             self.told = self.commit();
@@ -313,12 +313,12 @@ impl Replica {
         if !self.is_plausible(&message) {
             return;
         }
-        // In one ready with the snapshot, its entries would be written before the log begins behind it.
+        // In the same `Ready` as the snapshot, the entries would be written before the log is reset to it.
         if kind == MessageType::MsgAppend && self.has_pending_image() {
             return;
         }
-        // A vote counts only for the process that asked for it. A server whose log was damaged may have
-        // forgotten that it ever stood in this term, and the voter that it voted (see
+        // A vote counts only for the process that requested it. After log damage, a candidate may have
+        // forgotten that it campaigned in this term, and a voter that it voted (see
         // `curia_shard::repair::votes`).
         if kind == MessageType::MsgRequestVoteResponse
             && !message.reject
@@ -327,13 +327,12 @@ impl Replica {
             return;
         }
         if kind == MessageType::MsgHeartbeat && message.commit > self.last_index().0 {
-            // A disk that lost its last writes without a trace: the leader remembers entries that
-            // are no longer here. raft-rs would abort; unanswered, the leader would never send them
-            // again.
+            // The disk lost its last writes undetectably: the leader counts on entries that are no longer
+            // here. raft-rs would abort; without a response, the leader would never resend them.
             message.commit = 0;
         }
         let term = message.term;
-        // A heartbeat names no more than what the leader knows to be here.
+        // A heartbeat's commit index is capped at what the leader knows this server to hold.
         let committed = (kind == MessageType::MsgAppend).then_some(Index(message.commit));
         let answers = matches!(
             kind,
@@ -352,8 +351,8 @@ impl Replica {
             }
             self.last_contact_ns = now_ns;
             self.last_leader = from;
-            // What it answers now is a lease. raft-rs keeps that promise only for as long as it knows
-            // the leader, and forgets it over any word of a later term.
+            // The response grants a lease. raft-rs keeps that promise only while it knows the leader, and
+            // forgets it on any message of a later term.
             if !mutant!(PromiseForgotten) {
                 let promise_ns = (self.config.election_ticks as u64 - 1) * self.config.tick_ns;
                 self.silent_until_ns = self.silent_until_ns.max(now_ns + promise_ns);
@@ -374,11 +373,11 @@ impl Replica {
         }
     }
 
-    /// Whether raft-rs may see a message: what it aborts on, or takes at face value, is left out.
+    /// Whether raft-rs may see a message: false for invalid ones that it would abort on or trust.
     fn is_plausible(&self, message: &Message) -> bool {
         let last = self.last_index().0;
         match message.get_msg_type() {
-            // A leader that is told of entries beyond its log would count them as replicated.
+            // The leader would count acknowledged entries beyond its log as replicated.
             MessageType::MsgAppendResponse => message.reject || message.index <= last,
             MessageType::MsgAppend => {
                 let mut next = message.index;
@@ -427,7 +426,7 @@ impl Replica {
         Ok(first..self.last_index().0 + 1)
     }
 
-    /// Sends a heartbeat to everyone now, so that reads waiting for a confirmation get it.
+    /// Sends a heartbeat to all peers now, to confirm leadership for pending reads.
     pub fn confirm_leadership(&mut self) {
         self.node.ping();
         self.after_input(0);
@@ -438,8 +437,8 @@ impl Replica {
         self.node.has_ready()
     }
 
-    /// The state machine has applied up to `index`. For an installed snapshot raft-rs is told once
-    /// the snapshot's checkpoint is durable: it aborts on an applied index beyond the persisted one.
+    /// Records that the state machine has applied up to `index`. For an installed snapshot, raft-rs is
+    /// notified once the checkpoint is durable: it aborts on an applied index beyond the persisted one.
     pub fn applied(&mut self, index: Index) {
         if index.0 > self.node.raft.raft_log.persisted {
             self.installed = Some(index);
@@ -450,7 +449,7 @@ impl Replica {
         self.after_input(0);
     }
 
-    /// A configuration came into force (with a snapshot, or by a committed change).
+    /// Sets the configuration (from a snapshot, or from a committed change).
     pub fn set_configuration(&mut self, configuration: Configuration) {
         self.voters = configuration
             .voters()
@@ -459,13 +458,13 @@ impl Replica {
         self.configuration = configuration;
     }
 
-    /// A peer's connection broke: probe it instead of pipelining into the void.
+    /// Reports a broken connection, so that raft-rs probes `peer` instead of pipelining appends.
     pub fn report_unreachable(&mut self, peer: ServerId) {
         self.node.report_unreachable(peer.0);
         self.after_input(0);
     }
 
-    /// A follower took the snapshot it was offered, or failed to.
+    /// Reports whether a follower installed the snapshot that it was offered.
     pub fn report_image(&mut self, peer: ServerId, installed: bool) {
         let status = if installed {
             raft::SnapshotStatus::Finish
@@ -481,7 +480,7 @@ impl Replica {
         self.node.store().take_wanted()
     }
 
-    /// The wanted entries are here.
+    /// Passes the entries read for `wanted` to raft-rs.
     pub fn entries_fetched(&mut self, wanted: WantedEntries, entries: Vec<Entry>) {
         self.node.mut_store().put_fetched(entries);
         for context in wanted.into_contexts() {
@@ -490,19 +489,19 @@ impl Replica {
         }
     }
 
-    /// The log below raft-rs.
+    /// The storage that raft-rs reads.
     pub fn store(&self) -> &EntryStore {
         self.node.store()
     }
 
-    /// The log below raft-rs, to compact it or to offer a snapshot.
+    /// The storage that raft-rs reads, to compact it or to offer a snapshot.
     pub fn store_mut(&mut self) -> &mut EntryStore {
         self.node.mut_store()
     }
 
-    /// Until when a read may be answered from the applied state, on the caller's clock; `None`
-    /// when this server does not lead, has no quorum's word, is handing over, or has not yet
-    /// applied an entry of its own term.
+    /// The end of the lease, on the caller's clock: until then a read may be answered from the applied state.
+    /// `None` when this server is not the leader, has no recent confirmation from a quorum, is transferring
+    /// leadership, or has not yet applied an entry of its own term.
     pub fn lease_until_ns(&self, now_ns: u64) -> Option<u64> {
         if !self.reads_ready() || self.node.raft.lead_transferee.is_some() {
             return None;
@@ -530,7 +529,7 @@ impl Replica {
             && (self.node.raft.raft_log.applied >= self.term_start.0 || mutant!(ReadBeforeOwnTerm))
     }
 
-    /// Another bound for the entries kept behind a snapshot (`raft_trailing_logs`).
+    /// Sets the limit on entries kept from before a snapshot (`raft_trailing_logs`).
     pub fn set_trailing_entries_max(&mut self, trailing_entries_max: u64) {
         self.node
             .mut_store()
@@ -553,7 +552,7 @@ impl Replica {
         Term(self.node.raft.term)
     }
 
-    /// What this leader knows of its followers, in raft-rs's terms; for debugging.
+    /// raft-rs's replication progress of each follower, as text for debugging.
     pub fn followers_in_words(&self) -> String {
         let progress = self.node.raft.prs().iter();
         let progress = progress.map(|(id, progress)| {
@@ -622,8 +621,8 @@ impl Replica {
         self.clock.echoed_ns(server.0)
     }
 
-    /// As the leader: for how long a server has not answered, ns; `None` if it has not in this term. It is not
-    /// silent while nobody speaks to it: what a `raft_multiplier` adds between two heartbeats is left out.
+    /// On the leader: how long `server` has not responded, ns; `None` if it has not in this term. Excludes
+    /// the time that `raft_multiplier` adds between heartbeats, when there is nothing to respond to.
     pub fn silent_ns(&self, server: ServerId, now_ns: u64) -> Option<u64> {
         let added_ns = self.config.tick_ns.saturating_sub(LEASE_TICK_NS_MAX);
         let unasked_ns = self.config.heartbeat_ticks as u64 * added_ns;
@@ -642,8 +641,8 @@ impl Replica {
         self.last_contact_ns
     }
 
-    /// Whether this server was cut off from its leader, or has just started, and has not applied yet what was
-    /// committed meanwhile. Only an append says how much that is: while nobody writes it stays so.
+    /// Whether this server was cut off from its leader, or has just started, and has not yet applied what was
+    /// committed meanwhile. Only an append reports that commit index, so without writes this stays true.
     pub fn is_behind(&self) -> bool {
         !self.is_leader() && self.applied_index() < self.missed
     }
@@ -659,8 +658,8 @@ impl Replica {
     }
 }
 
-/// Message types a peer may send. Local ones and forwarded proposals and reads are not among them:
-/// `curia-server` does the forwarding, because it can tell what became of a request.
+/// Message types a peer may send. Excludes local messages and forwarded proposals and reads: `curia-server`
+/// does the forwarding, because it can track the outcome of a request.
 fn acceptable(kind: MessageType) -> bool {
     use MessageType::*;
     matches!(

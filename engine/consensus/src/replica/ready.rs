@@ -19,7 +19,7 @@ impl Replica {
     /// committed entries into `out`.
     pub fn drain(&mut self, now_ns: u64, log: &mut Log, out: &mut Output) {
         loop {
-            // Readies that had nothing to persist count as persisted with those before them.
+            // A `Ready` with nothing to persist counts as persisted together with those before it.
             self.on_durable(match mutant!(LeaderCountsUnflushed) {
                 true => log.open_lsn(),
                 false => log.durable_lsn(),
@@ -46,9 +46,9 @@ impl Replica {
             for entry in &entries {
                 log.append(shard, entry_ref(entry));
             }
-            // Never before the entries that it speaks of: they may need more than one batch, and after a
-            // power cut between two it would speak of those that they replace. That of a snapshot comes
-            // with its checkpoint.
+            // Write the commit index after the entries that it covers: they may span several batches, and
+            // after a power cut between two it would cover the entries that they replace. A snapshot's commit
+            // index is written with its checkpoint.
             if let Some(state) = state.filter(|_| ready.snapshot().is_empty()) {
                 log.put_hard_state(shard, state, false);
             }
@@ -57,15 +57,15 @@ impl Replica {
             out.committed.extend(ready.take_committed_entries());
             self.node.advance_append_async(ready);
             if out.install || !out.committed.is_empty() {
-                // What follows a snapshot is taken once the state is replaced; what follows a
-                // committed run once that is applied, so that runs keep to their bound.
+                // Continue only after the caller has installed the snapshot or applied the committed run, so
+                // that runs stay within their size limit.
                 break;
             }
         }
         self.release(log.durable_lsn(), out);
     }
 
-    /// Decides for one ready what its messages wait for.
+    /// Determines which batch each message of a `Ready` must wait for.
     fn route(
         &mut self,
         now_ns: u64,
@@ -79,8 +79,8 @@ impl Replica {
             if entries {
                 self.entries_lsn = open;
             }
-            // A ready with entries says "must sync" whatever its hard state is: only a new term or
-            // vote is what other messages promise.
+            // `must_sync` is true for any `Ready` with entries, but messages other than append responses
+            // promise only a new term or vote.
             let promised = ready.hs().map(|state| (state.term, state.vote));
             if promised.is_some_and(|promised| promised != self.promised) {
                 self.promised = promised.unwrap_or_default();
@@ -113,7 +113,7 @@ impl Replica {
         }
         for message in ready.take_persisted_messages() {
             let echo = echoes.next().unwrap_or_default();
-            // Left over by a leader that was deposed in this turn, and neither put right nor split.
+            // Left over from a leader deposed in this turn; neither corrected nor split, so dropped.
             if message.get_msg_type() == MessageType::MsgAppend {
                 continue;
             }
@@ -128,11 +128,10 @@ impl Replica {
         self.echoes = kept;
     }
 
-    /// raft-rs's `batch_append` adds entries to an empty append that is already queued for the same
-    /// peer, even when that one was for another index (it was made before a rejection moved the
-    /// peer back). Sent as it is, the follower would acknowledge entries it does not have. The
-    /// entries are right, so the message is made to fit them; false to drop it, which raft takes
-    /// as loss.
+    /// raft-rs's `batch_append` adds entries to an empty append that is already queued for the same peer,
+    /// even when that append was for another index (it was made before a rejection moved the peer back). The
+    /// follower would then acknowledge entries it does not have. The entries are correct, so the message's
+    /// index and term are adjusted to them. Returns false to drop the message, which Raft treats as loss.
     fn set_append_right(&self, message: &mut Message) -> bool {
         if message.get_msg_type() != MessageType::MsgAppend || mutant!(AppendToWrongPlace) {
             return true;
@@ -152,7 +151,7 @@ impl Replica {
     fn outgoing(&self, now_ns: u64, message: Message, echo: u64, requires: Lsn) -> Outgoing {
         let sent_at = match message.get_msg_type() {
             MessageType::MsgAppend | MessageType::MsgHeartbeat => now_ns,
-            // No time, but which process asks.
+            // Not a timestamp: identifies the requesting process.
             MessageType::MsgRequestVote => self.config.seed,
             _ => 0,
         };
@@ -184,7 +183,7 @@ impl Replica {
         if !leads && self.was_leader {
             self.term_start = Index(u64::MAX);
             if self.leader().is_none() {
-                // Others may have written since a quorum last answered it.
+                // Another leader may have committed writes since a quorum last confirmed this one.
                 self.last_contact_ns = self.confirmed_ns;
                 self.last_leader = self.config.id;
             }
@@ -193,8 +192,8 @@ impl Replica {
         self.was_leader = leads;
     }
 
-    /// Everything up to `durable` is on disk: raft may count it, and held messages may leave.
-    /// Call [`Self::drain`] after it.
+    /// Records that the log is durable up to `durable`: raft-rs may count those entries, and held messages
+    /// may be sent. Call [`Self::drain`] afterwards.
     pub fn on_durable(&mut self, durable: Lsn) {
         let mut number = None;
         while self
@@ -218,8 +217,8 @@ impl Replica {
         out.send.extend(self.held.extract_if(.., may_leave));
     }
 
-    /// What the last ready promises is durable only with this batch (a checkpoint that goes with
-    /// an installed snapshot).
+    /// Makes the last `Ready` and all held messages also wait for batch `lsn` (the checkpoint of an installed
+    /// snapshot).
     pub fn also_requires(&mut self, lsn: Lsn) {
         self.entries_lsn = self.entries_lsn.max(lsn);
         self.hard_state_lsn = self.hard_state_lsn.max(lsn);
