@@ -70,7 +70,7 @@ pub struct ImageTarget {
 }
 
 impl ImageTarget {
-    /// A snapshot of at least so many bytes, in chunks of about 16 KiB.
+    /// A snapshot of at least `bytes` bytes, in chunks of about 16 KiB.
     ///
     /// # Panics
     /// When the state machine refuses a write.
@@ -153,7 +153,7 @@ impl ImageTarget {
     }
 }
 
-/// A server that writes snapshots, and the truth.
+/// A server that writes snapshots, and its expected states.
 struct Server {
     rng: Rng,
     rig: Rig,
@@ -171,7 +171,7 @@ struct Server {
 /// included), `loaded` (snapshot files that were loaded), `installed`.
 ///
 /// # Errors
-/// The first broken promise.
+/// The first violation.
 pub fn every_crash_of(seed: u64) -> Result<Tally, Violation> {
     let violation = |what| Violation {
         at: format!("image seed {seed}"),
@@ -266,7 +266,7 @@ impl Server {
             .expect("no fault is set");
     }
 
-    /// The snapshot gets its name, then the log begins behind it, then the one before it goes.
+    /// Renames the snapshot, writes its checkpoint, then removes the previous snapshot.
     fn publish(&mut self, meta: &SnapshotMeta) {
         let name = name_of(meta);
         publish(&self.rig.disk, &name.temporary_name(), &name.file_name())
@@ -285,7 +285,7 @@ impl Server {
         self.acknowledge(self.fsm.applied().0.0);
     }
 
-    /// A snapshot of a server that is ahead.
+    /// Installs a snapshot from a server that is ahead.
     fn install(&mut self) -> Result<(), String> {
         let mut own = writer(&self.fsm);
         let pieces: Vec<Bytes> = std::iter::from_fn(|| own.next_chunk(usize::MAX)).collect();
@@ -301,7 +301,7 @@ impl Server {
             self.put(&temporary, at, &piece);
             at += piece.len() as u64;
         }
-        // It has not been here in between: only the snapshot's own index is one of its states.
+        // The server skips the states in between: only the snapshot's own index is valid.
         self.digests.insert(leader.applied().0.0, leader.digest());
         self.fsm = leader;
         let meta = writer.meta().clone();
@@ -346,7 +346,7 @@ impl Server {
         Ok(())
     }
 
-    /// Starts from what is there.
+    /// Recovers from `disk` and checks the state against `fact`.
     fn judge(&self, disk: MemDisk, fact: Fact, tally: &mut Tally) -> Result<MemDisk, String> {
         tally.add("images", 1);
         let files = disk.list().map_err(|error| error.to_string())?;
@@ -394,14 +394,14 @@ impl Server {
     }
 }
 
-/// The `nth` operation of a snapshot's life fails in each way: of writing it, giving it its name,
-/// removing the one before it, and loading it. `false` when it has fewer.
+/// Injects each fault into the `nth` operation of writing a snapshot, renaming it, removing the previous
+/// snapshot and loading the new one. `false` when there are fewer operations.
 ///
 /// Counts: `runs`; `written again`, `loaded again` (after the failure); `disks` (looked at as they are, or
 /// after a power cut).
 ///
 /// # Errors
-/// The first broken promise.
+/// The first violation.
 pub fn fail_each(nth: u64) -> Result<(bool, Tally), Violation> {
     let mut tally = Tally::default();
     let mut struck = false;
@@ -435,7 +435,7 @@ fn fail_one(nth: u64, fault: Fault, tally: &mut Tally) -> Result<bool, String> {
             store(&disk, &fsm).map_err(|error| format!("nor can it be written again: {error}"))?
         }
     };
-    // The log begins behind the new one; if the old one stays, the next start removes it.
+    // The log begins after the new snapshot; if the old one stays, the next start removes it.
     let _gone = disk.remove(&old.file_name());
     look(&disk, new, fsm.digest(), &mut rng, tally)?;
     let loaded = match stored::load(&disk, new) {
@@ -474,8 +474,8 @@ fn store(disk: &MemDisk, fsm: &Fsm) -> std::io::Result<SnapshotName> {
     Ok(name)
 }
 
-/// However the server ends now: what has a final name is whole, and the snapshot that the log begins behind
-/// is there.
+/// Checks that, however the server stops now, every file with a final name is intact and the snapshot that
+/// precedes the log exists.
 fn look(
     disk: &MemDisk,
     named: SnapshotName,

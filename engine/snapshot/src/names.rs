@@ -7,19 +7,19 @@
 
 use wire::{Index, ShardId, Term};
 
-/// Behind the name of a snapshot that is not finished.
+/// Suffix of an unfinished snapshot's file name.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
 
 const SUFFIX: &str = ".image";
 
-/// What a snapshot file's name says.
+/// The fields of a snapshot's file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotName {
     /// The shard.
     pub shard: ShardId,
-    /// Last index in it.
+    /// Last index in the snapshot.
     pub index: Index,
-    /// Its term.
+    /// Term of the entry at `index`.
     pub term: Term,
 }
 
@@ -50,7 +50,7 @@ impl SnapshotName {
             index: Index(index),
             term: Term(term),
         };
-        // Only the spelling that is written: no capitals, no signs, nothing behind.
+        // Accept only the canonical spelling: no capitals, no signs, no extra fields.
         (read.file_name() == name).then_some(read)
     }
 }

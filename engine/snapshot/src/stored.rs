@@ -16,19 +16,19 @@ use crate::{
 /// Bytes of a snapshot read at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Why a snapshot that lies in a folder cannot be used.
+/// Why a stored snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StoredError {
-    /// It is not there, or the device does not give it back.
+    /// The file is missing, or the device cannot read it.
     #[error("{0}")]
     Lost(io::Error),
-    /// The system did not try: no permission, no memory, no file descriptor. It may be whole.
+    /// The system refused the read (permissions, memory, file descriptors). The file may be intact.
     #[error("{0}")]
     Refused(io::Error),
-    /// What was read is not a whole snapshot.
+    /// The content is not a valid snapshot.
     #[error("{0}")]
     Image(#[from] SnapshotError),
-    /// It is whole, and another one.
+    /// The snapshot is intact but does not match its file name.
     #[error("it holds shard {0} up to index {1} of term {2}, which does not match its file name")]
     Misnamed(ShardId, Index, Term),
 }
@@ -43,8 +43,8 @@ impl From<io::Error> for StoredError {
 }
 
 impl StoredError {
-    /// Whether a copy of the same snapshot would do. One that only a later build can read is no worse
-    /// elsewhere.
+    /// Whether another copy of the same snapshot would help. It would not if the snapshot needs a later
+    /// build.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Refused(_) | Self::Image(SnapshotError::FeatureLevel { .. }) => false,

@@ -8,12 +8,12 @@ use super::{
     SnapshotError, SnapshotMeta, TABLES_MAX,
 };
 
-/// Bytes before which the length of a header is not known.
+/// Bytes needed to determine the length of a header.
 pub(super) const HEADER_START_BYTES: usize = 16;
 const HEADER_BYTES_MAX: usize =
     HEADER_BYTES + TABLES_MAX * HEADER_TABLE_BYTES + CONFIGURATION_BYTES_MAX;
 
-/// Little-endian numbers at fixed places.
+/// Reads a little-endian integer at offset `at`.
 pub(super) fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
 }
@@ -34,7 +34,7 @@ fn malformed(why: impl Into<String>) -> SnapshotError {
     }
 }
 
-/// A header of this meta and these {table, rows}.
+/// Encodes a header from `meta` and (table, row count) pairs.
 pub(super) fn encode(meta: &SnapshotMeta, tables: &[(u16, u64)]) -> Vec<u8> {
     assert!(meta.configuration.len() <= CONFIGURATION_BYTES_MAX && tables.len() <= TABLES_MAX);
     let length = HEADER_BYTES + tables.len() * HEADER_TABLE_BYTES + meta.configuration.len();
@@ -66,7 +66,7 @@ pub(super) fn length(start: &[u8]) -> Result<usize, SnapshotError> {
     if start[..8] != *HEADER_MAGIC {
         return Err(SnapshotError::NotAnImage);
     }
-    // A version that is not ours may have any header, so its checksum cannot be asked first.
+    // Another version may have a different header layout, so the checksum cannot be verified first.
     let found = u32_at(start, 8);
     if found != IMAGE_VERSION {
         return Err(SnapshotError::Version { found });
@@ -78,7 +78,7 @@ pub(super) fn length(start: &[u8]) -> Result<usize, SnapshotError> {
     Ok(length)
 }
 
-/// Reads a whole header.
+/// Decodes a complete header.
 pub(super) fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, Vec<(u16, u64)>), SnapshotError> {
     let (covered, crc) = bytes.split_at(bytes.len() - 4);
     if crc32c::crc32c(covered) != u32_at(crc, 0) {

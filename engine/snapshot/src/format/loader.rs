@@ -20,14 +20,14 @@ use super::{
 /// Reads a snapshot, verifies all of it and builds the state.
 #[derive(Debug, Default)]
 pub struct SnapshotLoader {
-    /// The beginning of a part that has not arrived whole.
+    /// The bytes received so far of an incomplete part.
     partial: Vec<u8>,
     /// Where the next part begins.
     offset: u64,
     stage: Stage,
     header: Option<(SnapshotMeta, Vec<(u16, u64)>)>,
     builder: TablesBuilder,
-    /// Which of the header's tables the last chunk belonged to.
+    /// Position, in the header's table list, of the last chunk's table.
     table_at: usize,
     offsets: Vec<u64>,
     rows: u64,
@@ -35,18 +35,18 @@ pub struct SnapshotLoader {
     failed: Option<SnapshotError>,
 }
 
-/// What comes next.
+/// The part that is expected next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     Header,
-    /// Or the footer.
+    /// A chunk or the footer.
     Chunk,
     End,
 }
 
 impl SnapshotLoader {
-    /// Nothing read yet.
+    /// Creates a loader at the start of a snapshot.
     pub fn new() -> Self {
         Self::default()
     }
@@ -56,8 +56,8 @@ impl SnapshotLoader {
         self.header.as_ref().map(|(meta, _)| meta)
     }
 
-    /// Takes the next bytes of the snapshot. Work is bounded by the piece and one chunk. An error is
-    /// final: the same is returned ever after.
+    /// Consumes the next bytes of the snapshot. Work is bounded by the piece and one chunk. An error is
+    /// final: every later call returns it again.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -99,7 +99,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    /// How many bytes of the next part say how long it is.
+    /// Bytes needed to determine the length of the next part.
     fn start_bytes(&self) -> usize {
         match self.stage {
             Stage::Header => HEADER_START_BYTES,
@@ -142,7 +142,7 @@ impl SnapshotLoader {
         }
     }
 
-    /// Takes in a part that has arrived whole.
+    /// Verifies and processes a complete part.
     fn accept(&mut self, part: &[u8]) -> Result<(), SnapshotError> {
         match self.stage {
             Stage::Header => self.accept_header(part)?,
@@ -203,7 +203,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    /// Tables come in the header's order, and none is gone back to.
+    /// Advances to `table`. Tables must come in the header's order.
     fn move_to_table(&mut self, table: u16) -> Result<(), SnapshotError> {
         let (_, tables) = self.header.as_ref().expect("the header came first");
         match tables[self.table_at..]
@@ -273,7 +273,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    /// The state machine as it was, and the header, if every byte has arrived and all agrees.
+    /// Returns the restored state machine and the header, if the snapshot is complete and consistent.
     pub fn finish(self) -> Result<(Fsm, SnapshotMeta), SnapshotError> {
         if let Some(error) = self.failed {
             return Err(error);

@@ -75,20 +75,20 @@ const CHUNK_HEADER_BYTES: usize = 24;
 /// Bytes of a footer without offsets.
 const FOOTER_BYTES: usize = 40;
 
-// A chunk is begun below its fill and ends with any one row: a command's bytes and a row's header.
+// A chunk below its fill size may take one more row of any size: a command's bytes plus a row header.
 const _: () =
     assert!(CHUNK_FILL_BYTES + limits::COMMAND_BYTES_MAX + 4096 <= limits::IMAGE_CHUNK_BYTES_MAX);
 
-/// What a snapshot's header says besides the tables.
+/// The fields of a snapshot's header, except the table list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The cluster it belongs to.
+    /// The cluster that the snapshot belongs to.
     pub cluster_id: ClusterId,
     /// The shard.
     pub shard: ShardId,
     /// Last applied index.
     pub index: Index,
-    /// Its term.
+    /// Term of the entry at `index`.
     pub term: Term,
     /// Raft configuration at `index`, opaque here; at most [`CONFIGURATION_BYTES_MAX`].
     pub configuration: Bytes,
@@ -98,10 +98,10 @@ pub struct SnapshotMeta {
     pub digest: u64,
 }
 
-/// Why bytes are not a whole, undamaged snapshot that this build can load. Offsets are in the snapshot.
+/// Why bytes are not a complete, intact snapshot that this build can load. Offsets are in the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// It does not begin like a snapshot.
+    /// The magic bytes are missing.
     #[error("not a snapshot: it does not begin with 'CURIAIMG'")]
     NotAnImage,
     /// A snapshot of another version of the format.
@@ -125,39 +125,39 @@ pub enum SnapshotError {
     Checksum {
         /// Header, chunk or footer.
         what: &'static str,
-        /// Where it begins.
+        /// Offset of that part.
         offset: u64,
     },
-    /// Something that no writer writes.
+    /// The content violates the format.
     #[error("snapshot damaged: the {what} at byte {offset} is malformed: {why}")]
     Malformed {
         /// Header, chunk or footer.
         what: &'static str,
-        /// Where it begins.
+        /// Offset of that part.
         offset: u64,
-        /// What is wrong with it.
+        /// The violation.
         why: String,
     },
-    /// It ends too early.
+    /// The snapshot ends before the end of its footer.
     #[error("snapshot incomplete: it ends at byte {length}, before the end of its footer")]
     Truncated {
-        /// How many bytes there are.
+        /// Bytes present.
         length: u64,
     },
-    /// It goes on after its end.
+    /// Bytes follow the footer.
     #[error("snapshot damaged: bytes follow its footer, which ends at byte {offset}")]
     Trailing {
         /// Where the footer ends.
         offset: u64,
     },
-    /// All bytes are as written, but the rows are not the state that the header speaks of.
+    /// The checksums match, but the digest of the rows differs from the recorded digest.
     #[error(
         "snapshot digest mismatch: digest {found:016x} of the rows, {named:016x} in the {place}"
     )]
     Digest {
         /// Header or footer.
         place: &'static str,
-        /// The digest there.
+        /// The digest recorded in `place`.
         named: u64,
         /// The digest of the rows.
         found: u64,

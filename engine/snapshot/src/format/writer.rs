@@ -21,12 +21,12 @@ use super::{
 #[derive(Debug)]
 pub struct SnapshotWriter {
     meta: SnapshotMeta,
-    /// Number, rows and rows to come of each table that is not done.
+    /// Table number and remaining rows of each unfinished table.
     tables: VecDeque<(u16, Box<dyn RowSource>)>,
     /// Where each chunk begins.
     offsets: Vec<u64>,
     rows: u64,
-    /// Of the rows as written.
+    /// Digest of the rows written so far.
     digest: u64,
     written: u64,
     header: Option<Vec<u8>>,
@@ -46,8 +46,8 @@ impl SnapshotWriter {
             feature_level: view.feature_level,
             digest: view.digest,
         };
-        // Tables without rows are not listed, so that a build which does not know a table can read
-        // the snapshots of one that does, for as long as nothing is in it.
+        // Empty tables are not listed, so that an older build can read a newer build's snapshots as long as
+        // the tables that it does not know are empty.
         let mut sources = view.tables.sources();
         sources.retain(|(_, rows, _)| *rows > u64::from(mutant!(ImageMissesRow)));
         let counts: Vec<(u16, u64)> = sources
@@ -79,12 +79,12 @@ impl SnapshotWriter {
         self.written
     }
 
-    /// The next piece: a chunk of at least one row and about `budget` bytes at most (and never
-    /// more than [`limits::IMAGE_CHUNK_BYTES_MAX`]), or header or footer. `None` after the last.
+    /// The next piece: the header, the footer, or a chunk of at least one row and about `budget` bytes at
+    /// most (never more than [`limits::IMAGE_CHUNK_BYTES_MAX`]). `None` after the last.
     ///
     /// # Panics
-    /// If the rows are not those that the state machine's digest was kept of. The snapshot is then
-    /// worthless, and the state in memory not to be trusted.
+    /// If the rows do not match the state machine's digest. The snapshot is then unusable, and the state in
+    /// memory cannot be trusted.
     pub fn next_chunk(&mut self, budget: usize) -> Option<Bytes> {
         let piece = match self.header.take() {
             Some(header) => header,
