@@ -34,7 +34,7 @@ pub struct Client {
     connection: Option<Connection>,
     shards: u16,
     last: String,
-    /// What each request brings; none for the connection's.
+    /// The token sent with each request; if none, the connection's token applies.
     token: Token,
 }
 
@@ -45,8 +45,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Whether the server has closed the connection while nothing was asked of it. A write would
-    /// still seem to leave then, and its outcome be unknown for nothing.
+    /// Whether the server closed the connection while it was idle. Sending a write would still appear to
+    /// succeed, and its outcome would be needlessly unknown.
     fn is_closed(&self) -> bool {
         let peek = || {
             self.stream.set_nonblocking(true)?;
@@ -92,8 +92,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Has the requests from now on bring this token instead of [`ClientOptions::token`]; with
-    /// [`Token::none`] that one counts again.
+    /// Uses `token` instead of [`ClientOptions::token`] for subsequent requests; [`Token::none`] reverts
+    /// that.
     pub fn set_token(&mut self, token: impl Into<Token>) {
         self.token = token.into();
     }
@@ -109,8 +109,8 @@ impl Client {
         requests::written(self.request(&write)?)
     }
 
-    /// Writes a key if its modify index is `index`; 0: if it does not exist. [`Written::ok`]
-    /// says whether it was written.
+    /// Writes a key if its modify index is `index`; 0: if it does not exist. [`Written::ok`] reports whether
+    /// it was written.
     pub fn cas(&mut self, key: &[u8], value: &[u8], index: Index) -> Result<Written, ClientError> {
         let cas = Some(index);
         self.put(key, value, PutOptions { flags: 0, cas })
@@ -146,8 +146,8 @@ impl Client {
         requests::rows(self.query(&requests::list(prefix, mode))?)
     }
 
-    /// Reads the names of keys that begin with `prefix`, cut after the first `separator` behind
-    /// it (empty for none), each once.
+    /// Reads the distinct names of keys that begin with `prefix`, each truncated after the first `separator`
+    /// that follows the prefix (empty for none).
     pub fn keys(
         &mut self,
         prefix: &[u8],
@@ -157,17 +157,17 @@ impl Client {
         requests::names(self.query(&requests::keys(prefix, separator, mode))?)
     }
 
-    /// Who leads, and who is in the peer set, as the connected server knows it.
+    /// The leader and the peer set, as known to the connected server.
     pub fn status(&mut self) -> Result<ClusterStatus, ClientError> {
         requests::cluster(self.query(&requests::status())?)
     }
 
-    /// Has an encoded [`wire::Command`] committed and applied by `shard`.
+    /// Proposes an encoded [`wire::Command`] to `shard` and waits until it is applied.
     pub fn propose(&mut self, shard: ShardId, command: Bytes) -> Result<Written, ClientError> {
         requests::written(self.request(&Encoded::command(shard, command)?)?)
     }
 
-    /// Asks a query; the pieces of a long answer come as one reply, never a `Failed` one.
+    /// Runs a query. The pieces of a long answer are joined into one reply, which is never `Failed`.
     pub fn query(&mut self, query: &Query) -> Result<Reply, ClientError> {
         self.request(&Encoded::query(query, self.shards)?)
     }
@@ -210,13 +210,13 @@ impl Client {
                     let now = Instant::now();
                     self.session.make(request, &self.token, (), now, deadline);
                 }
-                // It had not left: it waits for the next connection.
+                // The request was not sent: it waits for the next connection.
                 None => {}
             }
         }
     }
 
-    /// Goes to another server if this one said that it does not lead.
+    /// Switches to another server if the connected server reported that it is not the leader.
     fn follow(&mut self) {
         let Some(leader) = self.session.drained().map(str::to_owned) else {
             return;
@@ -228,7 +228,7 @@ impl Client {
         self.lose(&lost);
     }
 
-    /// Gives the connection up; returns how the request ended if it was in flight on it.
+    /// Closes the connection; returns the request's outcome if it had been sent.
     fn lose(&mut self, lost: &Lost) -> Option<Outcome> {
         if let Some(connection) = self.connection.take()
             && !matches!(lost, Lost::Elsewhere)
@@ -240,7 +240,7 @@ impl Client {
         ended.map(|((), outcome)| outcome)
     }
 
-    /// One attempt at the next server, or the pause before it.
+    /// Makes one attempt to connect to the next server, or sleeps between rounds.
     fn reconnect(&mut self, deadline: Instant) {
         let now = Instant::now();
         let left = deadline.saturating_duration_since(now);
@@ -288,7 +288,7 @@ impl Client {
     }
 }
 
-/// Sends the request and waits for its end.
+/// Sends the request and waits for its outcome.
 fn exchange(
     session: &mut Session<()>,
     connection: &mut Connection,
@@ -328,7 +328,7 @@ fn until_event(
     }
 }
 
-/// A socket's timeout shows as one of two errors.
+/// Maps a socket timeout, which has two possible error kinds, to `Lost::Silent`.
 fn late(error: io::Error) -> Lost {
     match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Lost::Silent,

@@ -26,7 +26,7 @@ pub(crate) fn socket(address: SocketAddr, bind: Option<IpAddr>) -> io::Result<So
     Ok(socket)
 }
 
-/// Begins to connect.
+/// Starts a non-blocking connect.
 pub(crate) fn dial(address: SocketAddr, bind: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = socket(address, bind)?;
     socket.set_nonblocking(true)?;

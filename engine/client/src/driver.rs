@@ -28,20 +28,20 @@ use crate::{
     session::{Event, Outcome},
 };
 
-/// The most that one attempt to connect may take: a server that is gone without a trace must not
-/// keep the client from the others.
+/// Time limit of one connection attempt: an unresponsive server must not keep the client from trying the
+/// others.
 const ATTEMPT_MAX: Duration = Duration::from_secs(1);
 
-/// How long one attempt may take where `connect_timeout` is for all of them.
+/// Time limit of one attempt, given the `connect_timeout` for all attempts.
 pub(crate) fn attempt_timeout(connect_timeout: Duration) -> Duration {
     (connect_timeout / 3).clamp(Duration::from_millis(1), ATTEMPT_MAX)
 }
-/// How often a server that does not lead is asked who does.
+/// Interval at which a connected follower is asked for the current leader.
 const LEADER_ASKED_EVERY: Duration = Duration::from_secs(1);
-/// A long answer must not keep the executor from everything else.
+/// Limits receives per turn, so that a long answer does not starve the executor's other tasks.
 const RECEIVES_PER_TURN: usize = 16;
 
-/// Runs until the client is closed. `ready` is told when a server is found for the first time.
+/// Runs until the client is closed. Signals `ready` at the first successful connection.
 pub(crate) async fn drive(shared: Rc<Shared>, ready: oneshot::Sender<()>) {
     let seed = getrandom::u32().unwrap_or(1);
     let mut route = Route::new(&shared.options.seeds, seed);
@@ -73,7 +73,7 @@ pub(crate) async fn drive(shared: Rc<Shared>, ready: oneshot::Sender<()>) {
     }
 }
 
-/// Connects to `address` and opens the session if that is where to be.
+/// Connects to `address` and opens the session if the route accepts that server.
 async fn connect(
     shared: &Shared,
     route: &mut Route,
@@ -141,7 +141,7 @@ async fn run(
     lost
 }
 
-/// Waits until the server, which does not lead, names another that does.
+/// Waits until the connected follower reports another server as the leader.
 async fn other_leader(shared: &Shared, hello: &Hello, leads: bool) -> String {
     if leads {
         return pending().await;
@@ -168,10 +168,10 @@ async fn other_leader(shared: &Shared, hello: &Hello, leads: bool) -> String {
     }
 }
 
-/// What ends a stretch of moving bytes, other than the connection's loss.
+/// Why `pump` returned, other than a lost connection.
 enum Turn {
     Greeted(Box<Hello>),
-    /// Everything that left is answered, and this server leads.
+    /// All sent requests are answered. Holds the leader's address, empty if unknown.
     Drained(String),
 }
 
@@ -186,7 +186,7 @@ async fn pump(
         if state.closed || state.hung {
             return Poll::Ready(Err(Lost::Silent));
         }
-        // Receiving first: an answer may let this very turn send more.
+        // Receive first: an answer may allow more to be sent in this turn.
         if let Poll::Ready(turn) = receive(&mut state, stream, answered, cx) {
             return Poll::Ready(turn);
         }

@@ -9,22 +9,22 @@ use wire::{Failure, FailureKind, WireError};
 /// Why a request has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The write may or may not have happened: its bytes left, and no answer came. It is not
-    /// sent again. Read before writing again, or write with `cas`.
+    /// The write may or may not have taken effect: it was sent, and no answer came. It is not resent. Read
+    /// before writing again, or write with `cas`.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),
-    /// No answer in time. Nothing happened; the request may be made again.
+    /// No answer in time. The request had no effect and may be retried.
     #[error("no answer within {after:?}: {last}")]
     Timeout {
-        /// The time it was given.
+        /// The request timeout.
         after: Duration,
-        /// What kept it.
+        /// The last known cause of the delay.
         last: String,
     },
-    /// The server said no. What that means is in [`Failure::kind`]; nothing happened.
+    /// The server refused the request, for the reason in [`Failure::kind`]. It had no effect.
     #[error("{}", .0.message)]
     Refused(Failure),
-    /// The request itself is wrong. It was not sent.
+    /// The request is invalid. It was not sent.
     #[error("{0}")]
     Invalid(String),
     /// The answer to a read exceeds `answer_bytes_max`. Read in pieces.
@@ -32,7 +32,7 @@ pub enum ClientError {
         "the answer is longer than {max} bytes: read a shorter prefix, or raise `answer_bytes_max`"
     )]
     AnswerTooLong {
-        /// The bound, bytes.
+        /// The limit, bytes.
         max: usize,
     },
     /// No server could be used within the connect timeout.
@@ -42,7 +42,7 @@ pub enum ClientError {
         tried: String,
         /// The connect timeout.
         after: Duration,
-        /// What the last attempt met with.
+        /// The error of the last attempt.
         last: String,
     },
     /// The client was dropped, or its executor ended, before the answer came.
@@ -59,7 +59,7 @@ impl From<Failure> for ClientError {
     }
 }
 
-/// Why a connection ended. It concerns all that was in flight on it.
+/// Why a connection ended. Applies to all requests in flight on it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Lost {
     #[error("{0}")]
@@ -72,7 +72,7 @@ pub(crate) enum Lost {
     Refused(String),
     #[error("the server does not answer")]
     Silent,
-    /// Nothing is wrong: another server leads.
+    /// Not a failure: another server is the leader.
     #[error("another server leads")]
     Elsewhere,
 }

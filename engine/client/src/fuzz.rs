@@ -20,13 +20,13 @@ const ANSWER_BYTES_MAX: usize = 4096;
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It was answered, or refused.
+    /// The request was answered or refused.
     Answered,
-    /// Nobody knows whether it happened.
+    /// The outcome is unknown.
     Unknown,
-    /// It did not happen, and is to be made again.
+    /// The request had no effect and is to be retried.
     Again,
-    /// It did not happen in time.
+    /// The request timed out without effect.
     TimedOut,
 }
 
@@ -38,7 +38,7 @@ pub struct Conversation {
 }
 
 impl Conversation {
-    /// Without a connection.
+    /// Creates a session without a connection.
     pub fn new() -> Self {
         Self {
             session: Session::new(&Hello::default(), ANSWER_BYTES_MAX),
@@ -46,7 +46,7 @@ impl Conversation {
         }
     }
 
-    /// Makes a write of a key.
+    /// Queues a write of `key`.
     pub fn put(&mut self, ticket: u32, key: &[u8], wait_ms: u64) {
         let command = KvCommand {
             verb: KvVerb::Set,
@@ -62,7 +62,7 @@ impl Conversation {
             .make(&request, &Token::none(), ticket, self.now, deadline);
     }
 
-    /// Asks for a key.
+    /// Queues a read of `key`.
     pub fn get(&mut self, ticket: u32, key: &[u8], wait_ms: u64) {
         let query = Query {
             mode: ReadMode::Default,
@@ -78,7 +78,7 @@ impl Conversation {
             .make(&request, &Token::none(), ticket, self.now, deadline);
     }
 
-    /// A connection is made.
+    /// Starts a connection.
     pub fn connected(&mut self) {
         self.session.connected();
     }
@@ -88,15 +88,15 @@ impl Conversation {
         self.session.to_send()
     }
 
-    /// So many of them left.
+    /// Marks the first `n` bytes of [`Self::to_send`] as sent.
     pub fn sent(&mut self, n: usize) {
         self.session.sent(n);
     }
 
-    /// Takes in what a server sent. `Err`: the connection is of no use any more.
+    /// Processes bytes from the server.
     ///
     /// # Errors
-    /// Why.
+    /// The reason why the connection is no longer usable.
     pub fn received(
         &mut self,
         mut bytes: &[u8],
@@ -120,13 +120,13 @@ impl Conversation {
         Ok(())
     }
 
-    /// The connection is gone.
+    /// Ends the connection.
     pub fn disconnected(&mut self, ended: &mut Vec<(u32, Ended)>) {
         let gone = self.session.disconnected(&Lost::Closed);
         ended.extend(gone.iter().map(|(ticket, outcome)| (*ticket, how(outcome))));
     }
 
-    /// So much time passes.
+    /// Advances the clock by `ms` and expires requests.
     pub fn pass(&mut self, ms: u64, ended: &mut Vec<(u32, Ended)>) {
         let after = Duration::from_millis(ms);
         self.now += after;
@@ -134,12 +134,12 @@ impl Conversation {
         ended.extend(expired.iter().map(|(ticket, error)| (*ticket, why(error))));
     }
 
-    /// Nothing is in flight.
+    /// Whether no request is in flight.
     pub fn is_idle(&self) -> bool {
         self.session.is_idle()
     }
 
-    /// Whether another server is to be gone to, now.
+    /// Whether the connection is drained, so that the client should switch servers.
     pub fn is_drained(&self) -> bool {
         self.session.drained().is_some()
     }

@@ -27,12 +27,12 @@ use crate::{
     session::{Outcome, Session},
 };
 
-/// A client of the native protocol, on the executor that connected it. Clones share the
-/// connection; the last one to go closes it.
+/// A client of the native protocol, bound to the executor that connected it. Clones share the connection;
+/// dropping the last clone closes it.
 #[derive(Clone)]
 pub struct Client {
     handle: Rc<Handle>,
-    /// What each request of this clone brings; none for the connection's.
+    /// The token sent with each request of this clone; if none, the connection's token applies.
     token: Token,
 }
 
@@ -45,7 +45,7 @@ impl fmt::Debug for Client {
     }
 }
 
-/// Ends the tasks behind the client when nobody holds it any more.
+/// Stops the client's tasks when the last clone is dropped.
 struct Handle {
     shared: Rc<Shared>,
 }
@@ -56,7 +56,7 @@ impl Drop for Handle {
     }
 }
 
-/// What the client and its tasks share. Never borrowed across an await.
+/// State shared by the client and its tasks. Never borrowed across an await.
 pub(crate) struct Shared {
     pub(crate) options: ClientOptions,
     pub(crate) state: RefCell<State>,
@@ -65,13 +65,13 @@ pub(crate) struct Shared {
 
 pub(crate) struct State {
     pub(crate) session: Session<oneshot::Sender<Outcome>>,
-    /// The driver, where it waits for the connection.
+    /// Wakes the driver while it waits on the connection.
     pub(crate) driver: Option<Waker>,
-    /// The sweeper, where it waits for requests.
+    /// Wakes the sweeper while it waits for requests.
     sweeper: Option<Waker>,
     /// Shards of the cluster; known once connected.
     pub(crate) shards: u16,
-    /// What went wrong last, for errors.
+    /// The last connection failure, for error messages.
     pub(crate) last: String,
     /// The server has been silent for too long.
     pub(crate) hung: bool,
@@ -85,7 +85,7 @@ impl State {
         }
     }
 
-    /// Takes a request in, with the token that it brings, if any; its outcome comes through the receiver.
+    /// Queues a request with its token, if any. The returned receiver yields the outcome.
     pub(crate) fn make<R: Request>(
         &mut self,
         request: &R,
@@ -103,7 +103,7 @@ impl State {
     }
 }
 
-/// Tells a caller how its request ended; a caller that has gone is none.
+/// Sends the outcome to the caller, unless the caller has stopped waiting.
 pub(crate) fn tell(caller: oneshot::Sender<Outcome>, outcome: Outcome) {
     let _ = caller.send(outcome);
 }
@@ -165,8 +165,7 @@ impl Client {
         }
     }
 
-    /// The same client, with the same connection, whose requests bring this token instead of
-    /// [`ClientOptions::token`].
+    /// A clone on the same connection whose requests carry `token` instead of [`ClientOptions::token`].
     #[must_use]
     pub fn with_token(&self, token: impl Into<Token>) -> Self {
         Self {
@@ -186,8 +185,8 @@ impl Client {
         requests::written(self.request(&write).await?)
     }
 
-    /// Writes a key if its modify index is `index`; 0: if it does not exist. [`Written::ok`]
-    /// says whether it was written.
+    /// Writes a key if its modify index is `index`; 0: if it does not exist. [`Written::ok`] reports whether
+    /// it was written.
     pub async fn cas(
         &self,
         key: &[u8],
@@ -236,8 +235,8 @@ impl Client {
         requests::rows(self.query(&requests::list(prefix, mode)).await?)
     }
 
-    /// Reads the names of keys that begin with `prefix`, cut after the first `separator` behind
-    /// it (empty for none), each once.
+    /// Reads the distinct names of keys that begin with `prefix`, each truncated after the first `separator`
+    /// that follows the prefix (empty for none).
     pub async fn keys(
         &self,
         prefix: &[u8],
@@ -247,17 +246,17 @@ impl Client {
         requests::names(self.query(&requests::keys(prefix, separator, mode)).await?)
     }
 
-    /// Who leads, and who is in the peer set, as the connected server knows it.
+    /// The leader and the peer set, as known to the connected server.
     pub async fn status(&self) -> Result<ClusterStatus, ClientError> {
         requests::cluster(self.query(&requests::status()).await?)
     }
 
-    /// Has an encoded [`wire::Command`] committed and applied by `shard`.
+    /// Proposes an encoded [`wire::Command`] to `shard` and waits until it is applied.
     pub async fn propose(&self, shard: ShardId, command: Bytes) -> Result<Written, ClientError> {
         requests::written(self.request(&Encoded::command(shard, command)?).await?)
     }
 
-    /// Asks a query; the pieces of a long answer come as one reply, never a `Failed` one.
+    /// Runs a query. The pieces of a long answer are joined into one reply, which is never `Failed`.
     pub async fn query(&self, query: &Query) -> Result<Reply, ClientError> {
         self.request(&Encoded::query(query, self.shards())?).await
     }
@@ -350,7 +349,7 @@ impl ClientOptions {
         names.join(", ")
     }
 
-    /// What a request of `bytes` takes of `bytes_in_flight_max`.
+    /// The share of `bytes_in_flight_max` that a request of `bytes` uses.
     fn units(&self, bytes: usize) -> u64 {
         let least = self
             .bytes_in_flight_max
@@ -359,7 +358,7 @@ impl ClientOptions {
     }
 }
 
-/// Ends requests whose time is up. Sleeps only while there are any.
+/// Expires timed-out requests. The timer runs only while requests are in flight.
 async fn sweep(shared: Rc<Shared>) {
     let timeout = shared.options.request_timeout;
     let tick = (timeout / 20).clamp(Duration::from_millis(5), Duration::from_millis(250));

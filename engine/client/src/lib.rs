@@ -46,24 +46,23 @@ pub use handle::Client;
 pub use requests::{PutOptions, Read, Written};
 use wire::Token;
 
-/// How a client finds its cluster, and its bounds.
+/// Connection settings and limits of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientOptions {
     /// Server addresses to begin with; one that answers is enough.
     pub seeds: Vec<SocketAddr>,
     /// Local address of outgoing connections; any for `None`.
     pub bind: Option<IpAddr>,
-    /// What the client calls itself in its Hello.
+    /// The client's name in its Hello.
     pub name: String,
-    /// The token of all requests that bring none of their own, where ACLs are on; see
-    /// [`Client::with_token`].
+    /// The default ACL token of requests; see [`Client::with_token`].
     pub token: Token,
     /// How long `connect` looks for a server. One attempt may take a third of it, at most 1 s.
     pub connect_timeout: Duration,
-    /// How long a request may take in all, over reconnects and redirects. Servers hold requests
-    /// for up to 7 s while there is no leader; less than that gives up before they do.
+    /// Total time limit of a request, including reconnects and redirects. Servers hold requests for up to 7 s
+    /// while there is no leader; with a shorter timeout the client gives up first.
     pub request_timeout: Duration,
-    /// Most requests in flight; further ones wait their turn, at most `request_timeout`.
+    /// Most requests in flight; further requests wait, for at most `request_timeout`.
     pub requests_in_flight_max: usize,
     /// Most bytes of requests in flight; a request counts as 1/`requests_in_flight_max` of it at least.
     pub bytes_in_flight_max: usize,

@@ -17,14 +17,14 @@ use crate::ClientError;
 pub struct Written {
     /// `false` for a cas that did not take effect.
     pub ok: bool,
-    /// Its raft index; the modify index of what it wrote.
+    /// The write's Raft index, which is the modify index of the rows that it wrote.
     pub index: Index,
 }
 
-/// What a read found, and how fresh it is.
+/// The result of a read, and its freshness.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Read<T> {
-    /// What was found.
+    /// The result.
     pub value: T,
     /// `X-Consul-Index` of what was read.
     pub index: Index,
@@ -45,13 +45,13 @@ pub struct PutOptions {
     pub cas: Option<Index>,
 }
 
-/// A request, ready to become a frame once it has a number.
+/// A request that can be encoded as a frame once it has an id.
 pub(crate) trait Request {
-    /// Whether it may have an effect.
+    /// Whether the request may change the state.
     const IS_WRITE: bool;
-    /// At least the size of its frame, bytes.
+    /// An upper bound on the frame's size, bytes.
     fn bytes(&self) -> usize;
-    /// Appends its frame, with the token that it brings beside it.
+    /// Appends the request's frame, including `token`, to `out`.
     fn encode(&self, request: RequestId, token: &Token, out: &mut BytesMut);
 }
 
@@ -131,7 +131,7 @@ impl Encoded<false> {
             }
             // Records live in the system shard.
             QueryBody::Status | QueryBody::Record(_) => ShardId(0),
-            // The servers check which shards its keys belong to.
+            // The servers check which shards the transaction's keys belong to.
             QueryBody::Txn(_) => ShardId(0),
         };
         Ok(Self {
@@ -184,7 +184,7 @@ fn spanning(what: &str) -> ClientError {
     })
 }
 
-/// The commands of the API, by name.
+/// Builds a `Set` or `Cas` command.
 pub(crate) fn set<'a>(key: &'a [u8], value: &'a [u8], options: PutOptions) -> KvCommand<'a> {
     let verb = if options.cas.is_some() {
         KvVerb::Cas
@@ -212,7 +212,7 @@ pub(crate) fn delete(verb: KvVerb, key: &[u8], index: Index) -> KvCommand<'_> {
     }
 }
 
-/// The queries of the API, by name.
+/// Builds the query for one key.
 pub(crate) fn get(key: &[u8], mode: ReadMode) -> Query {
     query(
         mode,
@@ -254,7 +254,7 @@ fn query(mode: ReadMode, body: QueryBody) -> Query {
     }
 }
 
-/// The result of a write. The session has checked that the reply is one to a write.
+/// The result of a write. The session has checked that the reply is a write reply.
 pub(crate) fn written(reply: Reply) -> Result<Written, ClientError> {
     match reply.body {
         ReplyBody::Written { ok, index } => Ok(Written { ok, index }),
@@ -311,7 +311,7 @@ pub(crate) fn cluster(reply: Reply) -> Result<ClusterStatus, ClientError> {
     }
 }
 
-/// A read was answered with something else than was asked for.
+/// The error for a reply whose type does not match the request.
 fn misfit() -> ClientError {
     ClientError::Invalid("the server's reply does not match the request".into())
 }

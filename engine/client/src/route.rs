@@ -12,14 +12,14 @@ use std::{
 
 use wire::{ClusterId, Hello, limits};
 
-/// For how long a server that failed is not believed to lead.
+/// How long reports that a failed server is the leader are ignored.
 const FAILED_LEADER_AVOIDED: Duration = Duration::from_secs(1);
 /// First pause between two rounds; doubled up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Servers may name each other as leader so often in a row before one is stayed with.
+/// Most consecutive redirects before the client stays with the connected server.
 const REDIRECTS_MAX: usize = 3;
-/// A client remembers so many addresses.
+/// Most member addresses that a client remembers.
 const ADDRESSES_MAX: usize = 64;
 
 /// What to do next.
@@ -31,14 +31,14 @@ pub(crate) enum Step {
     Pause(Duration),
 }
 
-/// What a server's Hello means.
+/// The decision on a server's Hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Use it. Whether it leads.
+    /// Use this server; `leads` is true if it is the leader.
     Stay { leads: bool },
-    /// Another server leads: the next step goes there.
+    /// Another server is the leader: the next step connects to it.
     Elsewhere,
-    /// It is of no use to us.
+    /// The server cannot be used, for the given reason.
     Unusable(String),
 }
 
@@ -80,7 +80,7 @@ impl Route {
         let untried = known
             .copied()
             .filter(|address| !self.tried.contains(address));
-        // The first of those that have not just failed.
+        // Prefer the first server that has not failed recently.
         if let Some(address) = untried.min_by_key(|&address| self.failed_lately(address, now)) {
             self.tried.push(address);
             return Step::Dial(address);
@@ -91,7 +91,7 @@ impl Route {
         Step::Pause(pause)
     }
 
-    /// Between 0.75 and 1.25 (xorshift32).
+    /// A factor between 0.75 and 1.25 (xorshift32).
     fn next_jitter(&mut self) -> f64 {
         self.jitter ^= self.jitter << 13;
         self.jitter ^= self.jitter >> 17;
@@ -99,7 +99,7 @@ impl Route {
         0.75 + f64::from(self.jitter) / f64::from(u32::MAX) / 2.0
     }
 
-    /// A server introduced itself.
+    /// Evaluates a server's Hello.
     pub(crate) fn answered(&mut self, hello: &Hello, now: Instant) -> Verdict {
         if hello.protocol != limits::PROTOCOL_VERSION {
             let (theirs, ours) = (hello.protocol, limits::PROTOCOL_VERSION);
@@ -122,23 +122,24 @@ impl Route {
         let leads = !hello.leader.is_empty() && hello.leader == hello.address;
         if !leads && self.redirects < REDIRECTS_MAX && self.follow(&hello.leader, now) {
             self.redirects += 1;
-            // It answered: should the leader not, this server is as good as any.
+            // This server responded, so it may be tried again if the leader does not.
             self.tried.clear();
             return Verdict::Elsewhere;
         }
         Verdict::Stay { leads }
     }
 
-    /// The connection proved useful: when it is lost, all servers are worth a try at once.
+    /// Marks the connection as useful: when it is lost, all servers may be tried without a pause.
     ///
-    /// Until then the server counts as tried, so that one which answers Hello and nothing else
-    /// is not called again and again without a pause.
+    /// Until then the server counts as tried, so that a server that answers only the Hello is not redialed in
+    /// a tight loop.
     pub(crate) fn settled(&mut self) {
         (self.redirects, self.pause) = (0, PAUSE_MIN);
         self.tried.clear();
     }
 
-    /// Takes `leader` for the leader, if that is an address that has not just failed.
+    /// Records `leader` as the leader and returns true, if it is a usable address that has not failed
+    /// recently.
     pub(crate) fn follow(&mut self, leader: &str, now: Instant) -> bool {
         let leader = usable(leader).filter(|&leader| !self.failed_lately(leader, now));
         if let Some(leader) = leader {

@@ -33,18 +33,18 @@ use crate::{ClientError, error::Lost, requests::Request};
 /// How a request ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It was answered.
+    /// The server replied.
     Reply(Reply),
-    /// It failed for good.
+    /// The request failed and is not retried.
     Failed(ClientError),
-    /// Nothing happened; it is to be made again, while its time lasts.
+    /// The request had no effect; retry it until its deadline.
     Again,
 }
 
-/// What came in.
+/// An event decoded from the received bytes.
 #[derive(Debug)]
 pub(crate) enum Event<T> {
-    /// The server introduced itself.
+    /// The server's Hello.
     Hello(Box<Hello>),
     /// A request ended.
     Ended(T, Outcome),
@@ -54,44 +54,44 @@ pub(crate) enum Event<T> {
 enum Phase {
     /// No connection.
     Down,
-    /// Our Hello goes out, theirs is awaited.
+    /// The client sends its Hello and awaits the server's.
     Greeting,
-    /// Requests go out.
+    /// Requests are sent.
     Open,
-    /// Nothing more goes out; answers are awaited before the connection is given up.
+    /// No new requests are sent; pending answers are awaited before the connection is closed.
     Draining,
 }
 
-/// A request in flight. `T` is what its caller knows it by.
+/// A request in flight. `T` is the caller's handle for it.
 struct Flight<T> {
     ticket: T,
     is_write: bool,
     begins_at: u64,
     made_at: Instant,
     deadline: Instant,
-    /// Pieces of a long answer that have come.
+    /// The pieces of a long answer received so far.
     pieces: Option<ReplyBody>,
     pieces_bytes: usize,
 }
 
-/// The requests of one client and their way to the server.
+/// The requests of one client and their send buffer.
 pub(crate) struct Session<T> {
     phase: Phase,
     hello: Bytes,
     greeting: Bytes,
     buffer: BytesMut,
-    /// Frames in the buffer that have not begun to leave: number and position.
+    /// Id and stream position of each buffered frame of which no byte has been sent.
     waiting: VecDeque<(RequestId, u64)>,
     queued: u64,
     sent: u64,
     flights: AHashMap<RequestId, Flight<T>>,
-    /// How many of `flights` have left.
+    /// How many of `flights` have been sent, at least in part.
     left: usize,
     decoder: FrameDecoder,
     heard_at: Option<Instant>,
     last_request: u64,
     answer_bytes_max: usize,
-    /// Who leads instead, as far as known; why the connection is being drained.
+    /// While draining: the leader's address, empty if unknown.
     elsewhere: String,
 }
 
@@ -137,7 +137,7 @@ impl<T> Session<T> {
         }
     }
 
-    /// Takes a request in, with the token that it brings, if any. It leaves when there is a connection and its turn comes.
+    /// Queues a request with its token, if any. Requests are sent in order once a connection is open.
     pub(crate) fn make<R: Request>(
         &mut self,
         request: &R,
@@ -164,12 +164,12 @@ impl<T> Session<T> {
         self.flights.insert(number, flight);
     }
 
-    /// Whether any request is in flight.
+    /// Whether no request is in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.flights.is_empty()
     }
 
-    /// A connection is being made: our Hello is to go out first.
+    /// Starts a connection: the client's Hello is sent first.
     pub(crate) fn connected(&mut self) {
         debug_assert_eq!(self.phase, Phase::Down);
         self.phase = Phase::Greeting;
@@ -178,14 +178,13 @@ impl<T> Session<T> {
         self.heard_at = None;
     }
 
-    /// The server's Hello was found good: requests may go out.
+    /// Allows requests to be sent, after the server's Hello was accepted.
     pub(crate) fn open(&mut self) {
         debug_assert_eq!(self.phase, Phase::Greeting);
         self.phase = Phase::Open;
     }
 
-    /// Sends nothing more on this connection: `leader` leads, or another that is not known
-    /// where it is empty.
+    /// Stops sending on this connection. `leader` is the leader's address, empty if unknown.
     pub(crate) fn drain(&mut self, leader: String) {
         if self.phase == Phase::Open {
             self.phase = Phase::Draining;
@@ -193,14 +192,14 @@ impl<T> Session<T> {
         }
     }
 
-    /// Where to go, once the connection was to be drained and everything that left is answered.
+    /// The leader's address, once the connection is draining and all sent requests are answered.
     pub(crate) fn drained(&self) -> Option<&str> {
         let done =
             self.phase == Phase::Draining && self.left == 0 && self.sent == self.next_whole();
         done.then_some(&self.elsewhere)
     }
 
-    /// Where the first frame begins that has not begun to leave.
+    /// Stream position of the first frame of which no byte has been sent.
     fn next_whole(&self) -> u64 {
         self.waiting
             .front()
@@ -211,16 +210,16 @@ impl<T> Session<T> {
     pub(crate) fn to_send(&self) -> &[u8] {
         match self.phase {
             Phase::Down => &[],
-            // Also once theirs was found good: they may have greeted before ours had left whole.
+            // Also in later phases: the server's Hello may arrive before the client's is fully sent.
             _ if !self.greeting.is_empty() => &self.greeting,
             Phase::Greeting => &[],
             Phase::Open => &self.buffer,
-            // A frame that has begun is finished.
+            // Finish a partly sent frame.
             Phase::Draining => &self.buffer[..(self.next_whole() - self.sent) as usize],
         }
     }
 
-    /// The first `n` bytes of [`Self::to_send`] left.
+    /// Marks the first `n` bytes of [`Self::to_send`] as sent.
     pub(crate) fn sent(&mut self, n: usize) {
         if !self.greeting.is_empty() {
             self.greeting.advance(n);
@@ -248,8 +247,7 @@ impl<T> Session<T> {
         self.heard_at = Some(now);
     }
 
-    /// The next thing that happened; `None` when more has to come. After an error the connection
-    /// is of no use.
+    /// The next event; `None` when more bytes are needed. After an error the connection is unusable.
     pub(crate) fn next_event(&mut self) -> Result<Option<Event<T>>, Lost> {
         while let Some(frame) = self.decoder.next_frame()? {
             let event = match (frame.kind, self.phase) {
@@ -269,7 +267,7 @@ impl<T> Session<T> {
     fn reply(&mut self, frame: &Frame) -> Result<Option<Event<T>>, Lost> {
         let reply = Reply::decode(&frame.payload)?;
         let Some(flight) = self.flights.get_mut(&frame.request) else {
-            // Its caller has been told something else already.
+            // The request has already ended with another outcome.
             return Ok(None);
         };
         if flight.begins_at >= self.sent {
@@ -317,11 +315,11 @@ impl<T> Session<T> {
         Some(Event::Ended(flight.ticket, outcome))
     }
 
-    /// The connection is gone, because of `why`. Returns what was in flight on it.
+    /// Handles the loss of the connection. Returns the outcomes of the requests that were sent on it.
     pub(crate) fn disconnected(&mut self, why: &Lost) -> Vec<(T, Outcome)> {
         self.phase = Phase::Down;
         self.elsewhere.clear();
-        // What is left of a frame that has begun to leave is of no use on another connection.
+        // The rest of a partly sent frame is useless on another connection.
         let next = self.next_whole();
         self.buffer.advance((next - self.sent) as usize);
         let sent = self.sent;
@@ -345,7 +343,7 @@ impl<T> Session<T> {
         ended
     }
 
-    /// Ends what has run out of time. `last` says what kept it.
+    /// Ends the requests whose deadline has passed. `last` is the cause to report.
     pub(crate) fn expire(
         &mut self,
         now: Instant,
@@ -372,7 +370,7 @@ impl<T> Session<T> {
         ended
     }
 
-    /// Takes the frames that wait for nobody out of the buffer.
+    /// Removes the unsent frames of expired requests from the buffer.
     fn cut_expired(&mut self) {
         let first = self.next_whole();
         let mut kept = BytesMut::with_capacity(self.buffer.len());
@@ -392,8 +390,7 @@ impl<T> Session<T> {
         (self.buffer, self.waiting) = (kept, waiting);
     }
 
-    /// Whether a request that has left is older than `patience` and nothing at all was heard
-    /// since it was made.
+    /// Whether a sent request is older than `patience` and nothing was received since it was made.
     pub(crate) fn is_silent(&self, now: Instant, patience: Duration) -> bool {
         self.left > 0
             && self.flights.values().any(|flight| {
@@ -405,7 +402,7 @@ impl<T> Session<T> {
 }
 
 impl<T> Flight<T> {
-    /// Adds a piece; the whole answer with the last one.
+    /// Adds a piece; returns the complete answer with the last piece.
     fn add(&mut self, mut reply: Reply) -> Result<Option<Reply>, Lost> {
         if let Some(pieces) = &mut self.pieces {
             match (pieces, &mut reply.body) {
