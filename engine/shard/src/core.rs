@@ -21,11 +21,11 @@ use crate::{
 pub struct CoreConfig {
     /// Length of a raft tick, ns.
     pub tick_ns: u64,
-    /// Least ticks before an election.
+    /// Minimum election timeout, ticks.
     pub election_ticks: u64,
 }
 
-/// A leader whose log takes nothing for so long lets another lead, ns: a snapshot that makes room takes less.
+/// A leader whose log has been full for this long steps down, ns. A snapshot that frees space takes less.
 pub const FULL_PATIENCE_NS: u64 = 10_000_000_000;
 
 /// One executor's shards and their log.
@@ -35,7 +35,7 @@ pub struct Core {
     members: BTreeMap<ShardId, Shard>,
     feeder: TickFeeder,
     now_ns: u64,
-    /// Since when the log has been full, and for how long that is borne, ns.
+    /// When the log became full, and how long that is tolerated, ns.
     full: Option<(u64, u64)>,
     stopping: bool,
 }
@@ -60,7 +60,7 @@ impl Core {
         }
     }
 
-    /// Takes what happened and says what must be done. `now_ns` counts suspension.
+    /// Runs one turn: consumes `events` and adds to `effects`. `now_ns` includes suspended time.
     pub fn turn(&mut self, now_ns: u64, events: &mut Vec<Event>, effects: &mut Effects) {
         // Strictly later than the turn before: stamps of two turns never compare equal.
         self.now_ns = now_ns.max(self.now_ns + 1);
@@ -91,9 +91,9 @@ impl Core {
         let pinned = self.log.pinned();
         let durable = self.log.durable_lsn();
         for (shard, member) in &mut self.members {
-            // What is not committed by now the others have no space for either: the next leader could
-            // commit nothing. One that cannot answer reads either yields: another, without those entries, may
-            // commit its own.
+            // Entries still uncommitted by now do not fit on the followers either, so a new leader could
+            // commit nothing. A leader that cannot answer reads yields anyway: a successor without those
+            // entries may commit its own.
             let replica = member.replica();
             let stuck = replica.reads_ready() && replica.commit() < replica.last_index();
             member.tick(ticks, hangs || yields && !stuck);
@@ -102,8 +102,9 @@ impl Core {
         }
     }
 
-    /// Whether a full log has lasted for [`FULL_PATIENCE_NS`], and others are given the time to elect one of
-    /// themselves. Ever more seldom: where no server has space, one leads all the same, for the reads.
+    /// Whether the log has been full for [`FULL_PATIENCE_NS`] and the other servers are being given time to
+    /// elect a leader. The wait doubles each time: if no server has space, a leader is still needed for
+    /// reads.
     fn lets_others_lead(&mut self, now_ns: u64, election_ns: u64) -> bool {
         if !self.is_full() {
             self.full = None;
@@ -240,8 +241,7 @@ impl Core {
         self.log.is_shut_down()
     }
 
-    /// When a leader here has something to propose that nobody asks for; a turn is due then, also
-    /// before the next tick.
+    /// When the next leader task is due; a turn must run then, even before the next tick.
     pub fn next_duty_ns(&self) -> Option<u64> {
         // Leader tasks wait for space, and no client waits for them: a tick checks whether there is some.
         let full = self.is_full();
@@ -249,7 +249,7 @@ impl Core {
         members.filter_map(Shard::next_duty_ns).min()
     }
 
-    /// Whether [`Event::Rest`] would tell a follower something.
+    /// Whether [`Event::Rest`] would send followers a new commit index.
     pub fn has_commit_to_tell(&self) -> bool {
         self.members
             .values()

@@ -20,24 +20,25 @@ use curia_fsm::Fsm;
 use raft::eraftpb::Message;
 use wire::{Index, ServerId};
 
-/// Heartbeats that ask for the same digest: who has not answered by then does not remember it, or is away.
+/// Most heartbeats that request the same digest: a server that has not answered by then no longer has the
+/// digest, or is down.
 const ASKED_MAX: u32 = 32;
 
-/// What the servers say of each other's states. Of use to a leader only.
+/// The digests that the servers reported. Used only on the leader.
 #[derive(Debug, Default)]
 pub struct Digests {
-    /// The index that is asked about, and how often it was.
+    /// The index whose digest is requested, and the number of requests so far.
     asked: Option<(Index, u32)>,
-    /// The digests there, of others.
+    /// The other servers' digests at that index.
     heard: BTreeMap<ServerId, u64>,
-    /// The newest index that the log tells of, or that nobody agreed about.
+    /// The newest index for which a digest was agreed.
     settled: Index,
-    /// The index of which it was told last that servers differ and no majority says who is wrong.
+    /// The last index that [`Self::undecided`] returned.
     told: Index,
 }
 
 impl Digests {
-    /// A heartbeat leaves: it asks what is not known yet.
+    /// Adds a digest request to an outgoing heartbeat, if an index is unsettled.
     pub fn ask(&mut self, fsm: &Fsm, message: &mut Message) {
         let known = |(index, times): &(Index, u32)| {
             *times < ASKED_MAX && *index > self.settled && fsm.digest_at(*index).is_some()
@@ -55,7 +56,7 @@ impl Digests {
         }
     }
 
-    /// The response to a heartbeat leaves: it answers what was asked.
+    /// Adds the requested digest to an outgoing heartbeat response.
     pub fn answer(fsm: &Fsm, message: &mut Message) {
         let Ok(index) = <[u8; 8]>::try_from(&message.context[..]) else {
             return;
@@ -66,7 +67,7 @@ impl Digests {
         }
     }
 
-    /// The response to a heartbeat came; raft-rs would take its context for that of a read.
+    /// Takes the digest out of a heartbeat response; raft-rs would mistake the context for that of a read.
     pub fn hear(&mut self, from: ServerId, message: &mut Message) {
         let context = std::mem::take(&mut message.context);
         if let Ok(answer) = <[u8; 16]>::try_from(&context[..])
@@ -78,8 +79,7 @@ impl Digests {
         }
     }
 
-    /// What the log is to tell: the digest that more than half of the `voters` have at an index, of which this
-    /// server is `own`.
+    /// The index and digest to log: the digest that more than half of `voters` report. `own` is this server.
     pub fn agreed(
         &mut self,
         fsm: &Fsm,
@@ -108,7 +108,7 @@ impl Digests {
         Some((index, digest))
     }
 
-    /// An index at which servers differ while no majority says who is wrong; each once.
+    /// An index at which digests differ and no majority has agreed; each index is returned once.
     pub fn undecided(&mut self, fsm: &Fsm) -> Option<Index> {
         let (index, _) = self.asked?;
         let ours = fsm.digest_at(index)?;

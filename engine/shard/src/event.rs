@@ -27,37 +27,37 @@ pub enum Request {
     Read(Query),
 }
 
-/// Something that happened.
+/// An input of the core.
 #[derive(Debug)]
 pub enum Event {
     /// A request arrived; it is answered exactly once.
     Request {
-        /// Who waits.
+        /// The pending request's id.
         ticket: Ticket,
-        /// Which shard.
+        /// The target shard.
         shard: ShardId,
-        /// For what.
+        /// The request.
         request: Request,
     },
-    /// Nobody waits any longer for the answers to these reads: their places are free.
+    /// The callers of these reads have stopped waiting: the reads are dropped.
     Cancel {
-        /// Which shard they were asked of.
+        /// The shard that holds the reads.
         shard: ShardId,
-        /// Their names; answered ones among them are passed over.
+        /// The reads' ids; those already answered are ignored.
         tickets: Vec<Ticket>,
     },
     /// Raft messages arrived.
     Peer {
-        /// From whom.
+        /// The sender.
         from: ServerId,
-        /// For which shard.
+        /// The target shard.
         shard: ShardId,
         /// The messages.
         messages: Vec<RaftEnvelope>,
     },
     /// The connection to a peer broke.
     PeerDown {
-        /// Which.
+        /// The peer.
         server: ServerId,
     },
     /// A log operation ended.
@@ -66,64 +66,64 @@ pub enum Event {
     File(FileDone),
     /// A peer wants a piece of a snapshot.
     ImageFetch {
-        /// Who.
+        /// The requester.
         from: ServerId,
-        /// Of which shard.
+        /// The shard.
         shard: ShardId,
-        /// Which piece.
+        /// The requested piece.
         fetch: ImageFetch,
     },
     /// A piece of a snapshot arrived.
     ImageChunk {
-        /// From whom.
+        /// The sender.
         from: ServerId,
-        /// Of which shard.
+        /// The shard.
         shard: ShardId,
-        /// What it is.
+        /// The piece's position and checksum.
         chunk: ImageChunk,
-        /// Its bytes.
+        /// The piece's bytes.
         bytes: Bytes,
     },
     /// A peer lost entries and asks for them.
     EntriesFetch {
-        /// Who.
+        /// The requester.
         from: ServerId,
-        /// Of which shard.
+        /// The shard.
         shard: ShardId,
-        /// Which.
+        /// The requested entries.
         fetch: EntriesFetch,
     },
-    /// Entries that this server lost arrived, or a peer's word that it has none to give.
+    /// A peer sent entries that this server lost, or a refusal.
     EntriesChunk {
-        /// From whom.
+        /// The sender.
         from: ServerId,
-        /// Of which shard.
+        /// The shard.
         shard: ShardId,
         /// The entries.
         chunk: EntriesChunk,
     },
-    /// Other bounds for compaction from now on.
+    /// Sets new compaction limits.
     Compaction(CompactionBounds),
-    /// Time may have passed. (Every turn looks at the clock; this only makes one happen.)
+    /// Time may have passed. Every turn reads the clock; this event only triggers a turn.
     Wake,
-    /// Nothing else is under way on this executor.
+    /// The executor is idle.
     Rest,
-    /// The server is stopping: answer what waits, mark the log's tail durable.
+    /// The server is stopping: answer pending requests, mark the log's tail durable.
     Shutdown,
 }
 
-/// Bounds of compaction that may change while the server runs.
+/// Compaction limits that may change while the server runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionBounds {
-    /// Entries applied since the last snapshot that call for a new one at the next look.
+    /// Entries applied since the last snapshot that trigger a new snapshot at the next check.
     pub threshold_entries: u64,
-    /// Between two looks, ns. The next one comes at once.
+    /// Interval between checks, ns. After a change, the first check is immediate.
     pub interval_ns: u64,
-    /// Entries kept in memory behind a snapshot, at most.
+    /// Most entries kept in memory from before a snapshot.
     pub trailing_entries_max: u64,
 }
 
-/// What a read found.
+/// The result of a read, with its metadata.
 #[derive(Debug)]
 pub struct ReadAnswer {
     /// `X-Consul-Index`.
@@ -132,9 +132,9 @@ pub struct ReadAnswer {
     pub known_leader: bool,
     /// `X-Consul-LastContact`, ms.
     pub last_contact_ms: u64,
-    /// The last entry that it knows of.
+    /// The applied index of the state that was read.
     pub applied: Index,
-    /// What.
+    /// The result.
     pub body: ReadBody,
 }
 
@@ -145,7 +145,7 @@ pub enum ReadBody {
     Row(Option<KvRow>),
     /// A listing, as a cursor over one point in time.
     List(KvList),
-    /// Key names, likewise.
+    /// Key names, as a cursor over one point in time.
     Keys(KvKeys),
     /// The cluster.
     Status(ClusterStatus),
@@ -153,7 +153,7 @@ pub enum ReadBody {
     Txn(TxnOutcome),
     /// The JSON result of a query about records; for a long list, its beginning.
     Document(Document),
-    /// What a watch is told.
+    /// The changes for a watch.
     Changes(Changes),
 }
 
@@ -162,43 +162,43 @@ pub enum ReadBody {
 pub enum Reply {
     /// A write was committed and applied.
     Written {
-        /// Whether it took effect (cas and the like).
+        /// Whether the write took effect (cas and the like).
         ok: bool,
-        /// Its index.
+        /// The write's log index.
         index: Index,
     },
     /// A transaction was committed and applied, or all of it refused.
     Txn {
-        /// Its index.
+        /// The transaction's log index.
         index: Index,
-        /// What it came to.
+        /// The transaction's outcome.
         outcome: Box<TxnOutcome>,
     },
-    /// A command was committed and applied, and has more to say than a word.
+    /// A command was committed and applied, and has a JSON result.
     Document {
-        /// Its index.
+        /// The command's log index.
         index: Index,
-        /// What it says.
+        /// The JSON result.
         json: Bytes,
     },
     /// A read.
     Read(ReadAnswer),
 }
 
-/// An answer that may go out.
+/// An answer that may be sent.
 #[derive(Debug)]
 pub struct Answered {
-    /// To whom.
+    /// The pending request's id.
     pub ticket: Ticket,
-    /// What.
+    /// The reply or failure.
     pub result: Result<Reply, Failure>,
     /// Answered under the leader's lease, which ends at this moment; see [`Answered::leave`].
     pub lease_until_ns: Option<u64>,
 }
 
 impl Answered {
-    /// What leaves at this moment, by the clock read just before. The lease may have run out while the
-    /// answer was made (a pause): then whoever asked has to ask again.
+    /// Rechecks the lease against `now_ns`, read just before sending. If the lease expired meanwhile (a
+    /// pause), the answer becomes `NotLeader` and the caller must retry.
     #[must_use]
     pub fn leave(mut self, now_ns: u64) -> Self {
         let ended = self.lease_until_ns.is_some_and(|until| until <= now_ns);
@@ -215,22 +215,22 @@ impl Answered {
 /// A notification for the event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// This server leads the shard, or no more.
+    /// This server gained or lost leadership of the shard.
     Leader {
         /// The shard.
         shard: ShardId,
-        /// Whether it leads now.
+        /// Whether this server is now the leader.
         leads: bool,
     },
     /// The peer set changed.
     Configuration(Configuration),
-    /// A line for the operator's log.
+    /// A warning for the operator's log.
     Warn(String),
-    /// Likewise.
+    /// An informational line for the operator's log.
     Info(String),
 }
 
-/// Everything a turn asks for.
+/// The outputs of a turn.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Log writes and the like, to be submitted together.
@@ -245,9 +245,9 @@ pub struct Effects {
     pub answers: Vec<Answered>,
     /// Notices.
     pub notices: Vec<Notice>,
-    /// The server cannot go on: say this and stop.
+    /// The server cannot continue: report this message and stop.
     pub fatal: Option<String>,
-    /// There is more to do at once: another turn is due when the executor has looked around.
+    /// More work is ready: run another turn once the executor has polled for events.
     pub again: bool,
     /// What the turn decided, for an observer (the simulator); recorded only if this is `Some`.
     pub trace: Option<Box<Trace>>,
@@ -257,7 +257,7 @@ pub struct Effects {
 /// observer pays one branch for each proposed batch and applied run.
 #[derive(Debug, Default)]
 pub struct Trace {
-    /// Requests that were given a place in the log, and at which term.
+    /// Proposed requests, with their log index and term.
     pub proposed: Vec<(ShardId, Ticket, Index, Term)>,
     /// Entries that were applied, in order.
     pub applied: Vec<(ShardId, Index, Term, Bytes)>,
@@ -277,8 +277,8 @@ pub enum Transfer {
 }
 
 impl Effects {
-    /// Sends a raft message. What it promises must be durable already; this is asserted here, on the way
-    /// out, as well as where the decision is made.
+    /// Sends a Raft message. The state that it promises must already be durable; this is asserted here, in
+    /// addition to the check where the message is released.
     pub fn send(&mut self, shard: ShardId, outgoing: Outgoing, durable: Lsn) {
         assert!(
             outgoing.requires <= durable,
@@ -289,7 +289,7 @@ impl Effects {
         self.raft.push((outgoing.to, shard, outgoing.envelope));
     }
 
-    /// Refuses a request, or says that its outcome is unknown.
+    /// Refuses a request, or reports that its outcome is unknown.
     pub fn fail(&mut self, ticket: Ticket, failure: Failure) {
         self.answers.push(Answered {
             ticket,

@@ -29,15 +29,15 @@ use crate::{
 
 /// Payload read and replayed at a time, bytes.
 const REPLAY_PIECE_BYTES: usize = 4 << 20;
-/// Where every shard's log begins: the configuration stands in an entry that nobody wrote.
+/// Where every shard's log begins: the index of an implicit entry that holds the initial configuration.
 pub const FIRST_INDEX: Index = Index(1);
-/// Its term.
+/// Term of the entry at [`FIRST_INDEX`].
 pub const FIRST_TERM: Term = Term(1);
 
 /// Why a shard cannot be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The log.
+    /// The log could not be read.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The snapshot that the log's checkpoint names is lost. Peers have others.
@@ -46,9 +46,9 @@ pub enum OpenError {
         name.file_name()
     )]
     Image {
-        /// Which it is.
+        /// The snapshot.
         name: SnapshotName,
-        /// What is wrong.
+        /// Why it cannot be loaded.
         error: StoredError,
     },
     /// A file could not be read.
@@ -56,7 +56,7 @@ pub enum OpenError {
     Io {
         /// File name.
         name: String,
-        /// What the system said.
+        /// The I/O error.
         error: std::io::Error,
     },
     /// The state machine refused an entry.
@@ -67,16 +67,16 @@ pub enum OpenError {
     Configuration {
         /// The shard.
         shard: ShardId,
-        /// Why.
+        /// The decoding error.
         error: wire::WireError,
     },
-    /// The log does not know a shard that it must.
+    /// The log lacks a required shard.
     #[error("shard {0} is missing from the log: the data directory is incomplete")]
     Missing(ShardId),
 }
 
 impl OpenError {
-    /// The shard whose snapshot is lost, if another one would help.
+    /// The shard whose snapshot is lost, if another snapshot would help.
     pub fn lost_image(&self) -> Option<ShardId> {
         match self {
             Self::Image { name, error } if error.is_damage() => Some(name.shard),
@@ -112,22 +112,22 @@ pub fn bootstrap_log(log: &mut Log, shards: &[ShardId], configuration: &Configur
 pub struct ShardSettings {
     /// This server's raft id.
     pub id: ServerId,
-    /// Its cluster.
+    /// This server's cluster.
     pub cluster_id: ClusterId,
     /// Length of a tick, ns.
     pub tick_ns: u64,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
-    /// Least ticks before an election.
+    /// Minimum election timeout, ticks.
     pub election_ticks: usize,
     /// Seed of election timeouts.
     pub seed: u64,
-    /// Bound of each shard's entry cache, bytes.
+    /// Limit of each shard's entry cache, bytes.
     pub cache_bytes_max: usize,
-    /// Entries kept in memory behind a snapshot, at most (`raft_trailing_logs`); the cache's bound
-    /// in bytes holds as well.
+    /// Most entries kept in memory from before a snapshot (`raft_trailing_logs`); `cache_bytes_max` also
+    /// applies.
     pub trailing_entries_max: u64,
-    /// Bound of what is proposed and uncommitted, bytes.
+    /// Limit of proposed but uncommitted payload, bytes.
     pub uncommitted_bytes_max: u64,
     /// Whether the server held raft state before.
     pub restarted: bool,
@@ -253,8 +253,8 @@ fn load_image(shard: ShardId, found: &RecoveredShard, disk: &dyn Disk) -> Result
     }
 }
 
-/// Replays the log behind the snapshot: everything into the entry store, what is known to be
-/// committed into the state machine, whose changes go into the history. Returns the bytes replayed.
+/// Replays the log after the snapshot: all entries into the entry store, and those known to be committed into
+/// the state machine, whose changes go into the history. Returns the bytes replayed.
 fn replay(
     shard: ShardId,
     log: &Log,

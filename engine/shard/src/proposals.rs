@@ -47,7 +47,7 @@ pub struct Proposals {
 }
 
 impl Proposals {
-    /// A proposal got this index at this term; `None` for one nobody waits for.
+    /// Records a proposal's index and term. `ticket` is `None` if no client waits for it.
     pub fn proposed(&mut self, index: u64, term: Term, ticket: Option<Ticket>) {
         debug_assert!(self.waiting.back().is_none_or(|last| last.index < index));
         self.waiting.push_back(Waiting {
@@ -57,7 +57,7 @@ impl Proposals {
         });
     }
 
-    /// Answers whoever waits for this entry.
+    /// Answers the request that waits for this entry, if any.
     pub fn applied(&mut self, applied: Applied, effects: &mut Effects) {
         while let Some(front) = self.waiting.front() {
             if front.index > applied.index.0 {
@@ -67,7 +67,7 @@ impl Proposals {
             let Some(ticket) = front.ticket else { continue };
             let ours = front.term == applied.term || mutant!(TicketTermIgnored);
             if front.index < applied.index.0 || !ours {
-                // Another leader's entry took this place: ours is not in the log.
+                // Another leader's entry has this index: the proposal is not in the log.
                 effects.fail(ticket, lost());
                 continue;
             }
@@ -95,7 +95,7 @@ impl Proposals {
         }
     }
 
-    /// Leadership was lost: nobody here will learn what became of these.
+    /// Fails all pending writes after leadership was lost: this server will not learn their outcome.
     pub fn deposed(&mut self, effects: &mut Effects) {
         if mutant!(TicketTermIgnored) {
             return;
@@ -107,12 +107,12 @@ impl Proposals {
         }
     }
 
-    /// How many wait.
+    /// Number of pending proposals.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether nobody waits.
+    /// Whether no proposal is pending.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }

@@ -49,8 +49,8 @@ pub struct ReadContext<'a> {
     now_ns: u64,
     replica: &'a Replica,
     store: &'a Store,
-    /// Of what index the state is. The replica says less for a while after a snapshot was installed:
-    /// until that is durable.
+    /// The state's applied index. After a snapshot is installed, the replica reports a lower index until the
+    /// checkpoint is durable.
     applied: Index,
     history: &'a History,
 }
@@ -72,7 +72,7 @@ impl<'a> ReadContext<'a> {
 struct Waiting {
     asked: Asked,
     arrived_ns: u64,
-    /// Commit index at arrival; `None` until this leader may say one.
+    /// Commit index at arrival; `None` until this leader is ready for reads.
     read_index: Option<Index>,
 }
 
@@ -80,22 +80,22 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub struct Reads {
     waiting: VecDeque<Waiting>,
-    /// Those that nobody waits for since the last turn.
+    /// Reads cancelled since the last turn.
     gone: BTreeSet<Ticket>,
     /// Stamp of the heartbeat round under way.
     round_ns: Option<u64>,
 }
 
-/// How long a read waits at least for the index that it wants to be applied, ns: as long as a request
-/// waits for a leader. Whoever asks for an index that never comes has given its place back then.
+/// Minimum time that a read waits for its `min_index` to be applied, ns: as long as a request waits for a
+/// leader. A read whose index is never reached is then refused, which frees its slot.
 pub(crate) const INDEX_PATIENCE_NS: u64 = 7_000_000_000;
 
 /// How long a round may stay unconfirmed before another is sent, ns.
 const ROUND_RETRY_NS: u64 = 50_000_000;
 
 impl Reads {
-    /// Takes a read: answers it now if it may be, refuses it if this server does not lead and the
-    /// mode needs that, keeps it until it may be answered, or parks it until there is news.
+    /// Handles a read: answers it now if allowed, refuses it if its mode needs a leader and this server is
+    /// not the leader, queues it until it may be answered, or parks it until its result changes.
     pub fn take(
         &mut self,
         asked: Asked,
@@ -117,8 +117,8 @@ impl Reads {
                 settle(asked, read_context, None, watches, effects);
             }
             _ if !replica.is_leader() => effects.fail(asked.ticket, not_leader(replica)),
-            // What is committed may be known, and shown, elsewhere: a follower whose disk is faster
-            // than the leader's has applied it already.
+            // Committed entries may already be visible elsewhere: a follower with a faster disk than the
+            // leader's may have applied them.
             ReadMode::Default if fresh_enough && replica.applied_index() >= replica.commit() => {
                 match replica.lease_until_ns(read_context.now_ns) {
                     Some(until) if !buggify!(LeaseUnused) => {
@@ -156,14 +156,14 @@ impl Reads {
         });
     }
 
-    /// Nobody waits for these any longer.
+    /// Marks these reads as cancelled.
     pub fn cancel(&mut self, tickets: &[Ticket]) {
         if !self.waiting.is_empty() {
             self.gone.extend(tickets);
         }
     }
 
-    /// Forgets them, all of a turn at once: a client that goes cancels each of its queries by itself.
+    /// Drops all reads cancelled in a turn in one pass: a disconnecting client cancels each query separately.
     fn forget_gone(&mut self) {
         if !self.gone.is_empty() {
             let gone = std::mem::take(&mut self.gone);
@@ -243,20 +243,20 @@ impl Reads {
                 self.waiting.push_back(waiting);
                 continue;
             }
-            // A round that was echoed holds without a lease, and whatever the clock says later.
+            // A read confirmed by an echoed round needs no lease, and no later clock check.
             let until = lease.filter(|_| !echoed);
             settle(waiting.asked, read_context, until, watches, effects);
         }
     }
 
-    /// Refuses everything that waits.
+    /// Refuses all pending reads.
     pub fn refuse_all(&mut self, failure: &wire::Failure, effects: &mut Effects) {
         for waiting in self.waiting.drain(..) {
             effects.fail(waiting.asked.ticket, failure.clone());
         }
     }
 
-    /// How many wait.
+    /// Number of pending reads.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -274,15 +274,15 @@ pub fn not_leader(replica: &Replica) -> wire::Failure {
     failure
 }
 
-/// Refusal of a read that wants more than this server has.
+/// Refusal of a read whose `min_index` this server has not applied.
 fn not_applied(wanted: Index) -> wire::Failure {
     let why =
         format!("this server has not applied index {wanted} yet; try again, or at the leader");
     Failure::new(FailureKind::Busy, why)
 }
 
-/// Whether a read has no reason to wait for a change, or none any longer. Of a watch that
-/// [`changes`] tell.
+/// Whether a read need not wait for a change, or no longer. Always true for a watch: [`changes`] decides
+/// there.
 fn has_news(asked: &Asked, read_context: ReadContext<'_>) -> bool {
     !asked.query.waits()
         || asked.deadline_ns <= read_context.now_ns
@@ -292,8 +292,8 @@ fn has_news(asked: &Asked, read_context: ReadContext<'_>) -> bool {
         || mutant!(WokenForNothing)
 }
 
-/// Whether an index is of a cluster whose archive was restored here. Whoever has it is told a lower one at once, and
-/// begins anew, as Consul tells clients to.
+/// Whether `index` comes from the cluster whose snapshot archive was restored here. The client gets a lower
+/// index immediately and starts over, as Consul's documentation requires.
 fn is_of_another_cluster(index: Index, read_context: ReadContext<'_>) -> bool {
     index > read_context.applied && index <= restored_index(read_context.store.tables())
 }
@@ -315,7 +315,7 @@ fn settle(
         Ok(changes) => changes,
         Err(failure) => return effects.fail(asked.ticket, failure),
     };
-    // Who asks where the history stands is answered, whatever there is to tell.
+    // A watch without a cursor is answered even if there are no changes.
     let from_cursor = matches!(
         asked.query.body,
         QueryBody::KvWatch {
@@ -348,7 +348,7 @@ fn settle(
     effects.read(asked.ticket, answer, lease_until_ns);
 }
 
-/// What a watch is told, if the query is one that asks for changes.
+/// The changes for a watch; `None` if the query does not request changes.
 fn changes(query: &Query, read_context: ReadContext<'_>) -> Result<Option<Changes>, wire::Failure> {
     let QueryBody::KvWatch { prefix, from } = &query.body else {
         return Ok(None);
@@ -364,11 +364,11 @@ fn changes(query: &Query, read_context: ReadContext<'_>) -> Result<Option<Change
     })
 }
 
-/// Why a server without a history tells of no changes.
+/// The error message for watches on a server whose history is disabled.
 const WATCHES_ARE_OFF: &str =
     "watches are switched off on this server (limits.watch_history_bytes is 0)";
 
-/// `X-Consul-Index` of what a query would be answered now.
+/// The `X-Consul-Index` that a query would return now.
 fn index_of(body: &QueryBody, read_context: ReadContext<'_>) -> Index {
     match body {
         QueryBody::KvGet { key } => read_context.store.kv_get(key).0,
@@ -376,7 +376,7 @@ fn index_of(body: &QueryBody, read_context: ReadContext<'_>) -> Index {
             read_context.store.kv_prefix_index(prefix)
         }
         QueryBody::Status => read_context.replica.commit(),
-        // They wait for no index.
+        // These queries do not block on an index.
         QueryBody::Txn(_) | QueryBody::KvWatch { .. } => read_context.applied,
         QueryBody::Record(question) => asked_of(question).index(read_context.store.tables()),
     }
@@ -422,7 +422,7 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             let index = question.index(store.tables());
             (index, ReadBody::Document(question.begin(store.tables())?))
         }
-        // What asks for changes was answered by them: this one begins with the rows.
+        // Watches for changes were answered earlier: this watch starts with the current rows.
         QueryBody::KvWatch { prefix, .. } => {
             let list = store.kv_list(prefix, b"", 0);
             (read_context.applied, ReadBody::List(list))

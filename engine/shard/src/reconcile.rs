@@ -27,14 +27,14 @@ use curia_state::{
 };
 use wire::{Member, ServerId, Uuid};
 
-/// Between two looks, ns.
+/// Interval between checks of the servers, ns.
 pub const LOOK_INTERVAL_NS: u64 = 1_000_000_000;
-/// Between two looks of a new leader, ns, for as long as [`HEARING_NS`]: sessions wait for servers to be
-/// shown.
+/// Interval between checks during a new leader's first [`HEARING_NS`], ns: sessions need the servers to be in
+/// the catalog.
 pub const FIRST_LOOKS_NS: u64 = 100_000_000;
-/// Of the time between two looks at most so much counts, ns.
+/// Most time between two checks that counts as silence, ns.
 pub const LOOK_NS_MAX: u64 = 2 * LOOK_INTERVAL_NS;
-/// Time that a new leader takes at least to hear from a server before it is shown as critical, ns.
+/// Minimum time that a new leader waits to hear from a server before marking it critical, ns.
 pub const HEARING_NS: u64 = 2 * LOOK_INTERVAL_NS;
 
 const SERVICE: &str = "consul";
@@ -44,9 +44,9 @@ const SERVICE: &str = "consul";
 pub struct Contact<'m> {
     /// The server.
     pub member: &'m Member,
-    /// The leader itself.
+    /// Whether the server is the leader itself.
     pub own: bool,
-    /// Newest stamp of the leader's clock that it echoed in this term, ns.
+    /// Newest stamp of the leader's clock that the server echoed in this term, ns.
     pub echoed_ns: Option<u64>,
 }
 
@@ -59,17 +59,17 @@ struct Heard {
 /// Keeps the servers in the catalog.
 #[derive(Debug, Default)]
 pub struct Reconciler {
-    /// Of the nodes that it makes; none are made while it is empty.
+    /// Datacenter of the registered nodes; nothing is registered while it is empty.
     datacenter: String,
-    /// `None`: a new leader, which has not looked yet.
+    /// Time of the last check; `None` before a new leader's first check.
     looked_ns: Option<u64>,
-    /// When a new leader looked first.
+    /// Time of this leader's first check.
     began_ns: u64,
     heard: BTreeMap<ServerId, Heard>,
 }
 
 impl Reconciler {
-    /// Of servers of this datacenter.
+    /// Creates a reconciler for the servers of `datacenter`.
     pub fn new(datacenter: &str) -> Self {
         Self {
             datacenter: datacenter.to_owned(),
@@ -77,13 +77,13 @@ impl Reconciler {
         }
     }
 
-    /// Another leads, or this replica does since now: what was heard before says nothing.
+    /// Discards the contact history, which is invalid after a change of leader.
     pub fn role_changed(&mut self) {
         self.looked_ns = None;
         self.heard.clear();
     }
 
-    /// Whether a look is due.
+    /// Whether a check is due.
     pub fn is_due(&self, now_ns: u64) -> bool {
         let interval_ns = match now_ns < self.began_ns + HEARING_NS {
             true => FIRST_LOOKS_NS,
@@ -93,14 +93,14 @@ impl Reconciler {
         !self.datacenter.is_empty() && self.looked_ns.is_none_or(due)
     }
 
-    /// When a new leader must look for the first time; later looks come with its ticks.
+    /// When a new leader's first check is due; later checks run with its ticks.
     pub fn next_ns(&self) -> Option<u64> {
         let waits = !self.datacenter.is_empty() && self.looked_ns.is_none();
         waits.then_some(0)
     }
 
-    /// Looks at all servers; what must be said of them. `last_heard` is the leader before this
-    /// one, and when it was last heard, ns.
+    /// Checks all servers and returns the catalog updates needed. `last_heard` is the previous leader and the
+    /// time of its last message, ns.
     pub fn look<'m>(
         &mut self,
         now_ns: u64,
@@ -135,7 +135,7 @@ impl Reconciler {
             }
             let alive = match heard.silent_ns {
                 SILENCE_NS_MAX.. => Some(false),
-                // It may be as dead as the catalog says; it may not have been heard yet.
+                // No echo yet: the server may be down or just not heard from, so leave its status.
                 _ if heard.echoed_ns.is_none() && !contact.own => None,
                 _ => Some(true),
             };
@@ -146,12 +146,12 @@ impl Reconciler {
         ops
     }
 
-    /// What the catalog must be told of a server, if anything.
+    /// The catalog update that a server needs, if any.
     fn registration(&self, member: &Member, alive: bool, tables: &Tables) -> Option<RecordOp> {
         let id = member.node_id.to_string();
         let known = node_of(member, tables);
         if known.is_none() && !alive {
-            // Nothing hangs on a node that was never there.
+            // Nothing depends on a node that was never registered.
             return None;
         }
         let name = known.as_ref().map_or(&member.name, |node| &node.node);
@@ -161,7 +161,7 @@ impl Reconciler {
         let check = check(name, alive);
         let here = known.as_ref().is_some_and(|node| node.address == address);
         let as_wanted = here
-            // What a dead server's says is told when it is back: it may be of an earlier version.
+            // A failed server's service is updated once it is back: it may run an earlier version.
             && held_service(tables, name).is_some_and(|held| !alive || same_service(&held, &service))
             && held_check(tables, name).is_some_and(|held| held.status == check.status);
         if as_wanted {
@@ -173,7 +173,7 @@ impl Reconciler {
             id,
             node: name.clone(),
             address: address.to_owned(),
-            // What the server's own agent has said of it stays.
+            // Keep the fields that the server's own agent registered.
             tagged_addresses: node.tagged_addresses,
             node_meta: node.meta,
             service: alive.then_some(service),
@@ -183,7 +183,7 @@ impl Reconciler {
     }
 }
 
-/// The node of a server: by its id, for it may have been given another name since.
+/// Finds a server's node by id, because it may have been renamed.
 fn node_of(member: &Member, tables: &Tables) -> Option<Node> {
     let Uuid(id) = member.node_id;
     let found = tables.nodes.first(&NODES_UUID, &[Arg::Uuid(&id)]);

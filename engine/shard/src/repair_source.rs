@@ -21,15 +21,15 @@ use wire::{EntriesChunk, EntriesFetch, Index, ServerId, ShardId, Term, WireEntry
 
 use crate::event::{Effects, Notice, Transfer};
 
-/// Answers to damaged peers that wait for the disk, of one shard.
+/// One shard's answers to damaged peers that wait for a disk read.
 #[derive(Debug, Default)]
 pub struct Repairs {
     reading: Vec<(u64, ServerId, EntriesChunk)>,
 }
 
 impl Repairs {
-    /// Answers at once from memory, or starts the read that the answer waits for. `image`: what is
-    /// wanted is in this one, and no longer in the log or not wanted from there.
+    /// Answers immediately from memory, or starts a disk read for the answer. `image` is the snapshot that
+    /// holds the requested entries, if they are no longer in the log or a snapshot was requested.
     #[allow(clippy::too_many_arguments)]
     pub fn serve(
         &mut self,
@@ -103,7 +103,7 @@ impl Repairs {
         }
     }
 
-    /// A log read ended; true if an answer here waited for it.
+    /// Completes a log read; true if it belonged to one of these answers.
     pub fn read(
         &mut self,
         shard: ShardId,
@@ -121,7 +121,7 @@ impl Repairs {
                 chunk.entries = entries.into_iter().map(travelling).collect();
             }
             Err(error) => {
-                // They are applied, or they would be in memory: a snapshot will hold them.
+                // The entries are applied, or they would be in memory: a snapshot will hold them.
                 replica.store().want_image();
                 effects.notices.push(Notice::Warn(format!(
                     "shard {shard}: entries cannot be read for a damaged peer: {error}"
@@ -137,7 +137,7 @@ impl Repairs {
     }
 }
 
-/// Why nothing may be given.
+/// Why no entries may be served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum Refusal {
     #[error("this server's log begins at {0}")]
@@ -150,7 +150,7 @@ enum Refusal {
     ImageOnly,
 }
 
-/// The last index that may be given, or why nothing may.
+/// The last index that may be served, or the reason to refuse.
 fn provable(fetch: &EntriesFetch, replica: &Replica) -> Result<Index, Refusal> {
     let store = replica.store();
     if fetch.image {
@@ -161,7 +161,7 @@ fn provable(fetch: &EntriesFetch, replica: &Replica) -> Result<Index, Refusal> {
     }
     if !fetch.is_for_tail() {
         let behind = store.term_of(fetch.next_index.0).map(Term);
-        // Raft's commit index may speak of entries of this turn, and those that they replace are still here.
+        // Raft's commit index may cover entries of this turn while the store still holds those they replace.
         return same_entries(fetch, behind, replica.applied_index()).ok_or(Refusal::OtherHistory);
     }
     if !replica.is_leader() {
@@ -170,9 +170,9 @@ fn provable(fetch: &EntriesFetch, replica: &Replica) -> Result<Index, Refusal> {
     Ok(last_index(replica))
 }
 
-/// Up to which index a log provably holds what a peer's gap held, from its first entry on; `None` if not even
-/// that one, or if no gap is asked for. `behind`: the term that this log has where the entry behind the gap is.
-/// `committed`: up to where its entries are known to be.
+/// The last index up to which this log provably holds the entries of a peer's gap; `None` if that fails for
+/// the first entry, or if the request is not for a gap. `behind` is this log's term at the index after the
+/// gap. `committed` is the index up to which this log's entries are known to be committed.
 pub fn same_entries(fetch: &EntriesFetch, behind: Option<Term>, committed: Index) -> Option<Index> {
     let mut last = fetch.last.min(Index(fetch.next_index.0.checked_sub(1)?));
     if behind != Some(fetch.next_term) {
@@ -181,7 +181,7 @@ pub fn same_entries(fetch: &EntriesFetch, behind: Option<Term>, committed: Index
     (fetch.first <= last).then_some(last)
 }
 
-/// An entry of the log, as it goes to a peer.
+/// Converts a log entry to its wire format.
 pub fn travelling(entry: curia_wal::Entry) -> WireEntry {
     WireEntry {
         index: entry.index,
@@ -191,8 +191,8 @@ pub fn travelling(entry: curia_wal::Entry) -> WireEntry {
     }
 }
 
-/// The last entry that may be read. What this very turn has added is not below raft yet; no peer
-/// can have acknowledged it.
+/// The last entry that may be read. Entries added in this turn are not in the store yet; no peer can have
+/// acknowledged them.
 fn last_index(replica: &Replica) -> Index {
     replica.last_index().min(replica.store().last())
 }

@@ -47,7 +47,7 @@ pub struct Shard {
     outcomes: Vec<Outcome>,
     digests: Digests,
     turns: u8,
-    /// Whether something waits to be freed, as of the last look.
+    /// Whether rows remained to be freed at the last check.
     releases: bool,
     duties: LeaderTasks,
     reconciler: Reconciler,
@@ -106,7 +106,7 @@ impl Shard {
         &self.fsm
     }
 
-    /// Requests that wait here.
+    /// Number of pending requests, excluding parked blocking queries.
     pub fn waiting(&self) -> usize {
         self.tickets.len() + self.reads.len() + self.askers.len()
     }
@@ -116,7 +116,7 @@ impl Shard {
         &self.watches
     }
 
-    /// What has changed lately.
+    /// The recent changes, for watches.
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -172,7 +172,7 @@ impl Shard {
         }
     }
 
-    /// Nobody waits any longer for these.
+    /// Drops reads whose callers have stopped waiting.
     pub fn cancel(&mut self, tickets: &[Ticket]) {
         for ticket in tickets {
             self.watches.take(*ticket);
@@ -180,7 +180,7 @@ impl Shard {
         self.reads.cancel(tickets);
     }
 
-    /// Takes raft messages. `log_full`: what is appended is left unread, which a leader reads as loss.
+    /// Handles Raft messages. With `log_full`, appended entries are dropped, which the leader treats as loss.
     pub fn messages(
         &mut self,
         now_ns: u64,
@@ -194,7 +194,7 @@ impl Shard {
                 self.digests.hear(from, &mut envelope.message);
             }
             if log_full && envelope.message.get_msg_type() == MessageType::MsgAppend {
-                // Only the empty entry that begins a leader's term: until it is committed nobody may read.
+                // Accept only the empty entry that begins a leader's term: reads wait until it is committed.
                 let entries = &mut envelope.message.entries;
                 let empty = entries.iter().take_while(|entry| entry.data.is_empty());
                 let taken = empty.count();
@@ -204,7 +204,7 @@ impl Shard {
                 entries.truncate(taken);
             }
             match envelope.message.get_msg_type() {
-                // One is put in its place in this very turn; the leader will offer another.
+                // A snapshot is being installed in this turn; the leader will offer another.
                 MessageType::MsgSnapshot if self.replica.has_pending_image() => {}
                 MessageType::MsgSnapshot if self.needs_image(&envelope) => {
                     self.images.receive(now_ns, from, envelope, effects);
@@ -221,9 +221,9 @@ impl Shard {
             && message.get_snapshot().get_metadata().index > self.replica.commit().0
     }
 
-    /// Proposes everything gathered in this turn as one batch. `log_full`: nothing that nobody asked
-    /// for is added. What is left of a full log is for terms, votes and what is needed to make room,
-    /// and a cluster at rest would eat it up, an entry a second.
+    /// Proposes everything gathered in this turn as one batch. With `log_full`, leader tasks are skipped: the
+    /// remaining space is reserved for terms, votes and compaction, and an idle cluster would use it up at
+    /// one entry per second.
     pub fn propose(&mut self, now_ns: u64, log_full: bool, effects: &mut Effects) {
         if !log_full {
             self.do_duties(now_ns);
@@ -261,8 +261,8 @@ impl Shard {
         }
     }
 
-    /// Proposes what nobody asked for. A new leader waits until it has applied all that the one
-    /// before it had committed.
+    /// Queues the commands of due leader tasks. A new leader first applies everything that its predecessor
+    /// committed.
     fn do_duties(&mut self, now_ns: u64) {
         if self.stopping || !self.replica.is_leader() || !self.replica.reads_ready() {
             return;
@@ -270,13 +270,13 @@ impl Shard {
         let applied = self.replica.applied_index().0;
         let mut due = self.duties.due(now_ns, applied, self.fsm.store().tables());
         due.extend(self.look_at_servers(now_ns));
-        // As a client's: what nobody can read would stop every server that applies it.
+        // Validate like a client's command: an undecodable command would stop every server that applies it.
         due.retain(|command| Command::decode(command).is_ok());
         self.askers.extend(due.iter().map(|_| None));
         self.commands.extend(due);
     }
 
-    /// What the catalog must be told of the peer set.
+    /// The catalog updates for the peer set, if a check is due.
     fn look_at_servers(&mut self, now_ns: u64) -> Vec<Bytes> {
         if !self.reconciler.is_due(now_ns) {
             return Vec::new();
@@ -297,7 +297,7 @@ impl Shard {
         ops.iter().map(RecordOp::encode).collect()
     }
 
-    /// When there will be something to propose that nobody asks for, ns.
+    /// When the next leader task is due, ns.
     pub fn next_duty_ns(&self) -> Option<u64> {
         let leads = self.replica.is_leader() && self.replica.reads_ready();
         let next = self.duties.next_ns();
@@ -307,7 +307,7 @@ impl Shard {
             .filter(|_| leads && !self.stopping)
     }
 
-    /// Lets the digest of a majority travel with a batch that goes out anyway (reliability promise 6).
+    /// Adds the majority's digest to a batch that is proposed anyway (reliability promise 6).
     fn ride_digest_check(&mut self) {
         let voters = self.replica.configuration().voters();
         let voters: ArrayVec<ServerId, { wire::limits::MEMBERS_MAX }> =
@@ -347,8 +347,7 @@ impl Shard {
         }
     }
 
-    /// Answers the reads that may be answered, then asks the woken and the late again, a bounded
-    /// number at a time.
+    /// Answers the reads that are ready, then re-evaluates a limited number of woken and timed-out queries.
     fn answer_reads(&mut self, now_ns: u64, effects: &mut Effects) {
         let read_context = ReadContext::new(now_ns, &self.replica, &self.fsm, &self.history);
         self.reads
@@ -374,7 +373,7 @@ impl Shard {
             }
             answered += 1;
         }
-        // More are woken, or some need a heartbeat round, which a turn begins at its start.
+        // More queries are woken, or some need a heartbeat round, which only the next turn can start.
         effects.again |= answered == answered_max || self.reads.len() > waiting;
     }
 
@@ -523,7 +522,7 @@ impl Shard {
         self.replica.set_configuration(configuration.clone());
         self.replica.applied(name.index);
         self.images.keep(name, bytes, log.open_lsn());
-        // As a leader it will have nothing else for a follower that lacks what came before.
+        // As a leader, this server will need the snapshot for followers that lack the earlier entries.
         let image = curia_consensus::SnapshotDescriptor {
             index: name.index,
             term: name.term,
@@ -538,8 +537,8 @@ impl Shard {
         )));
     }
 
-    /// The commit index is the one that `log` knows: raft's own may speak of entries that came in this
-    /// turn and are not in the log yet.
+    /// Builds a checkpoint with the commit index that `log` knows: Raft's own may cover entries that arrived
+    /// in this turn and are not in the log yet.
     fn checkpoint(&self, log: &Log, index: Index, term: Term, configuration: Bytes) -> Checkpoint {
         let state = self.replica.hard_state();
         let known = log.hard_state(self.shard).commit.max(index);
@@ -554,8 +553,8 @@ impl Shard {
         }
     }
 
-    /// Begins a snapshot if one is due, and lets go of old snapshots and of transfers that fell silent.
-    /// `durable`: how far the log is.
+    /// Begins a snapshot if one is due, removes old snapshots and ends idle transfers. `durable` is the log's
+    /// durable LSN.
     pub fn tend_images(&mut self, now_ns: u64, pinned: bool, durable: Lsn, effects: &mut Effects) {
         self.images.expire(now_ns, effects);
         self.images.release(durable, effects);
@@ -604,7 +603,7 @@ impl Shard {
         }
     }
 
-    /// The log freed what lies before `first`.
+    /// Records that the log has freed the entries before `first`.
     pub fn compacted(&mut self, first: Index) {
         self.replica.store_mut().compact(first);
     }
@@ -647,7 +646,7 @@ impl Shard {
         }
     }
 
-    /// What a follower needs cannot be read here: a snapshot will have to do.
+    /// Requests a snapshot, because entries that a follower needs cannot be read.
     fn unreadable(&self, wanted: &WantedEntries, error: &LogError, effects: &mut Effects) {
         self.replica.store().want_image();
         effects.notices.push(unreadable(self.shard, wanted, error));
@@ -682,7 +681,7 @@ impl Shard {
     ) {
         let store = self.replica.store();
         let image = self.images.newest().filter(|image| {
-            // What is wanted is in the snapshot only.
+            // Only the snapshot can satisfy the request.
             fetch.first <= image.index && (fetch.image || fetch.first < store.first())
         });
         if image.is_some() {
@@ -695,7 +694,7 @@ impl Shard {
             .serve(self.shard, from, fetch, replica, image, log, effects);
     }
 
-    /// Other bounds for compaction from now on.
+    /// Sets new compaction limits.
     pub fn set_compaction(&mut self, bounds: CompactionBounds) {
         self.images
             .set_bounds(bounds.threshold_entries, bounds.interval_ns);
@@ -708,7 +707,7 @@ impl Shard {
         self.replica.report_unreachable(server);
     }
 
-    /// Answers everything that waits: the server is stopping.
+    /// Fails all pending requests: the server is stopping.
     pub fn shut_down(&mut self, effects: &mut Effects) {
         self.stopping = true;
         self.tickets.deposed(effects);
@@ -744,7 +743,7 @@ fn unreadable(shard: ShardId, wanted: &WantedEntries, error: &LogError) -> Notic
 
 /// Woken or late blocking queries answered in one turn: bounds the time it takes.
 pub const WOKEN_PER_TURN_MAX: usize = 1024;
-/// Turns after which it is looked whether something waits to be freed, in dozens of lists.
+/// Turns between checks for rows to free; a check visits dozens of lists.
 const TURNS_WITHOUT_RELEASE: u8 = 32;
 /// Rows of dropped views and replaced states freed in each turn: bounds the time it takes.
 const RELEASE_ROWS_PER_TURN: usize = 256;
@@ -760,7 +759,7 @@ fn busy(why: &str) -> wire::Failure {
     failure
 }
 
-/// An entry of the log as raft-rs wants it.
+/// Converts a log entry to raft-rs's type.
 pub fn raft_entry(entry: curia_wal::Entry) -> Entry {
     let mut out = Entry::default();
     out.index = entry.index.0;

@@ -45,29 +45,29 @@ use wire::{Query, QueryBody, ReadMode, Wait};
 
 use crate::event::Ticket;
 
-/// A blocking query and when it is answered whatever its index is.
+/// A blocking query and the deadline at which it is answered regardless of its index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiter {
-    /// Who waits.
+    /// The pending request's id.
     pub ticket: Ticket,
-    /// For what.
+    /// The query.
     pub query: Query,
-    /// Until when, ns of the turn's clock.
+    /// The deadline, ns of the turn's clock.
     pub deadline_ns: u64,
 }
 
 /// Which changes can change a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Interest {
-    /// Those of one row.
+    /// Changes of one row.
     Row,
-    /// Those of rows with a prefix.
+    /// Changes of rows with a prefix.
     Rows,
-    /// Coming and going of rows with a prefix, whatever they hold.
+    /// Creation and removal of rows with a prefix, regardless of their values.
     Names,
-    /// Coming and going of folders with a prefix, and of rows beside them.
+    /// Creation and removal of folders with a prefix, and of rows at the same level.
     Folders,
-    /// Those that touch a subject of the records.
+    /// Changes that touch a subject of the records.
     Subject,
 }
 
@@ -82,7 +82,7 @@ fn interest(body: &QueryBody) -> Option<(Interest, Bytes)> {
             limit,
             ..
         } => {
-            // Of whom some keys are hidden, a folder may be shown for the next key that comes to it.
+            // If some keys are hidden from the caller, any new key may make its folder visible.
             let sees_folders = separator[..] == *FOLDER && *limit == QueryBody::ALL_NAMES;
             let interest = match sees_folders {
                 true => Interest::Folders,
@@ -98,18 +98,19 @@ fn interest(body: &QueryBody) -> Option<(Interest, Bytes)> {
     }
 }
 
-/// The separator that ends a folder's name. Others are so rare that queries with them wake for any name.
+/// The separator that ends a folder's name. Other separators are rare, so their queries wake whenever a name
+/// is added or removed.
 const FOLDER: &[u8] = b"/";
 
 #[derive(Debug)]
 struct Parked {
     query: Query,
     deadline_ns: u64,
-    /// Position in its list, while it is in its place.
+    /// Position in its `Place` list, until the query is woken.
     at: usize,
 }
 
-/// Who waits at one key or prefix.
+/// The queries parked on one key or prefix.
 #[derive(Debug, Default)]
 struct Place {
     rows: Vec<Ticket>,
@@ -125,11 +126,11 @@ struct Places {
     lengths: BTreeMap<usize, usize>,
 }
 
-/// How the number of a folder's keys has moved since the run began that is being applied.
+/// The net change in a folder's key count during the run being applied.
 #[derive(Debug, Default)]
 struct Moved {
     by: i64,
-    /// Its least until now.
+    /// The minimum of `by` so far.
     least: i64,
 }
 
@@ -139,12 +140,12 @@ pub struct BlockingQueries {
     waiters: AHashMap<Ticket, Parked>,
     keys: Places,
     prefixes: Places,
-    /// Prefixes of those who list folders.
+    /// Prefixes of the queries that list folders.
     folders: Places,
     subjects: Places,
-    /// Changes of the run that is being applied, for those who show them with their own.
+    /// Changes of the current run that affect the results of other subjects.
     elsewhere: Elsewhere,
-    /// Folders that keys came to or went from in that run, of those that somebody lists.
+    /// Watched folders that gained or lost keys in the current run.
     moved: BTreeMap<Box<[u8]>, Moved>,
     deadlines: BTreeSet<(u64, Ticket)>,
     woken: VecDeque<IntoIter<Ticket>>,
@@ -152,33 +153,33 @@ pub struct BlockingQueries {
 }
 
 impl BlockingQueries {
-    /// How many wait, the woken who were not asked again yet among them.
+    /// Number of blocked queries, including woken ones that are not yet re-evaluated.
     pub fn len(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Whether nobody waits.
+    /// Whether no query is blocked.
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }
 
-    /// Who waits for what, in no order.
+    /// The blocked queries, in no particular order.
     pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &Query)> {
         let waiters = self.waiters.iter();
         waiters.map(|(ticket, parked)| (*ticket, &parked.query))
     }
 
-    /// How many were taken from the queue of the woken since the start.
+    /// Number of queries taken from the `woken` queue since the start.
     pub fn woken_total(&self) -> u64 {
         self.woken_total
     }
 
-    /// Whether somebody may be woken who was not asked again yet.
+    /// Whether a woken query may still await re-evaluation.
     pub fn has_woken(&self) -> bool {
         !self.woken.is_empty()
     }
 
-    /// Lets a query wait for the next change of its result. What cannot be watched is given back.
+    /// Parks a query until its result changes. A query that cannot be watched is returned as the error.
     #[allow(clippy::result_large_err, reason = "the waiter itself is given back")]
     pub fn park(&mut self, waiter: Waiter) -> Result<(), Waiter> {
         let Waiter {
@@ -210,7 +211,7 @@ impl BlockingQueries {
         Ok(())
     }
 
-    /// Looks up who waits for what has been changed. [`Self::applied`] follows, after the run.
+    /// Wakes the queries that `changes` affect. Call [`Self::applied`] after the run.
     pub fn changed(&mut self, changes: &[Change]) {
         for change in changes {
             match change {
@@ -223,17 +224,17 @@ impl BlockingQueries {
                 Change::Kvs(RowChange::PrefixRemoved { prefix, before }) => {
                     self.rows_removed(prefix, before);
                 }
-                // They follow from changes of keys, and nobody reads them as such.
+                // Tombstones follow from key changes, and no query reads them directly.
                 Change::Tombstones(_) => {}
-                // As Consul does: whoever waits looks again.
+                // As in Consul, a restore wakes all blocked queries.
                 done if restore::is_done(done) => self.wake_all(),
                 record => self.record_changed(record),
             }
         }
     }
 
-    /// Looks up who shows what the run has changed with rows of their own, and who lists folders that came or
-    /// went: `tables` are those since.
+    /// Wakes the queries whose results include other rows that the run changed, and those that list folders
+    /// that appeared or disappeared. `tables` is the state after the run.
     pub fn applied(&mut self, tables: &Tables) {
         let Self {
             folders,
@@ -252,7 +253,7 @@ impl BlockingQueries {
         let keys = tables.kvs.view();
         for (folder, moved) in std::mem::take(moved) {
             let before = keys.count_prefix(&folder) as i64 - moved.by;
-            // It never was empty, so it was there all the time.
+            // The folder was never empty, so it existed throughout the run.
             if before + moved.least > 0 {
                 continue;
             }
@@ -281,7 +282,7 @@ impl BlockingQueries {
         }
     }
 
-    /// A row changed; `more` is 1 if it came, -1 if it went.
+    /// Handles a changed row; `more` is 1 if it was created, -1 if removed, 0 if updated.
     fn row_changed(&mut self, key: &[u8], more: i64) {
         let came_or_went = more != 0;
         self.keys.wake(key, came_or_went, &mut self.woken);
@@ -298,10 +299,10 @@ impl BlockingQueries {
         }
     }
 
-    /// A key came or went, or all that begin with `key` did: `more` keys than before. In the lists that name
-    /// it, and not a folder that it is in, a name came or went.
+    /// Handles the creation or removal of `key`, or of all keys under it; `more` is the change in key count.
+    /// Listings that show the key itself, and not an enclosing folder, are woken immediately.
     fn folders_changed(&mut self, key: &[u8], more: i64) {
-        // Several prefixes may have the same folder, one after the other.
+        // Consecutive prefixes may yield the same folder; count it once.
         let mut noted = 0;
         let mut length = self.folders.length_from(0);
         while let Some(n) = length.filter(|n| *n <= key.len()) {
@@ -342,7 +343,7 @@ impl BlockingQueries {
         self.folders_changed(prefix, -(before.count_prefix(prefix) as i64));
     }
 
-    /// The next who was woken by a change.
+    /// Removes and returns the next query that a change has woken.
     pub fn next_woken(&mut self) -> Option<Waiter> {
         while let Some(batch) = self.woken.front_mut() {
             let Some(ticket) = batch.next() else {
@@ -357,7 +358,7 @@ impl BlockingQueries {
         None
     }
 
-    /// The next whose time is over at `now_ns`.
+    /// Removes and returns the next query whose deadline has passed at `now_ns`.
     pub fn next_late(&mut self, now_ns: u64) -> Option<Waiter> {
         let &(deadline_ns, ticket) = self.deadlines.first()?;
         if deadline_ns > now_ns {
@@ -373,7 +374,7 @@ impl BlockingQueries {
         let places = self.places(interest);
         if let Some(place) = places.by_key.get_mut(&key[..]) {
             let list = place.list(interest);
-            // It may have been woken, and others wait in its place by now.
+            // The query may have been woken, and another may hold its position by now.
             if list.get(parked.at) == Some(&ticket) {
                 list.swap_remove(parked.at);
                 let moved = list.get(parked.at).copied();
@@ -389,12 +390,12 @@ impl BlockingQueries {
         Some(parked.waiter(ticket))
     }
 
-    /// Takes out all who wait for an answer of a leader, in the order in which they came.
+    /// Removes all queries that need a leader (all but `stale`), in arrival order.
     pub fn take_unless_stale(&mut self) -> Vec<Ticket> {
         self.take_those(|query| query.mode != ReadMode::Stale)
     }
 
-    /// Takes out everyone, in the order in which they came.
+    /// Removes all queries, in arrival order.
     pub fn take_all(&mut self) -> Vec<Ticket> {
         self.take_those(|_| true)
     }
@@ -413,7 +414,7 @@ impl BlockingQueries {
         tickets
     }
 
-    /// Wakes everyone, to be answered whatever their index is: the state was replaced, or restored.
+    /// Wakes all queries, to be answered regardless of their index: the state was replaced or restored.
     pub fn wake_all(&mut self) {
         let mut tickets: Vec<Ticket> = self.waiters.keys().copied().collect();
         tickets.sort_unstable();
@@ -446,14 +447,14 @@ impl BlockingQueries {
     }
 }
 
-/// A table that many have left, and that is empty now, gives back its room.
+/// Frees the memory of a large table that has become empty.
 fn give_back<K, V>(table: &mut AHashMap<K, V>) {
     if table.is_empty() && table.capacity() > EMPTY_TABLE_KEPT_MAX {
         *table = AHashMap::new();
     }
 }
 
-/// An empty table of more places than this is not kept.
+/// An empty table with a greater capacity is freed.
 const EMPTY_TABLE_KEPT_MAX: usize = 1024;
 
 impl Parked {
@@ -467,7 +468,7 @@ impl Parked {
 }
 
 impl Places {
-    /// The place of this key.
+    /// The place of `key`, created if missing.
     fn enter(&mut self, key: &Bytes) -> &mut Place {
         if !self.by_key.contains_key(key) {
             self.order.insert(key.clone());
@@ -476,7 +477,7 @@ impl Places {
         self.by_key.entry(key.clone()).or_default()
     }
 
-    /// Nobody is left in this place.
+    /// Removes the place of `key`, which is empty.
     fn leave(&mut self, key: &[u8]) {
         self.by_key.remove(key);
         give_back(&mut self.by_key);
@@ -496,7 +497,7 @@ impl Places {
             .map(|(length, _)| *length)
     }
 
-    /// Moves who waits in this place to the woken.
+    /// Moves the queries parked on `key` to `woken`.
     fn wake(&mut self, key: &[u8], came_or_went: bool, woken: &mut VecDeque<IntoIter<Ticket>>) {
         let Some(place) = self.by_key.get_mut(key) else {
             return;
@@ -517,7 +518,7 @@ impl Places {
         }
     }
 
-    /// Keys of the places under `prefix` that `had` says something of, in order.
+    /// Keys of the places under `prefix` for which `had` is true, in order.
     fn under(&self, prefix: &[u8], had: impl Fn(&[u8]) -> bool) -> Vec<Bytes> {
         use std::ops::Bound::{Included, Unbounded};
         self.order

@@ -27,21 +27,21 @@ use wire::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Rows of one answer, bytes; it has at least one, whatever its length.
+/// Size limit of the rows in one answer, bytes. The first row is included whatever its length.
 pub const CHANGES_BYTES_MAX: usize = 32 << 10;
 /// Changes that one query examines, including those of other keys: limits its time.
 pub const CHANGES_LOOKED_AT_MAX: usize = 4096;
 
-/// What a change was made to.
+/// The target of a change.
 #[derive(Clone, Debug)]
 enum What {
-    /// The row since, or the one that went.
+    /// The new row, or the removed row.
     Row(KvRow),
     /// All rows with this prefix.
     Prefix(Box<[u8]>),
 }
 
-/// A change and the cursor behind it.
+/// A change and the cursor just after it.
 #[derive(Clone, Debug)]
 struct Kept {
     at: Cursor,
@@ -61,7 +61,7 @@ impl Kept {
         Self { at, op, what }
     }
 
-    /// What it costs at most: a row may be the state's as well.
+    /// Upper bound on the memory used: the row may be shared with the state.
     fn bytes(&self) -> usize {
         /// Reference counts in front of a shared row.
         const SHARED_BYTES: usize = 16;
@@ -72,7 +72,7 @@ impl Kept {
             }
     }
 
-    /// Whether a row with `prefix` was, or may have been, concerned.
+    /// Whether the change affects, or may affect, a row with `prefix`.
     fn concerns(&self, prefix: &[u8]) -> bool {
         match &self.what {
             What::Row(row) => row.key().starts_with(prefix),
@@ -80,7 +80,7 @@ impl Kept {
         }
     }
 
-    /// As somebody is told who watches `prefix`: of rows outside it nothing is said.
+    /// The change as sent to a watcher of `prefix`; it reveals nothing about rows outside the prefix.
     fn to_wire(&self, prefix: &[u8]) -> KvChange {
         let gone = |key| KvRowRef {
             key,
@@ -114,7 +114,7 @@ fn put_op(old: Option<&KvRow>, new: &KvRow) -> ChangeOp {
     }
 }
 
-/// An answer to a watch, with handles of the rows it tells of.
+/// An answer to a watch, with handles of the changed rows.
 #[derive(Debug)]
 pub struct Changes {
     prefix: Box<[u8]>,
@@ -126,12 +126,12 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Whether it has news for the caller: a change, or that there is more to read.
+    /// Whether there is something to report: a change, more to read, or lost history.
     pub fn is_news(&self) -> bool {
         !self.caught_up || self.gone || !self.kept.is_empty()
     }
 
-    /// As it travels.
+    /// Converts the answer to its wire format.
     pub fn to_wire(&self) -> KvChanges {
         KvChanges {
             origin: self.origin,
@@ -153,16 +153,16 @@ pub struct History {
     origin: u64,
     bytes_max: usize,
     bytes: usize,
-    /// Behind this cursor nothing is missing.
+    /// The history is complete after this cursor.
     begin: Cursor,
     changes: VecDeque<Kept>,
-    /// Whoever is woken and was not asked again yet was woken by this entry or a later one.
+    /// Every woken query that awaits re-evaluation was woken by this entry or a later one.
     woken_by: Index,
 }
 
 impl History {
-    /// The history of a shard, empty, whose state is that of `applied`. It keeps `bytes_max` bytes
-    /// of changes; 0 switches it off.
+    /// Creates an empty history for a shard whose state is at `applied`. It keeps `bytes_max` bytes of
+    /// changes; 0 disables it.
     pub fn new(cluster: ClusterId, shard: ShardId, applied: Index, bytes_max: usize) -> Self {
         let name = [&cluster.0[..], &shard.0.to_le_bytes()].concat();
         Self {
@@ -175,7 +175,7 @@ impl History {
         }
     }
 
-    /// Whether anything is kept.
+    /// Whether the history is enabled.
     pub fn is_on(&self) -> bool {
         self.bytes_max > 0
     }
@@ -190,12 +190,12 @@ impl History {
         self.changes.len()
     }
 
-    /// Whether none is.
+    /// Whether no change is kept.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// Takes what an entry has changed; entries come in order, those that changed nothing need not.
+    /// Records an entry's changes. Entries come in order; those without changes may be omitted.
     pub fn record(&mut self, index: Index, changes: &[Change]) {
         if !self.is_on() {
             return;
@@ -216,14 +216,14 @@ impl History {
         }
     }
 
-    /// The state was replaced by that of `applied`: nobody knows what became of which row.
+    /// Clears the history: the state was replaced by that at `applied`, so the row changes are unknown.
     pub fn replaced(&mut self, applied: Index) {
         self.changes.clear();
         self.bytes = 0;
         self.begin = Cursor::behind(applied);
     }
 
-    /// The cursor behind everything, at the applied index.
+    /// An empty answer whose cursor is just after `applied`.
     pub fn now(&self, applied: Index) -> Changes {
         Changes {
             prefix: Box::default(),
@@ -235,10 +235,10 @@ impl History {
         }
     }
 
-    /// The changes of rows with `prefix` behind `after`, as many as one answer holds.
+    /// The changes of rows with `prefix` that follow `after`, as many as one answer holds.
     ///
-    /// A cursor ahead of what is applied here comes from a server that is further; what it has
-    /// told is not told again.
+    /// A cursor beyond `applied` comes from a server that is further ahead; the changes that it delivered are
+    /// not repeated.
     pub fn since(&self, prefix: &[u8], after: Cursor, applied: Index) -> Changes {
         let mut found = self.now(applied);
         found.next = found.next.max(after);
@@ -265,13 +265,14 @@ impl History {
         found
     }
 
-    /// The entries from `first` on are about to wake watchers; all woken before were asked again.
+    /// Records that entries from `first` on may wake watchers. All earlier woken queries have been
+    /// re-evaluated.
     pub fn wakes_from(&mut self, first: Index) {
         self.woken_by = first;
     }
 
-    /// Lets a watch that was parked and then woken begin at what woke it: of what came in between
-    /// nothing concerned it, however much it was.
+    /// Advances a woken watch's cursor to just before `woken_by`: no earlier change since it was parked
+    /// affected it.
     pub fn skip_to_wake(&self, query: &mut Query) {
         advance(
             query,
@@ -279,7 +280,7 @@ impl History {
         );
     }
 
-    /// Lets a watch that was parked until its time was over go on from here: nothing concerned it.
+    /// Advances the cursor of a watch that timed out to `applied`: no change affected it.
     pub fn skip_to_end(&self, query: &mut Query, applied: Index) {
         advance(query, Cursor::behind(applied));
     }

@@ -65,9 +65,9 @@ use curia_fsm::{
 };
 use curia_state::{Tables, tree::Keyed};
 
-/// Longest and shortest time between two moves of the lease clock, ns.
+/// Longest time between two moves of the lease clock, ns.
 pub const INTERVAL_NS_MAX: u64 = 1_000_000_000;
-/// See [`INTERVAL_NS_MAX`].
+/// Shortest time between two moves of the lease clock, ns.
 pub const INTERVAL_NS_MIN: u64 = 10_000_000;
 /// Moves of the lease clock in the shortest TTL, at least.
 pub const TICKS_PER_TTL: u64 = 8;
@@ -77,39 +77,39 @@ pub const TICK_INTERVALS_MAX: u64 = 2;
 /// Eighths of its TTL that the clock may count for a session from before its renewal. The deadline leaves
 /// room for four; the last is for a leader whose clock is fast.
 pub const EARLY_INTERVALS_MAX: u64 = 3;
-/// After a move was refused, the next try is so much later, ns: the reason may last.
+/// Delay before a refused move is retried, ns: the cause may persist.
 pub const REFUSED_PAUSE_NS: u64 = 10_000_000;
 
 /// How long a deletion is remembered, ns (Consul's tombstone TTL, 15 minutes).
 pub const TOMBSTONE_TTL_NS: u64 = 15 * 60 * 1_000_000_000;
-/// Time between two notes of which deletions are how old, ns (Consul's granularity).
+/// Interval at which the applied index is sampled to date tombstones, ns (Consul's granularity).
 pub const TOMBSTONE_GRANULARITY_NS: u64 = 30 * 1_000_000_000;
-/// Tombstones that one command looks at.
+/// Most tombstones that one command examines.
 pub const REAPED_AT_ONCE_MAX: usize = 4096;
-/// A restore that has staged nothing for so long is over, ns. Whoever carries one out tries each step for a
-/// minute.
+/// A restore that has staged nothing for this long is aborted, ns. The server that runs a restore retries
+/// each step for a minute.
 pub const RESTORE_SILENCE_NS_MAX: u64 = 5 * 60 * 1_000_000_000;
 
 /// When the lease clock moves next.
 #[derive(Debug, Default)]
 pub struct LeaseClock {
-    /// Index of the command that moved the clock last, when it was last looked at.
+    /// Index of the command that last moved the clock, as of the last `observe`.
     seen: u64,
-    /// From when on time is not counted yet, ns.
+    /// Start of the time that is not counted yet, ns.
     since_ns: u64,
     /// Whether anything waits for the clock.
     needed: bool,
-    /// Whether TTLs were still to begin after its last move: it lets so many begin and no more.
+    /// Whether TTLs were still waiting to start after the last move: a move starts only a limited number.
     hurries: bool,
     /// An eighth of the shortest TTL there was when the clock last moved, ns.
     eighth_ns: u64,
-    /// What the clock said after its last move, ms.
+    /// The clock's value after its last move, ms.
     clock_ms: u64,
-    /// How much it had moved by then since it was looked at before, ns.
+    /// How far the clock had advanced then since the previous observation, ns.
     counted_ns: u64,
-    /// When it is to move again, ns.
+    /// When the next move is due, ns.
     due_ns: u64,
-    /// Not before then, since a move was refused, ns.
+    /// Earliest time of the next move after a refusal, ns.
     paused_until_ns: u64,
     under_way: Option<UnderWay>,
 }
@@ -118,14 +118,14 @@ pub struct LeaseClock {
 #[derive(Clone, Copy, Debug)]
 struct UnderWay {
     proposed_ns: u64,
-    /// Up to when it counts, ns.
+    /// End of the time that the move counts, ns.
     counts_to_ns: u64,
-    /// How much it counts, ns.
+    /// The time that the move counts, ns.
     elapsed_ns: u64,
 }
 
 impl LeaseClock {
-    /// Looks at the state after something was applied. On every replica.
+    /// Updates the schedule from the state after an apply. Runs on every replica.
     pub fn observe(&mut self, now_ns: u64, tables: &Tables) {
         let needed = needs_lease_clock(tables);
         if !needed && !self.needed && self.under_way.is_none() {
@@ -134,9 +134,9 @@ impl LeaseClock {
         let (moved, eighth_ns) = (lease_clock_moved(tables), eighth_ns(tables));
         if moved != self.seen {
             self.since_ns = match self.under_way.take() {
-                // Ours counted up to when it was proposed. What it took to commit counts next, as far as
-                // both together are not too much for who renewed meanwhile: a session that was there
-                // before, and still is.
+                // This server's move counted up to its proposal. Its commit latency counts in the next move,
+                // as far as the sum stays within the limit for a session that was renewed meanwhile: one that
+                // existed before the move and still exists.
                 Some(ours) => {
                     let eighth_ns = eighth_ns.max(self.eighth_ns);
                     let most_ns = eighth_ns.saturating_mul(EARLY_INTERVALS_MAX);
@@ -165,14 +165,14 @@ impl LeaseClock {
         self.due_ns = self.since_ns + wait_ns;
     }
 
-    /// What is to be proposed by a leader now.
+    /// The move that a leader should propose now, if any.
     pub fn due(&mut self, now_ns: u64) -> Option<Tick> {
         if self.next_ns()? > now_ns {
             return None;
         }
         let most_ns = self.eighth_ns.saturating_mul(TICK_INTERVALS_MAX);
         let elapsed_ns = (now_ns - self.since_ns).min(most_ns);
-        // A part of a millisecond counts next time.
+        // A fraction of a millisecond counts in the next move.
         let rest_ns = match elapsed_ns < most_ns {
             true => elapsed_ns % 1_000_000,
             false => 0,
@@ -186,19 +186,19 @@ impl LeaseClock {
         Some(Tick { elapsed_ms })
     }
 
-    /// When a leader has something to propose, ns.
+    /// When the next move is due, ns.
     pub fn next_ns(&self) -> Option<u64> {
         let due_ns = self.due_ns.max(self.paused_until_ns);
         (self.needed && self.under_way.is_none()).then_some(due_ns)
     }
 
-    /// What was under way may never be applied.
+    /// Forgets the move in flight, which may never be applied.
     pub fn lost(&mut self) {
         self.under_way = None;
     }
 
-    /// This replica leads since now. Until now the leader before it may have answered renewals that the last
-    /// move counted too much for.
+    /// Called when this replica is elected. Until now the previous leader may have answered renewals for
+    /// which the last move counted too much.
     pub fn elected(&mut self, now_ns: u64) {
         let most_ns = self.eighth_ns.saturating_mul(EARLY_INTERVALS_MAX);
         let left_ns = most_ns.saturating_sub(self.counted_ns);
@@ -208,7 +208,7 @@ impl LeaseClock {
         self.due_ns += skipped_ns;
     }
 
-    /// What was to be proposed at `now_ns` was not. A move of an earlier turn is still under way.
+    /// Records that the move due at `now_ns` was not proposed. A move of an earlier turn stays in flight.
     pub fn refused(&mut self, now_ns: u64) {
         if self
             .under_way
@@ -220,7 +220,7 @@ impl LeaseClock {
     }
 }
 
-/// An eighth of the shortest TTL, ns; without one there is nothing to be careful of.
+/// An eighth of the shortest TTL, ns; `u64::MAX` if there is no TTL.
 fn eighth_ns(tables: &Tables) -> u64 {
     let of_ttl = |ms: u64| ms.saturating_mul(1_000_000) / TICKS_PER_TTL;
     shortest_ttl_ms(tables).map_or(u64::MAX, |ms| of_ttl(ms).max(INTERVAL_NS_MIN))
@@ -244,14 +244,14 @@ fn wait_ns(tables: &Tables) -> u64 {
 /// Which tombstones are old enough to be forgotten.
 #[derive(Debug, Default)]
 pub struct Reaper {
-    /// When the applied index was what, oldest first.
+    /// Samples of (time in ns, applied index), oldest first.
     notes: VecDeque<(u64, u64)>,
-    /// Tombstones up to this index are being forgotten; up to this key they are.
+    /// The reap in progress: the highest index to reap, and the last key covered so far.
     under_way: Option<(u64, Vec<u8>)>,
 }
 
 impl Reaper {
-    /// What is to be proposed by a leader now.
+    /// The reap that a leader should propose now, if any.
     pub fn due(&mut self, now_ns: u64, applied: u64, tables: &Tables) -> Option<Reap> {
         if tables.tombstones.is_empty() {
             *self = Self::default();
@@ -278,7 +278,7 @@ impl Reaper {
     }
 }
 
-/// The key of the last of the next tombstones; `None` at the end.
+/// The last key of the next batch of tombstones; `None` at the end.
 fn last_of_next(tables: &Tables, start_after: &[u8]) -> Option<Vec<u8>> {
     let mut cursor = tables.tombstones.view().cursor();
     if !start_after.is_empty() {
@@ -295,12 +295,12 @@ fn last_of_next(tables: &Tables, start_after: &[u8]) -> Option<Vec<u8>> {
     last
 }
 
-/// Whether somebody goes on with the restore that is under way. If the server that carried it out has ended,
-/// its pieces would take memory of every server until the next one.
+/// Detects an abandoned restore. If the server that ran it has stopped, the staged pieces would occupy memory
+/// on every server until the next restore.
 #[derive(Debug, Default)]
 pub struct Staging(Option<Staged>);
 
-/// What was staged when it was last more.
+/// The staged restore, as of its last progress.
 #[derive(Debug)]
 struct Staged {
     restore: String,
@@ -309,7 +309,7 @@ struct Staged {
 }
 
 impl Staging {
-    /// What is to be proposed by a leader now.
+    /// The abort that a leader should propose now, if any.
     pub fn due(&mut self, now_ns: u64, tables: &Tables) -> Option<RestoreStep> {
         let pieces = tables.restore_pieces.len();
         let Some(first) = tables.restore_pieces.get(&0u64.to_be_bytes()) else {
@@ -321,7 +321,7 @@ impl Staging {
                 if now_ns < seen.since_ns + RESTORE_SILENCE_NS_MAX {
                     return None;
                 }
-                // Should this be lost, there is time to say it again.
+                // If the abort is lost, it is repeated after another timeout.
                 seen.since_ns = now_ns;
                 let id = seen.restore.clone();
                 Some(RestoreStep::Abort { id })
@@ -338,7 +338,7 @@ impl Staging {
     }
 }
 
-/// All of them.
+/// All leader tasks of a shard.
 #[derive(Debug, Default)]
 pub struct LeaderTasks {
     clock: LeaseClock,
@@ -357,7 +357,7 @@ impl LeaderTasks {
         let tick = self.clock.due(now_ns);
         let reap = self.reaper.due(now_ns, applied, tables);
         let abort = self.staging.due(now_ns, tables);
-        // Of most turns nothing, and a command is long to move.
+        // Most turns have nothing due, and a command is a large value to move.
         let mut due = Vec::new();
         due.extend(tick.map(|tick| RecordOp::LeaseClock(tick).encode()));
         due.extend(reap.map(|reap| RecordOp::Tombstone(reap).encode()));
@@ -365,25 +365,25 @@ impl LeaderTasks {
         due
     }
 
-    /// When a leader has something to propose, ns; the others are in no hurry.
+    /// When the lease clock's next move is due, ns; the other tasks are not urgent.
     pub fn next_ns(&self) -> Option<u64> {
         self.clock.next_ns()
     }
 
-    /// This replica leads no longer, or has another state.
+    /// Resets the tasks: this replica lost leadership, or its state was replaced.
     pub fn role_changed(&mut self) {
         self.clock.lost();
         self.reaper = Reaper::default();
         self.staging = Staging::default();
     }
 
-    /// This replica leads since now.
+    /// Called when this replica is elected.
     pub fn elected(&mut self, now_ns: u64) {
         self.role_changed();
         self.clock.elected(now_ns);
     }
 
-    /// What was due at `now_ns` was not proposed.
+    /// Records that the commands due at `now_ns` were not proposed.
     pub fn refused(&mut self, now_ns: u64) {
         self.clock.refused(now_ns);
     }

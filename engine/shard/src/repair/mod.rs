@@ -12,7 +12,7 @@ use curia_io::Disk;
 use curia_wal::{Log, Recovered};
 use wire::{ClusterId, ShardId};
 
-/// What clients of a server under repair are told.
+/// The error message for clients of a server under repair.
 pub const REFUSAL: &str =
     "this server's data is damaged and being repaired from its peers; ask another server";
 
@@ -22,7 +22,7 @@ pub fn damaged(recovered: &Recovered, shards: &[ShardId]) -> Vec<ShardId> {
         Some(found) => {
             !found.gaps.is_empty() || found.hard_state_in_doubt && !mutant!(DoubtForgotten)
         }
-        // Every record of it is lost.
+        // Every record of the shard is lost.
         None => true,
     };
     shards.iter().filter(is_damaged).copied().collect()

@@ -40,20 +40,20 @@ use super::{
 };
 use crate::{FIRST_INDEX, FIRST_TERM};
 
-/// A peer that sends no piece of a snapshot for so many rounds is given up; after a failure as many
-/// pass before the next attempt.
+/// Rounds without a snapshot piece before a pull is abandoned; also the rounds between a failure and the next
+/// attempt.
 const SILENT_ROUNDS_MAX: u32 = 25;
 
-/// What is asked.
+/// A repair request to peers.
 #[derive(Debug)]
 pub enum RepairRequest {
-    /// Of every other voter.
+    /// Requests entries from every other voter.
     Entries(EntriesFetch),
-    /// Of that server.
+    /// Requests a snapshot piece from the given server.
     Image(ServerId, ImageFetch),
 }
 
-/// What is answered.
+/// A peer's answer to a repair request.
 #[derive(Debug)]
 pub enum PeerRequest {
     /// Entries, or a refusal.
@@ -67,33 +67,32 @@ pub struct ShardRepair {
     shard: ShardId,
     own: ServerId,
     cluster: ClusterId,
-    /// What the others said.
+    /// The other voters' answers.
     voters: Voters,
-    /// The snapshot behind which the log begins is lost.
+    /// The snapshot that precedes the log is lost.
     lacks_image: bool,
     /// First entry wanted of the leader's log, for a damaged tail.
     tail_first: Index,
-    /// Whose log is being taken, and of which term.
+    /// The leader whose log is being copied, and its term.
     leader: Option<(ServerId, Term)>,
     /// Next entry wanted of the leader's log.
     tail_next: Index,
-    /// The leader's log was taken to its end.
+    /// The leader's log was copied to its end.
     tail_whole: bool,
-    /// The snapshot that a peer has instead of the entries wanted: of those that failed least often, the
-    /// newest.
+    /// The snapshot offered instead of the wanted entries: the newest of those that failed least often.
     offer: Option<(ServerId, SnapshotName)>,
-    /// How often a snapshot of a peer could not be had, or was damaged.
+    /// How often each peer's snapshot was unavailable or damaged.
     failures: BTreeMap<(ServerId, Index), u32>,
     pull: Option<Pull>,
-    /// Rounds since something useful was heard.
+    /// Rounds since a pull last began, progressed or failed.
     silent_rounds: u32,
-    /// The last pull failed: the next one waits as long as a silent peer is waited for.
+    /// The last pull failed: the next pull waits for `SILENT_ROUNDS_MAX` rounds.
     resting: bool,
 }
 
 impl ShardRepair {
-    /// Looks at a shard. What is put into the log is to be flushed before anything is asked.
-    /// `first_round` is random; `lacks_image` says that the snapshot is lost behind which the log begins.
+    /// Starts the repair of a shard. The caller must flush the log before sending any request. `first_round`
+    /// is random; `lacks_image` means that the snapshot that precedes the log is lost.
     pub fn new(
         shard: ShardId,
         own: ServerId,
@@ -103,7 +102,7 @@ impl ShardRepair {
         lacks_image: bool,
     ) -> Self {
         if log.recovered(shard).is_none() {
-            // Every record of it is lost, its vote among them.
+            // Every record of the shard is lost, including its vote.
             log.doubt_hard_state(shard);
         }
         restore_beginning(shard, configuration, log);
@@ -131,17 +130,17 @@ impl ShardRepair {
         shard_repair
     }
 
-    /// Everything that was lost is back.
+    /// Whether the repair is complete.
     pub fn is_whole(&self, log: &Log) -> bool {
         log.gaps(self.shard).is_empty() && !log.hard_state_in_doubt(self.shard) && !self.lacks_image
     }
 
-    /// Whose log takes the place of this one's end, and of which term that leader is.
+    /// The leader whose log replaces this log's tail, and its term.
     pub fn leader(&self) -> Option<(ServerId, Term)> {
         self.leader
     }
 
-    /// For the operator.
+    /// The repair status, for the operator.
     pub fn describe(&self, log: &Log) -> String {
         let gaps: Vec<String> = log.gaps(self.shard).iter().map(spell).collect();
         let image = match (&self.pull, self.lacks_image) {
@@ -158,7 +157,7 @@ impl ShardRepair {
         )
     }
 
-    /// What is wanted now.
+    /// The request to send now.
     pub fn question(&self, log: &Log) -> RepairRequest {
         if let Some(pull) = &self.pull {
             return RepairRequest::Image(pull.from, pull.wanted());
@@ -195,7 +194,7 @@ impl ShardRepair {
         from: ServerId,
         letter: PeerRequest,
     ) -> Result<bool, String> {
-        // Several peers were asked. A leader's late answer for a gap would pass for a piece of its tail.
+        // Several peers were asked. A leader's late answer for a gap could be mistaken for part of its tail.
         if self.is_whole(log) && !mutant!(LateAnswerTaken) {
             return Ok(false);
         }
@@ -215,7 +214,7 @@ impl ShardRepair {
         Ok(useful)
     }
 
-    /// Nothing useful was heard for a while: nobody has the entries, so that a snapshot must do.
+    /// Ends a round without a useful answer: no peer has the entries, so an offered snapshot is pulled.
     pub fn round_over(&mut self, images: &dyn Disk) -> Result<(), String> {
         self.silent_rounds += 1;
         if self.pull.is_some() && self.silent_rounds >= SILENT_ROUNDS_MAX {
@@ -318,7 +317,7 @@ impl ShardRepair {
         let Some((_, (next, _))) = gap else {
             return false;
         };
-        // What is known to be committed is the leader's history as well.
+        // Entries known to be committed are part of the leader's history as well.
         let given_up = chunk.other_history
             && chunk.leader
             && self.may_follow(chunk.term)
@@ -336,8 +335,7 @@ impl ShardRepair {
         given_up
     }
 
-    /// Whether a leader of this term is the one to follow. One that was not followed before is
-    /// followed from the start.
+    /// Whether the leader `from` of `term` may be followed. For a new leader, the copy of the tail restarts.
     fn follows(&mut self, from: ServerId, term: Term) -> bool {
         if !self.may_follow(term) {
             return false;
@@ -354,7 +352,7 @@ impl ShardRepair {
         self.voters.may_follow(term) || mutant!(RepairFromAnyLeader)
     }
 
-    /// The log is not what it was: a leader is followed from the start.
+    /// Restarts the copy of the tail after the log has changed.
     fn begin_anew(&mut self, log: &Log) {
         self.tail_first = first_unsure(log, self.shard);
         self.tail_next = self.tail_first;
@@ -385,7 +383,7 @@ impl ShardRepair {
                 snapshot::install(self.shard, log, meta)?;
                 self.begin_anew(log);
             }
-            // What is asked next brings another offer.
+            // The next request brings another offer.
             Err(why) => self.give_up(&why),
         }
         Ok(true)
@@ -414,7 +412,7 @@ impl ShardRepair {
     }
 
     fn settle(&self, log: &mut Log) {
-        // What the leader's log is too short for is not missing.
+        // Entries beyond the end of the leader's log do not count as missing.
         if log.gaps(self.shard).iter().any(|gap| gap.last.is_some()) {
             log.cut(self.shard, self.tail_next);
         }
@@ -429,8 +427,8 @@ impl ShardRepair {
     }
 }
 
-/// The batch that a log was made with may be lost, and with it what every shard's log begins with:
-/// the configuration, in an entry that nobody wrote and so nobody could send.
+/// Restores the shard's initial checkpoint if the log's first batch was lost. It holds the configuration, in
+/// an implicit entry that no peer can send.
 fn restore_beginning(shard: ShardId, configuration: &Configuration, log: &mut Log) {
     if log.first_index(shard) > FIRST_INDEX {
         return;
@@ -449,19 +447,19 @@ fn restore_beginning(shard: ShardId, configuration: &Configuration, log: &mut Lo
     log.put_checkpoint(shard, checkpoint);
 }
 
-/// Up to where the snapshot reaches behind which the log begins.
+/// Last index of the snapshot that precedes the log.
 fn lost_image(log: &Log, shard: ShardId) -> Index {
     Index(log.first_index(shard).0 - 1)
 }
 
-/// The first gap that a peer can fill, and the entry behind it.
+/// The first gap that a peer can fill, and the entry after it.
 fn closed_gap(log: &Log, shard: ShardId) -> Option<(Gap, (Index, Term))> {
     let mut gaps = log.gaps(shard).into_iter();
     gaps.find_map(|gap| Some((gap, gap.next?)))
 }
 
-/// The first entry that is not known to be the same in all logs, or that nothing here tells of. The
-/// commit index may be newer than the entries that are left: a mark carries it.
+/// The first entry that is not known to be the same in all logs, or that is lost with the tail. The commit
+/// index may be newer than the remaining entries, because a mark carries it.
 fn first_unsure(log: &Log, shard: ShardId) -> Index {
     let lost = log.gaps(shard).into_iter().find(|gap| gap.next.is_none());
     let held = lost.map_or(log.last_index(shard).0, |gap| gap.first.0 - 1);

@@ -20,15 +20,15 @@ use wire::{EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, ShardId, WireEntr
 
 use crate::{Transfer, same_entries, travelling};
 
-/// What is left of a server's data. What is in the log must be durable.
+/// The remaining data of a server under repair. The log's contents must be durable.
 pub struct RepairResponder<'a> {
-    /// Its log, with gaps.
+    /// The log, with gaps.
     pub log: &'a Log,
-    /// Where that lies.
+    /// The log's directory.
     pub log_disk: &'a dyn Disk,
-    /// Where snapshots lie.
+    /// The snapshot directory.
     pub image_disk: &'a dyn Disk,
-    /// What is known of them.
+    /// Cached verification results of the snapshots.
     pub verified: &'a mut Verified,
 }
 
@@ -75,7 +75,7 @@ impl RepairResponder<'_> {
             return *whole;
         }
         match stored::load(self.image_disk, name) {
-            // The device may do better next time.
+            // Not cached: the next read may succeed.
             Err(StoredError::Lost(_) | StoredError::Refused(_)) => false,
             loaded => *self.verified.entry(name).or_insert(loaded.is_ok()),
         }
@@ -93,7 +93,7 @@ impl RepairResponder<'_> {
         Some(entries.ok()?.into_iter().map(travelling).collect())
     }
 
-    /// A piece of a snapshot, or the word that it cannot be had here.
+    /// A piece of a snapshot, or a chunk marked `missing` if it cannot be read here.
     pub fn piece(&self, shard: ShardId, fetch: &ImageFetch) -> Transfer {
         let (index, term, offset) = (fetch.index, fetch.term, fetch.offset);
         let file = SnapshotName { shard, index, term }.file_name();

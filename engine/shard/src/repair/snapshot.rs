@@ -30,12 +30,12 @@ pub(crate) struct Pull {
     offset: u64,
 }
 
-/// What a piece led to.
+/// The result of processing a piece.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Progress {
-    /// It is not the one that was asked for, or was damaged on its way.
+    /// The piece is not the requested one, or was damaged in transit.
     None,
-    /// The next one is wanted.
+    /// The piece was stored; the next piece is needed.
     Piece,
     /// The snapshot is complete, verified and durable under its final name.
     Whole(SnapshotMeta),
@@ -49,7 +49,7 @@ impl Pull {
         cluster: ClusterId,
         disk: &dyn Disk,
     ) -> Result<Self, String> {
-        // Pieces are written into place: a longer attempt must not stay behind a shorter one.
+        // Pieces are written in place: the tail of an earlier, longer attempt must not remain.
         disk.remove(&name.temporary_name())
             .map_err(|error| format!("{}: {error}", name.temporary_name()))?;
         Ok(Self {
@@ -120,9 +120,9 @@ impl Pull {
     }
 }
 
-/// The snapshot that the log's checkpoint names is lost: lets the log begin behind a newer one that lies
-/// beside it, if there is one that is whole. That may be one whose checkpoint was destroyed, or never
-/// became durable. Returns whether there was; the log is to be flushed.
+/// Replaces the lost snapshot that the log's checkpoint names with a newer intact local snapshot, such as one
+/// whose checkpoint was destroyed or never became durable. Returns whether one was found; the caller flushes
+/// the log.
 pub(crate) fn adopt(
     shard: ShardId,
     cluster: ClusterId,
@@ -150,8 +150,8 @@ pub(crate) fn adopt(
     Ok(false)
 }
 
-/// The log begins behind a snapshot now that is durable under its name; what it has behind it stays if
-/// it is of one history with it.
+/// Makes the log begin after a snapshot that is durable under its final name. Later entries stay if they
+/// belong to the snapshot's history.
 pub(crate) fn install(shard: ShardId, log: &mut Log, meta: SnapshotMeta) -> Result<(), String> {
     let state = log.hard_state(shard);
     let known = log.term(shard, meta.index);
@@ -177,7 +177,8 @@ pub(crate) fn install(shard: ShardId, log: &mut Log, meta: SnapshotMeta) -> Resu
         };
         let behind = Index(meta.index.0 + 1);
         let mut ends_of_gaps = log.gaps(shard).into_iter().filter_map(|gap| gap.next);
-        // Terms never fall in one history: this one was given up, which the gap hides from the log.
+        // Terms never decrease in one history, so these entries were abandoned; the gap hides that from the
+        // log.
         let given_up = ends_of_gaps.any(|(index, term)| index >= behind && term < meta.term);
         log.put_checkpoint(shard, checkpoint);
         if given_up {

@@ -29,19 +29,19 @@ use wire::{ClusterId, ImageChunk, Index, Lsn, RaftEnvelope, ServerId, ShardId};
 
 use crate::event::{Effects, Notice, Transfer};
 
-/// Bounds of snapshot making.
+/// Thresholds and limits for snapshots.
 #[derive(Clone, Debug)]
 pub struct SnapshotConfig {
-    /// Applied payload since the last snapshot that calls for a new one at once, bytes.
+    /// Payload applied since the last snapshot that triggers a new snapshot immediately, bytes.
     pub threshold_bytes: u64,
-    /// Entries applied since the last snapshot that call for a new one at the next look
+    /// Entries applied since the last snapshot that trigger a new snapshot at the next check
     /// (`raft_snapshot_threshold`).
     pub threshold_entries: u64,
-    /// Between two looks at the entries, ns (`raft_snapshot_interval`).
+    /// Interval between checks of the entry count, ns (`raft_snapshot_interval`).
     pub interval_ns: u64,
     /// Rows made into one piece at a time, bytes: bounds the time a slice takes.
     pub slice_bytes: usize,
-    /// A follower that asked for no piece for so long has given up, ns.
+    /// A transfer that is idle for this long is abandoned, ns.
     pub idle_ns_max: u64,
 }
 
@@ -60,11 +60,11 @@ impl Default for SnapshotConfig {
 /// What a finished file operation means for the shard.
 #[derive(Debug)]
 pub enum SnapshotEvent {
-    /// Our own snapshot is durable: put the checkpoint.
+    /// A locally written snapshot is durable: write its checkpoint.
     Written(SnapshotName, u64),
-    /// A received snapshot is durable: let raft have its message, then [`Snapshots::take_loaded`].
+    /// A received snapshot is durable: pass its message to Raft, then call [`Snapshots::take_loaded`].
     Received(Box<(ServerId, RaftEnvelope)>),
-    /// A piece that a peer asked for was read.
+    /// The shard has nothing to do.
     Nothing,
 }
 
@@ -76,7 +76,7 @@ enum Purpose {
         to: ServerId,
         chunk: ImageChunk,
     },
-    /// Of which attempt, since the disk may answer long after another has begun.
+    /// Holds the attempt number, since the write may complete long after another attempt has begun.
     Receive(u64),
     PublishReceived(u64),
     Remove,
@@ -99,7 +99,7 @@ struct Receiving {
     offset: u64,
     total: u64,
     asked_ns: u64,
-    /// A piece is being stored: the disk answers, however slowly.
+    /// A piece is being written; the transfer does not time out meanwhile, however slow the disk.
     storing: bool,
 }
 
@@ -107,20 +107,20 @@ struct Receiving {
 #[derive(Debug)]
 struct Serving {
     active_ns: u64,
-    /// The snapshot of which it has asked for a piece.
+    /// The snapshot of which the follower has requested a piece.
     pulled: Option<SnapshotName>,
 }
 
 /// A received snapshot, complete and verified.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The state it holds.
+    /// The snapshot's state.
     pub fsm: Fsm,
-    /// Its header.
+    /// The snapshot's header.
     pub meta: SnapshotMeta,
-    /// Its name.
+    /// The snapshot's name.
     pub name: SnapshotName,
-    /// Its size, bytes.
+    /// The snapshot's size, bytes.
     pub bytes: u64,
 }
 
@@ -132,39 +132,39 @@ pub struct Snapshots {
     config: SnapshotConfig,
     purposes: BTreeMap<u64, Purpose>,
     next_token: u64,
-    /// Snapshots that were begun to be received.
+    /// Number of attempts to receive a snapshot.
     attempts: u64,
     writing: Option<Writing>,
     receiving: Option<Receiving>,
     loaded: Option<Loaded>,
     serving: BTreeMap<ServerId, Serving>,
-    /// How often a follower fell silent over which snapshot. One that is damaged on this disk is given up by
-    /// everybody who pulls it.
+    /// A snapshot, and how often followers abandoned its transfer. Every follower abandons a snapshot that is
+    /// damaged on this disk.
     silences: (Option<SnapshotName>, u32),
-    /// Snapshots in a row that were begun because the one before was in doubt. Who falls silent over these too may
-    /// have trouble of its own, such as a full disk: each is doubted later than the last.
+    /// Consecutive snapshots written because the previous one was in doubt. A follower that abandons these
+    /// too may have its own problem, such as a full disk, so each rewrite raises the threshold for doubt.
     rewrites: u32,
     /// Snapshots whose checkpoint is in the log with their sizes in bytes, oldest first.
     kept: Vec<(SnapshotName, u64)>,
-    /// Snapshots that go when the log is durable so far, oldest first.
+    /// Snapshots to remove once the log is durable up to the given LSN, oldest first.
     leaving: VecDeque<(Lsn, SnapshotName)>,
     applied_bytes: u64,
     applied_entries: u64,
     image_bytes: u64,
-    /// When the entries are looked at next, ns.
+    /// When the entry count is checked next, ns.
     look_ns: u64,
-    /// Not before this time after a failure, ns.
+    /// Earliest time of the next snapshot after a failure, ns.
     retry_ns: u64,
 }
 
-/// Followers that fell silent over the newest snapshot before it is taken for damaged.
+/// Abandoned transfers of the newest snapshot after which it is presumed damaged.
 const SILENCES_MAX: u32 = 2;
 
 /// Snapshots kept on disk: the newest, and the one before it that a follower may be pulling.
 pub const IMAGES_KEPT_MAX: usize = 2;
 
 impl Snapshots {
-    /// `kept`: snapshots found on disk that the log's checkpoint vouches for, with their sizes in bytes.
+    /// `kept`: the snapshots on disk that the log's checkpoint names, with their sizes in bytes.
     pub fn new(
         shard: ShardId,
         cluster_id: ClusterId,
@@ -218,23 +218,23 @@ impl Snapshots {
         self.applied_bytes += bytes;
     }
 
-    /// Bounds from now on; the entries are looked at with the next turn.
+    /// Sets new thresholds; the next [`Self::is_due`] checks the entry count.
     pub fn set_bounds(&mut self, threshold_entries: u64, interval_ns: u64) {
         self.config.threshold_entries = threshold_entries;
         self.config.interval_ns = interval_ns;
         self.look_ns = 0;
     }
 
-    /// Whether a snapshot should be begun. `wanted`: a follower needs one whatever the size of the
-    /// log. `pinned`: the log cannot keep to its bound without one. Otherwise none is begun while
-    /// a follower pulls one, because the log behind that one is what it will catch up from.
+    /// Whether a snapshot should be started. `wanted`: a follower needs one regardless of the log's size.
+    /// `pinned`: the log cannot stay within its limit without one. Otherwise none is started while a follower
+    /// pulls a snapshot, because it will catch up from the log after that snapshot.
     ///
-    /// Consul's two keys mean what they mean there: every `raft_snapshot_interval` the entries
-    /// since the last snapshot are held against `raft_snapshot_threshold`. A fast log is also bounded
-    /// in bytes, at once. Either way no snapshot is written for less than half of its own size in new
-    /// log, so that keeping a large state short costs at most two bytes per byte written.
+    /// As in Consul, every `raft_snapshot_interval` the entries since the last snapshot are compared with
+    /// `raft_snapshot_threshold`. A byte threshold also applies, without waiting for the interval. In both
+    /// cases the new log must be at least half the snapshot's size, so that compacting a large state costs at
+    /// most two bytes per byte written.
     ///
-    /// One that followers give up again and again is written anew, whatever the log.
+    /// A snapshot that followers repeatedly abandon is rewritten regardless of the log's size.
     pub fn is_due(&mut self, now_ns: u64, wanted: bool, pinned: bool) -> bool {
         let wanted = wanted || self.is_in_doubt();
         let looked = now_ns >= self.look_ns;
@@ -320,7 +320,7 @@ impl Snapshots {
             return SnapshotEvent::Nothing;
         };
         match (purpose, done.result) {
-            // Of a snapshot that was given up, while another is written by now.
+            // The operation belongs to an abandoned snapshot; another may be in progress by now.
             (Purpose::Slice(name) | Purpose::Publish(name), _) if !self.is_writing(name) => {}
             (Purpose::Slice(_), Ok(_)) => {
                 self.write_slice(effects);
@@ -337,7 +337,7 @@ impl Snapshots {
                 }
             }
             (Purpose::Slice(_) | Purpose::Publish(_), Err(error)) => {
-                // To write one anew is tried ever more seldom: each try takes the last space from the log.
+                // Back off rewrites: each attempt takes the last free space from the log.
                 self.rewrites += u32::from(self.is_in_doubt());
                 let name = self.writing.take().map(|writing| writing.name);
                 self.give_up(
@@ -369,7 +369,7 @@ impl Snapshots {
                 self.loaded = None;
                 let name = self.receiving.take().map(|receiving| receiving.name);
                 if let Some(name) = name {
-                    // It may be on its way to its final name.
+                    // The rename to the final name may already be queued.
                     let token = self.token(Purpose::Remove);
                     effects.files.push(FileOp::Remove {
                         name: name.file_name(),
@@ -419,7 +419,7 @@ impl Snapshots {
             0
         };
         self.silences = (None, 0);
-        // One that was in doubt has been written anew under its name.
+        // A snapshot that was in doubt may have been rewritten under the same name.
         self.kept.retain(|(kept, _)| *kept != name);
         self.kept.push((name, bytes));
         while self.kept.len() > IMAGES_KEPT_MAX {

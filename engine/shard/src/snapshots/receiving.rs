@@ -12,7 +12,7 @@ use super::{Loaded, Purpose, Receiving, Snapshots, Writing};
 use crate::event::{Effects, Notice, Transfer};
 
 impl Snapshots {
-    /// A snapshot message arrived: begins to pull the snapshot, unless that very one is being pulled.
+    /// Starts to pull the snapshot that `message` names, unless it is already being pulled.
     pub fn receive(
         &mut self,
         now_ns: u64,
@@ -27,8 +27,8 @@ impl Snapshots {
             term: Term(meta.term),
         };
         if let Some(receiving) = &mut self.receiving {
-            // A complete snapshot is being given its final name. The disk answers, however slowly, and
-            // its answer must not be taken for that of another snapshot.
+            // A complete snapshot is being renamed. That operation completes, however slowly, and its
+            // completion must not be mistaken for that of another snapshot.
             let whole = self.loaded.is_some();
             let alive =
                 whole || receiving.storing || now_ns < receiving.asked_ns + self.config.idle_ns_max;
@@ -83,8 +83,8 @@ impl Snapshots {
             .push((receiving.from, self.shard, Transfer::ImageFetch(fetch)));
     }
 
-    /// A piece arrived. A damaged one is asked for again; a snapshot that is damaged as a whole is
-    /// given up, and the leader will offer one anew.
+    /// Handles a received piece. A damaged piece is requested again; a damaged snapshot is abandoned, and the
+    /// leader will offer a snapshot again.
     pub fn chunk(
         &mut self,
         now_ns: u64,
@@ -186,8 +186,8 @@ impl Snapshots {
     pub fn take_loaded(&mut self, effects: &mut Effects) -> Option<Loaded> {
         (self.applied_bytes, self.applied_entries) = (0, 0);
         if let Some(Writing { name, .. }) = self.writing.take() {
-            // It has either name by now; operations are in order. One that is rewritten under its own name is
-            // still the checkpoint's.
+            // The file may have either name by now; operations run in order. A snapshot that is rewritten
+            // under its own name is still the checkpoint's, and stays.
             let is_kept = self.kept.iter().any(|(kept, _)| *kept == name);
             let named = (!is_kept).then(|| name.file_name());
             for file in [Some(name.temporary_name()), named].into_iter().flatten() {
@@ -198,7 +198,7 @@ impl Snapshots {
         self.loaded.take()
     }
 
-    /// Raft did not want the snapshot after all (it had caught up meanwhile).
+    /// Discards a loaded snapshot that Raft did not accept (the replica caught up meanwhile).
     pub fn drop_loaded(&mut self, effects: &mut Effects) {
         if let Some(Loaded { name, .. }) = self.loaded.take() {
             let token = self.token(Purpose::Remove);

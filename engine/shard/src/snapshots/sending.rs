@@ -12,7 +12,7 @@ use super::{Purpose, SILENCES_MAX, Serving, Snapshots};
 use crate::event::{Effects, Transfer};
 
 impl Snapshots {
-    /// Whether the newest snapshot may be damaged: it is written anew.
+    /// Whether the newest snapshot may be damaged and should be rewritten.
     pub(super) fn is_in_doubt(&self) -> bool {
         let (image, times) = self.silences;
         let borne = SILENCES_MAX.saturating_pow(1 + self.rewrites);
@@ -29,13 +29,13 @@ impl Snapshots {
             .serving
             .insert(to, serving)
             .and_then(|before| before.pulled);
-        // A damaged peer never falls silent: it asks again for what it could not use.
+        // A peer under repair does not go idle: it requests an unusable snapshot again.
         if pulled.is_some() && pulled == self.newest() {
             self.gave_up();
         }
     }
 
-    /// A follower that still needs the newest snapshot fell silent over it.
+    /// Records that a follower that still needs the newest snapshot abandoned its transfer.
     pub fn gave_up(&mut self) {
         let newest = self.newest();
         self.silences = match self.silences {
@@ -44,7 +44,7 @@ impl Snapshots {
         };
     }
 
-    /// A peer asks for a piece.
+    /// Serves the snapshot piece that a peer requested.
     pub fn serve(&mut self, now_ns: u64, to: ServerId, fetch: &ImageFetch, effects: &mut Effects) {
         let name = SnapshotName {
             shard: self.shard,
@@ -58,7 +58,7 @@ impl Snapshots {
             index: fetch.index,
             term: fetch.term,
             offset: fetch.offset,
-            // Where its length is not known: no reader takes a piece behind the end.
+            // Placeholder for an unknown length: the decoder rejects a piece beyond the end.
             total: fetch.offset,
             ..ImageChunk::default()
         };

@@ -55,7 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use curia_consensus::Configuration;
 use wire::{ServerId, Term};
 
-/// What the other voters said to a server that forgot its vote.
+/// The other voters' answers to a server that lost its vote.
 #[derive(Debug)]
 pub struct Voters {
     others: Vec<ServerId>,
@@ -63,25 +63,25 @@ pub struct Voters {
     /// The current round of requests. The first number of each process is random, so that an answer to an
     /// earlier process is not taken for an answer to this one.
     round: u64,
-    /// Who is sure, of which term, as of this round.
+    /// The voters that are sure in this round, with their terms.
     sure: BTreeMap<ServerId, Term>,
-    /// Who was unsure at any time since this process asks.
+    /// The voters that were unsure in any answer to this process.
     unsure: BTreeSet<ServerId>,
 }
 
 /// What an answer changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// It is of an earlier round, or of nobody who votes: it must not be used at all.
+    /// The answer is from an earlier round or a non-voter, and must be ignored.
     Void,
-    /// It counts.
+    /// The answer counts.
     Counts,
-    /// Somebody is under repair of whom that was not known: all are to be asked anew.
+    /// Another voter turned out to be under repair: all voters must be asked again.
     AskAnew,
 }
 
 impl Voters {
-    /// Nobody was heard yet. `first_round` is random.
+    /// Starts with no answers. `first_round` is random.
     pub fn new(own: ServerId, configuration: &Configuration, first_round: u64) -> Self {
         let others = configuration.voters().map(|member| member.raft_id);
         Self {
@@ -116,19 +116,19 @@ impl Voters {
         Heard::AskAnew
     }
 
-    /// Whether a leader of this term is one to follow: the rule above.
+    /// Whether a leader of `term` may be followed, by the rule in the module documentation.
     pub fn may_follow(&self, term: Term) -> bool {
         let heard = |id| self.sure.contains_key(id) || self.unsure.contains(id);
         let enough = self.sure.len() == self.others.len() || self.sure.len() >= self.quorum;
         enough && self.others.iter().all(heard) && self.sure.values().all(|known| *known <= term)
     }
 
-    /// The newest term that anybody is sure of.
+    /// The newest term that a sure voter reported.
     pub fn newest_term(&self) -> Term {
         self.sure.values().copied().max().unwrap_or_default()
     }
 
-    /// For the operator: whom the server waits for.
+    /// The voters that this server waits for, for the operator.
     pub fn describe(&self) -> String {
         let silent = |id: &&ServerId| !self.sure.contains_key(id) && !self.unsure.contains(id);
         let spell = |ids: Vec<&ServerId>| -> String {
