@@ -229,7 +229,7 @@ pub mod server {
         };
         pub mod patient {
             pub use curia_shard::repair::requester::{
-                PeerRequest as Letter, RepairRequest as Question, ShardRepair as Patient,
+                PeerResponse as Letter, RepairRequest as Question, ShardRepair as Patient,
             };
         }
     }

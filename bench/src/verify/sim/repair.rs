@@ -10,7 +10,7 @@ use curia_shard::{
     Transfer,
     repair::{
         damaged,
-        requester::{PeerRequest, RepairRequest, ShardRepair},
+        requester::{PeerResponse, RepairRequest, ShardRepair},
         responder::{RepairResponder, Verified},
     },
 };
@@ -202,9 +202,9 @@ impl World {
             return Ok(());
         };
         let letter = match parcel {
-            Parcel::Transfer(Transfer::EntriesChunk(chunk)) => PeerRequest::Entries(chunk),
+            Parcel::Transfer(Transfer::EntriesChunk(chunk)) => PeerResponse::Entries(chunk),
             Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => {
-                PeerRequest::Image(chunk, bytes)
+                PeerResponse::Image(chunk, bytes)
             }
             // As a network would, it drops the rest.
             _ => return Ok(()),
@@ -213,7 +213,7 @@ impl World {
             true => format!("{letter:?}"),
             false => String::new(),
         };
-        if matches!(letter, PeerRequest::Entries(_)) {
+        if matches!(letter, PeerResponse::Entries(_)) {
             ward.heard.insert(from);
         }
         let images = &server.image_disk;

@@ -17,7 +17,7 @@ use curia_shard::{
     Event, Transfer,
     repair::{
         REFUSAL, note_repaired,
-        requester::{PeerRequest, RepairRequest, ShardRepair},
+        requester::{PeerResponse, RepairRequest, ShardRepair},
         responder::{RepairResponder, Verified},
     },
 };
@@ -212,7 +212,7 @@ impl RepairContext<'_> {
 /// What a server under repair hears.
 enum Post {
     /// An answer.
-    Letter(ServerId, PeerRequest),
+    Letter(ServerId, PeerResponse),
     /// Another server under repair asks for entries.
     Entries(ServerId, ShardId, EntriesFetch),
     /// Or for a piece of a snapshot.
@@ -243,7 +243,7 @@ impl<'a> Mailbox<'a> {
         for event in events {
             match event {
                 Event::EntriesChunk { from, shard, chunk } if shard == wanted => {
-                    post.push(Post::Letter(from, PeerRequest::Entries(chunk)));
+                    post.push(Post::Letter(from, PeerResponse::Entries(chunk)));
                 }
                 Event::ImageChunk {
                     from,
@@ -251,7 +251,7 @@ impl<'a> Mailbox<'a> {
                     chunk,
                     bytes,
                 } if shard == wanted => {
-                    post.push(Post::Letter(from, PeerRequest::Image(chunk, bytes)));
+                    post.push(Post::Letter(from, PeerResponse::Image(chunk, bytes)));
                 }
                 Event::EntriesFetch { from, shard, fetch } => {
                     post.push(Post::Entries(from, shard, fetch));

@@ -55,7 +55,7 @@ pub enum RepairRequest {
 
 /// A peer's answer to a repair request.
 #[derive(Debug)]
-pub enum PeerRequest {
+pub enum PeerResponse {
     /// Entries, or a refusal.
     Entries(EntriesChunk),
     /// A piece of a snapshot.
@@ -192,15 +192,15 @@ impl ShardRepair {
         log: &mut Log,
         images: &dyn Disk,
         from: ServerId,
-        letter: PeerRequest,
+        letter: PeerResponse,
     ) -> Result<bool, String> {
         // Several peers were asked. A leader's late answer for a gap could be mistaken for part of its tail.
         if self.is_whole(log) && !mutant!(LateAnswerTaken) {
             return Ok(false);
         }
         let useful = match letter {
-            PeerRequest::Entries(chunk) => self.take_entries(log, from, &chunk),
-            PeerRequest::Image(chunk, bytes) => {
+            PeerResponse::Entries(chunk) => self.take_entries(log, from, &chunk),
+            PeerResponse::Image(chunk, bytes) => {
                 self.take_piece(log, images, from, &chunk, &bytes)?
             }
         };

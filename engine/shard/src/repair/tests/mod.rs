@@ -18,7 +18,7 @@ use wire::{
 
 use super::{
     adopt_image, damaged as shards_to_repair,
-    requester::{PeerRequest, RepairRequest, ShardRepair},
+    requester::{PeerResponse, RepairRequest, ShardRepair},
 };
 use crate::bootstrap_log;
 
@@ -116,7 +116,7 @@ impl Server {
         shard_repair: &mut ShardRepair,
         log: &mut Log,
         from: ServerId,
-        letter: PeerRequest,
+        letter: PeerResponse,
     ) -> bool {
         let useful = shard_repair
             .take(log, &self.image_disk, from, letter)
@@ -138,7 +138,7 @@ impl Server {
                     return log;
                 }
                 let letter = match shard_repair.question(&log) {
-                    RepairRequest::Entries(fetch) => PeerRequest::Entries(peer.entries(&fetch)),
+                    RepairRequest::Entries(fetch) => PeerResponse::Entries(peer.entries(&fetch)),
                     RepairRequest::Image(of, fetch) if of == *from => peer.piece(&fetch),
                     RepairRequest::Image(..) => continue,
                 };
@@ -245,7 +245,7 @@ impl Peer {
         chunk
     }
 
-    fn piece(&self, fetch: &ImageFetch) -> PeerRequest {
+    fn piece(&self, fetch: &ImageFetch) -> PeerResponse {
         let (index, term) = self.image;
         assert_eq!((fetch.index, fetch.term), (Index(index), Term(term)));
         let whole = image(index, term, CLUSTER);
@@ -263,7 +263,7 @@ impl Peer {
             crc: crc32c::crc32c(&bytes),
             missing: false,
         };
-        PeerRequest::Image(chunk, bytes)
+        PeerResponse::Image(chunk, bytes)
     }
 }
 
@@ -315,8 +315,8 @@ fn heal(
     }
 }
 
-fn chunk(term: u64, first: u64, terms: &[u64], last: u64) -> PeerRequest {
-    PeerRequest::Entries(EntriesChunk {
+fn chunk(term: u64, first: u64, terms: &[u64], last: u64) -> PeerResponse {
+    PeerResponse::Entries(EntriesChunk {
         term: Term(term),
         last_index: Index(last),
         leader: true,
@@ -326,8 +326,8 @@ fn chunk(term: u64, first: u64, terms: &[u64], last: u64) -> PeerRequest {
     })
 }
 
-fn follower(term: u64) -> PeerRequest {
-    PeerRequest::Entries(EntriesChunk {
+fn follower(term: u64) -> PeerResponse {
+    PeerResponse::Entries(EntriesChunk {
         term: Term(term),
         refused: true,
         round: ROUND,
@@ -481,7 +481,7 @@ fn a_second_answer_for_a_gap_cuts_nothing_off() {
         panic!("no image is on offer");
     };
     for (from, peer) in [(B, Peer::follower(3, &terms)), (A, Peer::leader(3, &terms))] {
-        let answer = PeerRequest::Entries(peer.entries(&fetch));
+        let answer = PeerResponse::Entries(peer.entries(&fetch));
         server.take(&mut shard_repair, &mut log, from, answer);
         assert!(shard_repair.is_whole(&log));
         assert_eq!(held(&log), (1, terms.to_vec()));
@@ -530,7 +530,7 @@ fn only_a_leader_of_the_newest_term_can_say_that_a_history_was_given_up() {
             &mut shard_repair,
             &mut log,
             from,
-            PeerRequest::Entries(refusal),
+            PeerResponse::Entries(refusal),
         )
     };
     assert!(!refuse(A, 5, true), "B was not heard yet");
@@ -619,7 +619,7 @@ fn a_lost_tail_is_an_image_and_the_leaders_log_behind_it() {
         &mut shard_repair,
         &mut log,
         A,
-        PeerRequest::Entries(refusal),
+        PeerResponse::Entries(refusal),
     );
     shard_repair.round_over(&server.image_disk).unwrap();
     while let RepairRequest::Image(_, fetch) = shard_repair.question(&log) {
@@ -641,15 +641,15 @@ fn an_image_that_is_damaged_or_of_another_cluster_is_not_installed() {
             RepairRequest::Entries(fetch) => peer.entries(&fetch),
             RepairRequest::Image(..) => panic!("nobody offered one"),
         };
-        server.take(&mut shard_repair, &mut log, A, PeerRequest::Entries(gap));
+        server.take(&mut shard_repair, &mut log, A, PeerResponse::Entries(gap));
         shard_repair.round_over(&server.image_disk).unwrap();
         while let RepairRequest::Image(_, fetch) = shard_repair.question(&log) {
-            let PeerRequest::Image(mut chunk, bytes) = peer.piece(&fetch) else {
+            let PeerResponse::Image(mut chunk, bytes) = peer.piece(&fetch) else {
                 panic!("a piece")
             };
             let mut bytes = bytes.to_vec();
             change(&mut chunk, &mut bytes);
-            let letter = PeerRequest::Image(chunk, bytes.into());
+            let letter = PeerResponse::Image(chunk, bytes.into());
             if !server.take(&mut shard_repair, &mut log, A, letter) {
                 break;
             }
@@ -706,7 +706,7 @@ fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
     };
     assert!(fetch.image && fetch.first == Index(4), "{fetch:?}");
     for (from, peer) in [(A, &short), (B, &long)] {
-        let letter = PeerRequest::Entries(peer.entries(&fetch));
+        let letter = PeerResponse::Entries(peer.entries(&fetch));
         server.take(&mut shard_repair, &mut log, from, letter);
     }
     shard_repair.round_over(&server.image_disk).unwrap();
@@ -792,7 +792,7 @@ fn an_image_that_contradicts_what_is_committed_stops_the_server() {
         &mut shard_repair,
         &mut log,
         A,
-        PeerRequest::Entries(peer.entries(&fetch)),
+        PeerResponse::Entries(peer.entries(&fetch)),
     );
     shard_repair.round_over(&server.image_disk).unwrap();
     let why = loop {
@@ -827,7 +827,7 @@ fn a_log_that_lost_its_very_beginning_is_made_whole() {
     let peer = Young(Peer::leader(2, &[1, 1, 2, 2]));
     for from in [A, B, A, B, A, B] {
         if let RepairRequest::Entries(fetch) = shard_repair.question(&log) {
-            let letter = PeerRequest::Entries(peer.entries(&fetch));
+            let letter = PeerResponse::Entries(peer.entries(&fetch));
             server.take(&mut shard_repair, &mut log, from, letter);
         }
     }

@@ -7,7 +7,7 @@ use crate::{
 };
 
 impl Server {
-    fn answer(&self, log: &Log, question: RepairRequest) -> PeerRequest {
+    fn answer(&self, log: &Log, question: RepairRequest) -> PeerResponse {
         let mut aid = RepairResponder {
             log,
             log_disk: &self.log_disk,
@@ -19,8 +19,8 @@ impl Server {
             RepairRequest::Image(_, fetch) => aid.piece(SHARD, &fetch),
         };
         match answer {
-            Transfer::EntriesChunk(chunk) => PeerRequest::Entries(chunk),
-            Transfer::ImageChunk(chunk, bytes) => PeerRequest::Image(chunk, bytes),
+            Transfer::EntriesChunk(chunk) => PeerResponse::Entries(chunk),
+            Transfer::ImageChunk(chunk, bytes) => PeerResponse::Image(chunk, bytes),
             Transfer::ImageFetch(_) => panic!("a question for an answer"),
         }
     }
