@@ -126,8 +126,8 @@ pub(super) fn conforms<D: Sample>() {
     looks_as_it_always_did(D::NAME, &samples[0]);
 }
 
-/// Rows lie in snapshots and in digests, so their bytes never change. The first sample of each table
-/// is in `golden/rows`; `CURIA_WRITE_GOLDEN=1` writes those of a new table.
+/// Checks a row against its golden file in `golden/rows`: snapshots and digests depend on the encoding, so it
+/// must never change. The file holds the table's first sample; `CURIA_WRITE_GOLDEN=1` writes it.
 fn looks_as_it_always_did<R: Row>(table: &str, row: &R) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join(format!("golden/rows/version-{RECORDS_VERSION}/{table}.row"));

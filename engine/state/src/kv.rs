@@ -24,7 +24,7 @@ use crate::{
     tree::{Cursor, prefix_successor},
 };
 
-/// Consul never answers with index 0: a client would take it for "no index" and ask without waiting.
+/// Consul never returns index 0: a client would treat it as "no index" and poll without blocking.
 const INDEX_MIN: Index = Index(1);
 
 impl Store {
@@ -36,8 +36,8 @@ impl Store {
         }
     }
 
-    /// The rows whose keys start with `prefix` and are greater than `start_after` (empty: all of
-    /// them), at most `limit` (0: no bound), as they are now.
+    /// The current rows whose keys start with `prefix` and are greater than `start_after` (empty: all), at
+    /// most `limit` (0: no limit).
     pub fn kv_list(&self, prefix: &[u8], start_after: &[u8], limit: u64) -> KvList {
         let mut cursor = self.tables.kvs.view().prefix(prefix);
         if start_after >= prefix && !start_after.is_empty() {
@@ -51,9 +51,9 @@ impl Store {
         }
     }
 
-    /// The keys that start with `prefix`, each cut behind the first `separator` past the prefix
-    /// (empty: none is cut), each once, as they are now: those of the names that are greater than
-    /// `start_after` (empty: all of them), at most `limit` (0: no bound).
+    /// The current keys that start with `prefix`, each truncated after the first `separator` past the prefix
+    /// (empty: no truncation), without duplicates. Lists the names greater than `start_after` (empty: all),
+    /// at most `limit` (0: no limit).
     pub fn kv_keys(
         &self,
         prefix: &[u8],
@@ -98,7 +98,7 @@ fn kv_tables_index(tables: &Tables) -> Index {
         .max(INDEX_MIN)
 }
 
-/// Rows at one point in time: may be parked across awaits while writes go on.
+/// Rows at one point in time; may be held across awaits while writes continue.
 #[derive(Debug)]
 pub struct KvList {
     index: Index,
@@ -136,7 +136,7 @@ impl KvList {
     }
 }
 
-/// Key names at one point in time: may be parked across awaits while writes go on.
+/// Key names at one point in time; may be held across awaits while writes continue.
 #[derive(Debug)]
 pub struct KvKeys {
     index: Index,
@@ -176,9 +176,9 @@ impl KvKeys {
         self.left > 0
     }
 
-    /// Goes behind all names up to `last`, which is not less than the prefix.
+    /// Skips all names up to and including `last`, which is not less than the prefix.
     fn skip(&mut self, last: &[u8]) {
-        // It may be a group's name or a key in one: the group's name is not greater than it.
+        // `last` may be a group's name or a key in a group; either way the group is skipped.
         let in_group = last
             .get(self.prefix_length..)
             .and_then(|_| name_end(last, self.prefix_length, &self.separator));
@@ -189,7 +189,7 @@ impl KvKeys {
         }
     }
 
-    /// Goes behind all keys that are listed as `name`.
+    /// Skips all keys that are listed as `name`.
     fn skip_group(&mut self, name: &[u8]) {
         match prefix_successor(name) {
             Some(next) => self.cursor.seek(&next),
@@ -198,7 +198,7 @@ impl KvKeys {
     }
 }
 
-/// Where the name ends that `key` is listed under; `None` for the whole key.
+/// Length of the name that `key` is listed under; `None` if that is the complete key.
 pub fn name_end(key: &[u8], prefix_length: usize, separator: &[u8]) -> Option<usize> {
     if separator.is_empty() {
         return None;

@@ -47,7 +47,7 @@ pub struct Store {
     tables: Tables,
     /// Undo log of the transaction under way; empty between transactions.
     changes: Vec<Change>,
-    /// What replaced states left behind, to be freed in slices.
+    /// Tables of replaced states, to be freed incrementally.
     leftovers: Vec<Box<dyn Release>>,
 }
 
@@ -85,16 +85,15 @@ impl Store {
         self.tables.digest()
     }
 
-    /// Becomes `new`. Views of the old state stay as they are; it is freed by [`Self::release_some`].
+    /// Replaces the state with `new`. Views of the old state stay valid; [`Self::release_some`] frees it.
     pub fn replace(&mut self, new: Self) {
         let old = std::mem::replace(&mut self.tables, new.tables);
         self.leftovers.extend(old.discard());
         self.leftovers.extend(new.leftovers);
     }
 
-    /// Frees about `rows` rows of what dropped views, removed prefixes and replaced states left
-    /// behind; true while there is more. For the shard loop when it is idle: writes free a few by
-    /// themselves, but nothing frees a replaced state except this.
+    /// Frees about `rows` rows left by dropped views, removed prefixes and replaced states; true while more
+    /// remain. The shard calls this when idle: writes free a few rows too, but never a replaced state.
     pub fn release_some(&mut self, rows: usize) -> bool {
         let more = self.tables.release_some(rows);
         let Some(oldest) = self.leftovers.first_mut() else {

@@ -24,7 +24,7 @@ struct Slot<T> {
     row: T,
 }
 
-/// Finds rows by their whole key.
+/// Finds rows by their exact key.
 #[derive(Debug)]
 pub struct PointIndex<T> {
     hasher: RandomState,
@@ -62,7 +62,7 @@ impl<T: Keyed> PointIndex<T> {
         Some(&slot.row)
     }
 
-    /// Puts a row in; returns the one that had its key before.
+    /// Inserts a row; returns the row it replaced.
     pub fn insert(&mut self, row: T) -> Option<T> {
         let hash = self.hasher.hash_one(row.key());
         let same = |slot: &Slot<T>| slot.hash == hash && slot.row.key() == row.key();
@@ -75,7 +75,7 @@ impl<T: Keyed> PointIndex<T> {
         }
     }
 
-    /// Takes out the row of this key.
+    /// Removes the row with this key.
     pub fn remove(&mut self, key: &[u8]) -> Option<T> {
         let hash = self.hasher.hash_one(key);
         let part = &mut self.parts[Self::part(hash)];
@@ -85,7 +85,7 @@ impl<T: Keyed> PointIndex<T> {
         Some(slot.remove().0.row)
     }
 
-    /// Takes out the row of this key if `unwanted` says so of it.
+    /// Removes the row with this key if `unwanted` returns true for it.
     pub fn remove_if(&mut self, key: &[u8], unwanted: impl FnOnce(&T) -> bool) {
         let hash = self.hasher.hash_one(key);
         let part = &mut self.parts[Self::part(hash)];
@@ -97,7 +97,7 @@ impl<T: Keyed> PointIndex<T> {
         }
     }
 
-    /// Takes out everything, as pieces small enough to be dropped one at a time.
+    /// Empties the index and returns its parts, each small enough to be dropped in one step.
     pub fn take_parts(&mut self) -> Vec<DiscardedPart<T>> {
         self.parts
             .iter_mut()
@@ -111,7 +111,7 @@ impl<T: Keyed> PointIndex<T> {
         self.parts.iter().map(HashTable::len).sum()
     }
 
-    /// Whether there are none.
+    /// Whether the index is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -127,7 +127,7 @@ impl<T> DiscardedPart<T> {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether the part is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

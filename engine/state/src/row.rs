@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::tree::Keyed;
 
-/// Bytes of a snapshot that are no row of their table.
+/// Bytes from a snapshot that are not a valid row of their table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a row of this table: {0}")]
 pub struct RowError(pub &'static str);
@@ -41,7 +41,7 @@ pub trait Row: Keyed + fmt::Debug + 'static {
     /// Reads canonical bytes; only bytes that `encode` can produce are accepted.
     fn decode(bytes: &[u8]) -> Result<Self, RowError>;
 
-    /// Whether two handles are of one allocation.
+    /// Whether two handles point to the same allocation.
     fn is(&self, other: &Self) -> bool;
 
     /// Whether two rows are the same, by canonical bytes.
@@ -103,7 +103,7 @@ impl KvRow {
         Self(Rc::from(&scratch[..]))
     }
 
-    /// What snapshots keep.
+    /// The canonical bytes, which snapshots store.
     fn canonical(&self) -> &[u8] {
         &self.0[DIGEST_BYTES..]
     }
@@ -125,7 +125,7 @@ impl KvRow {
         &self.canonical()[HEADER_BYTES..HEADER_BYTES + self.key_length()]
     }
 
-    /// Id of the session that holds it; empty where none does.
+    /// Id of the session that holds the lock; empty for none.
     pub fn session(&self) -> &[u8] {
         let first = HEADER_BYTES + self.key_length();
         &self.canonical()[first..first + self.session_length()]
@@ -136,22 +136,22 @@ impl KvRow {
         &self.canonical()[HEADER_BYTES + self.key_length() + self.session_length()..]
     }
 
-    /// Index of the write that made the row.
+    /// Index of the write that created the row.
     pub fn create_index(&self) -> Index {
         Index(u64_at(self.canonical(), CREATE_INDEX))
     }
 
-    /// Index of the last write that changed it.
+    /// Index of the last write that changed the row.
     pub fn modify_index(&self) -> Index {
         Index(u64_at(self.canonical(), MODIFY_INDEX))
     }
 
-    /// How often it was acquired.
+    /// Number of times the lock was acquired.
     pub fn lock_index(&self) -> u64 {
         u64_at(self.canonical(), LOCK_INDEX)
     }
 
-    /// The client's number.
+    /// Opaque flags set by the client.
     pub fn flags(&self) -> u64 {
         u64_at(self.canonical(), FLAGS)
     }

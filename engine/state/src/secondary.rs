@@ -45,8 +45,7 @@ impl Keyed for IndexEntry {
     }
 }
 
-/// Primary keys under one key of an index, as they were at one moment, to be gone through a few at a
-/// time.
+/// A cursor over the primary keys under one index key, at one point in time.
 #[derive(Debug)]
 pub struct Found {
     entries: Cursor<IndexEntry>,
@@ -54,7 +53,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// Calls `each` with the next of them until it returns false. False itself at the end.
+    /// Calls `each` with the next primary keys until it returns false. Returns false at the end.
     pub(crate) fn scan(&mut self, mut each: impl FnMut(&[u8]) -> bool) -> bool {
         let key_bytes = self.key_bytes;
         self.entries.scan(|entry| {
@@ -70,7 +69,7 @@ impl Found {
 pub(crate) struct Secondary<R: 'static> {
     def: IndexDef<R>,
     entries: Tree<IndexEntry>,
-    /// Keys of the row that goes and of the row that comes, between `prepare` and `apply`.
+    /// Index keys of the old and the new row, between `prepare` and `apply`.
     going: Keys,
     coming: Keys,
 }
@@ -93,7 +92,7 @@ impl<R> Secondary<R> {
         &self.def
     }
 
-    /// Works out what replacing `old` by `new` means here, and whether it is allowed. Changes nothing.
+    /// Computes the keys for replacing `old` by `new` and checks the constraints. Changes no entry.
     pub(crate) fn prepare(&mut self, old: Option<&R>, new: Option<&R>) -> Result<(), IndexError> {
         self.going.clear();
         self.coming.clear();
@@ -104,7 +103,7 @@ impl<R> Secondary<R> {
             self.def.keys_of(new, &mut self.coming)?;
         }
         if self.def.attributes.unique {
-            // A key that the old row has too is its own.
+            // A key that the old row already has is not a conflict.
             let taken = |key: &[u8]| !self.going.contains(key) && self.has(key);
             if self.coming.iter().any(taken) {
                 return Err(IndexError::NotUnique {
@@ -115,7 +114,7 @@ impl<R> Secondary<R> {
         Ok(())
     }
 
-    /// Carries out what was prepared, for the row of this primary key.
+    /// Applies the prepared change to the row with this primary key.
     pub(crate) fn apply(&mut self, primary: &[u8]) {
         let Self {
             going,
@@ -159,7 +158,7 @@ impl<R> Secondary<R> {
         found
     }
 
-    /// The index as it is now; nothing is written to it. O(1).
+    /// A read-only copy of the index. O(1).
     pub(crate) fn frozen(&self) -> Self {
         Self {
             def: self.def,
@@ -190,7 +189,7 @@ impl<R> Secondary<R> {
     pub(crate) fn find_prefix(&self, prefix: &[u8], mut each: impl FnMut(&[u8]) -> bool) {
         self.scan(prefix, |entry| {
             let (index_key, primary) = entry.split();
-            // An entry may start like this only together with its primary key.
+            // An entry with a shorter index key matches the prefix only through its primary key.
             index_key.len() < prefix.len() || each(primary)
         });
     }

@@ -24,13 +24,13 @@ use crate::{
     tree::{Cursor, Graveyard, Keyed, Tree, TreeBuilder, View},
 };
 
-/// What the schema says of a table.
+/// A table's declaration in the schema.
 pub trait TableDef: 'static {
-    /// Its rows.
+    /// The row type.
     type Row: Row;
-    /// Its number in snapshots and in the state digest: never changed, never used again.
+    /// The table's number in snapshots and in the state digest: never changed, never reused.
     const ID: u16;
-    /// Its name, also its key in the index table.
+    /// The table's name, also its key in the index table.
     const NAME: &'static str;
     /// Whether rows are also found by a hash of the primary key: for tables of very many rows.
     const POINT_INDEX: bool;
@@ -45,14 +45,14 @@ const SWEPT_PER_WRITE: usize = if cfg!(test) { 1 } else { 8 };
 /// Rows of a cut that are taken out of the point index at once; most cuts are smaller. (Tests use
 /// small numbers, so that cuts are left waiting.)
 const SWEPT_AT_ONCE: usize = if cfg!(test) { 1 } else { 256 };
-/// Cuts that may wait to be swept; one more, and the oldest is swept to its end.
+/// Most cuts waiting to be swept; beyond that, the oldest is swept completely.
 const CUTS_MAX: usize = if cfg!(test) { 4 } else { 64 };
 
 /// Rows that have left the tree but maybe not the point index.
 #[derive(Debug)]
 struct Cut<R: Row> {
     prefix: Box<[u8]>,
-    /// Over the tree before the cut: the rows that are not swept yet.
+    /// The rows that are not swept yet, in a view of the tree before the cut.
     rows: Cursor<R>,
 }
 
@@ -75,7 +75,7 @@ impl<D: TableDef> Default for Table<D> {
     }
 }
 
-/// What a table's rows' digests are multiplied with, so that a row counts differently in each table.
+/// The factor for a table's row digests, so that the same row contributes differently in each table.
 pub fn digest_weight(table: u16) -> u64 {
     (u64::from(table) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1
 }
@@ -96,12 +96,12 @@ impl<D: TableDef> Table<D> {
         self.rows.len()
     }
 
-    /// Number of rows that are in an index, which has at most one key of each.
+    /// Number of rows in a secondary index that has at most one key per row.
     pub fn len_of<L: Lookup<D::Row>>(&self, index: &L) -> usize {
         self.secondary(&index.def()).len()
     }
 
-    /// Whether there are none.
+    /// Whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -116,18 +116,18 @@ impl<D: TableDef> Table<D> {
         self.rows.view()
     }
 
-    /// The table with its indexes as it is now; nothing is written to it. O(1) for each index.
+    /// A read-only copy of the table with its indexes. O(1) per index.
     pub(crate) fn frozen(&self) -> Self {
         Self {
             rows: self.rows.frozen(),
-            // It follows the writes; the tree finds single keys too.
+            // The point index holds only the current state; lookups use the tree instead.
             point: None,
             cuts: VecDeque::new(),
             secondaries: self.secondaries.iter().map(Secondary::frozen).collect(),
         }
     }
 
-    /// An empty table that nothing is written to.
+    /// An empty read-only table.
     pub(crate) fn nothing() -> Self {
         Self {
             rows: Tree::new(),
@@ -137,7 +137,7 @@ impl<D: TableDef> Table<D> {
         }
     }
 
-    /// Puts a row in; returns the one that had its key. On an error nothing changed.
+    /// Inserts a row; returns the row it replaced. On an error nothing is changed.
     pub fn put(&mut self, row: D::Row) -> Result<Option<D::Row>, IndexError> {
         let old = self.get(row.key()).cloned();
         self.put_over(old.as_ref(), row)?;
@@ -164,7 +164,7 @@ impl<D: TableDef> Table<D> {
         Ok(())
     }
 
-    /// Takes out the row of this primary key.
+    /// Removes the row with this primary key.
     pub fn remove(&mut self, key: &[u8]) -> Option<D::Row> {
         self.sweep(SWEPT_PER_WRITE);
         let old = self.rows.remove(key)?;
@@ -178,12 +178,12 @@ impl<D: TableDef> Table<D> {
     /// Removes all rows whose primary key starts with `prefix`; returns how many, and the rows as
     /// they were before. `None` where there is no such row.
     ///
-    /// Takes as long for a million rows as for ten, except that each row's entries in other
-    /// indexes go at once.
+    /// Takes as long for a million rows as for ten, except that entries in secondary indexes are removed
+    /// immediately.
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Option<(usize, View<D::Row>)> {
         let (count, before) = self.rows.remove_prefix(prefix)?;
         for at in 0..self.secondaries.len() {
-            // Whichever is less to look at: the entries of the index, or the rows that went.
+            // Scan whichever is smaller: the entries of the index, or the removed rows.
             if self.secondaries[at].len() <= count {
                 self.secondaries[at].remove_primary_prefix(prefix);
             } else {
@@ -203,7 +203,7 @@ impl<D: TableDef> Table<D> {
         Some((count, before))
     }
 
-    /// Takes [`Self::remove_prefix`] back; the table must be as it left it.
+    /// Undoes [`Self::remove_prefix`]. The table must be in the state that call left it in.
     pub(crate) fn undo_remove_prefix(&mut self, prefix: &[u8], before: &View<D::Row>) {
         self.rows.restore(before);
         if let Some(cut) = self.cuts.iter().rposition(|cut| *cut.prefix == *prefix) {
@@ -229,7 +229,7 @@ impl<D: TableDef> Table<D> {
         let mut left = rows;
         while left > 0 {
             let more = cut.rows.scan(|gone| {
-                // A row that was written under this key since is not the one that went.
+                // A row written under this key after the cut must stay.
                 point.remove_if(gone.key(), |held| held.is(gone));
                 left -= 1;
                 left > 0
@@ -275,8 +275,7 @@ impl<D: TableDef> Table<D> {
         Ok(())
     }
 
-    /// What [`Self::find`] finds, to be gone through a few rows at a time by [`Self::scan`]. Not for the
-    /// primary index.
+    /// Like [`Self::find`], but returns a cursor for [`Self::scan`]. Not for the primary index.
     pub fn found<L: Lookup<D::Row>>(
         &self,
         index: &L,
@@ -287,8 +286,8 @@ impl<D: TableDef> Table<D> {
         Ok(self.secondary(&index.def()).found(key.as_bytes()))
     }
 
-    /// Calls `each` with the next rows that were found, until it returns false. False itself at the end.
-    /// The table must be as it was when they were found, or frozen then.
+    /// Calls `each` with the next rows of `found` until it returns false. Returns false at the end. The table
+    /// must be unchanged since [`Self::found`], or be a frozen copy from that time.
     pub fn scan(&self, found: &mut Found, mut each: impl FnMut(&D::Row) -> bool) -> bool {
         found.scan(|primary| each(self.indexed(primary)))
     }
@@ -366,7 +365,7 @@ impl<D: TableDef> Table<D> {
             .fold(more, |more, secondary| secondary.release_some(rows) || more)
     }
 
-    /// Takes the table apart, so that its memory can be given back in slices.
+    /// Takes the table apart, so that its memory can be freed incrementally.
     pub(crate) fn discard(mut self) -> Discarded<D::Row> {
         Discarded {
             parts: self
@@ -379,7 +378,7 @@ impl<D: TableDef> Table<D> {
         }
     }
 
-    /// Proves the invariant of the module text, for tests and offline checks: O(rows).
+    /// Asserts the module's invariant, for tests and offline checks: O(rows).
     pub fn check(&self) {
         self.rows.check();
         let mut expected: Vec<Vec<(Vec<u8>, Vec<u8>)>> = vec![Vec::new(); self.secondaries.len()];
@@ -459,7 +458,7 @@ pub(crate) struct Discarded<R: Row> {
     rows: Graveyard<R>,
 }
 
-/// Something that is given back in slices.
+/// Memory that is freed incrementally.
 pub(crate) trait Release: std::fmt::Debug {
     /// Frees about `rows` rows; true while there is or can be more.
     fn release_some(&mut self, rows: usize) -> bool;
@@ -469,7 +468,7 @@ impl<R: Row> Release for Discarded<R> {
     fn release_some(&mut self, rows: usize) -> bool {
         let mut done = 0;
         while done < rows {
-            // The tree still holds every row, so this only counts references down.
+            // The tree still holds every row, so this only decrements reference counts.
             let Some(part) = self.parts.pop() else { break };
             done += part.len();
         }
@@ -506,10 +505,10 @@ impl<D: TableDef> Default for TableBuilder<D> {
 /// Why a row cannot be part of the table that is being built.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
-    /// Its key is not greater than the previous one.
+    /// The row's key is not greater than the previous row's.
     #[error("rows are not in ascending order of their keys")]
     Order,
-    /// An index refuses it.
+    /// An index rejects the row.
     #[error(transparent)]
     Index(#[from] IndexError),
 }

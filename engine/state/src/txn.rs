@@ -26,7 +26,7 @@ const CHANGES_KEPT: usize = 16 * 1024;
 /// Tables whose modify index rises with this run.
 type Touched = ArrayVec<(&'static str, Index), { Tables::ALL.len() }>;
 
-/// Row of the index table that rises with this run, or goes.
+/// A row of the index table to raise, or with `None` to delete.
 type Named = (Box<str>, Option<Index>);
 
 /// A moment within a transaction that can be returned to.
@@ -40,20 +40,20 @@ pub struct Savepoint {
 /// Why a record was not put into its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
-    /// It is too long.
+    /// The record is too large.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// An index refuses it.
+    /// An index rejects the record.
     #[error(transparent)]
     Index(#[from] IndexError),
 }
 
-/// A transaction over all tables: all of it or, if it is dropped, nothing.
+/// An atomic transaction over all tables; rolled back if it is dropped without a commit.
 #[derive(Debug)]
 pub struct Txn<'s> {
     store: &'s mut Store,
     touched: Touched,
-    /// In the order in which it was said; the last word on a name counts.
+    /// In call order; the last entry for a name wins.
     named: Vec<Named>,
 }
 
@@ -77,7 +77,7 @@ impl<'s> Txn<'s> {
         D::of(&self.store.tables).get(key)
     }
 
-    /// Puts a row in, in the place of the one with its key. On an error nothing changed.
+    /// Inserts or replaces a row. On an error nothing is changed.
     pub fn put<D: InSchema>(&mut self, row: D::Row) -> Result<(), IndexError> {
         let old = self.get::<D>(row.key()).cloned();
         self.put_over::<D>(old, row)
@@ -96,7 +96,7 @@ impl<'s> Txn<'s> {
         Ok(())
     }
 
-    /// Puts a record in, in the place of the one with its key. On an error nothing changed.
+    /// Inserts or replaces a record. On an error nothing is changed.
     pub fn put_record<D, T>(&mut self, record: T) -> Result<(), PutError>
     where
         D: InSchema<Row = RecordRow<T>>,
@@ -105,7 +105,7 @@ impl<'s> Txn<'s> {
         Ok(self.put::<D>(RecordRow::new(record)?)?)
     }
 
-    /// Takes out a row; false where there is none.
+    /// Removes a row; false if it does not exist.
     pub fn remove<D: InSchema>(&mut self, key: &[u8]) -> bool {
         let Some(old) = D::of_mut(&mut self.store.tables).remove(key) else {
             return false;
@@ -116,7 +116,7 @@ impl<'s> Txn<'s> {
         true
     }
 
-    /// Takes out all rows whose primary keys start with `prefix`; returns how many.
+    /// Removes all rows whose primary keys start with `prefix`; returns how many.
     pub fn remove_prefix<D: InSchema>(&mut self, prefix: &[u8]) -> usize {
         let Some((count, before)) = D::of_mut(&mut self.store.tables).remove_prefix(prefix) else {
             return 0;
@@ -128,7 +128,7 @@ impl<'s> Txn<'s> {
         count
     }
 
-    /// Says that table `D` changed at `index`.
+    /// Records that table `D` changed at `index`.
     pub fn touch<D: InSchema>(&mut self, index: Index) {
         match self.touched.iter_mut().find(|(name, _)| *name == D::NAME) {
             Some((_, at)) => *at = index,
@@ -136,13 +136,12 @@ impl<'s> Txn<'s> {
         }
     }
 
-    /// Says that what the row `name` of the index table stands for changed at `index`. Names of
-    /// tables have [`Self::touch`].
+    /// Raises the index table's row `name` to `index`. For a table's row, use [`Self::touch`].
     pub fn touch_named(&mut self, name: impl Into<Box<str>>, index: Index) {
         self.named.push((name.into(), Some(index)));
     }
 
-    /// Says that what the row `name` of the index table stands for is gone, and its row with it.
+    /// Deletes the index table's row `name`, because its object was removed.
     pub fn forget_named(&mut self, name: impl Into<Box<str>>) {
         self.named.push((name.into(), None));
     }
@@ -150,7 +149,7 @@ impl<'s> Txn<'s> {
     /// Writes what was touched into the index table. Done by `commit`, and before a digest is taken.
     pub fn settle(&mut self) {
         let mut named = std::mem::take(&mut self.named);
-        // Stable, so the last word on a name is the last of its group.
+        // The sort is stable, so the latest entry for a name is the last of its group.
         named.sort_by(|a, b| a.0.cmp(&b.0));
         for said in named.chunk_by(|a, b| a.0 == b.0) {
             match said.last().expect("groups are not empty") {
@@ -173,7 +172,7 @@ impl<'s> Txn<'s> {
         &self.store.changes
     }
 
-    /// This moment, for [`Self::rollback_to`].
+    /// The current position, for [`Self::rollback_to`].
     pub fn savepoint(&self) -> Savepoint {
         Savepoint {
             changes: self.store.changes.len(),
@@ -182,8 +181,8 @@ impl<'s> Txn<'s> {
         }
     }
 
-    /// Undoes everything since `savepoint`, newest first. Nobody has [settled](Self::settle) since: what was
-    /// touched before would be forgotten.
+    /// Undoes everything since `savepoint`, newest first. [`Self::settle`] must not have been called since
+    /// then: index updates from before the savepoint would be lost.
     pub fn rollback_to(&mut self, savepoint: Savepoint) {
         debug_assert!(self.named.len() >= savepoint.named);
         self.undo(savepoint.changes);

@@ -8,7 +8,7 @@ use wire::Uuid;
 
 use super::{Attributes, IndexDef, IndexError, Key, Keys, Lookup, Writer};
 
-/// Shows each string of a list in an object.
+/// Calls a closure with each string of a list in an object.
 pub type Each<R> = fn(&R, &mut dyn FnMut(&str));
 
 /// One field of an object, and how it is encoded.
@@ -18,16 +18,15 @@ pub enum Field<R: 'static> {
     Text(fn(&R) -> &str),
     /// A string in lower case; empty means missing.
     Lower(fn(&R) -> &str),
-    /// A string in lower case; the empty one is a value too.
+    /// A string in lower case; the empty string is a valid value.
     LowerOrEmpty(fn(&R) -> &str),
     /// A UUID as its 36 characters, kept as 16 bytes; anything else means missing.
     UuidText(fn(&R) -> &str),
     /// A number; 0 means missing.
     Integer(fn(&R) -> u64),
-    /// Any number of strings, each of which is a key in lower case, but for empty ones; for a multi-value
-    /// index.
+    /// Any number of strings, for a multi-value index. Each non-empty string is a key, in lower case.
     LowerList(Each<R>),
-    /// The same with UUIDs, each as in [`Self::UuidText`].
+    /// Like [`Self::LowerList`], with UUIDs encoded as in [`Self::UuidText`].
     UuidList(Each<R>),
     /// Whether a condition holds.
     Condition(fn(&R) -> bool),
@@ -38,7 +37,7 @@ pub enum Field<R: 'static> {
 pub enum Arg<'a> {
     /// For text fields and lists of text.
     Text(&'a str),
-    /// For UUID fields: 16 bytes; by prefix, the first of them.
+    /// For UUID fields: 16 bytes, or the leading bytes in a prefix query.
     Uuid(&'a [u8]),
     /// For numbers.
     Integer(u64),
@@ -49,9 +48,9 @@ pub enum Arg<'a> {
 /// An index over one field, or over several one after the other (compound).
 #[derive(Debug)]
 pub struct DeclaredIndex<R: 'static> {
-    /// Its name, unique within the table.
+    /// Name of the index, unique within the table.
     pub name: &'static str,
-    /// What it promises.
+    /// Constraints and capabilities of the index.
     pub attributes: Attributes,
     /// The fields, most significant first.
     pub fields: &'static [Field<R>],
@@ -161,7 +160,7 @@ impl<R: 'static> Lookup<R> for DeclaredIndex<R> {
             .try_for_each(|(field, arg)| self.read_arg(field, *arg, key))
     }
 
-    /// The first fields whole; of the last one given, if it is text, the beginning.
+    /// Matches the leading fields exactly, and the last given field by prefix if it is text or a UUID.
     fn read_prefix(&self, query: &[Arg<'_>], key: &mut Key) -> Result<(), IndexError> {
         let Some((last, whole)) = query.split_last() else {
             return Ok(());

@@ -22,18 +22,18 @@ impl<R> Clone for Write<R> {
 }
 impl<R> Copy for Write<R> {}
 
-/// An index by typed functions; `Q` is what it is asked by.
+/// An index defined by typed functions; `Q` is the query type.
 #[derive(Debug)]
 pub struct FunctionalIndex<R: 'static, Q: ?Sized + 'static> {
-    /// Its name, unique within the table.
+    /// Name of the index, unique within the table.
     pub name: &'static str,
-    /// What it promises.
+    /// Constraints and capabilities of the index.
     pub attributes: Attributes,
     /// The key of a query.
     pub read: fn(&Q, &mut Key),
     /// The keys of an object.
     pub write: Write<R>,
-    /// The beginning of the keys of a query by prefix.
+    /// The key prefix of a prefix query.
     pub prefix: Option<fn(&Q, &mut Key)>,
 }
 

@@ -12,12 +12,12 @@ impl Key {
         &self.0
     }
 
-    /// Empties it, keeping its space.
+    /// Clears the key and keeps its capacity.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Back to the first `length` bytes.
+    /// Keeps only the first `length` bytes.
     pub(crate) fn truncate(&mut self, length: usize) {
         self.0.truncate(length);
     }
@@ -38,7 +38,7 @@ impl Key {
         self.text_prefix(text).raw(&[0])
     }
 
-    /// The beginning of a string, not ended.
+    /// A string prefix, without the terminating NUL.
     pub fn text_prefix(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
         let start = self.0.len();
         self.raw(text.as_ref()).escape(start)
@@ -49,8 +49,8 @@ impl Key {
         self.lower_prefix(text).raw(&[0])
     }
 
-    /// Makes the bytes 0 and 1 from `start` on two bytes each; they are so rare that looking for
-    /// them is all this costs.
+    /// Escapes the bytes 0 and 1 from `start` on as two bytes each. They are rare, so this usually costs only
+    /// the scan.
     fn escape(&mut self, start: usize) -> &mut Self {
         if self.0[start..].iter().all(|byte| *byte > 1) {
             return self;
@@ -65,14 +65,14 @@ impl Key {
         self
     }
 
-    /// The beginning of a string in lower case, not ended.
+    /// A string prefix in lower case, without the terminating NUL.
     pub fn lower_prefix(&mut self, text: &str) -> &mut Self {
         let start = self.0.len();
         if text.is_ascii() {
             self.0
                 .extend(text.bytes().map(|byte| byte.to_ascii_lowercase()));
         } else {
-            // One character at a time: unlike `str::to_lowercase`, Go knows no final sigma.
+            // One character at a time: unlike `str::to_lowercase`, Go has no rule for a final sigma.
             let mut utf8 = [0; 4];
             for lower in text.chars().flat_map(char::to_lowercase) {
                 self.0
@@ -98,7 +98,7 @@ impl Key {
     }
 }
 
-/// The keys of one object in one index; its space is kept from object to object.
+/// The keys of one object in one index. The buffers are reused for the next object.
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
     keys: Vec<Key>,
@@ -106,7 +106,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Forgets all keys.
+    /// Removes all keys.
     pub fn clear(&mut self) {
         self.count = 0;
     }
@@ -129,7 +129,7 @@ impl Keys {
         });
     }
 
-    /// Adds a key, unless `build` finds that there is none.
+    /// Adds a key, unless `build` returns false.
     pub fn add_if(&mut self, build: impl FnOnce(&mut Key) -> bool) {
         if self.count == self.keys.len() {
             self.keys.push(Key::default());
@@ -144,14 +144,14 @@ impl Keys {
         self.keys[..self.count].iter().map(Key::as_bytes)
     }
 
-    /// Whether `key` is one of them; they must be sorted.
+    /// Whether `key` is present. The keys must be sorted.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.keys[..self.count]
             .binary_search_by(|other| other.as_bytes().cmp(key))
             .is_ok()
     }
 
-    /// Sorts them and drops repetitions.
+    /// Sorts the keys and removes duplicates.
     pub(crate) fn sort(&mut self) {
         self.keys.truncate(self.count);
         self.keys.sort();

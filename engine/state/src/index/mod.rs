@@ -55,21 +55,21 @@ pub enum IndexError {
     },
 }
 
-/// What an index promises.
+/// Constraints and capabilities of an index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     /// At most one object per key.
     pub unique: bool,
-    /// Objects without a value are simply not in it.
+    /// Objects without a value are left out of the index.
     pub allow_missing: bool,
-    /// An object may be in it under several keys.
+    /// An object may have several keys.
     pub multi: bool,
     /// May be queried by prefix.
     pub prefix: bool,
 }
 
 impl Attributes {
-    /// None of them.
+    /// No attribute set.
     pub const NONE: Self = Self {
         unique: false,
         allow_missing: false,
@@ -78,12 +78,12 @@ impl Attributes {
     };
 }
 
-/// The half of an index that a table needs: which keys an object has.
+/// The write side of an index: computes the keys of an object.
 #[derive(Debug)]
 pub struct IndexDef<R: 'static> {
-    /// Its name, unique within the table.
+    /// Name of the index, unique within the table.
     pub name: &'static str,
-    /// What it promises.
+    /// Constraints and capabilities of the index.
     pub attributes: Attributes,
     /// The keys of an object.
     pub writer: Writer<R>,
@@ -96,7 +96,7 @@ impl<R> Clone for IndexDef<R> {
 }
 impl<R> Copy for IndexDef<R> {}
 
-/// How the keys of an object come about.
+/// How the keys of an object are computed.
 #[derive(Debug)]
 pub enum Writer<R: 'static> {
     /// From these fields.
@@ -134,14 +134,14 @@ impl<R> IndexDef<R> {
     }
 }
 
-/// The half of an index that a query needs.
+/// The read side of an index: computes the key of a query.
 pub trait Lookup<R: 'static> {
-    /// What it is asked by.
+    /// The query type.
     type Query<'q>: Copy;
-    /// The half that the table holds.
+    /// The write side, which the table holds.
     fn def(&self) -> IndexDef<R>;
     /// The key of a query for equality.
     fn read(&self, query: Self::Query<'_>, key: &mut Key) -> Result<(), IndexError>;
-    /// The beginning of the keys of a query by prefix.
+    /// The key prefix of a prefix query.
     fn read_prefix(&self, query: Self::Query<'_>, key: &mut Key) -> Result<(), IndexError>;
 }

@@ -19,7 +19,7 @@ macro_rules! acl_struct {
 }
 
 acl_struct! {
-    /// A token's or role's policy. The id counts; the name is filled in when it is read.
+    /// A link from a token or role to a policy. Only the id is stored; the name is filled in on reads.
     PolicyLink {
         /// UUID as text.
         #[serde(rename = "ID")]
@@ -30,7 +30,7 @@ acl_struct! {
 }
 
 acl_struct! {
-    /// A token's role. The id counts; the name is filled in when it is read.
+    /// A link from a token to a role. Only the id is stored; the name is filled in on reads.
     RoleLink {
         /// UUID as text.
         #[serde(rename = "ID")]
@@ -41,21 +41,21 @@ acl_struct! {
 }
 
 acl_struct! {
-    /// Rights of a service by its name. Consul: `structs.ACLServiceIdentity`.
+    /// Grants the permissions of a named service. Consul: `structs.ACLServiceIdentity`.
     ServiceIdentity {
         /// The service.
         service_name: String,
-        /// Where it holds; everywhere if empty.
+        /// Datacenters in which the identity is valid; all if empty.
         datacenters: Vec<String>,
     }
 }
 
 acl_struct! {
-    /// Rights of a node by its name. Consul: `structs.ACLNodeIdentity`.
+    /// Grants the permissions of a named node. Consul: `structs.ACLNodeIdentity`.
     NodeIdentity {
         /// The node.
         node_name: String,
-        /// Where it holds.
+        /// Datacenter in which the identity is valid.
         datacenter: String,
     }
 }
@@ -63,22 +63,22 @@ acl_struct! {
 acl_struct! {
     /// Values for a template's variables. Consul: `structs.ACLTemplatedPolicyVariables`.
     TemplateVariables {
-        /// The name it is for.
+        /// Value of the template's `name` variable.
         name: String,
     }
 }
 
 acl_struct! {
-    /// Rights by a built-in template. Consul: `structs.ACLTemplatedPolicy`.
+    /// Grants the permissions of a built-in template. Consul: `structs.ACLTemplatedPolicy`.
     TemplatedPolicy {
         /// UUID of the template, as text.
         #[serde(rename = "TemplateID")]
         template_id: String,
         /// `builtin/service`, `builtin/node`, ….
         template_name: String,
-        /// What it is filled in with.
+        /// Values of the template's variables.
         template_variables: TemplateVariables,
-        /// Where it holds; everywhere if empty.
+        /// Datacenters in which the policy is valid; all if empty.
         datacenters: Vec<String>,
     }
 }
@@ -86,13 +86,13 @@ acl_struct! {
 acl_struct! {
     /// A token. Consul: `structs.ACLToken`.
     AclToken {
-        /// UUID as text: the public name.
+        /// UUID as text: the token's public identifier.
         #[serde(rename = "AccessorID")]
         accessor_id: String,
-        /// What its bearer shows; its case counts.
+        /// The secret that clients present; case-sensitive.
         #[serde(rename = "SecretID")]
         secret_id: String,
-        /// For people.
+        /// Human-readable description.
         description: String,
         /// Policies.
         policies: Vec<PolicyLink>,
@@ -104,20 +104,20 @@ acl_struct! {
         node_identities: Vec<NodeIdentity>,
         /// Templated policies.
         templated_policies: Vec<TemplatedPolicy>,
-        /// Whether it is of this datacenter only.
+        /// Whether the token is valid only in this datacenter.
         local: bool,
-        /// The auth method that made it; empty for none.
+        /// The auth method that created the token; empty for none.
         auth_method: String,
-        /// When it ends, ns since 1970; 0 for never.
+        /// Expiration time, ns since 1970; 0 for never.
         expiration_time: u64,
-        /// When it was made, ns since 1970.
+        /// Creation time, ns since 1970.
         create_time: u64,
         /// Digest of what clients can change.
         #[serde(with = "serde_bytes")]
         hash: Vec<u8>,
-        /// Index of the command that made it.
+        /// Index of the command that created the record.
         create_index: u64,
-        /// Index of the last command that changed it.
+        /// Index of the last command that changed the record.
         modify_index: u64,
     }
 }
@@ -137,20 +137,20 @@ acl_struct! {
         /// UUID as text.
         #[serde(rename = "ID")]
         id: String,
-        /// Unique, by any case.
+        /// Unique name, case-insensitive.
         name: String,
-        /// For people.
+        /// Human-readable description.
         description: String,
         /// The rules, as they were written.
         rules: String,
-        /// Where it holds; everywhere if empty.
+        /// Datacenters in which the policy is valid; all if empty.
         datacenters: Vec<String>,
         /// Digest of what clients can change.
         #[serde(with = "serde_bytes")]
         hash: Vec<u8>,
-        /// Index of the command that made it.
+        /// Index of the command that created the record.
         create_index: u64,
-        /// Index of the last command that changed it.
+        /// Index of the last command that changed the record.
         modify_index: u64,
     }
 }
@@ -170,9 +170,9 @@ acl_struct! {
         /// UUID as text.
         #[serde(rename = "ID")]
         id: String,
-        /// Unique, by any case.
+        /// Unique name, case-insensitive.
         name: String,
-        /// For people.
+        /// Human-readable description.
         description: String,
         /// Policies.
         policies: Vec<PolicyLink>,
@@ -185,9 +185,9 @@ acl_struct! {
         /// Digest of what clients can change.
         #[serde(with = "serde_bytes")]
         hash: Vec<u8>,
-        /// Index of the command that made it.
+        /// Index of the command that created the record.
         create_index: u64,
-        /// Index of the last command that changed it.
+        /// Index of the last command that changed the record.
         modify_index: u64,
     }
 }

@@ -8,14 +8,14 @@ use wire::Index;
 use super::{JsonText, Record};
 use crate::index::Key;
 
-/// A machine, or whatever else has a name and an address. Consul: `structs.Node`.
+/// A node of the catalog, usually a machine. Consul: `structs.Node`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct Node {
     /// UUID as text; empty for nodes that were registered without one.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Name; its case counts for display only.
+    /// Name; case-insensitive, but displayed as registered.
     pub node: String,
     /// IP address or host name.
     pub address: String,
@@ -23,11 +23,11 @@ pub struct Node {
     pub datacenter: String,
     /// Further addresses by tag (`lan`, `wan`, …).
     pub tagged_addresses: BTreeMap<String, String>,
-    /// The operator's pairs.
+    /// Metadata set by the operator.
     pub meta: BTreeMap<String, String>,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
 }
 
@@ -54,9 +54,9 @@ pub struct ServiceAddress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct Weights {
-    /// While all its checks pass.
+    /// Weight while all checks are passing.
     pub passing: u64,
-    /// While one of them warns.
+    /// Weight while a check is in the warning state.
     pub warning: u64,
 }
 
@@ -69,12 +69,11 @@ impl Default for Weights {
     }
 }
 
-/// One instance of a service on a node. Consul: `structs.ServiceNode`, without what it repeats
-/// of the node.
+/// One instance of a service on a node. Consul: `structs.ServiceNode`, without the node's fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct Service {
-    /// The node it is on.
+    /// Name of the node.
     pub node: String,
     /// Unique on the node.
     #[serde(rename = "ID")]
@@ -85,11 +84,11 @@ pub struct Service {
     pub kind: String,
     /// Tags, in the client's order.
     pub tags: Vec<String>,
-    /// Its own address; empty where it is the node's.
+    /// Address of the service; empty to use the node's.
     pub address: String,
     /// Further addresses by tag.
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
-    /// The operator's pairs.
+    /// Metadata set by the operator.
     pub meta: BTreeMap<String, String>,
     /// Port, 0 for none.
     pub port: u64,
@@ -97,15 +96,15 @@ pub struct Service {
     pub socket_path: String,
     /// Weights in DNS.
     pub weights: Weights,
-    /// Whether tags that others change win over those of the node's agent.
+    /// Whether tags changed in the catalog override those of the node's agent.
     pub enable_tag_override: bool,
-    /// Consul's `Proxy`, as it came.
+    /// Consul's `Proxy`, as received.
     pub proxy: JsonText,
-    /// Consul's `Connect`, as it came.
+    /// Consul's `Connect`, as received.
     pub connect: JsonText,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
 }
 
@@ -118,7 +117,7 @@ impl Record for Service {
     }
 }
 
-/// What of `Proxy` and `Connect` the connect index needs.
+/// The fields of `Proxy` and `Connect` that the connect index needs.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct ConnectParts {
@@ -127,14 +126,14 @@ struct ConnectParts {
 }
 
 impl Service {
-    /// Whether it speaks the mesh's protocol itself.
+    /// Whether the service is Connect-native, that is, needs no proxy.
     pub fn is_connect_native(&self) -> bool {
         let parts = || serde_json::from_str::<ConnectParts>(self.connect.as_str());
         !self.connect.is_empty() && parts().is_ok_and(|parts| parts.native == Some(true))
     }
 
-    /// The service that this instance speaks for in the mesh: a proxy's destination, or its own
-    /// name if it speaks the mesh's protocol itself; empty for neither.
+    /// The service that this instance represents in the mesh: a proxy's destination, or its own name if it is
+    /// Connect-native; otherwise empty.
     pub fn connect_name(&self) -> String {
         let parts = |text: &JsonText| {
             serde_json::from_str::<ConnectParts>(text.as_str()).unwrap_or_default()
@@ -151,7 +150,7 @@ impl Service {
     }
 }
 
-/// What is known of the health of a node, or of a service on it. Consul: `structs.HealthCheck`.
+/// A health check of a node or service. Consul: `structs.HealthCheck`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct Check {
@@ -160,15 +159,15 @@ pub struct Check {
     /// Unique on the node.
     #[serde(rename = "CheckID")]
     pub check_id: String,
-    /// For people.
+    /// Human-readable name.
     pub name: String,
     /// `passing`, `warning` or `critical`.
     pub status: String,
-    /// For people.
+    /// Human-readable notes.
     pub notes: String,
-    /// What the last run said.
+    /// Output of the last run.
     pub output: String,
-    /// The service it is of; empty for a check of the node.
+    /// Id of the checked service; empty for a node check.
     #[serde(rename = "ServiceID")]
     pub service_id: String,
     /// The service's name, copied when the check is registered.
@@ -178,17 +177,17 @@ pub struct Check {
     /// `ttl`, `http`, `tcp`, …; empty where unknown.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// How often it runs, as Go writes durations.
+    /// Time between runs, as a Go duration string.
     pub interval: String,
-    /// How long a run may take, as Go writes durations.
+    /// Timeout of a run, as a Go duration string.
     pub timeout: String,
-    /// Port that a proxy exposes it by, 0 for none.
+    /// Port on which a proxy exposes the check, 0 for none.
     pub exposed_port: u64,
-    /// Consul's `Definition`, as it came.
+    /// Consul's `Definition`, as received.
     pub definition: JsonText,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
 }
 
@@ -204,8 +203,8 @@ impl Record for Check {
 /// The check by which the catalog shows whether a server is alive.
 pub const SERF_HEALTH: &str = "serfHealth";
 
-/// A server that says nothing for so long is shown as critical, ns.
+/// A server that does not respond for this long is marked critical, ns.
 pub const SILENCE_NS_MAX: u64 = 10_000_000_000;
 
-/// The Consul whose API this is: clients compare it with what they need, and some refuse an older one.
+/// The Consul version whose API is implemented. Some clients refuse to work with an older version.
 pub const CONSUL_VERSION: &str = "1.21.0";

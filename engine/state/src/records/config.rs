@@ -6,7 +6,7 @@ use wire::Index;
 use super::{JsonText, Record};
 use crate::index::Key;
 
-/// A configuration entry: stored and served, not understood. Consul: `structs.ConfigEntry`.
+/// A configuration entry: stored and served, not interpreted. Consul: `structs.ConfigEntry`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct ConfigEntry {
@@ -14,11 +14,11 @@ pub struct ConfigEntry {
     pub kind: String,
     /// Its name within the kind.
     pub name: String,
-    /// All of it as JSON, without the indexes.
+    /// The complete entry as JSON, without the indexes.
     pub body: JsonText,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
 }
 
@@ -31,7 +31,7 @@ impl Record for ConfigEntry {
     }
 }
 
-/// Whether a prepared query stands for all names that begin as its own. Consul:
+/// Makes a prepared query a template, which matches every name that starts with the query's name. Consul:
 /// `structs.QueryTemplateOptions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
@@ -50,20 +50,20 @@ pub struct PreparedQuery {
     pub id: String,
     /// Name to execute it by; may be empty.
     pub name: String,
-    /// The session it dies with; empty for none.
+    /// The session whose invalidation deletes the query; empty for none.
     pub session: String,
-    /// Whether it is a template.
+    /// Template options.
     pub template: QueryTemplate,
-    /// All of it as JSON, without the indexes.
+    /// The complete query as JSON, without the indexes.
     pub body: JsonText,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
 }
 
 impl PreparedQuery {
-    /// Whether it stands for all names that begin as its own.
+    /// Whether the query is a template, matched by name prefix.
     pub fn is_template(&self) -> bool {
         !self.template.kind.is_empty()
     }
@@ -78,17 +78,17 @@ impl Record for PreparedQuery {
     }
 }
 
-/// How the cluster looks after its servers; one row. Consul: `structs.AutopilotConfig`.
+/// The autopilot configuration; one row. Consul: `structs.AutopilotConfig`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct AutopilotConfig {
-    /// Whether servers that are gone are removed.
+    /// Whether dead servers are removed.
     pub cleanup_dead_servers: bool,
-    /// How long ago a healthy server was in contact with the leader at most, ns.
+    /// Longest time that a healthy server may be without contact to the leader, ns.
     pub last_contact_threshold: u64,
-    /// How many entries a healthy server is behind at most.
+    /// Most entries that a healthy server may lag behind.
     pub max_trailing_logs: u64,
-    /// How many servers are left at least by removals; 0 for no minimum.
+    /// Fewest servers that removals must leave; 0 for no minimum.
     pub min_quorum: u64,
     /// For how long a server must be healthy before it votes, ns.
     pub server_stabilization_time: u64,
@@ -98,14 +98,14 @@ pub struct AutopilotConfig {
     pub disable_upgrade_migration: bool,
     /// Key of the node meta that names a server's version; empty for the build's.
     pub upgrade_version_tag: String,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
 }
 
 impl Default for AutopilotConfig {
-    /// Consul's.
+    /// Consul's defaults.
     fn default() -> Self {
         Self {
             cleanup_dead_servers: true,

@@ -5,17 +5,17 @@ use serde::{Deserialize, Serialize};
 use super::Record;
 use crate::index::Key;
 
-/// A place in the space of round-trip times (Vivaldi). Consul: `coordinate.Coordinate`.
+/// A Vivaldi network coordinate. Consul: `coordinate.Coordinate`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct Coord {
     /// Euclidean part, seconds per dimension.
     pub vec: Vec<f64>,
-    /// How far off it may be, without a unit.
+    /// Error estimate, dimensionless.
     pub error: f64,
     /// Correction from recent observations, seconds.
     pub adjustment: f64,
-    /// Distance that no place in space accounts for, seconds.
+    /// Non-Euclidean part of the distance, seconds.
     pub height: f64,
 }
 
@@ -25,9 +25,9 @@ pub struct Coord {
 pub struct Coordinate {
     /// The node.
     pub node: String,
-    /// Network segment; empty for the only one.
+    /// Network segment; empty for the default segment.
     pub segment: String,
-    /// The place.
+    /// The coordinate.
     pub coord: Coord,
 }
 

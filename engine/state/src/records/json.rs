@@ -6,23 +6,23 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-/// JSON as text, or nothing (the empty text).
+/// JSON as text; the empty text means no value.
 ///
-/// Read from a snapshot it is not parsed again: what is stored was checked before it was stored.
+/// The text is not parsed again when it is read from a snapshot: it was validated before it was stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JsonText(String);
 
 impl JsonText {
-    /// Nothing.
+    /// No value.
     pub const NONE: Self = Self(String::new());
 
-    /// Takes text that must be JSON; space around it is dropped, `null` is nothing.
+    /// Validates JSON text and drops surrounding whitespace; `null` becomes [`Self::NONE`].
     pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
         serde_json::from_str::<&RawValue>(text).map(Self::from_raw)
     }
 
-    /// Takes JSON that was read as such; `null` is nothing.
+    /// Wraps JSON that is already validated; `null` becomes [`Self::NONE`].
     pub fn from_raw(raw: &RawValue) -> Self {
         match raw.get() {
             "null" => Self::NONE,
@@ -30,17 +30,17 @@ impl JsonText {
         }
     }
 
-    /// Whether there is nothing.
+    /// Whether there is no value.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The text; empty for nothing.
+    /// The text; empty for no value.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// For putting it into other JSON; `None` for nothing.
+    /// The value, for embedding in other JSON; `None` if there is none.
     pub fn raw(&self) -> Option<&RawValue> {
         serde_json::from_str(&self.0).ok()
     }

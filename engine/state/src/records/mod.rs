@@ -58,7 +58,7 @@ use crate::{
     tree::Keyed,
 };
 
-/// Version of the canonical bytes, in the names of their goldens.
+/// Version of the canonical encoding; part of the path of the golden files.
 pub const RECORDS_VERSION: u32 = 1;
 
 /// Longest primary key of a record, bytes. Names are far shorter; a service's key is two of them.
@@ -72,7 +72,7 @@ pub const RECORD_BYTES_MAX: usize = limits::COMMAND_BYTES_MAX;
 ///
 /// Two records are the same if their canonical bytes are.
 pub trait Record: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone + 'static {
-    /// Its primary key: what the primary index of its table writes.
+    /// Writes the primary key, which must match that of the table's primary index.
     fn primary_key(&self, key: &mut Key);
     /// Its modify index; 0 for records that have none.
     fn modify_index(&self) -> Index {
@@ -83,13 +83,13 @@ pub trait Record: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone 
 /// A record that is too long to be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Its names.
+    /// The primary key is too long.
     #[error("names are too long: a key of {bytes} bytes, at most {RECORD_KEY_BYTES_MAX}")]
     Key {
         /// Length of the primary key.
         bytes: usize,
     },
-    /// All of it.
+    /// The encoded record is too large.
     #[error("object is too large: {bytes} bytes, at most {RECORD_BYTES_MAX}")]
     Size {
         /// Length of the canonical bytes.
@@ -103,7 +103,7 @@ pub struct RecordRow<T>(Rc<Parts<T>>);
 struct Parts<T> {
     key: Key,
     bytes: Vec<u8>,
-    /// Of `bytes`, taken once: a leaf of the tree sums those of all its rows at each change.
+    /// Digest of `bytes`, cached because a tree leaf sums its rows' digests on each change.
     digest: u64,
     record: T,
 }

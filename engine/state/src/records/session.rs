@@ -21,51 +21,51 @@ pub struct ServiceCheck {
     pub namespace: String,
 }
 
-/// A session: what locks are held by. Consul: `structs.Session`.
+/// A session, which can hold locks. Consul: `structs.Session`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct Session {
     /// UUID as text.
     #[serde(rename = "ID")]
     pub id: String,
-    /// For people.
+    /// Human-readable name.
     pub name: String,
-    /// The node it belongs to, and dies with.
+    /// The session's node; removing the node invalidates the session.
     pub node: String,
-    /// For how long its keys cannot be locked after it was invalidated, ns.
+    /// How long the session's keys cannot be locked after it is invalidated, ns.
     pub lock_delay: u64,
     /// What happens to its keys: `release` or `delete`.
     pub behavior: String,
-    /// Time to live as Go writes durations; empty for none.
+    /// Time to live as a Go duration string; empty for none.
     #[serde(rename = "TTL")]
     pub ttl: String,
-    /// Checks of its node that it dies with.
+    /// Node checks whose failure invalidates the session.
     pub node_checks: Vec<String>,
-    /// Checks of services on its node that it dies with.
+    /// Service checks whose failure invalidates the session.
     pub service_checks: Vec<ServiceCheck>,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
     /// `ttl`, ms; 0 for none.
     pub ttl_ms: u64,
-    /// When its TTL last began, lease clock, ms; [`NOT_BEGUN`] since it was made.
+    /// When the TTL last started, lease clock, ms; [`NOT_BEGUN`] until it first starts.
     pub renewed_at_ms: u64,
 }
 
-/// Times from here on are none: what has them waits for the lease clock to move. The clock moves in
-/// steps, and a step that comes after something was made began before it.
+/// Values from this one up are not times: they mark a TTL or lock-delay that waits for a tick of the lease
+/// clock. It cannot start earlier, because the next tick includes time from before it was created.
 pub const NOT_BEGUN: u64 = 1 << 63;
 
 impl Session {
-    /// Whether its TTL has begun.
+    /// Whether the TTL has started.
     pub fn has_begun(&self) -> bool {
         self.renewed_at_ms < NOT_BEGUN
     }
 
-    /// When it expires if it is not renewed, lease clock, ms: one and a half TTLs after the last
-    /// renewal, between the one TTL that is promised to its holder and the two after which others
-    /// may count on it. [`NOT_BEGUN`] while that is what it is, `None` without a TTL.
+    /// When the session expires unless renewed, lease clock, ms: one and a half TTLs after the last renewal,
+    /// between the one TTL guaranteed to its holder and the two after which other clients may rely on its
+    /// expiry. [`NOT_BEGUN`] until the TTL starts, `None` without a TTL.
     pub fn deadline_ms(&self) -> Option<u64> {
         (self.ttl_ms > 0).then(|| {
             if !self.has_begun() {
@@ -91,11 +91,11 @@ impl Record for Session {
     }
 }
 
-/// That a session is bound to a check. Consul: `sessionCheck`.
+/// A binding of a session to a check. Consul: `sessionCheck`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct SessionCheck {
-    /// The node of both.
+    /// The node of the session and the check.
     pub node: String,
     /// The check's id.
     #[serde(rename = "CheckID")]
@@ -112,26 +112,25 @@ impl Record for SessionCheck {
     }
 }
 
-/// That a key cannot be locked for a while, since its holder was invalidated. Ours: Consul keeps
-/// these in the memory of each server, and by its clock.
+/// A lock-delay: a key cannot be locked for a while after its holder was invalidated. Consul does not
+/// replicate these: each server keeps them in memory, by its own clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct LockDelay {
     /// The key in `kvs`.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
-    /// Until when, lease clock, ms; or what [`LockDelay::not_begun`] says.
+    /// End of the delay, lease clock, ms; before it starts, the encoding of [`LockDelay::not_begun`].
     pub until_ms: u64,
 }
 
-/// Bits of `until_ms` that the length of a delay takes while it has not begun.
+/// Bits of `until_ms` that hold the length of a delay that has not started.
 const DELAY_BITS: u32 = 16;
-/// Of the index of the clock's last move as much is kept as tells two moves apart.
+/// Bits kept of the last tick's index: enough to distinguish two ticks.
 const MOVED_MASK: u64 = (1 << 40) - 1;
 
 impl LockDelay {
-    /// A delay of `delay_ms` that came when the command at `moved` was the last to move the lease
-    /// clock.
+    /// A pending delay of `delay_ms`. `moved` is the index of the last tick of the lease clock.
     ///
     /// ```text
     /// until_ms   0x80 │ moved, its last 5 bytes │ delay_ms, 2 bytes
@@ -144,13 +143,13 @@ impl LockDelay {
         }
     }
 
-    /// Whether it has begun.
+    /// Whether the delay has started.
     pub fn has_begun(&self) -> bool {
         self.until_ms < NOT_BEGUN
     }
 
-    /// How long it will be, ms, if it has not begun and the clock has moved since it came: the
-    /// command at `moved` was the last to do so.
+    /// The delay's length, ms, if it is pending and a tick was applied after its creation. `moved` is the
+    /// index of the last tick.
     pub fn begins_after(&self, moved: u64) -> Option<u64> {
         let since = self.until_ms >> DELAY_BITS & MOVED_MASK;
         let begins = !self.has_begun() && since != moved & MOVED_MASK;

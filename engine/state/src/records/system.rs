@@ -6,17 +6,17 @@ use wire::Index;
 use super::Record;
 use crate::index::Key;
 
-/// A fact about the cluster. Consul: `structs.SystemMetadataEntry`.
+/// An entry of cluster metadata. Consul: `structs.SystemMetadataEntry`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct SystemMetadata {
-    /// Its name.
+    /// The key.
     pub key: String,
-    /// Its value.
+    /// The value.
     pub value: String,
-    /// Index of the command that made it.
+    /// Index of the command that created the record.
     pub create_index: u64,
-    /// Index of the last command that changed it.
+    /// Index of the last command that changed the record.
     pub modify_index: u64,
 }
 
@@ -29,13 +29,13 @@ impl Record for SystemMetadata {
     }
 }
 
-/// A piece of an archive that is being restored. Number 0 is empty, and says which restore it is. Ours.
+/// A staged piece of a snapshot archive. Piece 0 is empty and identifies the restore. Not in Consul.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct RestorePiece {
-    /// The restore it belongs to.
+    /// Id of the restore.
     pub restore: String,
-    /// Its place.
+    /// Sequence number of the piece.
     pub number: u64,
     /// Rows, split at arbitrary offsets (`curia_fsm::restore`).
     #[serde(with = "serde_bytes")]
@@ -48,16 +48,16 @@ impl Record for RestorePiece {
     }
 }
 
-/// How many of something there are. Consul: `state.UsageEntry`.
+/// A usage count. Consul: `state.UsageEntry`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct Usage {
-    /// Of what: a table's name, `service-names`, `config-entries-<kind>`, ….
+    /// What is counted: a table's name, `service-names`, `config-entries-<kind>`, ….
     #[serde(rename = "ID")]
     pub id: String,
     /// Index of the last command that changed the count.
     pub index: u64,
-    /// How many.
+    /// The count.
     pub count: u64,
 }
 

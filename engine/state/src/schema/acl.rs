@@ -15,7 +15,7 @@ record_table! {
     ]
 }
 
-/// `acl-tokens.accessor`: the public name.
+/// `acl-tokens.accessor`: the accessor id.
 pub const ACL_TOKENS_ACCESSOR: DeclaredIndex<RecordRow<AclToken>> = DeclaredIndex {
     name: "accessor",
     attributes: UNIQUE_PREFIX,
@@ -47,14 +47,14 @@ pub const ACL_TOKENS_ROLES: DeclaredIndex<RecordRow<AclToken>> = DeclaredIndex {
     })],
 };
 
-/// `acl-tokens.authmethod`: the auth method that made it, if one did.
+/// `acl-tokens.authmethod`: the auth method that created the token, if any.
 pub const ACL_TOKENS_AUTHMETHOD: DeclaredIndex<RecordRow<AclToken>> = DeclaredIndex {
     name: "authmethod",
     attributes: SOME,
     fields: &[Field::Lower(|token| &token.auth_method)],
 };
 
-/// `acl-tokens.locality`: whether it is of this datacenter only.
+/// `acl-tokens.locality`: whether the token is local to this datacenter.
 pub const ACL_TOKENS_LOCALITY: DeclaredIndex<RecordRow<AclToken>> = DeclaredIndex {
     name: "locality",
     attributes: Attributes::NONE,
@@ -76,8 +76,8 @@ fn write_time(token: &RecordRow<AclToken>, local: bool, key: &mut Key) -> bool {
         && !key.unsigned(token.expiration_time).as_bytes().is_empty()
 }
 
-/// `acl-tokens.expires-global`: when a token of all datacenters ends, if it does. Any query by
-/// prefix goes through all of them, those that end first in front.
+/// `acl-tokens.expires-global`: the expiration time of a global token, if it has one. Any prefix query visits
+/// all such tokens, earliest first.
 pub const ACL_TOKENS_EXPIRES_GLOBAL: FunctionalIndex<RecordRow<AclToken>, u64> = FunctionalIndex {
     name: "expires-global",
     attributes: BY_TIME,
@@ -86,7 +86,7 @@ pub const ACL_TOKENS_EXPIRES_GLOBAL: FunctionalIndex<RecordRow<AclToken>, u64> =
     prefix: Some(|_, _| ()),
 };
 
-/// `acl-tokens.expires-local`: the same of tokens of this datacenter only.
+/// `acl-tokens.expires-local`: like `expires-global`, for local tokens.
 pub const ACL_TOKENS_EXPIRES_LOCAL: FunctionalIndex<RecordRow<AclToken>, u64> = FunctionalIndex {
     name: "expires-local",
     attributes: BY_TIME,

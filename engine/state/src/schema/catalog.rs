@@ -74,7 +74,7 @@ pub const SERVICES_SERVICE: DeclaredIndex<RecordRow<Service>> = DeclaredIndex {
     fields: &[Field::Lower(|service| &service.service)],
 };
 
-/// `services.connect`: the service it speaks for in the mesh, see [`Service::connect_name`].
+/// `services.connect`: the service that the instance represents in the mesh ([`Service::connect_name`]).
 pub const SERVICES_CONNECT: FunctionalIndex<RecordRow<Service>, str> = FunctionalIndex {
     name: "connect",
     attributes: SOME,
@@ -117,7 +117,7 @@ pub const CHECKS_STATUS: DeclaredIndex<RecordRow<Check>> = DeclaredIndex {
     fields: &[Field::Lower(|check| &check.status)],
 };
 
-/// `checks.service`: name of the service it is of, if it is of one.
+/// `checks.service`: the service name of a service check.
 pub const CHECKS_SERVICE: DeclaredIndex<RecordRow<Check>> = DeclaredIndex {
     name: "service",
     attributes: SOME,

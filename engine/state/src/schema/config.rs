@@ -45,8 +45,8 @@ pub const PREPARED_QUERIES_NAME: DeclaredIndex<RecordRow<PreparedQuery>> = Decla
     fields: &[Field::Lower(|query| &query.name)],
 };
 
-/// `prepared-queries.template`: the beginning of names that a template stands for; may be empty,
-/// for all names. To find the template of a name, ask for the name, and then for ever less of it.
+/// `prepared-queries.template`: the name prefix that a template matches; empty matches all names. To find the
+/// template for a name, look up the name and then ever shorter prefixes of it.
 pub const PREPARED_QUERIES_TEMPLATE: FunctionalIndex<RecordRow<PreparedQuery>, str> =
     FunctionalIndex {
         name: "template",
@@ -65,7 +65,7 @@ pub const PREPARED_QUERIES_TEMPLATE: FunctionalIndex<RecordRow<PreparedQuery>, s
         prefix: None,
     };
 
-/// `prepared-queries.session`: the session it dies with, if there is one.
+/// `prepared-queries.session`: the session that the query is bound to, if any.
 pub const PREPARED_QUERIES_SESSION: DeclaredIndex<RecordRow<PreparedQuery>> = DeclaredIndex {
     name: "session",
     attributes: SOME,

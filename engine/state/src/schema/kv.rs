@@ -79,7 +79,7 @@ impl TableDef for Tombstones {
     }
 }
 
-/// The greatest modify index of each table, and of whatever else is waited for. Consul: `index`.
+/// The greatest modify index of each table, and of other objects that queries block on. Consul: `index`.
 #[derive(Debug)]
 pub struct Indexes;
 

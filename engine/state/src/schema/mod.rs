@@ -53,12 +53,12 @@ pub use kv::*;
 pub use session::*;
 pub use system::*;
 
-/// Attributes of an index that names each row by a value of its own.
+/// Attributes of a unique index.
 const UNIQUE: Attributes = Attributes {
     unique: true,
     ..Attributes::NONE
 };
-/// The same, and found by the beginnings of values.
+/// Attributes of a unique index that supports prefix queries.
 const UNIQUE_PREFIX: Attributes = Attributes {
     prefix: true,
     ..UNIQUE
@@ -68,52 +68,52 @@ const SOME: Attributes = Attributes {
     allow_missing: true,
     ..Attributes::NONE
 };
-/// The same, with any number of keys per row.
+/// Attributes of an index with any number of keys per row.
 const SOME_MULTI: Attributes = Attributes {
     multi: true,
     ..SOME
 };
 
-/// Appends a UUID, given as text, as its 16 bytes; false, and nothing, if it is none.
+/// Appends the 16 bytes of a UUID given as text. Returns false and appends nothing if it is invalid.
 pub(crate) fn uuid_key(text: &str, key: &mut Key) -> bool {
     Uuid::parse(text).is_some_and(|uuid| !key.uuid(uuid).as_bytes().is_empty())
 }
 
-/// One change to a table, with what it takes to undo it and to know who waits for it.
+/// One change to a table, with the data needed to undo it and to wake blocking queries.
 #[derive(Debug)]
 pub enum RowChange<R: Row> {
-    /// A row came, in the place of `old` if there was one.
+    /// A row was inserted, replacing `old` if there was one.
     Put {
-        /// The row before.
+        /// The previous row.
         old: Option<R>,
-        /// The row since.
+        /// The new row.
         new: R,
     },
-    /// A row went.
+    /// A row was removed.
     Removed {
-        /// The row before.
+        /// The removed row.
         old: R,
     },
-    /// All rows whose primary keys start with `prefix` went.
+    /// All rows whose primary keys start with `prefix` were removed.
     PrefixRemoved {
         /// The prefix.
         prefix: Box<[u8]>,
-        /// The table before.
+        /// The table before the removal.
         before: View<R>,
     },
 }
 
-/// A table of the schema: how to get at it by its type.
+/// Access to a table of the schema by its type.
 pub trait InSchema: TableDef {
-    /// This table among all.
+    /// Selects this table.
     fn of(tables: &Tables) -> &Table<Self>
     where
         Self: Sized;
-    /// This table among all.
+    /// Selects this table for writing.
     fn of_mut(tables: &mut Tables) -> &mut Table<Self>
     where
         Self: Sized;
-    /// A change of this table among those of all.
+    /// Wraps a change to this table in a [`Change`].
     fn change(change: RowChange<Self::Row>) -> Change;
 }
 
@@ -131,8 +131,8 @@ fn undo<D: TableDef>(table: &mut Table<D>, change: RowChange<D::Row>) {
 
 /// The rows of one table in order, as canonical bytes, in slices.
 pub trait RowSource: std::fmt::Debug {
-    /// Appends {length u32, canonical bytes} of the next rows until there are `budget` bytes, and
-    /// shows each to `each`; returns how many. 0 at the end.
+    /// Appends {length u32, canonical bytes} of the next rows until `out` holds `budget` bytes, and passes
+    /// each row's bytes to `each`. Returns the number of rows; 0 at the end.
     fn fill(&mut self, budget: usize, each: &mut dyn FnMut(&[u8]), out: &mut Vec<u8>) -> u32;
 }
 
@@ -180,7 +180,7 @@ macro_rules! tables {
             $($(#[$doc])* pub $field: Table<$Def>,)*
         }
 
-        /// A view of every table, all of one moment.
+        /// A view of every table, all at the same point in time.
         #[derive(Clone, Debug)]
         pub struct TableViews {
             $($(#[$doc])* pub $field: View<<$Def as TableDef>::Row>,)*
@@ -208,7 +208,7 @@ macro_rules! tables {
             /// Number and name of every table, in the order in which snapshots hold them.
             pub const ALL: &'static [(u16, &'static str)] = &[$(($Def::ID, $Def::NAME),)*];
 
-            /// Digest of all rows of all tables; independent of the order in which they came.
+            /// Digest of all rows of all tables; independent of insertion order.
             pub fn digest(&self) -> u64 {
                 0u64$(.wrapping_add(self.$field.digest()))*
             }
@@ -227,7 +227,7 @@ macro_rules! tables {
                 false$(| self.$field.release_some(rows))*
             }
 
-            /// Proves that every index agrees with its table; O(rows).
+            /// Asserts that every index agrees with its table; O(rows).
             pub fn check(&self) {
                 $(self.$field.check();)*
             }
@@ -300,11 +300,11 @@ use super::*;
 }
 
 impl Tables {
-    /// The records as they are now with all that finds them, to be read for as long as it is kept; nothing
-    /// is written to it. O(1), but a hundred times what a view of one table costs.
+    /// A read-only copy of the record tables with their indexes. O(1), but a hundred times the cost of a view
+    /// of one table.
     ///
-    /// Keys and tombstones are not there: they change all the time, and each old value would be kept for as
-    /// long as the slowest client takes for its list.
+    /// Keys and tombstones are left out: they change constantly, and every old value would be kept until the
+    /// slowest client has read its list.
     pub fn frozen(&self) -> Self {
         Self {
             kvs: Table::nothing(),
@@ -347,9 +347,9 @@ tables! {
     acl_policies: AclPolicies,
     /// ACL roles.
     acl_roles: AclRoles,
-    /// Facts about the cluster.
+    /// Cluster metadata.
     system_metadata: SystemMetadatas,
-    /// Counts.
+    /// Usage counts.
     usage: Usages,
     /// Pieces of an archive that is being restored.
     restore_pieces: RestorePieces,

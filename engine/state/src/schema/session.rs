@@ -25,9 +25,8 @@ pub const SESSIONS_NODE: DeclaredIndex<RecordRow<Session>> = DeclaredIndex {
     fields: &[Field::Lower(|session| &session.node)],
 };
 
-/// `sessions.deadline`: when it expires ([`Session::deadline_ms`]), if it has a TTL. A query by
-/// prefix for [`NOT_BEGUN`] goes through those whose TTL has not begun, any other through all of
-/// them, those that expire first in front.
+/// `sessions.deadline`: the expiry ([`Session::deadline_ms`]) of a session with a TTL. A prefix query for
+/// [`NOT_BEGUN`] visits those whose TTL has not started; any other visits all, earliest first.
 pub const SESSIONS_DEADLINE: FunctionalIndex<RecordRow<Session>, u64> = FunctionalIndex {
     name: "deadline",
     attributes: BY_TIME,
@@ -41,15 +40,14 @@ pub const SESSIONS_DEADLINE: FunctionalIndex<RecordRow<Session>, u64> = Function
     prefix: Some(not_begun_or_all),
 };
 
-/// `sessions.ttl`: its TTL, if it has one. A query by the empty prefix goes through all of them, the
-/// shortest in front.
+/// `sessions.ttl`: the TTL, if any. A query for the empty prefix visits all such sessions, shortest first.
 pub const SESSIONS_TTL: DeclaredIndex<RecordRow<Session>> = DeclaredIndex {
     name: "ttl",
     attributes: BY_TIME,
     fields: &[Field::Integer(|session| session.ttl_ms)],
 };
 
-/// What has not begun has a first byte of its own.
+/// Writes the prefix of a query: the first byte of [`NOT_BEGUN`], which no real time shares, or nothing.
 fn not_begun_or_all(ms: &u64, key: &mut Key) {
     if *ms == NOT_BEGUN {
         key.raw(&NOT_BEGUN.to_be_bytes()[..1]);
@@ -96,7 +94,7 @@ pub const SESSION_CHECKS_SESSION: DeclaredIndex<RecordRow<SessionCheck>> = Decla
 };
 
 record_table! {
-    /// Keys that cannot be locked for a while. Ours.
+    /// Keys that cannot be locked for a while. Not a table in Consul.
     LockDelays: LockDelay = 10 "lock-delays", by LOCK_DELAYS_ID, and [LOCK_DELAYS_UNTIL]
 }
 
@@ -113,8 +111,8 @@ pub const LOCK_DELAYS_ID: FunctionalIndex<RecordRow<LockDelay>, [u8]> = Function
     }),
 };
 
-/// `lock-delays.until`: when it ends. A query by prefix for [`NOT_BEGUN`] goes through those that
-/// have not begun, any other through all of them, those that end first in front.
+/// `lock-delays.until`: the end of the delay. A prefix query for [`NOT_BEGUN`] visits the delays that have
+/// not started; any other visits all, earliest first.
 pub const LOCK_DELAYS_UNTIL: FunctionalIndex<RecordRow<LockDelay>, u64> = FunctionalIndex {
     name: "until",
     attributes: BY_TIME,

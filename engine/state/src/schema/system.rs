@@ -7,11 +7,11 @@ use crate::{
 };
 
 record_table! {
-    /// Facts about the cluster. Consul: `system-metadata`.
+    /// Cluster metadata. Consul: `system-metadata`.
     SystemMetadatas: SystemMetadata = 17 "system-metadata", by SYSTEM_METADATA_ID, and []
 }
 
-/// `system-metadata.id`: its name.
+/// `system-metadata.id`: the key.
 pub const SYSTEM_METADATA_ID: DeclaredIndex<RecordRow<SystemMetadata>> = DeclaredIndex {
     name: "id",
     attributes: UNIQUE_PREFIX,
@@ -19,7 +19,7 @@ pub const SYSTEM_METADATA_ID: DeclaredIndex<RecordRow<SystemMetadata>> = Declare
 };
 
 record_table! {
-    /// Counts. Consul: `usage`.
+    /// Usage counts. Consul: `usage`.
     Usages: Usage = 18 "usage", by USAGE_ID, and []
 }
 
@@ -31,7 +31,7 @@ pub const USAGE_ID: DeclaredIndex<RecordRow<Usage>> = DeclaredIndex {
 };
 
 record_table! {
-    /// Pieces of an archive that is being restored. Ours.
+    /// Pieces of a snapshot archive that is being restored. Not a table in Consul.
     RestorePieces: RestorePiece = 19 "restore-pieces", by RESTORE_PIECES_ID, and []
 }
 

@@ -49,7 +49,7 @@ impl<T: Keyed> Default for TreeBuilder<T> {
 }
 
 impl<T: Keyed> TreeBuilder<T> {
-    /// No rows yet.
+    /// An empty builder.
     pub fn new() -> Self {
         Self {
             rows: ArrayVec::new(),
@@ -59,7 +59,7 @@ impl<T: Keyed> TreeBuilder<T> {
         }
     }
 
-    /// Adds the next row; gives it back if its key is not greater than the last one's.
+    /// Adds the next row; returns it as the error if its key is not greater than the previous key.
     pub fn push(&mut self, row: T) -> Result<(), T> {
         if let Some(last) = self.rows.last() {
             if last.key() >= row.key() {
@@ -82,7 +82,7 @@ impl<T: Keyed> TreeBuilder<T> {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether no row was added.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

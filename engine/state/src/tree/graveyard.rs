@@ -22,7 +22,7 @@ thread_local! {
     static WAITING: Cell<usize> = const { Cell::new(0) };
 }
 
-/// What is waiting to be freed; a handle, shared by a tree and its views.
+/// A queue of nodes waiting to be freed; a handle shared by a tree and its views.
 #[derive(Debug)]
 pub struct Graveyard<T>(Rc<RefCell<Waiting<T>>>);
 
@@ -61,7 +61,7 @@ impl<T: Keyed> Default for Graveyard<T> {
 }
 
 impl<T: Keyed> Graveyard<T> {
-    /// An empty one.
+    /// An empty graveyard.
     pub fn new() -> Self {
         Self(Rc::new(RefCell::new(Waiting(Vec::new()))))
     }
@@ -73,7 +73,7 @@ impl<T: Keyed> Graveyard<T> {
         }
     }
 
-    /// Whether nothing waits.
+    /// Whether no node is waiting to be freed.
     pub fn is_empty(&self) -> bool {
         self.0.borrow().0.is_empty()
     }
@@ -83,7 +83,7 @@ impl<T: Keyed> Graveyard<T> {
         Rc::strong_count(&self.0) > 1
     }
 
-    /// Frees nodes until about `rows` rows (at most a leaf more) are done with; true while there is more.
+    /// Frees about `rows` rows (at most one leaf more); true while more remain.
     pub fn release_some(&self, rows: usize) -> bool {
         if WAITING.get() == 0 {
             return false;

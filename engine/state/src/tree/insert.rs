@@ -14,11 +14,11 @@ use super::{
     summary::Summary,
 };
 
-/// What became of a subtree that a row was put into.
+/// The result of inserting a row into a subtree.
 struct Placed<T> {
     /// The row that had this key before.
     replaced: Option<T>,
-    /// Of that row.
+    /// Summary of the replaced row.
     gone: Summary,
     /// The upper half, if there was not enough room.
     split: Option<Split<T>>,
@@ -30,7 +30,7 @@ struct Split<T> {
 }
 
 impl<T: Keyed> Tree<T> {
-    /// Puts a row in; returns the one that had its key before.
+    /// Inserts a row; returns the row it replaced.
     pub fn insert(&mut self, row: T) -> Option<T> {
         self.release_after_write();
         let Some(root) = &mut self.root else {

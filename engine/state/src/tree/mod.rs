@@ -40,7 +40,7 @@ pub use view::{Cursor, View};
 /// writes frees faster than it copies, little enough (about 2 µs) that no write is noticeably slow.
 pub const RELEASED_PER_WRITE: usize = 96;
 
-/// What a tree holds: a cheap handle on something that carries its own key.
+/// A row of a tree: a cheap handle on a value that contains its own key.
 pub trait Keyed: Clone {
     /// The key, the same for as long as the row exists.
     fn key(&self) -> &[u8];
@@ -83,7 +83,7 @@ impl<T: Keyed> Tree<T> {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the tree is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -120,9 +120,9 @@ impl<T: Keyed> Tree<T> {
         }
     }
 
-    /// Becomes what it was when `view` was taken from it, in O(1).
+    /// Resets the tree to its state when `view` was taken, in O(1).
     ///
-    /// Views taken since keep what they saw.
+    /// Views taken since then are unaffected.
     pub(crate) fn restore(&mut self, view: &View<T>) {
         let (root, len) = view.parts();
         if let Some(old) = std::mem::replace(&mut self.root, root) {
@@ -136,7 +136,7 @@ impl<T: Keyed> Tree<T> {
         self.graveyard.release_some(rows)
     }
 
-    /// Where this tree's views leave what they held; outlives the tree.
+    /// The graveyard that this tree shares with its views; outlives the tree.
     pub(crate) fn graveyard(&self) -> &Graveyard<T> {
         &self.graveyard
     }

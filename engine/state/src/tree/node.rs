@@ -26,9 +26,9 @@ use super::{Keyed, common_prefix, summary::Summary};
 pub(super) const LEAF_ROWS_MAX: usize = if cfg!(test) { 8 } else { 64 };
 /// Most children of an inner node.
 pub(super) const CHILDREN_MAX: usize = LEAF_ROWS_MAX;
-/// A node with fewer rows or children looks for a neighbour to merge with…
+/// A node with fewer rows or children than this tries to merge with a neighbour.
 pub(super) const NODE_FILL_MIN: usize = LEAF_ROWS_MAX / 4;
-/// …and merges if the result has at most so many, so that the next insert does not split it again.
+/// Most rows or children of a merged node, so that the next insert does not split it again.
 pub(super) const NODE_MERGED_MAX: usize = LEAF_ROWS_MAX * 3 / 4;
 
 /// A boundary inherited from an ancestor; `None` at the outer edges of the tree.
@@ -47,7 +47,7 @@ pub(super) struct Leaf<T> {
 pub(super) struct Inner<T> {
     skip: usize,
     heads: ArrayVec<u64, CHILDREN_MAX>,
-    /// The eight bytes behind each head.
+    /// The eight bytes after each head.
     second_heads: ArrayVec<u64, CHILDREN_MAX>,
     pub(super) separators: ArrayVec<Rc<[u8]>, CHILDREN_MAX>,
     pub(super) children: ArrayVec<Link<T>, CHILDREN_MAX>,
@@ -107,8 +107,8 @@ fn head(key: &[u8], skip: usize) -> u64 {
 
 /// How many heads are less than `head`.
 ///
-/// Looks at all of them: eight cache lines that load at once are had sooner than the four of a
-/// binary search that wait for one another. Measured: a set at a million keys takes a fifth less.
+/// Scans all heads: eight cache lines loaded in parallel arrive sooner than the four dependent loads of a
+/// binary search. Measured: a set at a million keys takes a fifth less time.
 fn rank(heads: &[u64], head: u64) -> usize {
     heads.iter().map(|&other| usize::from(other < head)).sum()
 }
@@ -120,7 +120,7 @@ fn ties(heads: &[u64], head: u64) -> Range<usize> {
     low..low + same.count()
 }
 
-/// The first place in `range` that is not `before`; all places that are come first.
+/// The first position in `range` for which `before` is false; the range must be partitioned by `before`.
 fn first_not(range: Range<usize>, mut before: impl FnMut(usize) -> bool) -> usize {
     let Range {
         start: mut low,
@@ -169,7 +169,7 @@ impl<T: Keyed> Leaf<T> {
         }
     }
 
-    /// Adds a row where [`Self::find`] said it belongs. The leaf must not be full.
+    /// Inserts a row at the position that [`Self::find`] returned. The leaf must not be full.
     pub(super) fn insert(&mut self, at: usize, row: T) {
         self.heads.insert(at, head(row.key(), self.skip));
         self.rows.insert(at, row);
@@ -200,7 +200,7 @@ impl<T: Keyed> Leaf<T> {
         self.rehead(skip);
     }
 
-    /// Makes heads begin behind `skip` bytes.
+    /// Recomputes the heads to start after `skip` bytes.
     pub(super) fn set_skip(&mut self, skip: usize) {
         if skip != self.skip {
             self.rehead(skip);
@@ -216,12 +216,12 @@ impl<T: Keyed> Leaf<T> {
         self.skip
     }
 
-    /// Looks at the header of every row.
+    /// The greatest stamp; reads the header of every row.
     fn max_stamp(&self) -> u64 {
         self.rows.iter().map(T::stamp).max().unwrap_or(0)
     }
 
-    /// Looks at every byte of every row.
+    /// Summarizes the leaf; visits every row.
     pub(super) fn summary(&self) -> Summary {
         self.rows
             .iter()
@@ -263,7 +263,7 @@ impl<T: Keyed> Inner<T> {
         })
     }
 
-    /// Keeps the summary of child `at` right after a row `came` and a row is `gone` (either may be none).
+    /// Updates the summary of child `at` after adding `came` and removing `gone` (either may be empty).
     pub(super) fn amend(&mut self, at: usize, came: Summary, gone: Summary) {
         let with = self.summaries[at].join(came);
         let stamp = if gone.rows > 0 && gone.stamp == with.stamp && came.stamp < gone.stamp {
@@ -280,7 +280,7 @@ impl<T: Keyed> Inner<T> {
         self.summaries[at] = self.summaries[at].without(right, stamp);
     }
 
-    /// Adds `right` behind child `at`, parted by `separator`. The node must not be full.
+    /// Inserts `right` after child `at`, with `separator` between them. The node must not be full.
     pub(super) fn insert_after(
         &mut self,
         at: usize,
@@ -296,7 +296,7 @@ impl<T: Keyed> Inner<T> {
         self.summaries.insert(at + 1, summary);
     }
 
-    /// Takes out child `at` and separator `parted`, the one on its left or its right.
+    /// Removes child `at` and separator `parted`, which is on its left or its right.
     pub(super) fn remove(&mut self, at: usize, parted: usize) -> (Link<T>, Summary) {
         self.heads.remove(parted);
         self.second_heads.remove(parted);
@@ -304,7 +304,7 @@ impl<T: Keyed> Inner<T> {
         (self.children.remove(at), self.summaries.remove(at))
     }
 
-    /// Takes out children `from..to` and the separators on their left.
+    /// Removes children `from..to` and the separators on their left.
     pub(super) fn drain(&mut self, from: usize, to: usize) {
         self.heads.drain(from - 1..to - 1);
         self.second_heads.drain(from - 1..to - 1);
@@ -332,7 +332,7 @@ impl<T: Keyed> Inner<T> {
         (between, right)
     }
 
-    /// Appends the children of the node to the right, parted by `between`.
+    /// Appends the children of the right neighbour, with `between` as their separator.
     pub(super) fn append(&mut self, between: Rc<[u8]>, right: Self, skip: usize) {
         self.separators.push(between);
         self.separators.extend(right.separators);
@@ -341,7 +341,7 @@ impl<T: Keyed> Inner<T> {
         self.rehead(skip);
     }
 
-    /// Makes heads begin behind `skip` bytes.
+    /// Recomputes the heads to start after `skip` bytes.
     pub(super) fn set_skip(&mut self, skip: usize) {
         if skip != self.skip {
             self.rehead(skip);
@@ -374,7 +374,7 @@ impl<T: Keyed> Link<T> {
         Self::Inner(Rc::new(inner))
     }
 
-    /// Rows or children.
+    /// Number of rows or children.
     pub(super) fn fill(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.rows.len(),
@@ -382,7 +382,7 @@ impl<T: Keyed> Link<T> {
         }
     }
 
-    /// Of all rows below.
+    /// Summary of all rows in the subtree.
     pub(super) fn summary(&self) -> Summary {
         match self {
             Self::Leaf(leaf) => leaf.summary(),

@@ -14,7 +14,7 @@ use super::{
 };
 
 impl<T: Keyed> Tree<T> {
-    /// Takes out the row of this key.
+    /// Removes the row with this key.
     pub fn remove(&mut self, key: &[u8]) -> Option<T> {
         self.release_after_write();
         // Looked up first, so that a miss copies no node.
@@ -39,7 +39,7 @@ impl<T: Keyed> Tree<T> {
     }
 }
 
-/// Takes out a row that is there.
+/// Removes a row that must exist.
 fn take<T: Keyed>(link: &mut Link<T>, key: &[u8], low: Fence<'_>, high: Fence<'_>) -> T {
     match link {
         Link::Leaf(leaf) => {
@@ -66,7 +66,7 @@ pub(super) fn mend<T: Keyed>(inner: &mut Inner<T>, at: usize, low: Fence<'_>, hi
     }
 }
 
-/// Takes child `at` out if it is empty.
+/// Removes child `at` if it is empty.
 pub(super) fn remove_if_empty<T: Keyed>(
     inner: &mut Inner<T>,
     at: usize,
@@ -89,7 +89,7 @@ pub(super) fn remove_if_empty<T: Keyed>(
     true
 }
 
-/// Merges child `at` with a neighbour if it holds little and both fit into one. None of them may be empty.
+/// Merges child `at` with a neighbour if it is underfull and both fit in one node. Neither may be empty.
 pub(super) fn merge_if_thin<T: Keyed>(
     inner: &mut Inner<T>,
     at: usize,
@@ -137,8 +137,7 @@ pub(super) enum Edge {
     Right,
 }
 
-/// Makes the heads of child `at`, and of the nodes along that edge of it, begin early enough
-/// after one of its fences moved outwards.
+/// Reduces the `skip` of child `at`, and of its descendants along `edge`, after that fence moved outwards.
 pub(super) fn widen<T: Keyed>(
     inner: &mut Inner<T>,
     at: usize,

@@ -6,7 +6,7 @@
 
 use super::Keyed;
 
-/// Of some rows: number, greatest stamp, and sum of digests.
+/// Count, greatest stamp and digest sum of a set of rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) rows: u64,
@@ -16,14 +16,14 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// Of no row.
+    /// The summary of no rows.
     pub(super) const NONE: Self = Self {
         rows: 0,
         stamp: 0,
         digest: 0,
     };
 
-    /// Of one row.
+    /// The summary of one row.
     pub(super) fn of<T: Keyed>(row: &T) -> Self {
         Self {
             rows: 1,
@@ -32,7 +32,7 @@ impl Summary {
         }
     }
 
-    /// Of these rows and those.
+    /// The summary of both sets of rows.
     pub(super) fn join(self, other: Self) -> Self {
         Self {
             rows: self.rows + other.rows,
@@ -41,7 +41,7 @@ impl Summary {
         }
     }
 
-    /// Without rows that were among them. Their greatest stamp is the caller's to find.
+    /// Subtracts the rows of `gone`. The caller supplies the greatest `stamp` of the remaining rows.
     pub(super) fn without(self, gone: Self, stamp: u64) -> Self {
         Self {
             rows: self.rows - gone.rows,

@@ -52,7 +52,7 @@ impl<T: Keyed> View<T> {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the view is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -154,7 +154,7 @@ pub struct Cursor<T: Keyed> {
     /// Child numbers from the root down, then the number of the next row in its leaf (which may be
     /// one past its last row).
     path: ArrayVec<u16, DEPTH_MAX>,
-    /// First key that is not wanted any more.
+    /// End of the key range, exclusive.
     end: Option<Box<[u8]>>,
     done: bool,
 }
@@ -179,8 +179,8 @@ impl<T: Keyed> Cursor<T> {
         }
     }
 
-    /// The next rows, at most `max` and at most the rest of a leaf; empty only at the end (or for
-    /// a `max` of 0). The cursor moves behind them.
+    /// The next rows, at most `max` and at most the rest of a leaf; empty only at the end (or for a `max` of
+    /// 0). The cursor moves past them.
     pub fn take(&mut self, max: usize) -> &[T] {
         if self.done || max == 0 {
             return &[];
@@ -202,8 +202,8 @@ impl<T: Keyed> Cursor<T> {
         rows
     }
 
-    /// Calls `each` with the next rows until it returns false, at most to the end of a leaf. The
-    /// cursor moves behind the last row that was shown. False if there was none: the end.
+    /// Calls `each` with the next rows until it returns false, at most to the end of a leaf. The cursor moves
+    /// past the last row passed to `each`. Returns false if no row was left.
     pub fn scan(&mut self, mut each: impl FnMut(&T) -> bool) -> bool {
         let rows = self.take(usize::MAX);
         let shown = match rows.iter().position(|row| !each(row)) {
