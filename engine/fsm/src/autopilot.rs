@@ -11,13 +11,13 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-/// A command on it.
+/// A command that sets the autopilot configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct AutopilotRequest {
-    /// Changes nothing unless the modify index is the configuration's (0: unless there is none).
+    /// Check-and-set: the modify index in `config` must be the stored one (0 if none is stored).
     pub cas: bool,
-    /// What it is to be.
+    /// The new configuration.
     pub config: AutopilotConfig,
 }
 
@@ -27,7 +27,7 @@ pub fn get(tables: &Tables) -> Option<&AutopilotConfig> {
     Some(row)
 }
 
-/// Carries out a command at `index`.
+/// Applies a command at `index`.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,

@@ -19,13 +19,13 @@ use crate::usage;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConfigVerb {
-    /// Writes it.
+    /// Writes the entry.
     Upsert,
-    /// Writes it if its modify index is the request's (0: only if there is none).
+    /// Writes the entry if its modify index matches (0: only if it does not exist).
     UpsertCas,
-    /// Deletes it; true whether or not it was there.
+    /// Deletes the entry; true whether or not it existed.
     Delete,
-    /// Deletes it if it is there and its modify index is the request's.
+    /// Deletes the entry if it exists and its modify index matches.
     DeleteCas,
 }
 
@@ -46,7 +46,7 @@ pub fn get<'t>(tables: &'t Tables, kind: &str, name: &str) -> Option<&'t RecordR
     tables.config_entries.get(key.as_bytes())
 }
 
-/// Carries out a command at `index`.
+/// Applies a command at `index`.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,

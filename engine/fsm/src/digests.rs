@@ -9,18 +9,18 @@
 use curia_fault::buggify;
 use wire::Index;
 
-/// Digests are noted at multiples of this many applied indexes.
+/// Digests are recorded at applied indexes that are multiples of this.
 pub const INTERVAL: u64 = 1024;
 
-/// Digests that are remembered: a check may be this many intervals late.
+/// Number of digests kept: a check may be this many intervals late.
 const REMEMBERED: usize = 64;
 
-/// The digests noted last.
+/// The most recent digests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DigestHistory(std::collections::VecDeque<(Index, u64)>);
 
 impl DigestHistory {
-    /// Whether a digest is to be noted at `index`.
+    /// Whether a digest is to be recorded at `index`.
     pub(crate) fn wants(index: Index) -> bool {
         index.0.is_multiple_of(buggify!(DigestsOften, 8, INTERVAL))
     }
@@ -32,7 +32,7 @@ impl DigestHistory {
         self.0.push_back((index, digest));
     }
 
-    /// The digest noted at `index`, if it is remembered.
+    /// The digest recorded at `index`, if it is still kept.
     pub(crate) fn at(&self, index: Index) -> Option<u64> {
         let at = self
             .0

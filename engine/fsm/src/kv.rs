@@ -15,7 +15,7 @@ use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits};
 
 use crate::{Outcome, sessions};
 
-/// Carries out one KV command at `index`. `scratch` is kept by the caller.
+/// Applies one KV command at `index`. `scratch` is a buffer that the caller reuses.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
@@ -47,7 +47,7 @@ pub(crate) fn apply(
     Outcome::Done { ok }
 }
 
-/// What no state could make right, in words for the client.
+/// The error message for a command that is invalid in any state.
 fn refusal(kv: &KvCommand<'_>) -> Option<String> {
     let (key, session) = (kv.key.len(), kv.session.len());
     if key == 0 && kv.verb != KvVerb::DeleteTree {
@@ -125,8 +125,8 @@ pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, key: &[u8]) -> bool {
 
 fn delete_tree(txn: &mut Txn<'_>, index: Index, prefix: &[u8]) -> bool {
     if txn.remove_prefix::<Kvs>(prefix) > 0 {
-        // Older tombstones would speak for the listings of longer prefixes, whose index would fall
-        // back to them. Without, and where everything goes, the index of the table speaks.
+        // Older tombstones under the prefix would lower the index of listings of longer prefixes. Without
+        // them, as after deleting everything, those listings use the table's index.
         txn.remove_prefix::<Tombstones>(prefix);
         if !prefix.is_empty() {
             bury(txn, index, prefix);
@@ -145,7 +145,7 @@ fn bury(txn: &mut Txn<'_>, index: Index, key: &[u8]) {
     txn.touch::<Tombstones>(index);
 }
 
-/// Takes a key for a session; its holder may do so again, and writes value and flags.
+/// Acquires a key for a session and writes its value and flags. The holder may acquire it again.
 fn lock(
     txn: &mut Txn<'_>,
     index: Index,
@@ -172,7 +172,7 @@ fn lock(
     Outcome::Done { ok }
 }
 
-/// A session's id as errors name it.
+/// Formats a session id for error messages.
 pub(crate) fn session_text(session: &[u8]) -> String {
     match Uuid::from_slice(session) {
         Some(uuid) => uuid.to_string(),

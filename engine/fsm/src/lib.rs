@@ -44,26 +44,26 @@ use wire::{Command, Index, Term, WireError};
 /// A later build raises it by a command, once every server knows the level.
 pub const FEATURE_LEVEL: u32 = 1;
 
-/// What one entry came to.
+/// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Carried out; `ok` is what Consul answers (`false`: a cas or lock that did not take effect).
+    /// Applied; `ok` is Consul's result (`false`: a cas or lock that did not take effect).
     Done {
         /// Whether it took effect.
         ok: bool,
     },
     /// In the log, but changed nothing, for this reason (Consul's text).
     Refused(String),
-    /// What a transaction came to.
+    /// The result of a KV transaction.
     Txn(Box<TxnOutcome>),
-    /// What a transaction on records and keys came to.
+    /// The result of a transaction on records and keys.
     Mixed(Box<TxnOutcome>),
 }
 
-/// Who is told what each entry has changed.
+/// Callback that receives the changes of each entry.
 pub type Watch<'w> = &'w mut dyn FnMut(Index, &[Change]);
 
-/// The server must stop: it cannot go on without lying.
+/// A fatal error: the server must stop, or it would serve a state that differs from the cluster's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FsmError {
     /// An entry that this build cannot read and that is not marked as safe to skip.
@@ -72,23 +72,23 @@ pub enum FsmError {
          start a build at least as new as the one that wrote it"
     )]
     UnknownCommand {
-        /// The entry.
+        /// Index of the entry.
         index: Index,
-        /// What is wrong with it.
+        /// The decoding error.
         source: WireError,
     },
-    /// Our state is not what that of most servers was at the same index.
+    /// This server's state differs from the majority's at the same index.
     #[error(
         "the state of this server differs from that of most others at index {index}: digest {ours:016x} here, \
          {theirs:016x} there. Check its memory and disk, then remove the images of this shard from its data \
          directory, so that it takes one from its peers, and start it again"
     )]
     Divergence {
-        /// Where the digests were taken.
+        /// Index at which the digests were taken.
         index: Index,
-        /// Ours.
+        /// This server's digest.
         ours: u64,
-        /// That of a majority.
+        /// The majority's digest.
         theirs: u64,
     },
 }
@@ -98,7 +98,7 @@ pub enum FsmError {
 pub struct FsmView {
     /// Last applied index.
     pub index: Index,
-    /// Its term.
+    /// Term of the last applied entry.
     pub term: Term,
     /// State digest at `index`.
     pub digest: u64,
@@ -116,17 +116,17 @@ pub struct Fsm {
     term: Term,
     feature_level: u32,
     digests: DigestHistory,
-    /// Where rows are put together before they get their own allocation.
+    /// Buffer in which rows are built before they get their own allocation.
     scratch: Vec<u8>,
 }
 
 /// Changes in one state transaction after which another is begun, within a run of entries.
 const CHANGES_KEPT_MAX: usize = 64;
 
-/// Tells of what has changed since `told`, and commits.
+/// Reports the changes from position `told` on to `watch`, and commits.
 fn finish(mut txn: Txn<'_>, applied: Index, told: usize, watch: &mut Option<Watch<'_>>) {
     if let Some(watch) = watch {
-        // Who waits for a service waits for its row in the index table.
+        // A blocking query on a service waits for the service's row in the index table.
         txn.settle();
         if txn.changes().len() > told {
             watch(applied, &txn.changes()[told..]);
@@ -147,7 +147,7 @@ impl Fsm {
         Self::from_parts(Store::new(), Index(0), Term(0), FEATURE_LEVEL)
     }
 
-    /// A state that a snapshot holds.
+    /// The state loaded from a snapshot.
     pub fn from_parts(store: Store, applied: Index, term: Term, feature_level: u32) -> Self {
         Self {
             store,
@@ -172,8 +172,8 @@ impl Fsm {
         self.apply_run_watched(entries, outcomes, None)
     }
 
-    /// [`Self::apply_run`], and tells `watch` what each entry has changed, oldest first, before the
-    /// run is committed. What a command did not change (the same value again) is not there.
+    /// Like [`Self::apply_run`], and passes each entry's changes to `watch`, oldest first, before the run is
+    /// committed. A write that changes nothing is not reported.
     pub fn apply_run_watched<B: AsRef<[u8]>>(
         &mut self,
         entries: &[(Index, Term, B)],
@@ -190,7 +190,7 @@ impl Fsm {
         self.apply_commands(commands, outcomes, watch)
     }
 
-    /// [`Self::apply_run`] below the decoding; `None` is an entry without a command.
+    /// [`Self::apply_run`] on decoded commands; `None` is an entry without a command.
     fn apply_commands<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, Term, Result<Option<Command<'a>>, WireError>)>,
@@ -207,7 +207,7 @@ impl Fsm {
         } = self;
         let mut txn = store.begin();
         let mut result = Ok(());
-        // How many of the run's changes the watch was told of.
+        // Number of this transaction's changes already reported to `watch`.
         let mut told = 0;
         for (index, term, command) in commands {
             assert_eq!(
@@ -238,8 +238,8 @@ impl Fsm {
                 }
                 digests.note(index, txn.tables().digest());
             }
-            // What an entry has done stays, whatever becomes of the next. A transaction keeps all that it
-            // replaced, and to free that takes twice as long once it has left the processor's caches.
+            // Committing early is safe: a later entry never undoes an earlier one. A transaction keeps every
+            // row it replaced, and freeing those takes twice as long once they have left the CPU caches.
             if txn.changes().len() >= CHANGES_KEPT_MAX {
                 finish(txn, *applied, told, &mut watch);
                 txn = store.begin();
@@ -265,12 +265,12 @@ impl Fsm {
         self.digests.latest()
     }
 
-    /// The digest of the state after `index`, a multiple of [`DIGEST_INTERVAL`], while it is remembered.
+    /// The state digest after `index`, a multiple of [`DIGEST_INTERVAL`], if it is still kept.
     pub fn digest_at(&self, index: Index) -> Option<u64> {
         self.digests.at(index)
     }
 
-    /// Level of features that the replicated state has switched on.
+    /// Feature level of the replicated state.
     pub fn feature_level(&self) -> u32 {
         self.feature_level
     }
@@ -294,8 +294,8 @@ impl Fsm {
         }
     }
 
-    /// Becomes `new` (an installed snapshot). What was held before is freed in slices by
-    /// [`Self::release_some`]; views of it stay as they are.
+    /// Replaces the state with `new` (an installed snapshot). The old state is freed incrementally by
+    /// [`Self::release_some`]; views of it stay valid.
     pub fn replace(&mut self, new: Self) {
         self.store.replace(new.store);
         self.applied = new.applied;

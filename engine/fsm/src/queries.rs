@@ -16,19 +16,19 @@ use wire::{Index, Uuid};
 
 use crate::sessions;
 
-/// Longest name of a query, bytes: a name that is asked for is looked for by each of its
-/// beginnings. Consul has no bound; DNS names have at most 253.
+/// Longest name of a query, bytes: resolving a name takes one lookup per prefix. Consul has no limit; DNS
+/// names have at most 253.
 pub const QUERY_NAME_BYTES_MAX: usize = 1024;
 
 /// What a command on prepared queries does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum QueryVerb {
-    /// Makes it.
+    /// Creates the query.
     Create,
-    /// Writes it in the place of the one with its id.
+    /// Replaces the query with the same id.
     Update,
-    /// Deletes it.
+    /// Deletes the query.
     Delete,
 }
 
@@ -38,7 +38,7 @@ pub enum QueryVerb {
 pub struct QueryRequest {
     /// What to do.
     pub op: QueryVerb,
-    /// The query; its id is all that `Delete` looks at.
+    /// The query; `Delete` uses only its id.
     pub query: PreparedQuery,
 }
 
@@ -48,7 +48,7 @@ pub fn by_id<'t>(tables: &'t Tables, id: &str) -> Option<&'t RecordRow<PreparedQ
     tables.prepared_queries.get(&id.0)
 }
 
-/// A query by its id, its name, or the longest beginning of a name that a template stands for.
+/// A query by its id or name, or else the template with the longest matching name prefix.
 pub fn resolve(tables: &Tables, asked: &str) -> Option<RecordRow<PreparedQuery>> {
     if let Some(found) = by_id(tables, asked) {
         return Some(found.clone());
@@ -68,7 +68,7 @@ pub fn resolve(tables: &Tables, asked: &str) -> Option<RecordRow<PreparedQuery>>
     None
 }
 
-/// Carries out a command at `index`; `Err` is the reason why not.
+/// Applies a command at `index`; `Err` is the reason for a refusal.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
@@ -112,7 +112,7 @@ pub(crate) fn apply(
     Ok(true)
 }
 
-/// Whether a query may have its name, and its session exists.
+/// Checks that a query's id is valid, its name is available and its session exists.
 fn check(tables: &Tables, query: &PreparedQuery) -> Result<(), String> {
     let name = &query.name;
     if Uuid::parse(&query.id).is_none() {

@@ -35,36 +35,36 @@ use crate::{
     txn_catalog::MixedTxn,
 };
 
-/// A command about records, read.
+/// A decoded record command.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(
     clippy::large_enum_variant,
     reason = "there is one at a time, where it is read"
 )]
 pub enum RecordOp {
-    /// Puts a node, with what is on it, into the catalog.
+    /// Registers a node, optionally with a service and checks.
     Register(RegisterRequest),
-    /// Takes a node, service or check out of the catalog.
+    /// Deregisters a node, service or check.
     Deregister(DeregisterRequest),
-    /// Says where nodes are.
+    /// Updates the network coordinates of nodes.
     Coordinates(CoordinatesRequest),
     /// Creates, destroys or renews a session.
     Session(SessionRequest),
-    /// Forgets old tombstones.
+    /// Reaps old tombstones.
     Tombstone(Reap),
     /// Sets autopilot's configuration.
     Autopilot(AutopilotRequest),
-    /// Makes the first management token.
+    /// Creates the first management token.
     AclBootstrap(Bootstrap),
-    /// Makes or changes tokens.
+    /// Creates or updates tokens.
     AclTokenSet(TokenSet),
     /// Deletes tokens.
     AclTokenDelete(TokenDelete),
-    /// Makes or changes policies.
+    /// Creates or updates policies.
     AclPolicySet(PolicySet),
     /// Deletes policies.
     AclPolicyDelete(PolicyDelete),
-    /// Makes or changes roles.
+    /// Creates or updates roles.
     AclRoleSet(RoleSet),
     /// Deletes roles.
     AclRoleDelete(RoleDelete),
@@ -74,14 +74,14 @@ pub enum RecordOp {
     PreparedQuery(QueryRequest),
     /// Changes records and keys together.
     Txn(MixedTxn),
-    /// Lets the lease clock go on.
+    /// Advances the lease clock.
     LeaseClock(Tick),
-    /// Goes a step on with restoring an archive.
+    /// Performs one step of restoring a snapshot archive.
     Restore(RestoreStep),
 }
 
 impl RecordOp {
-    /// What the command is about.
+    /// The kind of the command.
     pub fn kind(&self) -> RecordKind {
         match self {
             Self::Register(_) => RecordKind::Register,
@@ -105,7 +105,7 @@ impl RecordOp {
         }
     }
 
-    /// Reads a body. `Malformed` for one that is not of its kind or of a later version.
+    /// Decodes a body. Returns `Malformed` if it does not match its kind or is of a later version.
     pub fn decode(command: &RecordCommand<'_>) -> Result<Self, WireError> {
         match command.kind {
             RecordKind::Register => body(command).map(Self::Register),
@@ -157,7 +157,7 @@ impl RecordOp {
     }
 }
 
-/// MessagePack with field names, of anything that holds no floating-point keys or the like.
+/// Encodes a value as MessagePack with field names. Panics if the value cannot be serialized.
 pub fn packed(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(value).expect("plain structures can be written to memory")
 }
@@ -174,16 +174,16 @@ fn malformed(why: String) -> WireError {
     }
 }
 
-/// Whether a command that a client sent may be proposed: this build knows what it does, its body can
-/// be read, and it is not one of those that only a leader makes. One of a later version that servers
-/// may skip is not taken from a client: nobody here could look at what others would carry out.
+/// Checks that a client's command may be proposed: this build knows it, its body decodes, and it is not
+/// reserved for the leader. An ignorable command of a later version is rejected too, because this server
+/// cannot check what newer servers would apply.
 ///
-/// Gives it back as it was read, one on records with what it does.
+/// Returns the decoded command and, for a record command, its operation.
 pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireError> {
     match Command::decode(bytes)? {
         Command::Ignorable => Err(malformed("it is of a later version".to_owned())),
         command => match check_known(&command)? {
-            // Whatever is staged becomes the state: a server has looked at all of it.
+            // Staged rows become the state, so a server must have validated the complete archive.
             Some(RecordOp::Restore(_)) => Err(malformed(
                 "archives are restored over HTTP only (PUT /v1/snapshot)".to_owned(),
             )),
@@ -192,7 +192,8 @@ pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireE
     }
 }
 
-/// The same of a command that another server forwards, which has looked at it.
+/// Like [`check_sent`], for a command that another server has checked and forwarded. Also accepts ignorable
+/// commands and restore steps.
 pub fn check(bytes: &[u8]) -> Result<(), WireError> {
     check_known(&Command::decode(bytes)?).map(drop)
 }
@@ -228,11 +229,11 @@ fn leaders_own(what: &str) -> WireError {
     malformed(format!("{what} is proposed by a leader only"))
 }
 
-/// Carries out a command at `index`. One that is refused changed nothing.
+/// Applies a command at `index`. A refused command changes nothing.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp) -> Outcome {
     if matches!(op, RecordOp::Restore(_)) {
-        // It reads and writes the index table itself. After the savepoint, a refusal would take with it what
-        // earlier commands of the run have touched, and runs are cut differently on each server.
+        // A restore reads and writes the index table itself. Settling after the savepoint would let a refusal
+        // roll back the index updates of earlier commands in the run, and runs differ between servers.
         txn.settle();
     }
     let before = txn.savepoint();

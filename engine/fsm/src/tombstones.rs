@@ -10,21 +10,21 @@
 use curia_state::{Txn, schema::Tombstones, tree::Keyed};
 use serde::{Deserialize, Serialize};
 
-/// Forgets the tombstones up to an index among the next ones.
+/// A command that reaps the old tombstones in a key range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Reap {
-    /// Those of this raft index and older go.
+    /// Tombstones with this Raft index or a lower one are removed.
     pub index: u64,
-    /// Looks at keys greater than this one.
+    /// Start of the key range, exclusive.
     #[serde(with = "serde_bytes")]
     pub start_after: Vec<u8>,
-    /// Looks at keys up to this one.
+    /// End of the key range, inclusive.
     #[serde(with = "serde_bytes")]
     pub up_to: Vec<u8>,
 }
 
-/// Carries it out. True: whether anything was there to be forgotten tells nobody anything.
+/// Applies the command. Returns true whether or not any tombstone was removed.
 pub(crate) fn reap(txn: &mut Txn<'_>, reap: &Reap) -> bool {
     for key in old(txn, reap) {
         txn.remove::<Tombstones>(&key);

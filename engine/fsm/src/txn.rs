@@ -16,12 +16,12 @@ use wire::{Index, KvRowRef, KvVerb, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb,
 
 use crate::{Outcome, kv, sessions};
 
-/// What a transaction came to. With errors nothing was changed and there are no rows.
+/// The result of a transaction. If there are errors, nothing was changed and there are no rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnOutcome {
     rows: Vec<Row>,
     rows_bytes: usize,
-    /// Whether it is answered as a JSON document.
+    /// Whether the result is returned as JSON.
     as_json: bool,
     /// Every operation that failed.
     pub errors: Vec<TxnError>,
@@ -30,20 +30,20 @@ pub struct TxnOutcome {
 /// How many times longer than its bytes a text can be in JSON: `\u0000`.
 const JSON_LONGER_MAX: usize = 6;
 
-/// So many errors of a transaction may be as long as a message; the others are cut to
-/// [`SHORT_ERROR_BYTES_MAX`], so that a frame holds all of them in JSON.
+/// Number of a transaction's errors that may have the full message length. Later errors are truncated to
+/// [`SHORT_ERROR_BYTES_MAX`], so that all of them fit in one frame as JSON.
 const LONG_ERRORS_MAX: usize = 128;
-/// What is left of each error behind these, bytes.
+/// Longest error after the first [`LONG_ERRORS_MAX`], bytes.
 const SHORT_ERROR_BYTES_MAX: usize = 256;
 
-/// A row of the answer.
+/// A row of the result.
 #[derive(Clone, Debug)]
 pub enum Row {
     /// A key.
     Kv {
         /// The row.
         row: KvRow,
-        /// Rows that were written are answered without their values.
+        /// False for written rows, which are returned without their values.
         with_value: bool,
     },
     /// A node.
@@ -75,7 +75,7 @@ impl PartialEq for Row {
 impl Eq for Row {}
 
 impl Row {
-    /// At least what it takes in a reply, bytes.
+    /// Estimated size of the row in a reply, bytes.
     fn wire_bytes(&self) -> usize {
         match self {
             Self::Kv { row, with_value } => {
@@ -95,7 +95,7 @@ impl TxnOutcome {
         &self.rows
     }
 
-    /// As it travels, if it is about keys only.
+    /// The result in its wire form. Only for KV transactions.
     pub fn to_wire(&self) -> TxnResult {
         let rows = self.rows.iter().map(|row| {
             let Row::Kv { row, with_value } = row else {
@@ -124,7 +124,7 @@ impl TxnOutcome {
         self.push(Row::Kv { row, with_value })
     }
 
-    /// One that will be answered as a JSON document, in a single frame too.
+    /// An empty result that will be returned as JSON, which must also fit in one frame.
     pub(crate) fn as_json() -> Self {
         Self {
             as_json: true,
@@ -132,7 +132,7 @@ impl TxnOutcome {
         }
     }
 
-    /// Adds a row to the answer; `Err` when it becomes too long.
+    /// Adds a row to the result; `Err` if the result becomes too large.
     pub(crate) fn push(&mut self, row: Row) -> Result<(), String> {
         let longer = if self.as_json { JSON_LONGER_MAX } else { 1 };
         self.rows_bytes += row.wire_bytes() * longer;
@@ -146,8 +146,8 @@ impl TxnOutcome {
         Ok(())
     }
 
-    /// Notes how an operation ended. What its error quotes of the state may be long, every replica
-    /// keeps the errors of a whole run, and all of them travel in one frame.
+    /// Records an operation's error, if any. Errors are truncated: they may quote long values from the state,
+    /// every replica keeps those of an entire run, and a transaction's errors must fit in one frame.
     pub(crate) fn note(&mut self, op: usize, done: Result<(), String>) {
         if let Err(mut what) = done {
             let op = op as u32;
@@ -171,7 +171,7 @@ impl TxnOutcome {
     }
 }
 
-/// Carries out a transaction at `index`, or nothing of it. `scratch` is kept by the caller.
+/// Applies a transaction atomically at `index`. `scratch` is a buffer that the caller reuses.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
@@ -190,7 +190,7 @@ pub(crate) fn apply(
     outcome.finish()
 }
 
-/// Carries out one operation on a key.
+/// Applies one KV operation.
 pub(crate) fn carry_out(
     txn: &mut Txn<'_>,
     index: Index,
@@ -204,7 +204,7 @@ pub(crate) fn carry_out(
     }
 }
 
-/// Answers a transaction that changes nothing from the state as it is.
+/// Evaluates a read-only transaction on the current state.
 pub fn read_only(tables: &Tables, ops: &TxnOps<'_>) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
     for (at, op) in ops.iter().enumerate() {
@@ -314,7 +314,7 @@ pub(crate) fn read(
     }
 }
 
-/// A key as Consul's errors name it.
+/// Quotes a key as Consul's error messages do.
 fn quoted(key: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(key))
 }

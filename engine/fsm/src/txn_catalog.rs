@@ -80,7 +80,7 @@ pub struct KvOp {
     /// The value that is written.
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
-    /// The client's number.
+    /// Opaque flags set by the client.
     pub flags: u64,
     /// The expected modify index of a cas or a check.
     pub index: u64,
@@ -110,8 +110,7 @@ impl KvOp {
         }
     }
 
-    /// What is wrong with it whatever the state; a KV command on its own is checked when it is
-    /// decoded.
+    /// Checks the lengths of key and session. A standalone KV command is checked when it is decoded.
     fn check(&self) -> Result<(), String> {
         let over = |what: &str, length: usize, most: usize| match length > most {
             true => Err(format!(
@@ -125,7 +124,7 @@ impl KvOp {
 }
 
 impl MixedOp {
-    /// Whether it changes nothing.
+    /// Whether the operation is read-only.
     pub fn reads(&self) -> bool {
         match self {
             Self::Kv(op) => op.verb.reads(),
@@ -137,20 +136,19 @@ impl MixedOp {
 }
 
 impl MixedTxn {
-    /// Whether it changes nothing.
+    /// Whether all operations are read-only.
     pub fn reads_only(&self) -> bool {
         self.ops.iter().all(MixedOp::reads)
     }
 }
 
-/// Carries out a transaction at `index`, or nothing of it.
+/// Applies a transaction atomically at `index`.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, ops: &MixedTxn) -> TxnOutcome {
     let before = txn.savepoint();
     let mut outcome = TxnOutcome::as_json();
     let mut scratch = Vec::new();
     for (at, op) in ops.ops.iter().enumerate() {
-        // Part of what one operation did may be there although it failed; the next ones are tried
-        // without it.
+        // A failed operation may leave partial changes; they are rolled back before the next one runs.
         let ours = txn.savepoint();
         let done = carry_out(txn, index, op, &mut scratch, &mut outcome);
         if done.is_err() {
@@ -164,7 +162,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, ops: &MixedTxn) -> TxnOutco
     outcome.finish()
 }
 
-/// Answers a transaction that changes nothing from the state as it is.
+/// Evaluates a read-only transaction on the current state.
 pub fn read_only(tables: &Tables, ops: &MixedTxn) -> TxnOutcome {
     let mut outcome = TxnOutcome::as_json();
     for (at, op) in ops.ops.iter().enumerate() {

@@ -24,19 +24,19 @@ use crate::catalog::rows::lower;
 pub const NODES: &str = "nodes";
 /// Instances of services.
 pub const SERVICE_INSTANCES: &str = "services";
-/// Different names of services.
+/// Distinct service names.
 pub const SERVICE_NAMES: &str = "service-names";
 /// Instances of ordinary services, without the servers' own.
 pub const BILLABLE_INSTANCES: &str = "billable-services";
 
-/// A kind of something, which has a count of its own.
+/// A kind of service instance or config entry that is counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kind {
-    /// Consul's name of it.
+    /// Consul's name for the kind.
     pub name: &'static str,
-    /// Its row in the table.
+    /// Id of its row in the `usage` table.
     pub id: &'static str,
-    /// Its gauge, with its label.
+    /// Name and label of its gauge.
     pub gauge: &'static str,
 }
 
@@ -86,7 +86,7 @@ pub const CONFIG_KINDS: &[Kind] = kinds! {
     "terminating-gateway",
 };
 
-/// Of an instance that speaks the mesh's protocol itself.
+/// The kind under which Connect-native instances are counted.
 const CONNECT_NATIVE: &str = "connect-native";
 /// The servers' own service.
 const CONSUL: &str = "consul";
@@ -101,17 +101,17 @@ fn row<'t>(tables: &'t Tables, id: &str) -> Option<&'t Usage> {
     Usages::of(tables).get(key(id).as_bytes()).map(|row| &**row)
 }
 
-/// How many there are.
+/// The count named `id`; 0 if it has no row.
 pub fn count(tables: &Tables, id: &str) -> u64 {
     row(tables, id).map_or(0, |usage| usage.count)
 }
 
-/// The index of the command that changed their number last; 0 for none.
+/// Index of the last command that changed the count; 0 for none.
 pub fn index(tables: &Tables, id: &str) -> Index {
     Index(row(tables, id).map_or(0, |usage| usage.index))
 }
 
-/// There are `change` more, or fewer.
+/// Adds `change`, which may be negative, to a count.
 pub(crate) fn add(txn: &mut Txn<'_>, index: Index, id: &str, change: i64) {
     let usage = Usage {
         id: id.to_owned(),
@@ -122,11 +122,11 @@ pub(crate) fn add(txn: &mut Txn<'_>, index: Index, id: &str, change: i64) {
         .expect("a short row that no index refuses");
 }
 
-/// Counts everything anew, since tables were changed as a whole.
+/// Recomputes all counts after the tables were replaced.
 pub(crate) fn recount(txn: &mut Txn<'_>, index: Index) {
     let tables = txn.tables();
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
-    // What there is none of any more has a row too.
+    // Existing rows start at 0, so that counts that dropped to zero are updated too.
     let mut held = tables.usage.view().cursor();
     while held.scan(|row| {
         counts.insert(row.id.clone(), 0);
@@ -162,7 +162,7 @@ fn config_kind(kind: &str) -> Option<&'static Kind> {
     known.find(|known| known.name.eq_ignore_ascii_case(kind))
 }
 
-/// An instance took the place of another, or of none; or went.
+/// Updates the counts after a service instance was added, replaced or removed.
 pub(crate) fn instance(
     txn: &mut Txn<'_>,
     index: Index,
@@ -178,7 +178,7 @@ pub(crate) fn instance(
     }
 }
 
-/// The counts that an instance is in.
+/// The counts that include an instance.
 fn counted_as(service: Option<&Service>) -> Vec<&'static str> {
     let Some(service) = service else {
         return Vec::new();
@@ -196,7 +196,7 @@ fn counted_as(service: Option<&Service>) -> Vec<&'static str> {
     counts
 }
 
-/// A config entry came or went.
+/// Updates the count after a config entry was added or removed.
 pub(crate) fn config_entry(txn: &mut Txn<'_>, index: Index, kind: &str, change: i64) {
     if let Some(known) = config_kind(kind) {
         add(txn, index, known.id, change);

@@ -7,7 +7,7 @@
 use curia_state::records::{AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Each text goes in with its length in front, so that no two objects write the same.
+/// Prefixes each string with its length, so that different objects give different hash input.
 #[derive(Default)]
 struct Hasher(Xxh3);
 

@@ -7,7 +7,7 @@ use curia_state::{
 
 use super::{policy, policy_by_name, role, role_by_name};
 
-/// The links by id, each once; one to nothing is refused.
+/// Resolves policy links to ids, without duplicates. A link to an unknown policy is an error.
 pub(super) fn policy_links(
     tables: &Tables,
     links: &[PolicyLink],
@@ -30,7 +30,7 @@ pub(super) fn policy_links(
     Ok(found)
 }
 
-/// The links by id, each once; one to nothing is refused.
+/// Resolves role links to ids, without duplicates. A link to an unknown role is an error.
 pub(super) fn role_links(tables: &Tables, links: &[RoleLink]) -> Result<Vec<RoleLink>, String> {
     let mut found: Vec<RoleLink> = Vec::new();
     for link in links {
@@ -50,7 +50,7 @@ pub(super) fn role_links(tables: &Tables, links: &[RoleLink]) -> Result<Vec<Role
     Ok(found)
 }
 
-/// Takes out what comes again.
+/// Removes duplicates, keeping the first occurrence of each item.
 pub(super) fn dedup<T: PartialEq>(items: &mut Vec<T>) {
     let mut kept = Vec::with_capacity(items.len());
     for item in items.drain(..) {

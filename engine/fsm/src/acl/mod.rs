@@ -32,7 +32,7 @@ pub(crate) use tokens::{bootstrap, delete as delete_tokens, set as set_tokens};
 pub use tokens::{ended as ended_tokens, has_ended};
 use wire::{Index, Uuid};
 
-/// Row of the index table that says when the first management token was made.
+/// Row of the index table that holds the index of the last ACL bootstrap.
 pub(crate) const BOOTSTRAPPED: &str = "acl-token-bootstrap";
 
 macro_rules! request {
@@ -45,25 +45,25 @@ macro_rules! request {
 }
 
 request! {
-    /// Makes the first management token. Consul: `structs.ACLTokenBootstrapRequest`.
+    /// Creates the first management token. Consul: `structs.ACLTokenBootstrapRequest`.
     Bootstrap {
         /// The token.
         token: AclToken,
-        /// The index of the last time, if it is to be done again.
+        /// Index of the previous bootstrap, required to bootstrap again; otherwise 0.
         reset_index: u64,
     }
 }
 
 request! {
-    /// Makes or changes tokens, all or none. Consul: `structs.ACLTokenBatchSetRequest`.
+    /// Creates or updates tokens atomically. Consul: `structs.ACLTokenBatchSetRequest`.
     TokenSet {
-        /// The tokens. Of one that is changed an empty secret, or no expiration, means as it was.
+        /// The tokens. In an update, an empty secret or a zero expiration time keeps the stored value.
         tokens: Vec<AclToken>,
-        /// They are new; else each must be there.
+        /// Whether to create the tokens. If false, each must exist.
         create: bool,
-        /// Only if each has the modify index that is given here; else nothing, and false.
+        /// Check-and-set: if any token's modify index differs, writes nothing and returns false.
         cas: bool,
-        /// The time, ns since 1970: a token that had ended before cannot be changed.
+        /// Current time, ns since 1970. A token that has expired by then cannot be updated.
         now_ns: u64,
     }
 }
@@ -71,17 +71,17 @@ request! {
 request! {
     /// Deletes tokens. Consul: `structs.ACLTokenBatchDeleteRequest`.
     TokenDelete {
-        /// Their accessor ids. True if there was any.
+        /// Accessor ids. The command returns true if any of the tokens existed.
         ids: Vec<String>,
     }
 }
 
 request! {
-    /// Makes or changes policies, all or none. Consul: `structs.ACLPolicyBatchSetRequest`.
+    /// Creates or updates policies atomically. Consul: `structs.ACLPolicyBatchSetRequest`.
     PolicySet {
         /// The policies.
         policies: Vec<AclPolicy>,
-        /// They are new; else each must be there.
+        /// Whether to create the policies. If false, each must exist.
         create: bool,
     }
 }
@@ -89,17 +89,17 @@ request! {
 request! {
     /// Deletes policies. Consul: `structs.ACLPolicyBatchDeleteRequest`.
     PolicyDelete {
-        /// Their ids. True if there was any.
+        /// Policy ids. The command returns true if any of the policies existed.
         ids: Vec<String>,
     }
 }
 
 request! {
-    /// Makes or changes roles, all or none. Consul: `structs.ACLRoleBatchSetRequest`.
+    /// Creates or updates roles atomically. Consul: `structs.ACLRoleBatchSetRequest`.
     RoleSet {
         /// The roles.
         roles: Vec<AclRole>,
-        /// They are new; else each must be there.
+        /// Whether to create the roles. If false, each must exist.
         create: bool,
     }
 }
@@ -107,29 +107,29 @@ request! {
 request! {
     /// Deletes roles. Consul: `structs.ACLRoleBatchDeleteRequest`.
     RoleDelete {
-        /// Their ids. True if there was any.
+        /// Role ids. The command returns true if any of the roles existed.
         ids: Vec<String>,
     }
 }
 
 type Done = Result<bool, String>;
 
-/// The greatest index at which anything changed that decisions depend on.
+/// Index of the last change to tokens, policies or roles, on which ACL decisions depend.
 pub fn decisions_index(tables: &Tables) -> Index {
     tables.max_index(&[AclTokens::NAME, AclPolicies::NAME, AclRoles::NAME])
 }
 
-/// When the first management token was made; 0 if none was.
+/// Index of the last ACL bootstrap; 0 if there was none.
 pub fn bootstrapped_index(tables: &Tables) -> Index {
     tables.max_index(&[BOOTSTRAPPED])
 }
 
-/// A token by its public name.
+/// A token by its accessor id.
 pub fn token<'t>(tables: &'t Tables, accessor: &str) -> Option<&'t RecordRow<AclToken>> {
     tables.acl_tokens.get(id_key(accessor)?.as_bytes())
 }
 
-/// A token by what its bearer shows.
+/// A token by its secret id.
 pub fn token_by_secret(tables: &Tables, secret: &str) -> Option<RecordRow<AclToken>> {
     let query: &[Arg<'_>] = &[Arg::Text(secret)];
     let found = tables.acl_tokens.first(&ACL_TOKENS_ID, query);
@@ -141,7 +141,7 @@ pub fn policy<'t>(tables: &'t Tables, id: &str) -> Option<&'t RecordRow<AclPolic
     tables.acl_policies.get(id_key(id)?.as_bytes())
 }
 
-/// A policy by its name, in any case.
+/// A policy by its name, case-insensitive.
 pub fn policy_by_name(tables: &Tables, name: &str) -> Option<RecordRow<AclPolicy>> {
     let query: &[Arg<'_>] = &[Arg::Text(name)];
     let found = tables.acl_policies.first(&ACL_POLICIES_NAME, query);
@@ -153,7 +153,7 @@ pub fn role<'t>(tables: &'t Tables, id: &str) -> Option<&'t RecordRow<AclRole>> 
     tables.acl_roles.get(id_key(id)?.as_bytes())
 }
 
-/// A role by its name, in any case.
+/// A role by its name, case-insensitive.
 pub fn role_by_name(tables: &Tables, name: &str) -> Option<RecordRow<AclRole>> {
     let query: &[Arg<'_>] = &[Arg::Text(name)];
     let found = tables.acl_roles.first(&ACL_ROLES_NAME, query);

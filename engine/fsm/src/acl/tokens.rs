@@ -112,7 +112,7 @@ fn change_token(
     put_token(txn, index, new)
 }
 
-/// Whether a token's time is over.
+/// Whether a token has expired at `now_ns`.
 pub fn has_ended(token: &AclToken, now_ns: u64) -> bool {
     token.expiration_time > 0 && token.expiration_time <= now_ns
 }
@@ -147,7 +147,7 @@ pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, request: &TokenDelete) -> 
     Ok(any)
 }
 
-/// The next tokens whose time is over, by accessor id, those that ended first in front.
+/// Accessor ids of up to `at_most` expired tokens: global, then local, each by expiration time.
 pub fn ended(tables: &Tables, now_ns: u64, at_most: usize) -> Vec<String> {
     let mut ended = Vec::new();
     for index in [&ACL_TOKENS_EXPIRES_GLOBAL, &ACL_TOKENS_EXPIRES_LOCAL] {

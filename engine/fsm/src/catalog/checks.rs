@@ -18,8 +18,8 @@ pub fn get<'t>(tables: &'t Tables, node: &str, id: &str) -> Option<&'t RecordRow
     tables.checks.get(key.as_bytes())
 }
 
-/// Whether two are the same but for their indexes. Names every field, so that a new one is not
-/// forgotten; the longest ones come last.
+/// Whether two checks are equal except for their indexes. Names every field, so that a new field is not
+/// forgotten; the longest are compared last.
 fn is_same(a: &Check, b: &Check) -> bool {
     let Check {
         node,
@@ -55,8 +55,8 @@ fn is_same(a: &Check, b: &Check) -> bool {
         && *output == b.output
 }
 
-/// How much of their services' tags these checks would repeat, bytes: a small request must not make a large
-/// state.
+/// Bytes of service tags that these checks would copy. The caller limits this, so that a small request cannot
+/// create a large state.
 pub(super) fn tags_bytes(tables: &Tables, checks: &[Check]) -> usize {
     let services = checks.iter().filter(|check| !check.service_id.is_empty());
     let services =
@@ -65,7 +65,7 @@ pub(super) fn tags_bytes(tables: &Tables, checks: &[Check]) -> usize {
     tags.map(|tag| tag.len() + size_of::<String>()).sum()
 }
 
-/// Puts a check on its node, which must be known, and so must its service.
+/// Inserts or updates a check. Its node must exist, and so must its service if it names one.
 pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Result<(), String> {
     if nodes::get(txn.tables(), &check.node).is_none() {
         return Err("Missing node registration".to_owned());
@@ -102,7 +102,7 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Resul
     Ok(())
 }
 
-/// Says that the services which show a check changed: its own, or all on the node.
+/// Raises the indexes of the services that a check affects: its own, or all on the node for a node check.
 fn touch_services(txn: &mut Txn<'_>, index: Index, check: &Check) {
     if check.service_id.is_empty() {
         return rows::services_of(txn, index, &check.node);
@@ -112,7 +112,7 @@ fn touch_services(txn: &mut Txn<'_>, index: Index, check: &Check) {
     }
 }
 
-/// Takes a check off its node.
+/// Deletes a check and invalidates the sessions bound to it.
 pub(super) fn delete(txn: &mut Txn<'_>, index: Index, node: &str, id: &str) {
     let Some(check) = get(txn.tables(), node, id).cloned() else {
         return;
@@ -123,14 +123,14 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, node: &str, id: &str) {
     sessions::invalidate_for_check(txn, index, node, id);
 }
 
-/// The check that an operation names; Consul's text where there is none.
+/// Looks up the check that an operation names, or returns Consul's error message.
 pub fn find_check(tables: &Tables, check: &Check) -> Result<RecordRow<Check>, String> {
     let (node, id) = (&check.node, &check.check_id);
     let found = get(tables, node, id).cloned();
     found.ok_or_else(|| format!("check {id:?} on node {node:?} doesn't exist"))
 }
 
-/// An operation of a transaction. Answers with the check, unless it was deleted.
+/// Applies a check operation of a transaction. Returns the check, unless it was deleted.
 pub fn check_op(
     txn: &mut Txn<'_>,
     index: Index,

@@ -21,11 +21,11 @@ pub const DIMENSIONS: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct CoordinatesRequest {
-    /// Each of a node and segment.
+    /// The coordinates, each for one node and segment.
     pub updates: Vec<Coordinate>,
 }
 
-/// Keeps coordinates; false if none of them is of a node that is there.
+/// Stores coordinates. Returns false if none of them belongs to a known node.
 pub fn update(
     txn: &mut Txn<'_>,
     index: Index,

@@ -40,7 +40,7 @@ pub use validate::{
 };
 use wire::{Index, limits};
 
-/// Puts a node into the catalog, with what is on it. Consul: `structs.RegisterRequest`.
+/// Registers a node, optionally with a service and checks. Consul: `structs.RegisterRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct RegisterRequest {
@@ -53,30 +53,30 @@ pub struct RegisterRequest {
     pub node: String,
     /// The node's address.
     pub address: String,
-    /// Its further addresses.
+    /// The node's additional addresses, by tag.
     pub tagged_addresses: BTreeMap<String, String>,
-    /// Its pairs.
+    /// The node's metadata.
     pub node_meta: BTreeMap<String, String>,
-    /// A service on it; its node is the request's.
+    /// A service to register on this node.
     pub service: Option<Service>,
     /// A check.
     pub check: Option<Check>,
     /// Further checks.
     pub checks: Vec<Check>,
-    /// Leaves a node that is known as it is.
+    /// Leaves the node unchanged if it already exists.
     pub skip_node_update: bool,
 }
 
-/// Takes a service, a check or a node out of the catalog. Consul: `structs.DeregisterRequest`.
+/// Deregisters a service, a check or a node. Consul: `structs.DeregisterRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct DeregisterRequest {
     /// The node's name.
     pub node: String,
-    /// The service that goes, if one is named.
+    /// The service to deregister, if any.
     #[serde(rename = "ServiceID")]
     pub service_id: String,
-    /// Else the check that goes, if one is named; else the node.
+    /// The check to deregister if `service_id` is empty. If both are empty, the node is deregistered.
     #[serde(rename = "CheckID")]
     pub check_id: String,
 }
@@ -85,15 +85,15 @@ pub struct DeregisterRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CatalogVerb {
-    /// Answers with it.
+    /// Returns the object.
     Get,
-    /// Puts it in.
+    /// Writes the object.
     Set,
-    /// Puts it in if its modify index is the one given; 0 if it is not there.
+    /// Writes the object if its modify index matches (0: only if it does not exist).
     Cas,
-    /// Takes it out, if it is there.
+    /// Deletes the object if it exists.
     Delete,
-    /// Takes it out if its modify index is the one given.
+    /// Deletes the object if its modify index matches.
     DeleteCas,
 }
 
@@ -103,8 +103,7 @@ pub fn check(request: &RegisterRequest) -> Result<(), String> {
     validate::registration(request).map(drop)
 }
 
-/// Carries out a registration at `index`. On an error, which is Consul's text, the caller undoes
-/// what was done.
+/// Applies a registration at `index`. On an error (Consul's message) the caller must roll back.
 pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> Result<(), String> {
     let request = validate::registration(request)?;
     let node = Node {
@@ -140,7 +139,7 @@ pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> R
     Ok(())
 }
 
-/// Carries out a deregistration at `index`. What is not there is as good as gone.
+/// Applies a deregistration at `index`. Deregistering a missing object succeeds.
 pub fn deregister(
     txn: &mut Txn<'_>,
     index: Index,
@@ -159,7 +158,7 @@ pub fn deregister(
     Ok(())
 }
 
-/// Carries out an update of coordinates at `index`.
+/// Applies a coordinate update at `index`.
 pub fn coordinates(
     txn: &mut Txn<'_>,
     index: Index,
@@ -168,7 +167,7 @@ pub fn coordinates(
     coordinates::update(txn, index, request)
 }
 
-/// Whether a write that hangs on a modify index may go ahead: 0 asks for there being no object.
+/// Whether a check-and-set write may proceed. An `asked` of 0 requires that the object does not exist.
 fn cas_holds(asked: u64, held: Option<u64>) -> bool {
     match held {
         None => asked == 0,
@@ -176,12 +175,12 @@ fn cas_holds(asked: u64, held: Option<u64>) -> bool {
     }
 }
 
-/// Whether a deletion that hangs on a modify index may go ahead.
+/// Whether a check-and-set delete may proceed.
 fn delete_cas_holds(asked: u64, held: Option<u64>) -> bool {
     held == Some(asked)
 }
 
-/// Whether two names are of the same object.
+/// Whether two names are equal, ignoring case.
 fn same_name(a: &str, b: &str) -> bool {
     a == b || rows::lower(a) == rows::lower(b)
 }

@@ -36,7 +36,7 @@ pub fn by_id(tables: &Tables, id: &str) -> Option<RecordRow<Node>> {
     found.expect("the query fits the index")
 }
 
-/// Whether two are the same but for their indexes.
+/// Whether two nodes are equal except for their indexes.
 pub(super) fn is_same(a: &Node, b: &Node) -> bool {
     a.id == b.id
         && same_name(&a.node, &b.node)
@@ -46,7 +46,7 @@ pub(super) fn is_same(a: &Node, b: &Node) -> bool {
         && a.meta == b.meta
 }
 
-/// Puts a node in.
+/// Inserts, updates or renames a node.
 pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut node: Node) -> Result<(), String> {
     let held = match by_id(txn.tables(), &node.id) {
         Some(known) => {
@@ -94,7 +94,7 @@ fn rename(txn: &mut Txn<'_>, index: Index, known: &Node, node: &Node) -> Result<
     Ok(())
 }
 
-/// Whether a node may have its name: nobody has it, or who has it may lose it.
+/// Checks that `node` may take its name: no other node has it, or that node may be replaced.
 fn name_is_free(tables: &Tables, node: &Node, of_nodes_without_id: bool) -> Result<(), String> {
     let Some(holder) = get(tables, &node.node).filter(|holder| holder.id != node.id) else {
         return Ok(());
@@ -110,7 +110,7 @@ fn name_is_free(tables: &Tables, node: &Node, of_nodes_without_id: bool) -> Resu
     ))
 }
 
-/// Takes a node out, with all that hangs on it.
+/// Deletes a node with its services, checks, coordinates and sessions.
 pub(super) fn delete(txn: &mut Txn<'_>, index: Index, name: &str) {
     let Some(node) = get(txn.tables(), name).cloned() else {
         return;
@@ -153,7 +153,7 @@ fn delete_coordinates(txn: &mut Txn<'_>, index: Index, node: &str) {
     }
 }
 
-/// The node that an operation names by its UUID or its name; Consul's text where there is none.
+/// Looks up the node that an operation names by UUID or name, or returns Consul's error message.
 pub fn find_node(tables: &Tables, node: &Node) -> Result<RecordRow<Node>, String> {
     let found = match &*node.id {
         "" => get(tables, &node.node).cloned(),
@@ -162,7 +162,7 @@ pub fn find_node(tables: &Tables, node: &Node) -> Result<RecordRow<Node>, String
     found.ok_or_else(|| format!("node {:?} doesn't exist", node.node))
 }
 
-/// An operation of a transaction. Answers with the node, unless it was deleted.
+/// Applies a node operation of a transaction. Returns the node, unless it was deleted.
 pub fn node_op(
     txn: &mut Txn<'_>,
     index: Index,

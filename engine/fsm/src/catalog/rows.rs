@@ -22,12 +22,12 @@ use wire::Index;
 
 use crate::usage;
 
-/// Row of the last time that a service's last instance went.
+/// Row with the latest index at which a service lost its last instance.
 pub const SERVICE_LAST_EXTINCTION: &str = "service_last_extinction";
-/// Row of the last time that a node went.
+/// Row with the latest index at which a node was removed.
 pub const NODE_LAST_EXTINCTION: &str = "node_last_extinction";
 
-/// Lower case as keys have it.
+/// Converts to lower case as index keys do.
 pub fn lower(text: &str) -> String {
     text.chars().flat_map(char::to_lowercase).collect()
 }
@@ -63,20 +63,20 @@ pub(super) fn services_on(tables: &Tables, node: &str) -> Vec<RecordRow<Service>
     found
 }
 
-/// Something about an instance of this service changed.
+/// Raises the rows of this service's name and kind.
 pub(super) fn service(txn: &mut Txn<'_>, index: Index, service: &Service) {
     txn.touch_named(service_row(&service.service), index);
     txn.touch_named(kind_row(&service.kind), index);
 }
 
-/// Something changed that all services on a node show.
+/// Raises the rows of all services on a node.
 pub(super) fn services_of(txn: &mut Txn<'_>, index: Index, node: &str) {
     for on_node in services_on(txn.tables(), node) {
         service(txn, index, &on_node);
     }
 }
 
-/// An instance came.
+/// Updates index rows and usage counts after an instance was added.
 pub(super) fn instance_came(txn: &mut Txn<'_>, index: Index, came: &Service) {
     service(txn, index, came);
     txn.touch_named(node_row(&came.node), index);
@@ -86,7 +86,7 @@ pub(super) fn instance_came(txn: &mut Txn<'_>, index: Index, came: &Service) {
     }
 }
 
-/// An instance changed, and not its name.
+/// Updates index rows and usage counts after an instance changed but kept its service name.
 pub(super) fn instance_changed(txn: &mut Txn<'_>, index: Index, before: &Service, after: &Service) {
     // The kind may have changed.
     service(txn, index, before);
@@ -95,7 +95,7 @@ pub(super) fn instance_changed(txn: &mut Txn<'_>, index: Index, before: &Service
     usage::instance(txn, index, Some(before), Some(after));
 }
 
-/// An instance went, and is out of its table.
+/// Updates index rows and usage counts after an instance was removed from its table.
 pub(super) fn instance_went(txn: &mut Txn<'_>, index: Index, went: &Service) {
     service(txn, index, went);
     txn.touch_named(node_row(&went.node), index);

@@ -18,8 +18,8 @@ pub fn get<'t>(tables: &'t Tables, node: &str, id: &str) -> Option<&'t RecordRow
     tables.services.get(key.as_bytes())
 }
 
-/// Whether two are the same but for their indexes. Names every field, so that a new one is not
-/// forgotten; the longest ones come last.
+/// Whether two services are equal except for their indexes. Names every field, so that a new field is not
+/// forgotten; the longest are compared last.
 fn is_same(a: &Service, b: &Service) -> bool {
     let Service {
         node,
@@ -55,7 +55,7 @@ fn is_same(a: &Service, b: &Service) -> bool {
         && *connect == b.connect
 }
 
-/// Puts a service on its node, which must be known.
+/// Inserts or updates a service. Its node must exist.
 pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut service: Service) -> Result<(), String> {
     if nodes::get(txn.tables(), &service.node).is_none() {
         return Err("Missing node registration".to_owned());
@@ -85,7 +85,7 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut service: Service) -> R
     Ok(())
 }
 
-/// Takes a service off its node, with its checks.
+/// Deletes a service and its checks.
 pub(super) fn delete(txn: &mut Txn<'_>, index: Index, node: &str, id: &str) {
     let Some(service) = get(txn.tables(), node, id).cloned() else {
         return;
@@ -107,14 +107,14 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, node: &str, id: &str) {
     rows::instance_went(txn, index, &service);
 }
 
-/// The service that an operation names; Consul's text where there is none.
+/// Looks up the service that an operation names, or returns Consul's error message.
 pub fn find_service(tables: &Tables, service: &Service) -> Result<RecordRow<Service>, String> {
     let (node, id) = (&service.node, &service.id);
     let found = get(tables, node, id).cloned();
     found.ok_or_else(|| format!("service {id:?} on node {node:?} doesn't exist"))
 }
 
-/// An operation of a transaction. Answers with the service, unless it was deleted.
+/// Applies a service operation of a transaction. Returns the service, unless it was deleted.
 pub fn service_op(
     txn: &mut Txn<'_>,
     index: Index,

@@ -10,20 +10,20 @@ use wire::Uuid;
 
 use super::{RegisterRequest, same_name};
 
-/// Most pairs of a node's or service's meta (Consul `metaMaxKeyPairs`).
+/// Most metadata pairs of a node or service (Consul `metaMaxKeyPairs`).
 pub const META_PAIRS_MAX: usize = 64;
-/// Longest name of such a pair, bytes (Consul `metaKeyMaxLength`).
+/// Longest metadata key, bytes (Consul `metaKeyMaxLength`).
 pub const META_KEY_BYTES_MAX: usize = 128;
-/// Longest value of such a pair, bytes (Consul `metaValueMaxLength`).
+/// Longest metadata value, bytes (Consul `metaValueMaxLength`).
 pub const META_VALUE_BYTES_MAX: usize = 512;
-/// Longest output of a check that an agent reports, bytes (Consul `check_output_max_size`). What
-/// is registered directly with the catalog is kept whole, as in Consul.
+/// Longest output of a check that an agent reports, bytes (Consul `check_output_max_size`). Output that is
+/// registered directly with the catalog is not truncated, as in Consul.
 pub const CHECK_OUTPUT_BYTES_MAX: usize = 4096;
-/// Longest name or id of a node, service or check, bytes, so that any two make a key. Consul has
-/// no bound; DNS names have at most 253.
+/// Longest name or id of a node, service or check, bytes, so that any two fit in a key. Consul has no limit;
+/// DNS names have at most 253.
 pub const CATALOG_NAME_BYTES_MAX: usize = 2048;
 
-/// The request with everything filled in, if it may be carried out.
+/// Validates a registration and returns it with its defaults filled in.
 pub(super) fn registration(request: &RegisterRequest) -> Result<RegisterRequest, String> {
     let mut request = request.clone();
     if request.node.is_empty() {
@@ -55,7 +55,7 @@ pub(super) fn registration(request: &RegisterRequest) -> Result<RegisterRequest,
     Ok(request)
 }
 
-/// A node of a transaction.
+/// Validates the node of a transaction operation.
 pub(super) fn node(node: &Node) -> Result<(), String> {
     if node.node.is_empty() {
         return Err("Must provide node".to_owned());
@@ -65,7 +65,7 @@ pub(super) fn node(node: &Node) -> Result<(), String> {
     check_meta("Node", &node.meta)
 }
 
-/// Checks a service and fills it in.
+/// Validates a service and fills in its defaults.
 pub(super) fn service(service: &mut Service) -> Result<(), String> {
     if service.service.is_empty() {
         return Err(
@@ -77,7 +77,7 @@ pub(super) fn service(service: &mut Service) -> Result<(), String> {
     }
     name("Service name", &service.service)?;
     name("Service ID", &service.id)?;
-    // It names a row of the index table.
+    // The kind becomes part of a key in the index table.
     name("Service kind", &service.kind)?;
     if ["0.0.0.0", "::", "[::]"].contains(&&*service.address) {
         return Err("Invalid service address".to_owned());
@@ -90,7 +90,7 @@ pub(super) fn service(service: &mut Service) -> Result<(), String> {
     })
 }
 
-/// Checks a check and fills it in.
+/// Validates a check and fills in its defaults.
 pub(super) fn check(check: &mut Check) -> Result<(), String> {
     if check.check_id.is_empty() {
         check.check_id.clone_from(&check.name);
@@ -130,7 +130,7 @@ fn node_id(id: &str) -> Result<(), String> {
     }
 }
 
-/// Whether these may be the meta of a node or a service (`of`), or be asked for as such.
+/// Validates node or service metadata, or a filter on it. `of` names the object in errors.
 pub fn check_meta(of: &str, pairs: &BTreeMap<String, String>) -> Result<(), String> {
     if pairs.len() > META_PAIRS_MAX {
         return Err(format!(
@@ -163,7 +163,7 @@ fn pair(key: &str, value: &str) -> Result<(), String> {
     }
 }
 
-/// What an agent reports of a check's output: all of it, or its beginning and how long it was.
+/// Truncates a check's output to [`CHECK_OUTPUT_BYTES_MAX`], noting the original length if it was longer.
 pub fn cut_output(output: &str) -> Cow<'_, str> {
     if output.len() <= CHECK_OUTPUT_BYTES_MAX {
         return Cow::Borrowed(output);

@@ -18,7 +18,7 @@ use wire::{Index, KvRowRef};
 use super::staged::Staged;
 use crate::{kv, sessions};
 
-/// The keys as they were, one ahead.
+/// Iterates over the KV rows from before the restore, with one row of lookahead.
 struct Held {
     cursor: Cursor<KvRow>,
     rows: vec::IntoIter<KvRow>,
@@ -45,7 +45,7 @@ impl Held {
         std::mem::replace(&mut self.next, next)
     }
 
-    /// The next one, if that is wanted.
+    /// Takes the next row if `wanted` accepts it.
     fn take_if(&mut self, wanted: impl FnOnce(&KvRow) -> bool) -> Option<KvRow> {
         self.next
             .as_ref()
@@ -54,7 +54,7 @@ impl Held {
     }
 }
 
-/// Makes the keys those of the archive, of which `staged` has read the first.
+/// Replaces the KV rows with the archive's. `staged` has already read the first of them.
 pub(super) fn replace(txn: &mut Txn<'_>, index: Index, staged: &mut Staged) -> Result<(), String> {
     let mut held = Held::new(txn.tables());
     let mut last: Option<KvRow> = None;
@@ -91,7 +91,8 @@ fn put_key(
 ) {
     let holder = std::str::from_utf8(row.session()).ok();
     let holder = holder.and_then(|id| sessions::get(txn.tables(), id));
-    // A lock that nobody can let go of is none. Locks are found by their session's own spelling of its id.
+    // A lock without a session could never be released, so it is dropped. Locks are looked up by the id as
+    // the session record spells it.
     let session = holder.map(|session| session.id.clone()).unwrap_or_default();
     let session = session.as_bytes();
     if !session.is_empty() {

@@ -46,54 +46,54 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{acl, sessions, usage};
 
-/// Bytes of rows in one piece: with the names around them well within a command.
+/// Bytes of rows in one piece; leaves room for the other fields of the command.
 pub const PIECE_BYTES: usize = 512 * 1024;
-/// Fact about the cluster: the restore that was carried out last.
+/// System metadata key: the id of the last completed restore.
 const LAST_RESTORE: &str = "last-restore";
-/// Its primary key.
+/// Primary key of [`LAST_RESTORE`].
 const LAST_RESTORE_KEY: &[u8] = b"last-restore\0";
-/// Fact about the cluster: the greatest index of any archive that was restored.
+/// System metadata key: the greatest index of any restored archive.
 const RESTORED_INDEX: &str = "restored-index";
-/// Its primary key.
+/// Primary key of [`RESTORED_INDEX`].
 const RESTORED_INDEX_KEY: &[u8] = b"restored-index\0";
 
-/// A step of a restore, which has a name of its own.
+/// A step of a restore. Each restore has a unique id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
 pub enum RestoreStep {
-    /// Pieces of this restore are taken from now on. What another one has staged is dropped.
+    /// Starts a restore and drops the pieces that any other restore has staged.
     Begin {
-        /// Its name.
+        /// Id of the restore.
         id: String,
     },
-    /// Takes a piece.
+    /// Stages a piece.
     Stage {
-        /// The restore.
+        /// Id of the restore.
         id: String,
-        /// Its place, from 1 on.
+        /// Sequence number of the piece, from 1.
         number: u64,
-        /// Rows, cut anywhere.
+        /// Rows, split at arbitrary offsets.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Puts everything in its place. Refused, without a change, if anything is missing; once it is done, to
-    /// say it again changes nothing.
+    /// Installs the staged rows. Refused, without a change, if a piece is missing. Repeating a completed
+    /// commit changes nothing.
     Commit {
-        /// The restore.
+        /// Id of the restore.
         id: String,
-        /// How many pieces it has.
+        /// Number of pieces.
         pieces: u64,
-        /// XXH3-64 of their bytes, one after the other.
+        /// XXH3-64 of the concatenated pieces.
         digest: u64,
         /// Node ids of this cluster's servers.
         servers: Vec<String>,
-        /// Index of the last change that the archive knows.
+        /// Index of the last change in the archive.
         #[serde(default)]
         last_index: u64,
     },
-    /// Drops what was staged, if it is of this restore.
+    /// Drops the staged pieces if they belong to this restore.
     Abort {
-        /// The restore.
+        /// Id of the restore.
         id: String,
     },
 }
@@ -106,18 +106,18 @@ pub fn is_done(change: &Change) -> bool {
     }
 }
 
-/// The greatest index that an archive had which was restored. Who waits with one up to it that this cluster has not
-/// reached has it from another, and would wait in vain.
+/// The greatest index of any restored archive. A blocking query whose index is at most this, but beyond this
+/// cluster's, got it from the source cluster and would wait in vain.
 pub fn restored_index(tables: &Tables) -> Index {
     let fact = tables.system_metadata.get(RESTORED_INDEX_KEY);
     Index(fact.map_or(0, |fact| fact.value.parse().unwrap_or(0)))
 }
 
-/// Whether rows that are to be staged, without the keys, go together: two of one name would be refused by the
-/// commit only. Said of them alone, for nothing of what is there stays beside them.
+/// Restores `rows` (without the KV rows) into an empty store, to find conflicts such as duplicate names that
+/// only the commit would reject. An empty store suffices because a restore replaces all records.
 ///
 /// # Errors
-/// Why not, with the name of the record.
+/// The conflict, with the name of the record.
 pub fn try_out(rows: &[u8]) -> Result<(), String> {
     let mut store = Store::new();
     let mut txn = store.begin();
@@ -140,8 +140,7 @@ pub fn try_out(rows: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// Carries out a step at `index`, in a transaction that is settled. On an error the caller undoes what was
-/// done.
+/// Applies a step at `index`. The transaction must be settled. On an error the caller must roll back.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Result<bool, String> {
     match step {
         RestoreStep::Begin { id } => {
@@ -199,7 +198,7 @@ fn keep(txn: &mut Txn<'_>, id: &str, number: u64, bytes: Vec<u8>) -> Result<(), 
         .map_err(|error| error.to_string())
 }
 
-/// Keeps a fact about the cluster.
+/// Writes a system metadata entry.
 fn note(txn: &mut Txn<'_>, index: Index, key: &str, value: String) -> Result<(), String> {
     let fact = SystemMetadata {
         key: key.to_owned(),
@@ -244,5 +243,5 @@ fn commit(
     Ok(())
 }
 
-// A piece travels in one command, and lies in one row.
+// A piece must fit in one command and in one row.
 const _: () = assert!(PIECE_BYTES + 1024 <= limits::RECORD_BYTES_MAX);

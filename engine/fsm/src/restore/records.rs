@@ -43,7 +43,7 @@ macro_rules! records {
                 }
             }
 
-            /// Makes the tables those of the archive.
+            /// Replaces the record tables with the archive's.
             pub(super) fn replace(
                 mut self,
                 txn: &mut Txn<'_>,
@@ -83,13 +83,13 @@ fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), String>
 
 /// A record that an archive holds.
 trait Restored: Record {
-    /// Sets its indexes, where it has any.
+    /// Sets the create and modify indexes, if the record has them.
     fn set_indexes(&mut self, create: u64, modify: u64);
-    /// Its create index; 0 without one.
+    /// The create index; 0 if the record has none.
     fn create_index(&self) -> u64;
-    /// What a reader knows it by. No secret.
+    /// The name or id that identifies the record in errors. Never a secret.
     fn shown(&self) -> &str;
-    /// What others than clients have put into it.
+    /// Clears the fields that the server sets and clients do not see.
     fn forget_ours(&mut self) {}
 }
 
@@ -147,7 +147,7 @@ impl Restored for Coordinate {
     }
 }
 
-/// Whether two say the same to a client.
+/// Whether two records are equal except for their indexes and internal fields.
 fn is_same<T: Restored>(a: &T, b: &T) -> bool {
     let plain = |record: &T| {
         let mut record = record.clone();
@@ -158,8 +158,8 @@ fn is_same<T: Restored>(a: &T, b: &T) -> bool {
     plain(a) == plain(b)
 }
 
-/// Makes a table that of an archive. All that goes or changes goes first, for what comes may have its
-/// names.
+/// Replaces a table with the archive's. Deleted and changed rows are removed first, because new rows may
+/// reuse their unique names.
 fn replace<D, T>(txn: &mut Txn<'_>, index: Index, mut wanted: Wanted<D>) -> Result<(), String>
 where
     D: InSchema<Row = RecordRow<T>>,
@@ -189,8 +189,8 @@ where
     Ok(())
 }
 
-/// Ends the sessions that the archive does not have. Their holders do not know it yet, so nobody may lock
-/// their keys for a while, as ever.
+/// Invalidates the sessions that the archive lacks. Their holders do not know yet, so the usual lock-delay
+/// applies to their keys.
 fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted<Sessions>) {
     let mut ended = Vec::new();
     let mut held = txn.tables().sessions.view().cursor();
@@ -205,8 +205,9 @@ fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted<Sessions>) {
     }
 }
 
-/// Leaves the servers of this cluster who they are, where the archive knows others of their names: a machine
-/// that ran Consul before, as a rule. Their names would be taken for as long as those seem alive.
+/// Keeps the ids and addresses of this cluster's servers where the archive has other nodes with their names,
+/// typically machines that ran Consul before. Otherwise those nodes would reserve the names while they appear
+/// alive.
 fn keep_servers(
     tables: &Tables,
     servers: &[String],
@@ -223,7 +224,7 @@ fn keep_servers(
             tagged_addresses: server.tagged_addresses.clone(),
             ..Node::clone(other)
         };
-        // The archive may know it by a name that it had before, and two cannot have one id.
+        // The archive may hold this id under an earlier node name, and ids must be unique.
         for row in wanted.values_mut().filter(|row| has_its_id(row)) {
             let former = Node {
                 id: String::new(),
@@ -237,9 +238,9 @@ fn keep_servers(
     Ok(())
 }
 
-/// Ends the sessions that came with the archive and that nobody would ever end, with their lock-delays: those
-/// that live for as long as a machine is alive which is no server of this cluster. Consul's gossip would tell
-/// when it is not.
+/// Invalidates, with their lock-delays, the restored sessions that would never end: those without a TTL that
+/// are bound only to the `serfHealth` check of a node that is not a server of this cluster. In Consul, gossip
+/// would fail that check.
 pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
     let tables = txn.tables();
     let is_server = |name: &str| {
@@ -266,10 +267,10 @@ pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
     }
 }
 
-/// Raises the rows of the index table that stand for nodes and services, and forgets those of what is gone.
+/// Raises the index table's rows for nodes and services, and deletes the rows of those that were removed.
 pub(super) fn raise_names(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
     let tables = txn.tables();
-    // Whether there is such a thing, by the name of its row.
+    // Maps each row name to whether its node or service exists.
     let mut named: BTreeMap<String, bool> = BTreeMap::new();
     let mut held = tables.indexes.view().cursor();
     while held.scan(|row| {

@@ -6,10 +6,10 @@
 use curia_state::{RecordRow, Tables, records::RestorePiece, row::Row, table::TableDef};
 use xxhash_rust::xxh3::Xxh3;
 
-/// What stands before a row: its table and its length.
+/// Length of a staged row's header: table id and row length.
 const HEADER_BYTES: usize = 6;
 
-/// Appends a row, as it is staged.
+/// Appends a row in the staged encoding.
 pub fn stage<D: TableDef>(row: &D::Row, out: &mut Vec<u8>) {
     out.extend_from_slice(&D::ID.to_le_bytes());
     let length = out.len();
@@ -19,19 +19,19 @@ pub fn stage<D: TableDef>(row: &D::Row, out: &mut Vec<u8>) {
     out[length..length + 4].copy_from_slice(&bytes.to_le_bytes());
 }
 
-/// The rows that were staged, one after the other.
+/// A reader of the staged rows.
 pub(super) struct Staged {
     pieces: Vec<RecordRow<RestorePiece>>,
-    /// The piece that is read, and how far.
+    /// The current piece, and the offset in it.
     piece: usize,
     at: usize,
-    /// Table of the row that came last; 0 behind the last one.
+    /// Table of the row that was read last; 0 at the end.
     pub(super) table: u16,
     pub(super) row: Vec<u8>,
 }
 
 impl Staged {
-    /// Those of a restore that has all its pieces.
+    /// Opens the staged rows of restore `id`. Fails if a piece is missing or the digest differs.
     pub(super) fn new(tables: &Tables, id: &str, pieces: u64, digest: u64) -> Result<Self, String> {
         let mut found = Vec::new();
         let mut sum = Xxh3::new();
@@ -76,7 +76,7 @@ impl Staged {
         Ok(true)
     }
 
-    /// Reads so many bytes; false if there are fewer.
+    /// Reads `length` bytes into `row`; false if fewer remain.
     fn fill(&mut self, length: usize) -> bool {
         self.row.clear();
         while self.row.len() < length {

@@ -45,24 +45,24 @@ use wire::{Index, KvRowRef, limits};
 
 use crate::kv;
 
-/// Longest lock-delay, ns: longer ones are cut (Consul `MaxLockDelay`).
+/// Longest lock-delay, ns; longer ones are capped (Consul `MaxLockDelay`).
 pub const LOCK_DELAY_NS_MAX: u64 = 60 * 1_000_000_000;
-/// Sessions that expire, and lock-delays that end, at one tick: bounds the time that it takes.
+/// Most sessions, and most lock-delays, that expire in one tick. Limits the time that a tick takes.
 pub const EXPIRED_PER_TICK_MAX: usize = 256;
-/// Sessions whose TTL begins, and lock-delays that do, at one tick; the others wait for the next.
+/// Most TTLs, and most lock-delays, that start in one tick; the rest wait for the next tick.
 pub const BEGUN_PER_TICK_MAX: usize = 4096;
-/// Key of the lease clock in the system's metadata.
+/// System metadata key of the lease clock.
 const LEASE_CLOCK: &str = "lease-clock-ms";
 
 /// What a session command does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SessionVerb {
-    /// Makes it.
+    /// Creates the session.
     Create,
-    /// Ends it. True whether or not it was there.
+    /// Destroys the session. True whether or not it existed.
     Destroy,
-    /// Begins its TTL anew. False where there is none of this id.
+    /// Restarts the session's TTL. False if the session does not exist.
     Renew,
 }
 
@@ -72,19 +72,19 @@ pub enum SessionVerb {
 pub struct SessionRequest {
     /// What to do.
     pub op: SessionVerb,
-    /// The session; its id is all that `Destroy` and `Renew` look at.
+    /// The session; `Destroy` and `Renew` use only its id.
     pub session: Session,
 }
 
-/// A leader's word that time has passed.
+/// The leader's report of elapsed time, which advances the lease clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Tick {
-    /// How much, ms.
+    /// Elapsed time, ms.
     pub elapsed_ms: u64,
 }
 
-/// Carries out a session command at `index`; `Err` is Consul's reason why not.
+/// Applies a session command at `index`; `Err` is Consul's error message.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
@@ -110,7 +110,7 @@ pub fn get<'t>(tables: &'t Tables, id: &str) -> Option<&'t RecordRow<Session>> {
     tables.sessions.get(key.as_bytes())
 }
 
-/// Whether two ids name one session: like [`get`], whatever their case is.
+/// Whether two ids name the same session: case-insensitive, like [`get`].
 pub(crate) fn is_same(ours: &[u8], theirs: &[u8]) -> bool {
     let lower = |id: &[u8]| {
         let mut key = Key::default();
@@ -120,7 +120,7 @@ pub(crate) fn is_same(ours: &[u8], theirs: &[u8]) -> bool {
     ours == theirs || lower(ours).is_some_and(|ours| lower(theirs) == Some(ours))
 }
 
-/// Milliseconds that leaders have counted.
+/// The lease clock: the elapsed time that leaders have reported, ms.
 pub fn lease_clock_ms(tables: &Tables) -> u64 {
     clock_row(tables).map_or(0, |row| row.value.parse().expect("written as a number"))
 }
@@ -130,8 +130,8 @@ pub fn lease_clock_moved(tables: &Tables) -> u64 {
     clock_row(tables).map_or(0, |row| row.modify_index)
 }
 
-/// When the next session or lock-delay is over, lease clock, ms: it may be long past, since more
-/// than one tick may end. `None` if nothing has begun that will be.
+/// The earliest expiry of a session or lock-delay, lease clock, ms. It may be in the past, because a tick
+/// expires only a limited number. `None` if no TTL or lock-delay is running.
 pub fn next_end_ms(tables: &Tables) -> Option<u64> {
     let mut next = NOT_BEGUN;
     search(
@@ -153,7 +153,7 @@ pub fn next_end_ms(tables: &Tables) -> Option<u64> {
     (next < NOT_BEGUN).then_some(next)
 }
 
-/// Whether the TTL of a session has not begun.
+/// Whether any session's TTL has yet to start.
 pub fn sessions_are_to_begin(tables: &Tables) -> bool {
     let mut any = false;
     search(
@@ -167,7 +167,7 @@ pub fn sessions_are_to_begin(tables: &Tables) -> bool {
     any
 }
 
-/// Whether a lock-delay has not begun.
+/// Whether any lock-delay has yet to start.
 pub fn delays_are_to_begin(tables: &Tables) -> bool {
     let mut any = false;
     search(
@@ -196,7 +196,7 @@ pub fn shortest_ttl_ms(tables: &Tables) -> Option<u64> {
     shortest
 }
 
-/// Sessions that have a TTL.
+/// Number of sessions that have a TTL.
 pub fn with_ttl(tables: &Tables) -> usize {
     tables.sessions.len_of(&SESSIONS_TTL)
 }
@@ -256,7 +256,7 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
     Ok(())
 }
 
-/// Ids of the checks that a session dies with.
+/// Ids of the checks that a session is bound to.
 fn bound_checks(session: &Session) -> impl Iterator<Item = &str> {
     let of_services = session.service_checks.iter().map(|check| &*check.id);
     session
@@ -266,7 +266,7 @@ fn bound_checks(session: &Session) -> impl Iterator<Item = &str> {
         .chain(of_services)
 }
 
-/// Begins the TTL anew. No index moves: nobody who watches a session wants to hear of it.
+/// Restarts the TTL. No index rises, so a renewal does not wake blocking queries on sessions.
 fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
     let tables = txn.tables();
     let Some(session) = get(tables, id) else {
@@ -281,7 +281,7 @@ fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
     true
 }
 
-/// Binds all sessions anew to the checks that they die with.
+/// Rebuilds the `session_checks` table from the sessions.
 pub(crate) fn bind_all(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
     txn.remove_prefix::<SessionChecks>(b"");
     let all = found(|each| {
@@ -307,7 +307,7 @@ fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), String> {
     Ok(())
 }
 
-/// Ends a session: what it held is released or deleted, and delayed.
+/// Invalidates a session: releases or deletes its keys, and gives them its lock-delay.
 pub(crate) fn end(txn: &mut Txn<'_>, index: Index, session: &Session) {
     let key = RecordRow::new(session.clone()).expect("as it was stored");
     txn.remove::<Sessions>(key.key());
@@ -337,7 +337,7 @@ pub(crate) fn end(txn: &mut Txn<'_>, index: Index, session: &Session) {
     }
 }
 
-/// The prepared queries that die with a session.
+/// The prepared queries that are bound to a session.
 fn queries_of(tables: &Tables, id: &str) -> Vec<RecordRow<PreparedQuery>> {
     found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(id)];
@@ -349,7 +349,7 @@ fn queries_of(tables: &Tables, id: &str) -> Vec<RecordRow<PreparedQuery>> {
     })
 }
 
-/// Searches are written here, and fit their indexes.
+/// Unwraps a search result: every query in this module matches its index's type.
 fn search(found: Result<(), IndexError>) {
     found.expect("a query of its index's type");
 }
@@ -378,13 +378,13 @@ fn let_go(txn: &mut Txn<'_>, index: Index, session: &Session, row: &KvRow) {
     }
 }
 
-/// Whether nobody may lock this key for the time being.
+/// Whether a lock-delay currently prevents locking this key.
 pub fn is_delayed(tables: &Tables, key: &[u8]) -> bool {
     let delay = tables.lock_delays.get(key);
     delay.is_some_and(|delay| delay.until_ms > lease_clock_ms(tables)) && !mutant!(LockDelayIgnored)
 }
 
-/// Ends the sessions that are bound to a check which went, or became critical.
+/// Invalidates the sessions that are bound to a check that was removed or became critical.
 pub(crate) fn invalidate_for_check(txn: &mut Txn<'_>, index: Index, node: &str, check: &str) {
     let bound = found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(node), Arg::Text(check)];
@@ -402,7 +402,7 @@ pub(crate) fn invalidate_for_check(txn: &mut Txn<'_>, index: Index, node: &str, 
     }
 }
 
-/// Ends the sessions of a node that went.
+/// Invalidates the sessions of a removed node.
 pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
     let sessions = found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(node)];
@@ -413,8 +413,8 @@ pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
     }
 }
 
-/// Lets time pass: ends the sessions whose time is over, the longest overdue first, and forgets
-/// lock-delays that are over. What waited for the clock to move begins.
+/// Advances the lease clock: invalidates expired sessions, the longest overdue first, removes expired
+/// lock-delays, and starts pending TTLs and lock-delays.
 pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     let before = clock_row(txn.tables()).map(|row| SystemMetadata::clone(row));
     let moved = lease_clock_moved(txn.tables());
@@ -450,8 +450,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     true
 }
 
-/// Lets the TTLs and the lock-delays begin that waited for this move of the clock. `moved` is the
-/// index of the one before it.
+/// Starts the TTLs and lock-delays that waited for this tick. `moved` is the index of the previous tick.
 fn begin(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
     let new = first(BEGUN_PER_TICK_MAX, |each| {
         let sessions = &txn.tables().sessions;
