@@ -16,11 +16,10 @@ use crate::{Index, Term, Uuid, WireError, limits};
 /// Deepest nesting of our schema is 3 (frame table, union member, row).
 const TABLE_DEPTH_MAX: usize = 8;
 
-/// The verifier adds up what it visits, and tables may share what they point to: a small frame
-/// could describe a huge tree. Shared table layouts, which are honest, make no message of ours
-/// look more than three times as long as it is.
+/// Limit on the ratio of verified to actual size. Tables may share what they point to, so a small frame could
+/// describe a huge tree. Shared vtables make a valid message appear at most three times its size.
 const APPARENT_RATIO_MAX: usize = 4;
-/// Room for the layouts of a very short message, bytes.
+/// Allowance for the vtables of a very short message, bytes.
 const APPARENT_BYTES_BASE: usize = 1024;
 
 /// An encoding scratch buffer larger than this is not kept for the next message, bytes.
@@ -41,10 +40,10 @@ where
     flatbuffers::root_with_opts::<T>(&options, bytes).map_err(|error| malformed(what, error))
 }
 
-/// A vector of tables, each of which takes at least `element_bytes` of `bytes` if it is honest.
+/// A vector of tables, each of which takes at least `element_bytes` of `bytes` in a valid message.
 ///
-/// Elements may point to one shared table; without this check the decoded list could be many
-/// times longer than what came.
+/// Elements may point to one shared table; without this check the decoded list could be many times larger
+/// than the input.
 pub(crate) fn elements<'a, T>(
     what: &'static str,
     bytes: &[u8],
@@ -64,7 +63,7 @@ where
     Ok(elements.into_iter())
 }
 
-/// The error for a table that the verifier accepts and that still makes no sense.
+/// The error for a table that passes the verifier but has invalid content.
 pub(crate) fn malformed(what: &'static str, why: impl std::fmt::Display) -> WireError {
     WireError::Malformed {
         what,
@@ -72,7 +71,7 @@ pub(crate) fn malformed(what: &'static str, why: impl std::fmt::Display) -> Wire
     }
 }
 
-/// Refuses what is longer than its limit.
+/// Rejects a size above `max`.
 pub(crate) fn at_most(what: &'static str, found: usize, max: usize) -> Result<(), WireError> {
     if found > max {
         return Err(WireError::TooLarge {
@@ -89,7 +88,7 @@ pub(crate) fn field<'a>(bytes: Option<Vector<'a, u8>>) -> &'a [u8] {
     bytes.map_or(&[], |vector| vector.bytes())
 }
 
-/// A byte field as a view of the buffer it lies in.
+/// A byte field as a slice of its buffer.
 pub(crate) fn shared(whole: &Bytes, part: Option<Vector<'_, u8>>) -> Bytes {
     whole.slice_ref(field(part))
 }
@@ -110,7 +109,7 @@ pub(crate) fn cut(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }
 
-/// A 16-byte name; absent is nil.
+/// A 16-byte UUID; absent is nil.
 pub(crate) fn uuid(what: &'static str, bytes: Option<Vector<'_, u8>>) -> Result<Uuid, WireError> {
     match field(bytes) {
         [] => Ok(Uuid::default()),
@@ -144,8 +143,8 @@ pub(crate) type Builder = FlatBufferBuilder<'static>;
 
 /// Builds a byte field.
 ///
-/// As a byte string, which is a byte vector with a zero behind it: the library copies that in one
-/// go, where `create_vector` goes byte by byte and takes most of the time of encoding a command.
+/// Uses a byte string (a byte vector followed by a zero), which the library copies at once. `create_vector`
+/// copies byte by byte, which would take most of the time of encoding a command.
 pub(crate) fn put(builder: &mut Builder, bytes: &[u8]) -> WIPOffset<Vector<'static, u8>> {
     WIPOffset::new(builder.create_byte_string(bytes).value())
 }
@@ -164,8 +163,8 @@ thread_local! {
 
 /// Runs `encode` with this thread's scratch builder, empty.
 ///
-/// The builder is taken out while it is used, so that an encoder that is entered again from an
-/// iterator of its caller's merely pays for a builder of its own.
+/// The builder is taken out while in use, so a nested call (from a caller's iterator) only costs a new
+/// builder.
 pub(crate) fn with_scratch<R>(encode: impl FnOnce(&mut Builder) -> R) -> R {
     let mut builder = SCRATCH.take().unwrap_or_default();
     builder.reset();

@@ -62,7 +62,7 @@ pub struct KvCommand<'a> {
     pub key: &'a [u8],
     /// The value; empty where the verb writes none.
     pub value: &'a [u8],
-    /// Opaque number of the client's.
+    /// Opaque flags set by the client.
     pub flags: u64,
     /// The expected modify index of [`KvVerb::Cas`] and [`KvVerb::DeleteCas`].
     pub index: u64,
@@ -70,14 +70,14 @@ pub struct KvCommand<'a> {
     pub session: &'a [u8],
 }
 
-/// What one log entry asks for.
+/// The command of one log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command<'a> {
     /// A KV operation.
     Kv(KvCommand<'a>),
     /// The state digest of a majority after `index` was applied; a replica that disagrees stops itself.
     DigestCheck {
-        /// The applied index that the digest speaks of.
+        /// The applied index at which the digest was taken.
         index: Index,
         /// The digest at that index.
         digest: u64,
@@ -86,7 +86,7 @@ pub enum Command<'a> {
     Txn(TxnOps<'a>),
     /// An operation on the tables beside the KV table.
     Record(RecordCommand<'a>),
-    /// Of a later version, marked as safe to skip.
+    /// A command of a later version, marked as safe to skip.
     Ignorable,
 }
 
@@ -213,8 +213,8 @@ impl<'a> KvCommand<'a> {
     }
 }
 
-/// Appends a whole Propose frame with this command to `out`, with no allocation of its own, and with
-/// the token beside it that the request brings, if any.
+/// Appends a complete Propose frame with this command and the request's token, if any, to `out`. Makes no
+/// allocation of its own.
 ///
 /// # Panics
 ///

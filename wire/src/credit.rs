@@ -8,15 +8,15 @@ use bytes::Bytes;
 
 use crate::{WireError, codec, generated::wire as fb, limits};
 
-/// Pieces of an answer that were taken; the answer is named by the frame's request id.
+/// Credit for the consumed pieces of a reply; the frame's request id identifies the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Credit {
-    /// How many, at most [`limits::REPLY_WINDOW_PIECES`]. 0: no more are wanted, the requester is gone.
+    /// Number of pieces, at most [`limits::REPLY_WINDOW_PIECES`]. 0 cancels: the requester is gone.
     pub pieces: u32,
 }
 
 impl Credit {
-    /// Verifies and reads one.
+    /// Verifies and decodes the message.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         let credit = codec::root::<fb::Credit>("credit", bytes)?;
         let pieces = credit.pieces();
@@ -24,7 +24,7 @@ impl Credit {
         Ok(Self { pieces })
     }
 
-    /// Encodes one.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let pieces = self.pieces;

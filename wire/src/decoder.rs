@@ -33,9 +33,9 @@ pub struct FrameDecoder {
     end: usize,
     /// Length of the next receive buffer: small until a receive fills it.
     receive_bytes: usize,
-    /// Complete frames, taken out of the buffer and not yet asked for.
+    /// Complete frames, taken out of the buffer but not yet returned.
     complete: Bytes,
-    /// Total length of the unfinished frame at `start`, where its header has come.
+    /// Total length of the unfinished frame at `start`, once its header has arrived.
     unfinished: Option<usize>,
     failed: Option<WireError>,
 }
@@ -82,7 +82,7 @@ impl FrameDecoder {
         &mut self.buffer[self.end..]
     }
 
-    /// Says that the first `n` bytes of [`Self::space`] were filled.
+    /// Records that the first `n` bytes of [`Self::space`] were filled.
     ///
     /// # Panics
     ///
@@ -98,9 +98,9 @@ impl FrameDecoder {
         }
     }
 
-    /// The next whole frame, `None` when more bytes are needed. After an error, the same error.
+    /// The next complete frame, or `None` if more bytes are needed. After an error, returns the same error.
     ///
-    /// Ask until `None` after each receive: frames that are not asked for stay in the buffer.
+    /// Call this until it returns `None` after each receive: remaining frames stay in the buffer.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, WireError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -128,7 +128,7 @@ impl FrameDecoder {
         header.open(whole).map(Some)
     }
 
-    /// Where the last complete frame in the buffer ends. A bad header behind good frames is
+    /// Where the last complete frame in the buffer ends. A bad header after good frames is
     /// reported once they are taken.
     fn end_of_complete(&mut self) -> Result<usize, WireError> {
         let mut stop = self.start;

@@ -1,12 +1,12 @@
 //! The error type for invalid input.
 
-/// Why bytes were refused. Nothing of them took effect.
+/// Why input was rejected. No part of it took effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The stream does not start with the frame magic: not our protocol.
     #[error("not a curia frame: magic {0:#010x}")]
     Magic(u32),
-    /// A frame of a version that this build does not speak.
+    /// A frame of a version that this build does not support.
     #[error("frame version {found} is not supported (this build speaks {supported})")]
     Version {
         /// The version in the frame.
@@ -30,12 +30,12 @@ pub enum WireError {
     /// Checksum of frame or entry.
     #[error("checksum mismatch in {0}: the bytes were damaged on the way")]
     Checksum(&'static str),
-    /// The flatbuffer verifier refused it, or a field is missing or out of range.
+    /// The flatbuffer verifier rejected the input, or a field is missing or out of range.
     #[error("malformed {what}: {why}")]
     Malformed {
-        /// Which table.
+        /// Name of the table.
         what: &'static str,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
 }

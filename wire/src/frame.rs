@@ -21,7 +21,7 @@ use crate::{RequestId, ShardId, WireError, limits};
 pub(crate) const MAGIC: [u8; 4] = *b"CURF";
 /// Length of the header.
 pub(crate) const HEADER_BYTES: usize = 32;
-/// Where the checksum lies in the header; it covers what is before it.
+/// Offset of the checksum, which covers the header bytes before it, the payload and the blob.
 const CRC_AT: usize = 28;
 
 /// What a frame's payload is.
@@ -54,10 +54,10 @@ pub enum FrameKind {
     EntriesChunk = 12,
     /// A [`crate::Credit`] for the forwarded request of this request id.
     Credit = 13,
-    /// Nobody waits any longer for the answer to the Query under the same request id: it may be
-    /// forgotten. No payload, and no answer; an answer may be under way already.
+    /// Cancels the Query with the same request id. No payload and no reply; the query's reply may already be
+    /// in flight.
     Cancel = 14,
-    /// A user event that a server tells the others: JSON in the blob, no payload, no answer.
+    /// A user event that a server sends to its peers: JSON in the blob, no payload, no reply.
     Event = 15,
 }
 
@@ -92,12 +92,12 @@ impl FrameKind {
 /// it is at most [`limits::REPLY_WINDOW_PIECES`] pieces ahead of the sender's [`crate::Credit`].
 pub const FLAG_NO_FORWARD: u32 = 1;
 
-/// One whole frame; payload and blob are views of the buffer it was received in.
+/// One complete frame; payload and blob are views of the buffer it was received in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// What the payload is.
     pub kind: FrameKind,
-    /// Which shard it concerns.
+    /// The shard that the frame is for.
     pub shard: ShardId,
     /// Matches a reply to its request; 0 where there is none.
     pub request: RequestId,
@@ -105,7 +105,7 @@ pub struct Frame {
     pub flags: u32,
     /// The flatbuffer.
     pub payload: Bytes,
-    /// Raw bytes beside it. Of a client's Propose or Query: its [`crate::Token`], if it brings one.
+    /// Raw bytes after the payload. In a client's Propose or Query: the [`crate::Token`], if any.
     pub blob: Bytes,
 }
 
@@ -145,7 +145,7 @@ impl FrameHead {
         }
     }
 
-    /// Appends a whole frame to `out`, its blob gathered from `blob`.
+    /// Appends a complete frame to `out`, its blob gathered from `blob`.
     pub(crate) fn encode<'b>(
         &self,
         payload: &[u8],
@@ -195,10 +195,10 @@ pub(crate) struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Reads the header at the head of `bytes`; `None` when it has not all come.
+    /// Reads the header at the start of `bytes`; `None` if it is incomplete.
     ///
-    /// What does not start like a frame is refused from its first bytes on, so that a stranger's
-    /// short greeting is answered at once and not waited for.
+    /// The magic is checked from the first byte on, so that a short greeting of another protocol is rejected
+    /// without waiting for a full header.
     pub(crate) fn read(bytes: &[u8], frame_bytes_max: usize) -> Result<Option<Self>, WireError> {
         let known = bytes.len().min(MAGIC.len());
         if bytes[..known] != MAGIC[..known] {
@@ -241,7 +241,7 @@ impl FrameHeader {
         }))
     }
 
-    /// Checks the whole frame's bytes and takes them apart.
+    /// Verifies the checksum of a complete frame and splits it into payload and blob.
     pub(crate) fn open(&self, mut whole: Bytes) -> Result<Frame, WireError> {
         debug_assert_eq!(whole.len(), self.total);
         let crc = crc32c::crc32c(&whole[..CRC_AT]);

@@ -18,7 +18,7 @@ pub enum Role {
     Client = 0,
     /// Another server's connection for Raft messages, forwarded requests, snapshots and repair.
     Peer = 1,
-    /// Another server that only asks who we are, before any cluster exists.
+    /// Another server that only requests this server's identity, before any cluster exists.
     Probe = 2,
 }
 
@@ -32,7 +32,7 @@ impl Role {
 pub struct Hello {
     /// Protocol version, `limits::PROTOCOL_VERSION`.
     pub protocol: u16,
-    /// What the dialler wants; an acceptor repeats it.
+    /// Purpose of the connection, set by the dialler and echoed by the acceptor.
     pub role: Role,
     /// Sender's node id; nil for a client.
     pub node_id: NodeId,
@@ -48,7 +48,7 @@ pub struct Hello {
     pub datacenter: String,
     /// Sender's cluster; nil before bootstrap and for clients.
     pub cluster_id: ClusterId,
-    /// Which executor's connection this is.
+    /// Number of the executor that this connection belongs to.
     pub lane: u16,
     /// How many executors the sender has.
     pub lanes: u16,
@@ -62,18 +62,18 @@ pub struct Hello {
     pub leader: String,
     /// The peer set the sender knows.
     pub members: Vec<Member>,
-    /// A client's token, for each of its requests that brings none; empty for none.
+    /// A client's default token, for requests that carry none; empty for none.
     pub token: Token,
 }
 
-/// A proposal or the decision to form a cluster of exactly these members.
+/// A proposal or the decision to bootstrap a cluster of exactly these members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// The cluster's name to be.
+    /// Id of the new cluster.
     pub cluster_id: ClusterId,
     /// Number of shards, fixed from here on.
     pub shards: u16,
-    /// Its voters.
+    /// The initial voters.
     pub members: Vec<Member>,
 }
 
@@ -82,12 +82,12 @@ pub struct Bootstrap {
 pub struct BootstrapAnswer {
     /// Whether the sender joins.
     pub accepted: bool,
-    /// Why not.
+    /// Reason for a refusal.
     pub reason: String,
 }
 
 impl Hello {
-    /// Verifies and reads one.
+    /// Verifies and decodes the message.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         const WHAT: &str = "hello";
         let hello = codec::root::<fb::Hello>(WHAT, bytes)?;
@@ -120,7 +120,7 @@ impl Hello {
         })
     }
 
-    /// Encodes one.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let token = self.token.expose();
@@ -160,7 +160,7 @@ fn shards(what: &'static str, shards: u16) -> Result<u16, WireError> {
 }
 
 impl Bootstrap {
-    /// Verifies and reads one: a named cluster with at least one shard and one member.
+    /// Verifies and decodes the message, which needs a cluster id, at least one shard and one member.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         const WHAT: &str = "bootstrap";
         let bootstrap = codec::root::<fb::Bootstrap>(WHAT, bytes)?;
@@ -176,7 +176,7 @@ impl Bootstrap {
         Ok(read)
     }
 
-    /// Encodes one.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let args = fb::BootstrapArgs {
@@ -191,7 +191,7 @@ impl Bootstrap {
 }
 
 impl BootstrapAnswer {
-    /// Verifies and reads one.
+    /// Verifies and decodes the message.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         let answer = codec::root::<fb::BootstrapAnswer>("bootstrap answer", bytes)?;
         Ok(Self {
@@ -200,7 +200,7 @@ impl BootstrapAnswer {
         })
     }
 
-    /// Encodes one.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let reason = codec::cut(&self.reason, limits::MESSAGE_BYTES_MAX);

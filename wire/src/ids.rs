@@ -52,13 +52,13 @@ number!(
     RequestId(u64)
 );
 
-/// A 128-bit name in its canonical 36-character text: node ids and cluster ids.
+/// A 128-bit id, written as 36 characters: node ids and cluster ids.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
-/// Name of a server that survives everything but its data directory (Consul: `node-id`).
+/// Id of a server; lasts as long as its data directory (Consul: `node-id`).
 pub type NodeId = Uuid;
-/// Name of one cluster, made when it bootstraps; servers of two clusters never talk.
+/// Id of a cluster, generated at bootstrap; servers of different clusters never communicate.
 pub type ClusterId = Uuid;
 
 impl Uuid {

@@ -8,7 +8,7 @@ pub const FRAME_VERSION: u8 = 1;
 pub const PROTOCOL_VERSION: u16 = 1;
 /// Version of the commands in the log.
 pub const COMMAND_VERSION: u8 = 1;
-/// Longest key, bytes. Consul bounds it only by the request line; so do we over HTTP.
+/// Longest key, bytes. Consul limits it only by the request line; so do we over HTTP.
 pub const KEY_BYTES_MAX: usize = 8 * 1024;
 /// Longest value by default, bytes (Consul `limits.kv_max_value_size`).
 pub const VALUE_BYTES_MAX: usize = 512 * 1024;
@@ -23,7 +23,7 @@ pub const QUESTION_BYTES_MAX: usize = 64 * 1024;
 /// Longest JSON result on records that is built or needed in one piece, bytes: it is built in one step on
 /// the shard's executor, which serves no other request meanwhile. Lists have any length.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Rows that a transaction may answer with, bytes: they travel in one frame.
+/// Most bytes of rows in a transaction's result, which is sent in one frame.
 pub const TXN_ROWS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Longest session id, bytes: a UUID as text.
 pub const SESSION_BYTES_MAX: usize = 36;
@@ -45,17 +45,16 @@ pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 pub const RAFT_MESSAGES_PER_FRAME_MAX: usize = 4096;
 /// Most entries in one message.
 pub const ENTRIES_PER_MESSAGE_MAX: usize = 65_536;
-/// Longest context of a raft message, bytes: a read request's name or the mark of a transfer.
+/// Longest context of a raft message, bytes: a read request's id or the mark of a leadership transfer.
 pub const RAFT_CONTEXT_BYTES_MAX: usize = 256;
 /// Longest description of a snapshot in a snapshot message, bytes. The snapshot itself travels in chunks.
 pub const IMAGE_DESCRIPTOR_BYTES_MAX: usize = 4096;
-/// How long a blocking query waits if it does not say, ms (Consul `DefaultQueryTime`).
+/// Default wait of a blocking query, ms (Consul `DefaultQueryTime`).
 pub const WAIT_MS_DEFAULT: u32 = 300_000;
-/// Longest that a blocking query may ask to wait, ms (Consul `MaxQueryTime`); over HTTP, what is
-/// longer is taken for this.
+/// Longest wait of a blocking query, ms (Consul `MaxQueryTime`); over HTTP, longer waits are capped.
 pub const WAIT_MS_MAX: u32 = 600_000;
-/// Up to so great a part of its wait is added to a blocking query's wait at random (Consul
-/// `jitterFraction`), so that those that began together do not end together.
+/// A blocking query's wait is extended at random by up to the wait divided by this (Consul `jitterFraction`),
+/// so that queries that started together do not end together.
 pub const WAIT_JITTER_DIVISOR: u32 = 16;
 /// Greatest index or term: leaves room for arithmetic that cannot overflow.
 pub const INDEX_MAX: u64 = 1 << 62;
@@ -67,15 +66,15 @@ pub const SHARDS_MAX: usize = 64;
 pub const NAME_BYTES_MAX: usize = 256;
 /// Longest `ip:port`, bytes.
 pub const ADDRESS_BYTES_MAX: usize = 256;
-/// Longest sentence in a failure or refusal, bytes; encoders cut what is longer.
+/// Longest message in a failure or refusal, bytes; encoders truncate longer ones.
 pub const MESSAGE_BYTES_MAX: usize = 4096;
 /// One piece of a snapshot, bytes.
 pub const IMAGE_CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// One piece of a long reply, bytes of rows. A single row may be longer.
 pub const REPLY_BYTES_MAX: usize = 1024 * 1024;
-/// Pieces of one forwarded answer that its maker sends before the first is given back as credit.
+/// Pieces of a forwarded reply that the sender may send before it receives credit.
 pub const REPLY_WINDOW_PIECES: usize = 2;
-/// Append messages under way to one peer before the leader waits for an answer.
+/// Append messages in flight to one peer before the leader waits for a response.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Payload of the entries applied in one run, bytes.
 pub const APPLY_BYTES_MAX: usize = 4 * 1024 * 1024;

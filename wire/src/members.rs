@@ -26,9 +26,9 @@ pub struct Member {
     pub name: String,
     /// Its server address, `ip:port`.
     pub address: String,
-    /// Whether it counts towards the quorum.
+    /// Whether the server counts towards the quorum.
     pub voter: bool,
-    /// Whether it leads, as far as the answering server knows.
+    /// Whether the server is the leader, as far as the responding server knows.
     pub leader: bool,
 }
 
@@ -47,26 +47,26 @@ pub struct ClusterStatus {
     pub members: Vec<Member>,
     /// Last entry of the log.
     pub last: (Index, Term),
-    /// What the newest snapshot holds; zeros where there is none.
+    /// Last index and term of the newest snapshot; zeros if there is none.
     pub image: (Index, Term),
-    /// What a leader knows of the others; nothing from anybody else.
+    /// The leader's view of the other servers; empty if the responding server is not the leader.
     pub peers: Vec<PeerStatus>,
 }
 
 /// A server as its leader sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Whose.
+    /// The server's raft id.
     pub raft_id: ServerId,
-    /// Since the newest message that it has answered was sent, ms, without what a `raft_multiplier` adds
-    /// between two; [`u64::MAX`] if it has answered none in this term.
+    /// Time since the newest message that the server has answered was sent, ms, minus what a
+    /// `raft_multiplier` adds between two messages; [`u64::MAX`] if it has answered none in this term.
     pub silent_ms: u64,
-    /// The last entry that it is known to have.
+    /// Index of the last entry that the server is known to have.
     pub last_index: Index,
 }
 
 impl PeerStatus {
-    /// [`Self::silent_ms`]; `None` for for ever.
+    /// [`Self::silent_ms`] as a duration; `None` if the server has not answered in this term.
     pub fn silent(&self) -> Option<Duration> {
         (self.silent_ms != u64::MAX).then_some(Duration::from_millis(self.silent_ms))
     }
@@ -140,7 +140,7 @@ fn peers(status: &fb::ClusterStatus<'_>) -> Result<Vec<PeerStatus>, WireError> {
 type Members<'a> = Vector<'a, ForwardsUOffset<fb::Member<'a>>>;
 
 impl Member {
-    /// Reads a peer set. Its members have raft ids, each once.
+    /// Reads a peer set. Raft ids must be nonzero and unique.
     pub(crate) fn read_all(
         what: &'static str,
         members: Option<Members<'_>>,

@@ -23,8 +23,8 @@ pub fn shard_of(key: &[u8], shards: u16) -> ShardId {
     ShardId((xxh64(segment, 0) % u64::from(shards)) as u16)
 }
 
-/// Whether keys that begin with `prefix` can belong to different shards: the prefix has no whole
-/// first segment, so it does not say which shard they are in.
+/// Whether keys that begin with `prefix` can belong to different shards, which is so if the prefix has no
+/// complete first segment.
 ///
 /// ```
 /// assert!(wire::spans_shards(b"serv", 4) && !wire::spans_shards(b"serv/", 4));

@@ -24,7 +24,7 @@ pub enum ReadMode {
     Default = 0,
     /// Confirmed by a quorum round.
     Consistent = 1,
-    /// By any server, from what it has.
+    /// By any server, from its local state.
     Stale = 2,
 }
 
@@ -36,17 +36,17 @@ impl ReadMode {
 /// One read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// How fresh.
+    /// The consistency mode.
     pub mode: ReadMode,
-    /// Answer only once this index is applied; 0 for no such wish.
+    /// Answer only once this index is applied; 0 for no minimum.
     pub min_index: Index,
-    /// Whether it waits for a change (Consul's blocking query).
+    /// Whether and how long the query waits for a change (Consul's blocking query).
     pub wait: Wait,
-    /// What.
+    /// What to read.
     pub body: QueryBody,
 }
 
-/// How long to wait for an answer with which index.
+/// The index and timeout of a blocking query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wait {
     /// Answer once the answer's index is greater than this one; 0: answer at once.
@@ -72,9 +72,9 @@ pub enum QueryBody {
     KvList {
         /// The prefix; empty for all.
         prefix: Bytes,
-        /// Only keys greater than this one; empty for no bound.
+        /// Only keys greater than this one; empty for all.
         start_after: Bytes,
-        /// At most so many rows; 0 for no bound.
+        /// Most rows to return; 0 for no limit.
         limit: u64,
     },
     /// Key names by byte prefix; cut after the first separator past the prefix, each once.
@@ -83,22 +83,22 @@ pub enum QueryBody {
         prefix: Bytes,
         /// The separator; empty for none.
         separator: Bytes,
-        /// Only names greater than this one; empty for no bound.
+        /// Only names greater than this one; empty for all.
         start_after: Bytes,
-        /// At most so many names; 0 for no bound, and so is [`Self::ALL_NAMES`].
+        /// Most names to return; 0 and [`Self::ALL_NAMES`] mean no limit.
         limit: u64,
     },
-    /// Who leads, and who is in the peer set.
+    /// The leader and the peer set.
     Status,
     /// A transaction that only reads: an encoded [`Command::Txn`](crate::Command::Txn).
     Txn(Bytes),
     /// A query on the tables other than the KV table: MessagePack, which the shard reads.
     Record(Bytes),
-    /// What becomes of the rows with a prefix.
+    /// A watch on the changes to the rows with a prefix.
     KvWatch {
         /// The prefix; empty for all.
         prefix: Bytes,
-        /// Since when.
+        /// Where the watch starts.
         from: WatchFrom,
     },
 }
@@ -136,7 +136,7 @@ impl Query {
         })
     }
 
-    /// Whether it may have to wait for a change.
+    /// Whether this is a blocking query.
     pub fn waits(&self) -> bool {
         self.wait.index != Index(0) && self.wait.ms != 0
     }

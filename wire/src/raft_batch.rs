@@ -166,11 +166,11 @@ fn build_snapshot(
 
 /// Reads a Raft frame's messages; entry bytes are slices of `blob`.
 ///
-/// Checks all that raft-rs would abort on and that can be told from a message alone: known and
-/// non-local message types, entry indexes contiguous from `index + 1`, entry terms that never
-/// fall and are ≤ the message's, ranges inside the blob, the CRC of each entry, a peer set that
-/// raft-rs can restore. What depends on the receiver's own log (a heartbeat's commit index past
-/// its end, a conflict with a committed entry) stays with the driver.
+/// Checks everything that raft-rs would abort on and that a message alone shows: known and non-local message
+/// types, entry indexes contiguous from `index + 1`, entry terms that never fall and are ≤ the message's,
+/// ranges inside the blob, the CRC of each entry, a peer set that raft-rs can restore. The driver checks what
+/// depends on the receiver's log (a heartbeat's commit index past its end, a conflict with a committed
+/// entry).
 pub fn decode_raft_frame(payload: &Bytes, blob: &Bytes) -> Result<Vec<RaftEnvelope>, WireError> {
     let batch = codec::root::<fb::RaftBatch>(WHAT, payload)?;
     let messages = codec::elements(WHAT, payload, batch.messages(), MESSAGE_BYTES_MIN)?;

@@ -14,10 +14,10 @@ fn wrong<T>(why: impl std::fmt::Display) -> Result<T, WireError> {
     Err(codec::malformed(WHAT, why))
 }
 
-/// The message type with this number, of those that travel.
+/// The message type with this number, if it may be sent between servers.
 ///
-/// Not among them are the ones raft sends itself (hup, beat, unreachable, snapshot status, check
-/// quorum), and proposals, which travel as commands and are answered.
+/// Excluded are raft's local messages (hup, beat, unreachable, snapshot status, check quorum) and proposals,
+/// which are sent as commands and get a reply.
 pub(crate) fn message_type(number: u8) -> Result<MessageType, WireError> {
     use MessageType as T;
     let travelling = [
@@ -44,7 +44,7 @@ pub(crate) fn message_type(number: u8) -> Result<MessageType, WireError> {
     }
 }
 
-/// Checks a message of a travelling type.
+/// Checks a message whose type may be sent between servers.
 pub(crate) fn check(message: &Message) -> Result<(), WireError> {
     check_numbers(message)?;
     codec::at_most(
@@ -105,7 +105,7 @@ fn check_entries(message: &Message) -> Result<(), WireError> {
                 .iter()
                 .try_for_each(|entry| sequence.check(entry.index, entry.term))
         }
-        // The one entry is not one of the log: its data names the read.
+        // The single entry is not a log entry: its data identifies the read.
         MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => match message.get_entries() {
             [name] if name.index == 0 && name.term == 0 => {
                 codec::at_most("read name", name.data.len(), limits::RAFT_CONTEXT_BYTES_MAX)

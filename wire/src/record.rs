@@ -17,7 +17,7 @@ const WHAT: &str = "record command";
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal,)*) => {
-        /// What a record command is about. Numbers below 128 are Consul's message types; above, ours.
+        /// The kind of a record command. Numbers below 128 are Consul's message types; the rest are curia's.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u8)]
         pub enum RecordKind {
@@ -42,11 +42,11 @@ macro_rules! kinds {
 kinds! {
     /// Registers a node, with a service and checks.
     Register = 0,
-    /// Takes out a node, a service or a check.
+    /// Deregisters a node, a service or a check.
     Deregister = 1,
     /// Creates or destroys a session.
     Session = 3,
-    /// Forgets old tombstones.
+    /// Reaps old tombstones.
     Tombstone = 5,
     /// Network coordinates of nodes.
     Coordinates = 6,
@@ -56,7 +56,7 @@ kinds! {
     Txn = 8,
     /// Sets the configuration of autopilot.
     Autopilot = 9,
-    /// Makes the first management token.
+    /// Creates the first management token.
     AclBootstrap = 11,
     /// Writes tokens.
     AclTokenSet = 17,
@@ -74,7 +74,7 @@ kinds! {
     AclRoleDelete = 24,
     /// Writes or deletes a key of the system's metadata.
     SystemMetadata = 31,
-    /// The lease clock goes on, and sessions whose time is over end.
+    /// Advances the lease clock and invalidates expired sessions.
     LeaseClock = 129,
     /// A step of restoring an archive.
     Restore = 130,
@@ -83,9 +83,9 @@ kinds! {
 /// A command about records, borrowing from the bytes it was decoded from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordCommand<'a> {
-    /// What it is about.
+    /// The kind of command.
     pub kind: RecordKind,
-    /// Its fields: MessagePack.
+    /// The request, as MessagePack.
     pub body: &'a [u8],
 }
 

@@ -20,35 +20,35 @@ const ROW_BYTES_MIN: usize = 24;
 /// A key name is a table with a vector, and the offset to it.
 const KEY_NAME_BYTES_MIN: usize = 16;
 
-/// Why a request was not carried out, as a client must understand it.
+/// Why a request failed, and what the client may assume about its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum FailureKind {
     /// No leader within the hold time. Nothing happened.
     NoLeader = 0,
-    /// This server does not lead and was asked not to forward. Nothing happened.
+    /// This server is not the leader and was asked not to forward. Nothing happened.
     NotLeader = 1,
-    /// The write may or may not have happened: the leader was lost while it was under way.
+    /// The write may or may not have happened: the leader was lost while it was in flight.
     OutcomeUnknown = 2,
-    /// Over a bound on bytes or requests in flight. Nothing happened; try again after `retry_after_ms`.
+    /// Over a limit on bytes or requests in flight. Nothing happened; retry after `retry_after_ms`.
     Busy = 3,
-    /// The request itself is wrong. Nothing happened.
+    /// The request is invalid. Nothing happened.
     Invalid = 4,
     /// Over a size limit. Nothing happened.
     TooLarge = 5,
-    /// The log has no room to grow. Nothing happened; reads go on.
+    /// The log has no room to grow. Nothing happened; reads still work.
     DiskFull = 6,
     /// This server is not in the peer set.
     NotMember = 7,
     /// The server is stopping.
     ShuttingDown = 8,
-    /// What was asked spans shards, which is refused by name.
+    /// The request spans shards, which is not supported for it.
     SpansShards = 9,
     /// The state machine refused the command; it is in the log and changed nothing.
     Refused = 10,
-    /// Something failed here that should not have.
+    /// An unexpected error on the server.
     Internal = 11,
-    /// The token may not do that, or there is no such token. Nothing happened.
+    /// The token lacks the permission or does not exist. Nothing happened.
     Forbidden = 12,
 }
 
@@ -70,8 +70,8 @@ impl FailureKind {
         Self::Forbidden,
     ];
 
-    /// The kind with this number. One that a later version added reads as [`Self::Internal`]:
-    /// the message still says what it was, and the connection is not at fault.
+    /// The kind with this number. A kind from a later version decodes as [`Self::Internal`]: the message
+    /// still describes the failure, and the connection is not at fault.
     fn from_number(number: u8) -> Self {
         let known = Self::ALL.get(usize::from(number)).copied();
         known.unwrap_or(Self::Internal)
@@ -81,18 +81,18 @@ impl FailureKind {
 /// A refusal or a failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What it means for the client.
+    /// The kind of failure.
     pub kind: FailureKind,
     /// One sentence: what is wrong and what to do.
     pub message: String,
     /// Server address of the leader where known; otherwise empty.
     pub leader: String,
-    /// When to try again; 0 where that says nothing.
+    /// Delay before a retry, ms; 0 for no advice.
     pub retry_after_ms: u32,
 }
 
 impl Failure {
-    /// A failure that names no leader and no time to retry after.
+    /// A failure without a leader address or retry delay.
     pub fn new(kind: FailureKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -110,34 +110,34 @@ pub struct KvRow {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
-    /// The client's number.
+    /// Opaque flags set by the client.
     pub flags: u64,
-    /// Index of the write that made the row.
+    /// Index of the write that created the row.
     pub create_index: Index,
-    /// Index of the last write that changed it.
+    /// Index of the last write that changed the row.
     pub modify_index: Index,
-    /// How often it was acquired.
+    /// Number of times the lock was acquired.
     pub lock_index: u64,
-    /// Id of the session that holds it; empty where none does.
+    /// Id of the session that holds the lock; empty for none.
     pub session: Bytes,
 }
 
-/// A borrowed KV row, wherever it lies: in the state store or in a received frame.
+/// A KV row borrowed from the state store or from a received frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvRowRef<'a> {
     /// The key.
     pub key: &'a [u8],
     /// The value.
     pub value: &'a [u8],
-    /// The client's number.
+    /// Opaque flags set by the client.
     pub flags: u64,
-    /// Index of the write that made the row.
+    /// Index of the write that created the row.
     pub create_index: Index,
-    /// Index of the last write that changed it.
+    /// Index of the last write that changed the row.
     pub modify_index: Index,
-    /// How often it was acquired.
+    /// Number of times the lock was acquired.
     pub lock_index: u64,
-    /// Id of the session that holds it; empty where none does.
+    /// Id of the session that holds the lock; empty for none.
     pub session: &'a [u8],
 }
 
@@ -157,7 +157,7 @@ impl KvRow {
 }
 
 impl KvRowRef<'_> {
-    /// The row with bytes of its own.
+    /// An owned copy of the row.
     pub fn to_row(self) -> KvRow {
         KvRow {
             key: Bytes::copy_from_slice(self.key),
@@ -170,7 +170,7 @@ impl KvRowRef<'_> {
         }
     }
 
-    /// At least what the row takes in a reply, bytes: what a piece of a long reply is cut by.
+    /// Upper estimate of the row's size in a reply, bytes. Used to split long replies into pieces.
     pub fn wire_bytes(&self) -> usize {
         /// Table, offsets, lengths and padding around a row's bytes.
         const ROW_OVERHEAD_BYTES: usize = 80;
@@ -178,29 +178,29 @@ impl KvRowRef<'_> {
     }
 }
 
-/// The answer proper.
+/// The body of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyBody {
     /// A write was applied.
     Written {
-        /// What Consul answers: `false` for a cas, acquire or release that did not take effect.
+        /// Consul's result: `false` for a cas, acquire or release that did not take effect.
         ok: bool,
-        /// Its raft index.
+        /// Raft index of the write.
         index: Index,
     },
     /// Rows of a get (0 or 1) or a list.
     Rows(Vec<KvRow>),
     /// Key names.
     Keys(Vec<Bytes>),
-    /// It was not carried out.
+    /// The request failed.
     Failed(Failure),
     /// Status.
     Status(Box<ClusterStatus>),
-    /// What a transaction came to.
+    /// The result of a transaction.
     Txn(TxnResult),
     /// A JSON result, or with [`Reply::more`] the next piece of one.
     Document(Bytes),
-    /// What a watch is told.
+    /// The changes for a watch.
     Changes(KvChanges),
 }
 
@@ -257,7 +257,7 @@ impl Reply {
         codec::encoded(|builder| self.build(builder))
     }
 
-    /// Appends a whole Reply frame to `out`, with no allocation of its own but for lists.
+    /// Appends a complete Reply frame to `out`. Allocates only for lists.
     ///
     /// # Panics
     ///
@@ -270,7 +270,7 @@ impl Reply {
         });
     }
 
-    /// What surrounds the body.
+    /// The reply's fields other than the body.
     pub fn meta(&self) -> ReplyMeta {
         ReplyMeta {
             index: self.index,
@@ -287,7 +287,7 @@ impl Reply {
     }
 }
 
-/// Appends a whole Reply frame with these rows to `out`, straight from where they lie.
+/// Appends a complete Reply frame with these rows to `out`, encoding them from where they are stored.
 ///
 /// # Panics
 ///

@@ -14,15 +14,15 @@ use crate::{WireError, codec, limits};
 pub struct Token(Box<str>);
 
 impl Token {
-    /// Without a token.
+    /// The empty token.
     pub fn none() -> Self {
         Self::default()
     }
 
-    /// Reads what came in a Hello or beside a request.
+    /// Reads the token of a Hello or a request.
     ///
     /// # Errors
-    /// For one that is too long, or no text.
+    /// If the token is too long or not UTF-8.
     pub fn read(bytes: &[u8]) -> Result<Self, WireError> {
         const WHAT: &str = "token";
         codec::at_most(WHAT, bytes.len(), limits::TOKEN_BYTES_MAX)?;
@@ -37,7 +37,7 @@ impl Token {
         &self.0
     }
 
-    /// Whether there is none.
+    /// Whether the token is empty.
     pub fn is_none(&self) -> bool {
         self.0.is_empty()
     }

@@ -17,7 +17,7 @@ use crate::{
 pub struct ImageFetch {
     /// Last index the snapshot contains.
     pub index: Index,
-    /// Its term.
+    /// Term of the entry at `index`.
     pub term: Term,
     /// First byte wanted.
     pub offset: u64,
@@ -30,11 +30,11 @@ pub struct ImageFetch {
 pub struct ImageChunk {
     /// Last index the snapshot contains.
     pub index: Index,
-    /// Its term.
+    /// Term of the entry at `index`.
     pub term: Term,
     /// First byte sent.
     pub offset: u64,
-    /// Length of the whole snapshot in bytes.
+    /// Total length of the snapshot, bytes.
     pub total: u64,
     /// CRC32C of the blob.
     pub crc: u32,
@@ -49,21 +49,21 @@ pub struct EntriesFetch {
     pub first: Index,
     /// Last index wanted; 0 for all the peer has.
     pub last: Index,
-    /// The entry behind the gap, which the peer must hold with the same term (log matching); 0 for none.
+    /// The entry after the gap, which the peer must hold with the same term (log matching); 0 for none.
     pub next_index: Index,
-    /// Its term.
+    /// Term of the entry at `next_index`.
     pub next_term: Term,
     /// Which round of requests this belongs to; the answer repeats it.
     pub round: u64,
-    /// A snapshot that reaches `first` is wanted, whatever the peer's log holds. One that has none
-    /// makes one.
+    /// Requests a snapshot that reaches `first`, whatever the peer's log holds. A peer without such a
+    /// snapshot takes one.
     pub image: bool,
-    /// The requester's commit index: what its gap held up to here is what is committed anywhere. 0 from
-    /// servers that do not send it.
+    /// The requester's commit index: the lost entries up to it are committed, so any server's committed
+    /// entries match them. 0 from servers that do not send it.
     pub commit: Index,
 }
 
-/// One entry as it travels.
+/// One log entry in its wire form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireEntry {
     /// Its index.
@@ -81,32 +81,32 @@ pub struct WireEntry {
 pub struct EntriesChunk {
     /// The answering server's term.
     pub term: Term,
-    /// Its commit index.
+    /// The answering server's commit index.
     pub commit: Index,
-    /// Its last index.
+    /// The answering server's last index.
     pub last_index: Index,
-    /// Whether it leads at `term`.
+    /// Whether the answering server is the leader in `term`.
     pub leader: bool,
-    /// It cannot prove that its entries are the ones that were lost.
+    /// The answering server cannot prove that its entries are the ones that were lost.
     pub refused: bool,
-    /// Why.
+    /// Reason for the refusal.
     pub reason: String,
     /// The entries.
     pub entries: Vec<WireEntry>,
-    /// The entries wanted are no longer in its log but in its snapshot up to this index; 0 otherwise.
+    /// Last index of the peer's snapshot if the requested entries are only there; 0 otherwise.
     pub image_index: Index,
-    /// Its term.
+    /// Term of the entry at `image_index`.
     pub image_term: Term,
-    /// Its log reaches further back than the gap and does not hold the entry behind it.
+    /// The peer's log starts before the gap and does not hold the entry after it.
     pub other_history: bool,
     /// The round of the request.
     pub round: u64,
-    /// It is under repair itself, and may have forgotten a later term than `term`.
+    /// The peer is under repair itself, and may have forgotten a later term than `term`.
     pub in_doubt: bool,
 }
 
 impl ImageFetch {
-    /// Verifies and reads one.
+    /// Verifies and decodes the message.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         const WHAT: &str = "image fetch";
         let fetch = codec::root::<fb::ImageFetch>(WHAT, bytes)?;
@@ -124,7 +124,7 @@ impl ImageFetch {
         })
     }
 
-    /// Encodes one.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let args = fb::ImageFetchArgs {
@@ -142,7 +142,7 @@ impl ImageFetch {
 impl ImageChunk {
     const WHAT: &str = "image chunk";
 
-    /// Verifies and reads one. Its bytes are still to be checked with [`Self::check`].
+    /// Verifies and decodes the message. The blob must still be checked with [`Self::check`].
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         let chunk = codec::root::<fb::ImageChunk>(Self::WHAT, bytes)?;
         let (offset, total) = (chunk.offset(), chunk.total());
@@ -160,8 +160,7 @@ impl ImageChunk {
         })
     }
 
-    /// Checks the frame's blob: it has the CRC, is no longer than a chunk may be and lies
-    /// within the snapshot.
+    /// Checks the frame's blob: its CRC matches, it is within the chunk limit and it fits in the snapshot.
     pub fn check(&self, blob: &[u8]) -> Result<(), WireError> {
         codec::at_most(Self::WHAT, blob.len(), limits::IMAGE_CHUNK_BYTES_MAX)?;
         if blob.len() as u64 > self.total - self.offset.min(self.total) {
@@ -175,7 +174,7 @@ impl ImageChunk {
         Ok(())
     }
 
-    /// Encodes one.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let args = fb::ImageChunkArgs {
@@ -193,12 +192,12 @@ impl ImageChunk {
 }
 
 impl EntriesFetch {
-    /// Whether the end of a log is wanted, which only a leader can give.
+    /// Whether this requests the tail of the log, which only a leader can supply.
     pub fn is_for_tail(&self) -> bool {
         !self.image && self.next_index.0 == 0
     }
 
-    /// Verifies and reads one.
+    /// Verifies and decodes the message.
     pub fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         const WHAT: &str = "entries fetch";
         let fetch = codec::root::<fb::EntriesFetch>(WHAT, bytes)?;
@@ -218,7 +217,7 @@ impl EntriesFetch {
         Ok(read)
     }
 
-    /// Encodes one.
+    /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let args = fb::EntriesFetchArgs {
@@ -239,8 +238,8 @@ impl EntriesFetch {
 impl EntriesChunk {
     const WHAT: &str = "entries chunk";
 
-    /// Verifies and reads one; entry bytes are slices of `blob`, each checked against its CRC.
-    /// Their indexes have no gaps, their terms never fall.
+    /// Verifies and decodes the message; entry bytes are slices of `blob`, each checked against its CRC.
+    /// Indexes must be contiguous and terms must not decrease.
     pub fn decode(payload: &Bytes, blob: &Bytes) -> Result<Self, WireError> {
         let chunk = codec::root::<fb::EntriesChunk>(Self::WHAT, payload)?;
         Ok(Self {

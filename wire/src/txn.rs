@@ -18,13 +18,13 @@ use crate::{
 const WHAT: &str = "transaction";
 /// An operation is a table with a key at least, and the offset to it.
 const OP_BYTES_MIN: usize = 16;
-/// An error is a table with a sentence, and the offset to it.
+/// An error is a table with a message, and the offset to it.
 const ERROR_BYTES_MIN: usize = 16;
 
 /// What one operation of a transaction does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnVerb {
-    /// What the verb does outside a transaction; one that does not take effect fails it.
+    /// A KV write. If it does not take effect, the transaction fails.
     Kv(KvVerb),
     /// The row of a key; fails where there is none.
     Get,
@@ -32,16 +32,16 @@ pub enum TxnVerb {
     GetOrEmpty,
     /// All rows under a prefix.
     GetTree,
-    /// Fails unless the key's modify index is this.
+    /// Fails unless the key's modify index is `index`.
     CheckIndex,
-    /// Fails unless this session holds the key.
+    /// Fails unless `session` holds the key.
     CheckSession,
     /// Fails if the key exists.
     CheckNotExists,
 }
 
 impl TxnVerb {
-    /// The verbs behind [`KvVerb::ALL`], in the order of their numbers.
+    /// The read-only verbs, numbered in this order after [`KvVerb::ALL`].
     pub const READING: [Self; 6] = [
         Self::Get,
         Self::GetOrEmpty,
@@ -51,12 +51,12 @@ impl TxnVerb {
         Self::CheckNotExists,
     ];
 
-    /// Whether it changes nothing.
+    /// Whether the verb is read-only.
     pub fn reads(self) -> bool {
         !matches!(self, Self::Kv(_))
     }
 
-    /// Its number in a command.
+    /// The verb's number in a command.
     pub fn number(self) -> u8 {
         match self {
             Self::Kv(verb) => verb as u8,
@@ -82,11 +82,11 @@ impl TxnVerb {
 pub struct TxnOp<'a> {
     /// What to do.
     pub verb: TxnVerb,
-    /// The key, or the prefix; empty for a prefix only.
+    /// The key or the prefix; only a prefix may be empty.
     pub key: &'a [u8],
     /// The value that is written.
     pub value: &'a [u8],
-    /// Opaque number of the client's.
+    /// Opaque flags set by the client.
     pub flags: u64,
     /// The expected modify index of a cas or a check.
     pub index: u64,
@@ -110,7 +110,7 @@ impl<'a> TxnOps<'a> {
         Self(Source::Given(ops))
     }
 
-    /// How many there are.
+    /// Number of operations.
     pub fn len(&self) -> usize {
         match self.0 {
             Source::Decoded(ops) => ops.len(),
@@ -118,12 +118,12 @@ impl<'a> TxnOps<'a> {
         }
     }
 
-    /// Whether there are none.
+    /// Whether there are no operations.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether none changes anything.
+    /// Whether all operations are read-only.
     pub fn reads_only(&self) -> bool {
         self.iter().all(|op| op.verb.reads())
     }
@@ -208,13 +208,13 @@ fn build_op(builder: &mut Builder, op: &TxnOp<'_>) -> WIPOffset<fb::KvCommand<'s
 /// Why one operation failed, and with it the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnError {
-    /// Its place among the operations, from 0.
+    /// Position of the operation, from 0.
     pub op: u32,
-    /// Consul's text.
+    /// Consul's error message.
     pub what: String,
 }
 
-/// What a transaction came to: with errors nothing was changed and there are no rows.
+/// The result of a transaction. If there are errors, nothing was changed and there are no rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnResult {
     /// The rows read and written, in the order of the operations; those written come without

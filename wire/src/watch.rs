@@ -19,36 +19,35 @@ const WHAT: &str = "changes";
 /// A change is a table with a row, and the offset to it.
 const CHANGE_BYTES_MIN: usize = 24;
 
-/// A place between two changes: behind the `position`-th change of the entry at `index`.
+/// A position between two changes: after the `position`-th change of the entry at `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cursor {
-    /// The entry.
+    /// Index of the entry.
     pub index: Index,
-    /// How many of its changes lie before; [`Cursor::ALL`] for all of them.
+    /// Number of the entry's changes before the cursor; [`Cursor::ALL`] for all of them.
     pub position: u32,
 }
 
 impl Cursor {
-    /// Position behind every change of an entry.
+    /// The position after all changes of an entry.
     pub const ALL: u32 = u32::MAX;
 
-    /// Behind everything that the entry at `index` changed.
+    /// The cursor after all changes of the entry at `index`.
     pub fn behind(index: Index) -> Self {
         let position = Self::ALL;
         Self { index, position }
     }
 }
 
-/// Where a watch begins or goes on.
+/// Where a watch starts or resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchFrom {
-    /// Nowhere yet: the answer is the cursor behind everything applied, without changes. As fresh
-    /// as the query's mode.
+    /// From now: the reply has no changes, only the cursor after everything applied. As fresh as the query's
+    /// mode.
     Now,
-    /// With the rows as they are: the answer is a listing, and its index the applied one.
+    /// From the current rows: the reply is a listing, and its index is the applied index.
     Rows,
-    /// Behind this cursor. A query that waits is answered once there is a change, or its time is
-    /// over.
+    /// After this cursor. A blocking query returns at the first change or at its timeout.
     Cursor(Cursor),
 }
 
@@ -95,19 +94,19 @@ impl WatchFrom {
     }
 }
 
-/// What became of a row, or of many.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ChangeOp {
-    /// It came, or has another value or other flags.
+    /// The row was created, or its value or flags changed.
     Set = 0,
-    /// A session holds it that did not before.
+    /// A session acquired the lock.
     Lock = 1,
-    /// No session holds it any more.
+    /// The lock was released.
     Unlock = 2,
-    /// It went.
+    /// The row was deleted.
     Delete = 3,
-    /// All rows with a prefix went.
+    /// All rows with a prefix were deleted.
     DeleteTree = 4,
 }
 
@@ -121,7 +120,7 @@ impl ChangeOp {
         Self::DeleteTree,
     ];
 
-    /// Its name, as Consul names the verbs of a transaction.
+    /// The operation's name, as Consul names the verbs of a transaction.
     pub fn name(self) -> &'static str {
         match self {
             Self::Set => "set",
@@ -138,24 +137,23 @@ impl ChangeOp {
 pub struct KvChange {
     /// What happened.
     pub op: ChangeOp,
-    /// The cursor behind it.
+    /// The cursor after this change.
     pub at: Cursor,
-    /// The row since; of what went, only the key (of a [`ChangeOp::DeleteTree`] the prefix) says
-    /// anything.
+    /// The new row. For a deletion only the key (for [`ChangeOp::DeleteTree`] the prefix) is meaningful.
     pub row: KvRow,
 }
 
 /// Changes of rows with a prefix, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvChanges {
-    /// Whose history this is: the same on every server of a cluster for one shard, and different
-    /// in another. Never 0.
+    /// Identifies the history: the same for one shard on every server of a cluster, and different in another
+    /// cluster. Never 0.
     pub origin: u64,
-    /// The cursor to go on from.
+    /// The cursor to resume from.
     pub next: Cursor,
-    /// There was no further change when this was answered; else ask on at once.
+    /// Whether no further change existed at the time of the reply. If false, query again immediately.
     pub caught_up: bool,
-    /// The history no longer reaches back to the cursor: start over. There are no changes then.
+    /// The history no longer reaches back to the cursor: `changes` is empty and the watch must start over.
     pub gone: bool,
     /// The changes.
     pub changes: Vec<KvChange>,
