@@ -10,8 +10,8 @@
 //! when the token is first seen, so that a decision is a lookup by name. This crate uses no socket,
 //! clock or table: the caller supplies the policies and the default policy.
 //!
-//! Invariant: what is not granted is denied. A text that cannot be parsed completely is an error, never
-//! a policy with a rule missing.
+//! Invariant: what is not granted is denied. A rule for a known resource that cannot be parsed is an error,
+//! never left out.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

@@ -11,10 +11,14 @@
 //! As in Consul, keywords and access levels are case-insensitive. An empty level for an entire resource
 //! or for intentions, as templates produce it, yields no rule.
 //!
-//! Consul ignores unknown keywords; here they are errors. A misspelt
-//! `key_prefix "" { policy = "deny" }` would otherwise grant what it was meant to deny.
+//! Unknown keys, such as `namespace`, `partition` and `sentinel`, are ignored with all that they hold, as in
+//! Consul's community edition. A new policy is refused if such a key is close to a known one, or if a level is
+//! given twice: a misspelt `key_prefix "" { policy = "deny" }` would grant what it was meant to deny. A stored
+//! policy may come from Consul, and keeps the meaning that it had there.
 
-use curia_syntax::{hcl, hcl::Node};
+use std::sync::LazyLock;
+
+use curia_syntax::{hcl, hcl::Node, suggest::nearest};
 
 use crate::{Access, Resource};
 
@@ -52,9 +56,48 @@ pub struct Rule {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules(pub(crate) Vec<Rule>);
 
+/// Whether a text is checked for likely mistakes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    New,
+    Stored,
+}
+
+impl Origin {
+    /// Refuses an unknown key of a new policy that is close to a known one.
+    fn unknown<'k>(self, word: &str, known: impl Iterator<Item = &'k str>) -> Result<(), String> {
+        if self == Self::Stored {
+            return Ok(());
+        }
+        match nearest(&word.to_ascii_lowercase(), known) {
+            Some(meant) => Err(format!(
+                "{word:?} is not a known key: write {meant:?}, or remove it"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a repeated level in a new policy. In a stored one the last counts.
+    fn repeated(self, place: &str) -> Result<(), String> {
+        match self {
+            Self::New => Err(format!("{place} is given twice")),
+            Self::Stored => Ok(()),
+        }
+    }
+}
+
 impl Rules {
-    /// Reads a policy's text: HCL, or JSON if it opens with a brace. An empty one grants nothing.
+    /// Reads a new policy's text: HCL, or JSON if it opens with a brace. An empty one grants nothing.
     pub fn parse(text: &str) -> Result<Self, RulesError> {
+        Self::parse_as(text, Origin::New)
+    }
+
+    /// Reads a stored policy's text. Misspelt keys are ignored, and the last of repeated levels counts.
+    pub fn parse_stored(text: &str) -> Result<Self, RulesError> {
+        Self::parse_as(text, Origin::Stored)
+    }
+
+    fn parse_as(text: &str, origin: Origin) -> Result<Self, RulesError> {
         if text.len() > RULES_BYTES_MAX {
             let why = format!("{} bytes, at most {RULES_BYTES_MAX}", text.len());
             return Err(RulesError(why));
@@ -62,7 +105,7 @@ impl Rules {
         let members = hcl::parse(text).map_err(RulesError)?;
         let mut rules = Self::default();
         for (word, node) in members {
-            rules.read(&word, node).map_err(RulesError)?;
+            rules.read(&word, node, origin).map_err(RulesError)?;
         }
         Ok(rules)
     }
@@ -85,22 +128,28 @@ impl Rules {
         });
     }
 
-    fn read(&mut self, word: &str, node: Node) -> Result<(), String> {
-        let (resource, is_prefix) = resource(word)?;
+    fn read(&mut self, word: &str, node: Node, origin: Origin) -> Result<(), String> {
+        let Some((resource, is_prefix)) = resource(word) else {
+            // `name = "x"` is no misspelling of `node`, whose rules are blocks.
+            let is_block = matches!(node, Node::Object(_) | Node::List(_));
+            let alike = KEYWORDS.iter().filter(|(_, named)| *named == is_block);
+            return origin.unknown(word, alike.map(|(word, _)| word.as_str()));
+        };
         if !resource.is_named() {
             if is_left_open(&node) {
                 return Ok(());
             }
             let access = level(resource, word, node)?;
-            if self.0.iter().any(|rule| rule.resource == resource) {
-                return Err(format!("{word} is given twice"));
+            if let Some(at) = self.0.iter().position(|rule| rule.resource == resource) {
+                origin.repeated(word)?;
+                self.0.remove(at);
             }
             self.push(resource, Scope::Whole, access);
             return Ok(());
         }
         for (name, body) in each_member(node, word)? {
             let place = format!("{word} {name:?}");
-            let granted = Granted::read(resource, &place, body)?;
+            let granted = Granted::read(resource, &place, body, origin)?;
             let scope = |name| match is_prefix {
                 true => Scope::Prefix(name),
                 false => Scope::Exact(name),
@@ -125,7 +174,7 @@ struct Granted {
 }
 
 impl Granted {
-    fn read(resource: Resource, place: &str, body: Node) -> Result<Self, String> {
+    fn read(resource: Resource, place: &str, body: Node, origin: Origin) -> Result<Self, String> {
         let mut policy = None;
         let mut intentions = None;
         for (word, value) in each_member(body, place)? {
@@ -136,11 +185,17 @@ impl Granted {
                 "intentions" if matches!(resource, Resource::Service | Resource::Identity) => {
                     &mut intentions
                 }
-                "sentinel" => return Err(format!("{place}: Sentinel is not supported")),
-                _ => return Err(unknown(&inside, &word, ["policy", "intentions"])),
+                // Other resources have no intentions.
+                "intentions" => continue,
+                _ => {
+                    origin
+                        .unknown(&word, ["policy", "intentions"].into_iter())
+                        .map_err(|why| format!("{place}: {why}"))?;
+                    continue;
+                }
             };
             if slot.is_some() {
-                return Err(format!("{inside} is given twice"));
+                origin.repeated(&inside)?;
             }
             let of = match lower.as_str() {
                 "policy" => resource,
@@ -185,39 +240,26 @@ fn is_left_open(node: &Node) -> bool {
     }
 }
 
-/// `key_prefix` is the resource `key`, by prefix.
-fn resource(given: &str) -> Result<(Resource, bool), String> {
-    let lower = given.to_ascii_lowercase();
-    let word = lower.as_str();
-    let known = |word: &str| {
-        let spoken = |resource: &&Resource| **resource != Resource::Intention;
-        let mut all = Resource::ALL.iter().filter(spoken);
-        all.find(|resource| resource.word() == word).copied()
-    };
-    if let Some(resource) = known(word) {
-        return Ok((resource, false));
-    }
-    if let Some(resource) = word.strip_suffix("_prefix").and_then(known)
-        && resource.is_named()
-    {
-        return Ok((resource, true));
-    }
-    match word {
-        "namespace" | "namespace_prefix" => Err("namespaces are not supported".into()),
-        "partition" | "partition_prefix" => Err("partitions are not supported".into()),
-        _ => {
-            let words = Resource::ALL.iter().map(|resource| resource.word());
-            Err(unknown(given, given, words))
-        }
-    }
+/// The resources that have rules of their own.
+fn resources() -> impl Iterator<Item = Resource> {
+    let all = Resource::ALL.iter().copied();
+    all.filter(|resource| *resource != Resource::Intention)
 }
 
-fn unknown<'a>(place: &str, word: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    let known: Vec<&str> = known.into_iter().collect();
-    format!(
-        "{place}: {word:?} is not a known key, expected one of: {}",
-        known.join(", ")
-    )
+/// The keys of a policy's top level, and whether their resource is named.
+static KEYWORDS: LazyLock<Vec<(String, bool)>> = LazyLock::new(|| {
+    let named = resources().filter(|resource| resource.is_named());
+    let prefixes = named.map(|resource| (format!("{}_prefix", resource.word()), true));
+    let words = resources().map(|resource| (resource.word().to_owned(), resource.is_named()));
+    words.chain(prefixes).collect()
+});
+
+/// `key_prefix` is the resource `key`, by prefix.
+fn resource(given: &str) -> Option<(Resource, bool)> {
+    let lower = given.to_ascii_lowercase();
+    let stem = lower.strip_suffix("_prefix");
+    let resource = resources().find(|resource| resource.word() == stem.unwrap_or(&lower))?;
+    (stem.is_none() || resource.is_named()).then_some((resource, stem.is_some()))
 }
 
 fn level(resource: Resource, place: &str, node: Node) -> Result<Access, String> {

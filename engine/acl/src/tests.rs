@@ -127,10 +127,6 @@ fn what_is_wrong_is_said_with_its_place() {
             "acl { policy = \"read\" }",
             "acl: a block where a string is needed",
         ),
-        (
-            "acl_prefix \"\" { policy = \"read\" }",
-            "acl_prefix: \"acl_prefix\" is not a known key",
-        ),
         ("key = \"read\"", "key: a string where a block is needed"),
         ("key \"a\" { }", "key \"a\" has no policy"),
         (
@@ -138,26 +134,13 @@ fn what_is_wrong_is_said_with_its_place() {
             "service \"a\" has no policy",
         ),
         (
-            "key \"a\" { policy = \"read\"\n sentinel { code = \"\" } }",
-            "key \"a\": Sentinel is not supported",
-        ),
-        (
             "key \"a\" { polcy = \"read\" }",
-            "key \"a\": polcy: \"polcy\" is not a known key, expected one of: policy, intentions",
-        ),
-        (
-            "key \"a\" { policy = \"read\"\n intentions = \"read\" }",
-            "key \"a\": intentions: \"intentions\" is not a known key",
+            "key \"a\": \"polcy\" is not a known key: write \"policy\", or remove it",
         ),
         (
             "key_prfix \"a\" { policy = \"deny\" }",
-            "key_prfix: \"key_prfix\" is not a known key",
+            "\"key_prfix\" is not a known key: write \"key_prefix\", or remove it",
         ),
-        (
-            "intention \"a\" { policy = \"read\" }",
-            "intention: \"intention\" is not a known key",
-        ),
-        ("namespace \"a\" { }", "namespaces are not supported"),
         (
             "operator = \"read\" operator = \"write\"",
             "operator is given twice",
@@ -182,6 +165,54 @@ fn what_is_wrong_is_said_with_its_place() {
         let prefix = "Failed to parse ACL rules: ";
         assert!(error.starts_with(prefix), "{text}: {error}");
         assert!(error[prefix.len()..].contains(why), "{text}: {error}");
+    }
+}
+
+#[test]
+fn what_consuls_community_edition_ignores_is_ignored() {
+    let rule = r#"key "a" { policy = "read" }"#;
+    for ignored in [
+        r#"namespace "default" { node_prefix "" { policy = "read" } }"#,
+        r#"namespace_prefix "" { acl = "write" }"#,
+        r#"partition "a" { namespace "b" { acl = "no level" } }"#,
+        r#"partition_prefix "" { mesh = "write" }"#,
+        r#"intention "a" { policy = "read" }"#,
+        r#"name = "text" version = 1"#,
+    ] {
+        assert_eq!(
+            parsed(&format!("{ignored}\n{rule}")),
+            parsed(rule),
+            "{ignored}"
+        );
+    }
+    for text in [
+        r#"key "a" { policy = "read" sentinel { code = "" } }"#,
+        r#"key "a" { policy = "read" intentions = "write" }"#,
+        r#"{"namespace": {"default": {"acl": "write"}}, "key": {"a": {"policy": "read"}}}"#,
+        "# Windows\r\nkey \"a\" {\r\n  policy = \"read\"\r\n}\r\n",
+    ] {
+        assert_eq!(parsed(text), parsed(rule), "{text}");
+    }
+}
+
+#[test]
+fn a_stored_policy_means_what_it_meant_in_consul() {
+    for (stored, meaning) in [
+        (
+            r#"key_prfix "" { policy = "write" } acl = "read""#,
+            r#"acl = "read""#,
+        ),
+        (
+            r#"operator = "write" operator = "read""#,
+            r#"operator = "read""#,
+        ),
+        (
+            r#"key "a" { policy = "write" policy = "read" polcy = "deny" }"#,
+            r#"key "a" { policy = "read" }"#,
+        ),
+    ] {
+        refused(stored);
+        assert_eq!(Rules::parse_stored(stored), Ok(parsed(meaning)), "{stored}");
     }
 }
 
