@@ -14,6 +14,10 @@ mod table;
 use std::{collections::BTreeSet, fs, path::Path};
 
 use bytes::Bytes;
+use curia_query::{
+    CatalogQuery, RecordQuery,
+    catalog::{About, Instances, Narrow},
+};
 use engine::client::{ClientError, ClientOptions, PutOptions, blocking::Client};
 use serde_json::{Value, json};
 use table::{Ask, Twin, rows};
@@ -466,6 +470,60 @@ fn what_is_judged_is_what_is_done() {
         status == 409 && why.contains("'service:write' on \\\"db\\\""),
         "{why}"
     );
+}
+
+#[test]
+fn a_proxy_is_registered_and_found_only_with_rights_on_its_destination() {
+    let group = guarded(1, json!({}));
+    let server = &group.servers[0];
+    let rules = r#"service "mine" { policy = "write" } node_prefix "" { policy = "read" }"#;
+    let mine = bearer(server, "mine", rules);
+    let both = format!(r#"{rules} service "db" {{ policy = "write" }}"#);
+    let both = bearer(server, "both", &both);
+    let proxy = json!({"Name": "mine", "Kind": "connect-proxy", "Port": 1,
+        "Proxy": {"destination_service_name": "db"}});
+    let register = |token| {
+        put(
+            server,
+            "/v1/agent/service/register",
+            token,
+            proxy.to_string(),
+        )
+    };
+    let (status, why) = said(&register(&mine));
+    assert!(
+        status == 403 && why.ends_with("'service:write' on \"db\""),
+        "{why}"
+    );
+    assert_eq!(register(&both).status, 200);
+    let proxy = json!({"Node": "n9", "Address": "10.0.0.9", "Service": {"Service": "mine",
+        "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "db"}}});
+    assert!(put(server, "/v1/catalog/register", ROOT, proxy.to_string()).is_true());
+    let instances = Instances {
+        service: "db".to_owned(),
+        connect: true,
+        ..Instances::default()
+    };
+    let mut raw = connect(server, "");
+    for (path, about) in [
+        ("/v1/catalog/connect/db", About::Service(instances.clone())),
+        ("/v1/health/connect/db", About::Health(instances)),
+    ] {
+        let narrow = Narrow::default();
+        let question = RecordQuery::Catalog(CatalogQuery { about, narrow });
+        let read = Ask::Read(QueryBody::Record(question.encode()));
+        for (token, hidden) in [(&mine, true), (&both, false)] {
+            assert_eq!(
+                get(server, path, token).json() == json!([]),
+                hidden,
+                "{path}"
+            );
+            let (ReplyBody::Document(json), filtered) = ask(&mut raw, &read, token) else {
+                panic!("{path}: no document")
+            };
+            assert_eq!((&json[..] == b"[]", filtered), (hidden, hidden), "{path}");
+        }
+    }
 }
 
 /// A single server has no peers, so it must not accept a client that presents the server's own Raft

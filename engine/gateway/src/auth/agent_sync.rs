@@ -16,9 +16,13 @@ use std::rc::Rc;
 
 use curia_acl::{ANONYMOUS_SECRET, Access, Resource};
 use curia_config::acl::{AclTokens, Secret};
+use curia_state::records::Service;
 use wire::{Failure, FailureKind};
 
-use super::resolver::AclResolver;
+use super::{
+    commands::must_register,
+    resolver::{AclResolver, Principal},
+};
 use crate::Gateway;
 
 /// On whose behalf the catalog is updated.
@@ -58,12 +62,34 @@ impl<G: Gateway> SyncAuthorizer<G> {
         resource: Resource,
         name: &str,
     ) -> Result<bool, Failure> {
+        let may = |principal: &Principal| principal.may(resource, name.as_bytes(), Access::Write);
+        self.decide(bearer, may).await
+    }
+
+    /// Whether `bearer` may register `service`, now.
+    ///
+    /// # Errors
+    /// When its token could not be looked up.
+    pub async fn may_register(
+        &self,
+        bearer: Bearer<'_>,
+        service: &Service,
+    ) -> Result<bool, Failure> {
+        let may = |principal: &Principal| must_register(principal, service).is_ok();
+        self.decide(bearer, may).await
+    }
+
+    async fn decide(
+        &self,
+        bearer: Bearer<'_>,
+        may: impl Fn(&Principal) -> bool,
+    ) -> Result<bool, Failure> {
         let Some(acl_resolver) = &self.acl_resolver else {
             return Ok(true);
         };
         let secret = secret(&acl_resolver.own_tokens(), bearer);
         match acl_resolver.bearer_of(&self.gateway, &secret).await {
-            Ok(principal) => Ok(principal.may(resource, name.as_bytes(), Access::Write)),
+            Ok(principal) => Ok(may(&principal)),
             // There is no such token any more.
             Err(failure) if failure.kind == FailureKind::Forbidden => Ok(false),
             Err(failure) => Err(failure),

@@ -16,19 +16,17 @@ use curia_fsm::{
     queries::{QueryRequest, QueryVerb},
     records::RecordOp,
     sessions::{SessionRequest, SessionVerb},
-    txn_catalog::{KvOp, MixedOp},
+    txn_catalog::{KvOp, MixedOp, MixedTxn},
 };
-use curia_query::{
-    AclQuery, CatalogQuery, RecordQuery,
-    catalog::{About, Narrow},
-};
-use curia_state::records::{Check, Service};
+use curia_query::{AclQuery, RecordQuery};
+use curia_state::records::{Check, Node, Service};
 use serde::Deserialize;
 use wire::{Failure, FailureKind, ReadMode, TxnError};
 
 use super::{
     config_entries::config_entry,
     keys::check_key,
+    ready::last_bootstrap,
     resolver::{Principal, ask, forbidden},
 };
 use crate::Gateway;
@@ -65,7 +63,9 @@ pub async fn check_command<G: Gateway>(
         RecordOp::PreparedQuery(request) => query(gateway, principal, request).await,
         // The first works once, for anyone. To do it again takes a file in the data directory, which
         // is looked for where it is asked for over HTTP.
-        RecordOp::AclBootstrap(request) if request.reset_index == 0 => Ok(()),
+        RecordOp::AclBootstrap(request) if request.reset_index == 0 => {
+            Box::pin(last_bootstrap(gateway)).await.map(drop)
+        }
         RecordOp::AclTokenDelete(request) => {
             write(Resource::Acl, "")?;
             principal.must_not_be(&request.ids)
@@ -137,6 +137,17 @@ fn id_of(service: &Service) -> &str {
     }
 }
 
+/// Refuses a service that `principal` may not register. A proxy is discovered as an instance of its
+/// destination, so it also needs `service:write` on that.
+pub fn must_register(principal: &Principal, service: &Service) -> Result<(), Failure> {
+    let write = |name: &str| principal.must(Resource::Service, name.as_bytes(), Access::Write);
+    write(&service.service)?;
+    match &*service.kind {
+        "connect-proxy" => write(&service.connect_name()),
+        _ => Ok(()),
+    }
+}
+
 /// A node, and with it a service and checks.
 async fn register<G: Gateway>(
     gateway: &G,
@@ -147,7 +158,7 @@ async fn register<G: Gateway>(
     let write = |resource, name: &str| principal.must(resource, name.as_bytes(), Access::Write);
     let service = request.service.as_ref();
     if let Some(service) = service {
-        write(Resource::Service, &service.service)?;
+        must_register(principal, service)?;
         // One that takes the place of another takes it from that other's owner.
         if let Some(held) = service_of(gateway, node, id_of(service), "").await? {
             write(Resource::Service, &held)?;
@@ -166,9 +177,10 @@ async fn register<G: Gateway>(
         match &*check.service_id {
             "" => of_node = true,
             id if service.is_some_and(|service| id_of(service) == id) => {}
-            id => owner(gateway, principal, node, id, "").await?,
+            id => check_owner(gateway, principal, node, id).await?,
         }
     }
+    must_rename(gateway, principal, &request.id, node).await?;
     if principal.may(Resource::Node, node.as_bytes(), Access::Write)
         || !of_node && !changes_node(gateway, request).await?
     {
@@ -183,29 +195,64 @@ async fn register<G: Gateway>(
 struct Held {
     #[serde(rename = "ID")]
     id: String,
+    node: String,
     address: String,
     datacenter: String,
     tagged_addresses: Option<BTreeMap<String, String>>,
     meta: Option<BTreeMap<String, String>>,
 }
 
+/// A row of a transaction's result.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Found {
+    node: Held,
+}
+
+/// The node with this UUID or, if `id` is empty, with this name. A transaction's `get` keeps the two
+/// apart; a catalog query would take one for the other.
+async fn held_node<G: Gateway>(gateway: &G, id: &str, name: &str) -> Result<Option<Held>, Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Outcome {
+        results: Option<Vec<Found>>,
+    }
+    let node = Box::new(Node {
+        id: id.to_owned(),
+        node: name.to_owned(),
+        ..Node::default()
+    });
+    let verb = CatalogVerb::Get;
+    let ops = vec![MixedOp::Node { verb, node }];
+    let question = RecordQuery::Txn(MixedTxn { ops });
+    let outcome: Outcome = ask(gateway, ReadMode::Default, &question).await?;
+    let found = outcome.results.unwrap_or_default().pop();
+    Ok(found.map(|found| found.node))
+}
+
+/// A node registered with the UUID of another replaces it, which needs `node:write` on that other.
+async fn must_rename<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    id: &str,
+    name: &str,
+) -> Result<(), Failure> {
+    if id.is_empty() {
+        return Ok(());
+    }
+    match held_node(gateway, id, name).await? {
+        Some(held) if held.node.to_lowercase() != name.to_lowercase() => {
+            principal.must(Resource::Node, held.node.as_bytes(), Access::Write)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether a registration would make or change its node. Whoever registers a service repeats what
 /// is known of the node, and needs no right to it, as in Consul; but one that is not there is made
 /// even by a registration that is to leave it as it is.
 async fn changes_node<G: Gateway>(gateway: &G, request: &RegisterRequest) -> Result<bool, Failure> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Found {
-        node: Held,
-    }
-    let question = RecordQuery::Catalog(CatalogQuery {
-        about: About::Node {
-            node: request.node.clone(),
-        },
-        narrow: Narrow::default(),
-    });
-    let found: Option<Found> = ask(gateway, ReadMode::Default, &question).await?;
-    let Some(Found { node: held }) = found else {
+    let Some(held) = held_node(gateway, "", &request.node).await? else {
         return Ok(true);
     };
     if request.skip_node_update {
@@ -235,6 +282,23 @@ async fn owner<G: Gateway>(
         false => None,
     };
     match service.filter(|name| !name.is_empty()) {
+        Some(name) => principal.must(Resource::Service, name.as_bytes(), Access::Write),
+        None => principal.must(Resource::Node, node.as_bytes(), Access::Write),
+    }
+}
+
+/// Setting a check needs `service:write` on its service, or `node:write` if it has none.
+async fn check_owner<G: Gateway>(
+    gateway: &G,
+    principal: &Principal,
+    node: &str,
+    service_id: &str,
+) -> Result<(), Failure> {
+    let service = match service_id {
+        "" => None,
+        id => service_of(gateway, node, id, "").await?,
+    };
+    match service {
         Some(name) => principal.must(Resource::Service, name.as_bytes(), Access::Write),
         None => principal.must(Resource::Node, node.as_bytes(), Access::Write),
     }
@@ -315,17 +379,22 @@ async fn check_op<G: Gateway>(
         {
             Ok(())
         }
-        MixedOp::Node { node, .. } => {
-            principal.must(Resource::Node, node.node.as_bytes(), Access::Write)
+        MixedOp::Node { verb, node } => {
+            principal.must(Resource::Node, node.node.as_bytes(), Access::Write)?;
+            match puts(verb) {
+                true => must_rename(gateway, principal, &node.id, &node.node).await,
+                false => Ok(()),
+            }
         }
         MixedOp::Service { verb, service } => {
             let id = id_of(service);
             let place = (service.node.to_lowercase(), id.to_lowercase());
             let held = service_of(gateway, &service.node, id, "").await?;
-            let given = puts(verb).then(|| service.service.clone());
-            put.extend(given.clone().map(|name| (place, name)));
-            let mut names = given.into_iter().chain(held);
-            names.try_for_each(|name| write(&name))
+            if puts(verb) {
+                put.insert(place, service.service.clone());
+                must_register(principal, service)?;
+            }
+            held.map_or(Ok(()), |name| write(&name))
         }
         MixedOp::Check { verb, check } => {
             let node = &check.node;
@@ -340,7 +409,7 @@ async fn check_op<G: Gateway>(
             }
             match put.get(&place) {
                 Some(name) => write(name),
-                None => owner(gateway, principal, node, &check.service_id, "").await,
+                None => check_owner(gateway, principal, node, &check.service_id).await,
             }
         }
     }

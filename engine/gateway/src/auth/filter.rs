@@ -150,6 +150,18 @@ pub fn sees_all(principal: &Principal, question: &RecordQuery) -> bool {
     }
 }
 
+/// Whether the answer to a question is the empty list for `principal`. A connect query needs `service:read`
+/// on the name asked for, which the filter cannot check: the proxies that it finds have names of their own.
+pub fn sees_none(principal: &Principal, question: &RecordQuery) -> bool {
+    let RecordQuery::Catalog(question) = question else {
+        return false;
+    };
+    let (About::Service(asked) | About::Health(asked)) = &question.about else {
+        return false;
+    };
+    asked.connect && !principal.may(Resource::Service, asked.service.as_bytes(), Access::Read)
+}
+
 /// What is left of an answer.
 pub struct Filtered {
     /// The document.

@@ -8,7 +8,7 @@
 //!                                   └── filter ────────────► visibility of the elements of a JSON result
 //! config_entries   the permission that a config entry requires
 //! agent_sync       the agent's anti-entropy writes to the catalog
-//! ready            waits for the built-in policies
+//! ready            waits for the records that a cluster starts with
 //! ```
 //!
 //! Queries and commands are matched without a wildcard, so a new one does not compile until it has an
@@ -27,15 +27,15 @@ mod resolver;
 mod tests;
 
 pub use agent_sync::{Bearer, SyncAuthorizer};
-pub use commands::{check_command, wrong_ops};
+pub use commands::{check_command, must_register, wrong_ops};
 pub use config_entries::config_entry;
-pub use filter::{AclFilter, Filtered, sees_all};
+pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use keys::{
     Folders, Sees, check_key, list_all, may_hear, must_change, must_read, see_rows, wrong_keys,
 };
 pub use prepared_queries::{executed, found, hides_secrets, must_explain, must_see};
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
-pub use ready::wait as wait_for_policies;
+pub use ready::{initial_management, last_bootstrap, wait as wait_for_policies};
 pub use resolver::{AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};
 use wire::{Failure, FailureKind};
 

@@ -16,7 +16,7 @@ use wire::{Failure, QueryBody};
 
 use super::{
     config_entries::config_entry,
-    filter::{AclFilter, Filtered, sees_all},
+    filter::{AclFilter, Filtered, sees_all, sees_none},
     keys::{Folders, list_all, must_read},
     prepared_queries::{executed, found, hides_secrets, must_explain, must_see},
     resolver::{AclResolver, Principal, internal},
@@ -124,6 +124,7 @@ fn judge_question(
 ) -> Result<Shown, Failure> {
     let must = |resource, name: &str, access| principal.must(resource, name.as_bytes(), access);
     let sees_all = sees_all(principal, question);
+    let sees_none = sees_none(principal, question);
     let acl_filtered = |acl_filter| Shown::Filtered(acl_filter, sees_all);
     Ok(match question {
         RecordQuery::Acl(question) => {
@@ -146,7 +147,7 @@ fn judge_question(
                 | About::ChecksOfService { .. }
                 | About::ChecksInState { .. } => AclFilter::Checks,
             };
-            match selects_among_hidden(principal, question) {
+            match sees_none || selects_among_hidden(principal, question) {
                 false => acl_filtered(acl_filter),
                 true => Shown::Selected(acl_filter),
             }

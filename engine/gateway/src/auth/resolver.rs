@@ -22,11 +22,15 @@ use curia_acl::{
     Scope, node_identity, service_identity,
 };
 use curia_config::acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy};
-use curia_query::{AclQuery, RecordQuery, acl::Resolved};
+use curia_query::{
+    AclQuery, RecordQuery,
+    acl::{Duties, Resolved},
+};
 use curia_registry::tokens::{Tokens, View};
 use subtle::ConstantTimeEq;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 
+use super::ready;
 use crate::{AnswerBody, Gateway};
 
 /// Most tokens that an executor keeps compiled; beyond, it begins anew.
@@ -295,11 +299,26 @@ impl AclResolver {
             Err(why) => Found::Unknown(why),
             Ok(Some(resolved)) => Found::Here(resolved),
             Ok(None) if secret == ANONYMOUS_SECRET => Found::Elsewhere(None),
-            Ok(None) => match ask(gateway, ReadMode::Default, &question).await {
+            Ok(None) => match self.ask_leader(gateway, secret, &question).await {
                 Ok(resolved) => Found::Elsewhere(resolved),
                 Err(why) => Found::Nowhere(why),
             },
         }
+    }
+
+    /// Resolves a token at the leader, which may still have to create the initial management token.
+    async fn ask_leader<G: Gateway>(
+        &self,
+        gateway: &G,
+        secret: &str,
+        question: &RecordQuery,
+    ) -> Result<Option<Resolved>, Failure> {
+        if !secret.is_empty() && same(secret, ready::initial_management(&self.options)) {
+            let (hold, exists) = (gateway.info().hold, |duties: &Duties| !duties.management);
+            // Boxed, so that the futures of other requests keep no room for it.
+            Box::pin(ready::until(gateway, secret, hold, exists)).await?;
+        }
+        ask(gateway, ReadMode::Default, question).await
     }
 
     fn compile(
@@ -319,7 +338,7 @@ impl AclResolver {
             },
             None => return Err(forbidden("ACL not found")),
         };
-        let parsed = resolved.rules.iter().map(|text| Rules::parse(text));
+        let parsed = resolved.rules.iter().map(|text| Rules::parse_stored(text));
         let mut rules = parsed
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| internal(error.to_string()))?;
@@ -449,14 +468,26 @@ pub async fn ask<G: Gateway, T: serde::de::DeserializeOwned>(
     mode: ReadMode,
     question: &RecordQuery,
 ) -> Result<T, Failure> {
+    Ok(ask_after(gateway, mode, Wait::default(), question).await?.1)
+}
+
+/// The same as a blocking query; also returns the index of the answer.
+pub(super) async fn ask_after<G: Gateway, T: serde::de::DeserializeOwned>(
+    gateway: &G,
+    mode: ReadMode,
+    wait: Wait,
+    question: &RecordQuery,
+) -> Result<(Index, T), Failure> {
     let query = Query {
         mode,
         min_index: Index(0),
-        wait: Wait::default(),
+        wait,
         body: QueryBody::Record(question.encode()),
     };
-    match gateway.read(query).await?.body {
+    let answer = gateway.read(query).await?;
+    match answer.body {
         AnswerBody::Document(text) => serde_json::from_slice(&text.whole().await?)
+            .map(|document| (answer.index, document))
             .map_err(|error| internal(format!("internal error: {error}"))),
         _ => Err(internal("internal error: no document for a question")),
     }

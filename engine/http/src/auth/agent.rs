@@ -5,8 +5,15 @@
 //! service, or for the node if a check belongs to no service.
 
 use curia_acl::{Access, Resource};
-use curia_gateway::{Gateway, auth::Principal};
-use curia_registry::request::{AgentReply, AgentRequest};
+use curia_gateway::{
+    Gateway,
+    auth::{Principal, must_register},
+};
+use curia_registry::{
+    local::ServiceDefinition,
+    request::{AgentReply, AgentRequest},
+};
+use curia_state::records::{JsonText, Service};
 use serde::Deserialize;
 use wire::Failure;
 
@@ -41,15 +48,24 @@ pub(crate) async fn check_path<G: Gateway>(
 pub(crate) async fn check_service<G: Gateway>(
     gateway: &G,
     principal: &Principal,
-    name: &str,
-    id: &str,
+    definition: &ServiceDefinition,
 ) -> Result<(), Failure> {
     if principal.is_anyone() {
         return Ok(());
     }
-    principal.must(Resource::Service, name.as_bytes(), Access::Write)?;
+    let proxy = definition.proxy.as_ref();
+    let proxy = proxy.and_then(|proxy| JsonText::parse(&proxy.to_string()).ok());
+    must_register(
+        principal,
+        &Service {
+            service: definition.name.clone(),
+            kind: definition.kind.clone(),
+            proxy: proxy.unwrap_or_default(),
+            ..Service::default()
+        },
+    )?;
     // One that takes the place of another takes it from that other's owner.
-    match service(gateway, id).await {
+    match service(gateway, &definition.id).await {
         Some(held) => principal.must(Resource::Service, held.as_bytes(), Access::Write),
         None => Ok(()),
     }

@@ -90,7 +90,7 @@ fn acl(method: &Method, rest: &str) -> Permission<'static> {
     let (what, _) = rest.split_once('/').unwrap_or((rest, ""));
     match what {
         // One's own: to know its secret is the right.
-        "token" if rest == "token/self" => Permission::Nothing,
+        "token" if rest == "token/self" => Permission::Anyone,
         "tokens" | "token" | "policies" | "policy" | "roles" | "role" | "auth-methods"
         | "binding-rules" => of_name(Resource::Acl, "", by_method(method)),
         // It works once; the others say the same to everyone, and nothing of anyone.
@@ -256,7 +256,7 @@ mod tests {
     fn the_table_says_what_consul_documents() {
         for (method, path, expected) in [
             (Method::GET, "/v1/status/leader", Permission::Nothing),
-            (Method::GET, "/v1/acl/token/self", Permission::Nothing),
+            (Method::GET, "/v1/acl/token/self", Permission::Anyone),
             (
                 Method::GET,
                 "/v1/acl/token/x",

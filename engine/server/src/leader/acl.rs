@@ -15,7 +15,7 @@ use curia_fsm::{
 };
 use curia_gateway::{
     Gateway,
-    auth::{ask, unix_time_ns},
+    auth::{ask, initial_management, unix_time_ns},
 };
 use curia_http::management_token;
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
@@ -39,8 +39,7 @@ pub(crate) async fn keep<G: Gateway>(gateway: G, options: AclOptions, leads: imp
 
 /// Looks once, and writes what is missing. True if nothing was.
 async fn look<G: Gateway>(gateway: &G, options: &AclOptions) -> bool {
-    let initial = options.tokens.initial_management.as_ref();
-    let initial = initial.map_or("", |secret| secret.expose());
+    let initial = initial_management(options);
     let question = RecordQuery::from(AclQuery::Duties {
         now_ns: unix_time_ns(),
         initial_management: initial.to_owned(),
@@ -60,7 +59,7 @@ async fn look<G: Gateway>(gateway: &G, options: &AclOptions) -> bool {
     settled
 }
 
-fn due(duties: &Duties, initial_management: &str) -> Vec<RecordOp> {
+fn due(duties: &Duties, initial: &str) -> Vec<RecordOp> {
     let mut ops = Vec::new();
     let missing = duties.policies.iter().filter_map(|id| builtin_policy(id));
     for builtin in missing {
@@ -74,6 +73,21 @@ fn due(duties: &Duties, initial_management: &str) -> Vec<RecordOp> {
         let (policies, create) = (vec![policy], true);
         ops.push(RecordOp::AclPolicySet(PolicySet { policies, create }));
     }
+    if duties.management {
+        let description = "Initial Management Token";
+        // Without a random number there is a next look.
+        let Ok(token) = management_token(initial.to_owned(), description) else {
+            return ops;
+        };
+        ops.push(match duties.bootstrapped_index {
+            0 => RecordOp::AclBootstrap(Bootstrap {
+                token,
+                reset_index: 0,
+            }),
+            _ => token_made(token),
+        });
+    }
+    // After the management token: bootstrap requests wait for this one.
     if duties.anonymous {
         let token = AclToken {
             accessor_id: ANONYMOUS_ACCESSOR.to_owned(),
@@ -83,19 +97,6 @@ fn due(duties: &Duties, initial_management: &str) -> Vec<RecordOp> {
             ..AclToken::default()
         };
         ops.push(token_made(token));
-    }
-    if duties.management {
-        let description = "Initial Management Token";
-        // Without a random number there is a next look.
-        if let Ok(token) = management_token(initial_management.to_owned(), description) {
-            ops.push(match duties.bootstrapped_index {
-                0 => RecordOp::AclBootstrap(Bootstrap {
-                    token,
-                    reset_index: 0,
-                }),
-                _ => token_made(token),
-            });
-        }
     }
     if !duties.ended.is_empty() {
         let ids = duties.ended.clone();
@@ -126,5 +127,23 @@ fn said(op: &RecordOp) {
             log::info!(target: "agent.acl", "deleted expired tokens: {}", delete.ids.len());
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_anonymous_token_is_created_after_the_management_token() {
+        let duties = Duties {
+            anonymous: true,
+            management: true,
+            ..Duties::default()
+        };
+        assert!(matches!(
+            due(&duties, "secret")[..],
+            [RecordOp::AclBootstrap(_), RecordOp::AclTokenSet(_)]
+        ));
     }
 }

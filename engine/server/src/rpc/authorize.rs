@@ -171,6 +171,11 @@ impl NativeAuthorizer {
             }
             asked = now;
         }
+        if let QueryBody::Record(question) = &asked.body
+            && auth::sees_none(&principal, &RecordQuery::decode(question).map_err(invalid)?)
+        {
+            answer.body = AnswerBody::Document(Bytes::from_static(b"[]").into());
+        }
         let read = |body| ask(Wait::default(), body);
         self.show(&principal, asked.shown, answer, read, sink)
             .await?;

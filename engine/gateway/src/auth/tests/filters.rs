@@ -2,15 +2,6 @@
 
 use super::*;
 
-/// A token with these rules.
-fn bearer(rules: &str) -> Principal {
-    let fake = Fake::default();
-    let acl_resolver = acl_resolver(&options());
-    fake.0.borrow_mut().here.policy(1, rules, true);
-    fake.0.borrow_mut().here.token(2, Some(1), 0);
-    fake.principal(&acl_resolver, &uuid(102)).unwrap()
-}
-
 fn name() -> impl Strategy<Value = String> {
     prop::sample::select(vec!["a", "b", "ab", "a\"<", "é"]).prop_map(str::to_owned)
 }

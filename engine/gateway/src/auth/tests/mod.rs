@@ -38,6 +38,8 @@ use super::{resolver::unix_time_ns, *};
 use crate::{Answer, AnswerBody, Gateway, RowStream, ServerInfo, Written, json_stream::JsonStream};
 
 mod filters;
+mod first_start;
+mod registrations;
 
 /// A state that is changed by commands.
 #[derive(Default)]
@@ -109,6 +111,7 @@ struct Inside {
     next: Vec<State>,
     asked: BTreeMap<&'static str, usize>,
     down: bool,
+    info: ServerInfo,
 }
 
 struct NoRows;
@@ -182,7 +185,7 @@ impl Gateway for Fake {
         ClusterStatus::default()
     }
     fn info(&self) -> ServerInfo {
-        ServerInfo::default()
+        self.0.borrow().info.clone()
     }
     fn acl_index(&self) -> u64 {
         decisions_index(self.0.borrow().here.fsm.store().tables()).0
@@ -220,6 +223,15 @@ fn options() -> AclOptions {
 
 fn acl_resolver(options: &AclOptions) -> Rc<AclResolver> {
     AclResolver::new(options, "dc1", "n1").expect("ACLs are on")
+}
+
+/// A token with these rules.
+fn bearer(rules: &str) -> Principal {
+    let fake = Fake::default();
+    let acl_resolver = acl_resolver(&options());
+    fake.0.borrow_mut().here.policy(1, rules, true);
+    fake.0.borrow_mut().here.token(2, Some(1), 0);
+    fake.principal(&acl_resolver, &uuid(102)).unwrap()
 }
 
 fn reads_a(principal: &Principal) -> bool {
@@ -399,13 +411,19 @@ fn the_recovery_token_needs_no_cluster() {
 }
 
 #[test]
+fn unknown_keys_of_a_stored_policy_do_not_shut_its_tokens_out() {
+    let principal = bearer(&format!("namespace \"a\" {{ }} kee \"a\" {{ }} {READS_A}"));
+    assert!(reads_a(&principal));
+}
+
+#[test]
 fn a_policy_that_cannot_be_read_refuses_its_tokens() {
     let fake = Fake::default();
     let acl_resolver = acl_resolver(&options());
     fake.0
         .borrow_mut()
         .here
-        .policy(1, "kee \"a\" { policy = \"read\" }", true);
+        .policy(1, "key \"a\" { policy = \"raed\" }", true);
     fake.0.borrow_mut().here.token(2, Some(1), 0);
     let refusal = fake
         .principal(&acl_resolver, &uuid(102))
@@ -414,7 +432,7 @@ fn a_policy_that_cannot_be_read_refuses_its_tokens() {
     assert!(
         refusal
             .message
-            .starts_with("Failed to parse ACL rules: kee"),
+            .starts_with("Failed to parse ACL rules: key"),
         "{}",
         refusal.message
     );
