@@ -80,6 +80,34 @@ fn bootstrap_works_once_and_again_with_the_file() {
 }
 
 #[test]
+fn the_initial_management_token_precedes_any_bootstrap() {
+    let tokens = json!({ "initial_management": ROOT });
+    let acl = json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
+    let group = configured(1, &json!({ "acl": acl }));
+    let server = &group.servers[0];
+    std::thread::scope(|threads| {
+        threads.spawn(|| assert_eq!(get(server, "/v1/acl/token/self", ROOT).status, 200));
+        let (status, why) = said(&put(server, "/v1/acl/bootstrap", "", ""));
+        assert_eq!(status, 403, "{why}");
+    });
+}
+
+#[test]
+fn an_accessor_id_keeps_its_case_and_a_bare_expanded_expands() {
+    let group = guarded(1, json!({}));
+    let server = &group.servers[0];
+    let id = "ABCDEF00-0000-4000-8000-00000000000A";
+    assert_eq!(token(server, json!({ "AccessorID": id }))["AccessorID"], id);
+    let path = format!("/v1/acl/token/{id}");
+    assert_eq!(put(server, &path, ROOT, "{}").json()["AccessorID"], id);
+    let lower = path.to_lowercase();
+    let read = get(server, &format!("{lower}?expanded"), ROOT).json();
+    assert_eq!(read["AccessorID"], id);
+    assert_eq!(read["AgentACLDefaultPolicy"], "deny");
+    assert!(delete(server, &lower, ROOT).is_true());
+}
+
+#[test]
 fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];
@@ -264,7 +292,7 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     );
     assert_eq!(
         said(&get(server, &path, ROOT)),
-        (404, "Requested token does not exist: ACL not found".into())
+        (403, "ACL not found".into())
     );
     assert!(delete(server, &format!("/v1/acl/policy/{id}"), ROOT).is_true());
     assert!(get(server, "/v1/acl/role/name/r1", ROOT).json()["Policies"].is_null());

@@ -252,9 +252,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 })
             });
             let bearer = bearer(origin, &token);
-            let may = self
-                .judge
-                .may_write(bearer, Resource::Service, &service.service);
+            let may = self.judge.may_register(bearer, service);
             if !may.await? {
                 log::warn!(target: "agent", "Service registration blocked by ACLs: {:?}", service.id);
                 forbidden.insert(Item::Service(service.id.clone()));

@@ -171,6 +171,10 @@ impl<G: Gateway> Call<'_, G> {
             return Ok(text);
         };
         let principal = self.principal().await?;
+        if question.is_some_and(|question| auth::sees_none(&principal, question)) {
+            self.acl_filtered.set(Some(principal.is_told_of_filters()));
+            return Ok(Bytes::from_static(b"[]").into());
+        }
         let sees_all = question.is_some_and(|question| sees_all(&principal, question));
         self.gather(&mut text).await?;
         let (text, filtered) = acl_filter

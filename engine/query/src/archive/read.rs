@@ -486,8 +486,7 @@ impl Found {
     }
 
     fn policy(&mut self, given: consul::Policy) -> Result<(), String> {
-        // Consul passes over words that it does not know, and they may be as old as it is.
-        if let Err(why) = Rules::parse(&given.rules) {
+        if let Err(why) = Rules::parse_stored(&given.rules) {
             let unread = &mut self.unread_policies;
             unread.insert(given.name.clone(), why.to_string());
             if unread.len() > NOTED_POLICIES_MAX {

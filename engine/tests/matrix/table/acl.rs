@@ -5,6 +5,7 @@ use super::super::row::{Ask, Row, put, row};
 const RULE: &str = "acl = \"$A\"";
 const READ: &str = "'acl:read'";
 const WRITE: &str = "'acl:write'";
+const NO_UUID: &str = "lookup: index error: UUID must be 36 characters";
 const NO_METHODS: &str = "auth methods are not supported";
 
 const KEY: Ask = put("/v1/kv/elsewhere", "$N");
@@ -66,10 +67,7 @@ fn tokens() -> Vec<Row> {
             .gives(200, "\"SecretID\"")
             // As in Consul 1.8.7, a request without a token is not shown the anonymous token as its
             // own.
-            .own(
-                (404, "Supplied token does not exist"),
-                (404, "Supplied token does not exist"),
-            ),
+            .own((403, "ACL not found"), (403, "ACL not found")),
         row("PUT", "/v1/acl/token", "/v1/acl/token")
             .json("{\"Description\": \"d\"}")
             .gives(200, "\"SecretID\"")
@@ -97,9 +95,10 @@ fn tokens() -> Vec<Row> {
             .reads(RULE, READ)
             .refuses(
                 "/v1/acl/token/a0000000-0000-4000-8000-000000000000",
-                404,
-                "Requested token does not exist: ACL not found",
-            ),
+                403,
+                "ACL not found",
+            )
+            .refuses("/v1/acl/token/x", 500, NO_UUID),
         row("PUT", "/v1/acl/token/{id}", "/v1/acl/token/$ID")
             .after(TOKEN)
             .json("{\"Description\": \"changed\"}")
@@ -125,9 +124,10 @@ fn tokens() -> Vec<Row> {
             .writes(RULE, WRITE)
             .refuses(
                 "/v1/acl/token/a0000000-0000-4000-8000-000000000000/clone",
-                404,
-                "Requested token does not exist: ACL not found",
-            ),
+                403,
+                "ACL not found",
+            )
+            .refuses("/v1/acl/token/x/clone", 500, NO_UUID),
     ]
 }
 
@@ -172,7 +172,8 @@ fn policies() -> Vec<Row> {
                 "/v1/acl/policy/a0000000-0000-4000-8000-000000000000",
                 404,
                 "Requested policy does not exist: ACL not found",
-            ),
+            )
+            .refuses("/v1/acl/policy/x", 500, NO_UUID),
         row("PUT", "/v1/acl/policy/{id}", "/v1/acl/policy/$ID")
             .after(POLICY)
             .json("{\"Name\": \"changed-$N\"}")
@@ -191,7 +192,8 @@ fn policies() -> Vec<Row> {
                 "/v1/acl/policy/a0000000-0000-4000-8000-000000000000",
                 404,
                 "Cannot find policy to delete",
-            ),
+            )
+            .refuses("/v1/acl/policy/x", 500, NO_UUID),
     ]
 }
 
@@ -231,7 +233,8 @@ fn roles() -> Vec<Row> {
                 "/v1/acl/role/a0000000-0000-4000-8000-000000000000",
                 404,
                 "Requested role does not exist: ACL not found",
-            ),
+            )
+            .refuses("/v1/acl/role/x", 500, NO_UUID),
         row("PUT", "/v1/acl/role/{id}", "/v1/acl/role/$ID")
             .after(ROLE)
             .json("{\"Name\": \"changed-$N\"}")
@@ -250,6 +253,7 @@ fn roles() -> Vec<Row> {
                 "/v1/acl/role/a0000000-0000-4000-8000-000000000000",
                 404,
                 "Cannot find role to delete",
-            ),
+            )
+            .refuses("/v1/acl/role/x", 500, NO_UUID),
     ]
 }

@@ -65,6 +65,10 @@ fn ttl_ns(given: &Value) -> Result<i64, HttpError> {
         Value::String(text) => parse_duration(text).ok_or_else(|| failed(duration_error(text))),
         Value::Number(number) => number
             .as_i64()
+            .or_else(|| {
+                let ns = number.as_f64().filter(|ns| ns.abs() < i64::MAX as f64);
+                ns.map(|ns| ns as i64)
+            })
             .ok_or_else(|| failed(format!("ExpirationTTL: {number} is out of range"))),
         other => Err(failed(format!("ExpirationTTL: {other} is not a duration"))),
     }

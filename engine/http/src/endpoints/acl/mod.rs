@@ -9,6 +9,7 @@
 
 mod expanded;
 mod expiry;
+mod ids;
 pub(crate) mod request;
 
 use std::path::Path;
@@ -21,12 +22,9 @@ use curia_fsm::{
 };
 use curia_gateway::{
     Gateway,
-    auth::{Principal, ask, forbidden, hides_secrets, unix_time_ns, wait_for_policies},
+    auth::{Principal, ask, forbidden, hides_secrets, last_bootstrap, unix_time_ns},
 };
-use curia_query::{
-    AclQuery, RecordQuery,
-    acl::{Duties, View},
-};
+use curia_query::{AclQuery, RecordQuery, acl::View};
 use curia_state::records::{AclToken, PolicyLink};
 use curia_syntax::go_compat::parse_bool;
 use http::{Method, StatusCode};
@@ -134,21 +132,34 @@ fn whole() -> View {
     }
 }
 
-/// A document that was asked for, or the 404 of one that is not there.
+/// Consul's answer for a token that does not exist. Some clients take a 404 for an empty result.
+fn no_token() -> HttpError {
+    forbidden("ACL not found").into()
+}
+
+/// Consul's answer for a policy or role that does not exist.
+fn not_found(kind: &str) -> HttpError {
+    let why = format!("Requested {kind} does not exist: ACL not found");
+    HttpError::new(StatusCode::NOT_FOUND, why)
+}
+
+/// A document that was asked for, or `missing` if it is not there.
 async fn one<G: Gateway>(
     call: &mut Call<'_, G>,
     question: AclQuery,
-    missing: &'static str,
+    missing: HttpError,
 ) -> Outcome<G> {
     let asked = ReadOptions::parse(&call.params)?;
     let is_token = matches!(
         question,
         AclQuery::Token { .. } | AclQuery::TokenSelf { .. }
     );
+    let expands = call.params.get("expanded");
+    let expands = expands.is_some_and(|value| parse_bool(value) != Some(false));
     let (meta, document) = call.ask(asked, question.into()).await?;
     let reply = match &document[..] {
-        b"null" => Reply::refusal(HttpError::new(StatusCode::NOT_FOUND, missing)),
-        token if is_token && call.params.get("expanded").and_then(parse_bool) == Some(true) => {
+        b"null" => Reply::refusal(missing),
+        token if is_token && expands => {
             let expanded = Box::pin(expanded::token(call, asked, token)).await?;
             Reply::json(Content::Whole(call.styled(expanded.into())))
         }
@@ -191,18 +202,11 @@ async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let secret = request::bootstrap_secret(&body)?;
     let file = call.context.info.data_dir.join(RESET_FILE);
     let reset_index = reset_index(&file);
-    let question = RecordQuery::from(AclQuery::Duties {
-        now_ns: 0,
-        initial_management: String::new(),
-    });
-    let now: Duties = ask(&call.context.gateway, ReadMode::Default, &question).await?;
-    let allowed = now.bootstrapped_index == 0 || reset_index != 0;
-    if !allowed {
-        let index = now.bootstrapped_index;
+    let index = last_bootstrap(&call.context.gateway).await?;
+    if index != 0 && reset_index == 0 {
         let why = format!("ACL bootstrap no longer allowed (reset index: {index})");
         return Err(forbidden(format!("Permission denied: {why}")).into());
     }
-    wait_for_policies(&call.context.gateway, call.context.info.hold).await?;
     let secret = match secret.is_empty() {
         true => random_uuid()?,
         false => secret,
@@ -263,15 +267,14 @@ pub fn management_token(secret: String, description: &str) -> Result<AclToken, H
 // --------------------------------------------------------------------------------------- tokens
 
 async fn own_token<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let missing = "Supplied token does not exist";
     let secret = call.secret().into_owned();
     // Whoever shows no token has none: the anonymous one is not theirs to read.
     if secret == ANONYMOUS_SECRET && call.brought().is_empty() {
-        return Err(HttpError::new(StatusCode::NOT_FOUND, missing));
+        return Err(no_token());
     }
     let view = whole();
     let question = AclQuery::TokenSelf { secret, view };
-    one(&mut call, question, missing).await
+    one(&mut call, question, no_token()).await
 }
 
 async fn tokens<G: Gateway>(
@@ -304,9 +307,12 @@ async fn tokens<G: Gateway>(
             let body = call.body().await?;
             let now_ns = unix_time_ns();
             let create = id.is_empty();
+            if !create {
+                ids::check("token", id)?;
+            }
             let mut token = request::token(&body, create, now_ns)?;
             if !create && token.accessor_id.is_empty() {
-                token.accessor_id = id.to_lowercase();
+                id.clone_into(&mut token.accessor_id);
             }
             if !create && !token.accessor_id.eq_ignore_ascii_case(id) {
                 return Err(HttpError::bad(
@@ -322,12 +328,12 @@ async fn tokens<G: Gateway>(
             deleted(&mut call, op, "Cannot find token to delete").await
         }
         _ => {
+            ids::check("token", id)?;
             let accessor = id.to_owned();
             let view = view(principal);
             let hidden = view.hide_secrets;
             let question = AclQuery::Token { accessor, view };
-            let missing = "Requested token does not exist: ACL not found";
-            let shown = one(&mut call, question, missing).await?;
+            let shown = one(&mut call, question, no_token()).await?;
             still_shown(&mut call, hidden).await?;
             Ok(shown)
         }
@@ -363,16 +369,14 @@ async fn set_token<G: Gateway>(
 async fn clone_token<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
     let body = call.body().await?;
     let description = request::description(&body)?;
+    ids::check("token", id)?;
     let view = whole();
     let accessor = id.to_owned();
     let question = RecordQuery::from(AclQuery::Token { accessor, view });
     let held: Option<serde_json::Map<String, serde_json::Value>> =
         ask(&call.context.gateway, ReadMode::Default, &question).await?;
     let Some(mut copy) = held else {
-        return Err(HttpError::new(
-            StatusCode::NOT_FOUND,
-            "Requested token does not exist: ACL not found",
-        ));
+        return Err(no_token());
     };
     if copy.contains_key("AuthMethod") {
         return Err(HttpError::internal(
@@ -398,13 +402,16 @@ async fn policies<G: Gateway>(
     id: &str,
     method: &Method,
 ) -> Outcome<G> {
-    let missing = "Requested policy does not exist: ACL not found";
+    let missing = not_found("policy");
     if kind == "policies" {
         return call.read(AclQuery::Policies.into()).await;
     }
     if let Some(name) = id.strip_prefix("name/") {
         let name = name.to_owned();
         return one(&mut call, AclQuery::PolicyByName { name }, missing).await;
+    }
+    if *method != Method::PUT {
+        ids::check("policy", id)?;
     }
     let id = id.to_lowercase();
     match *method {
@@ -443,7 +450,7 @@ async fn roles<G: Gateway>(
     id: &str,
     method: &Method,
 ) -> Outcome<G> {
-    let missing = "Requested role does not exist: ACL not found";
+    let missing = not_found("role");
     if kind == "roles" {
         let policy = call.params.get("policy").unwrap_or_default().to_owned();
         return call.read(AclQuery::Roles { policy }.into()).await;
@@ -451,6 +458,9 @@ async fn roles<G: Gateway>(
     if let Some(name) = id.strip_prefix("name/") {
         let name = name.to_owned();
         return one(&mut call, AclQuery::RoleByName { name }, missing).await;
+    }
+    if *method != Method::PUT {
+        ids::check("role", id)?;
     }
     let id = id.to_lowercase();
     match *method {

@@ -13,13 +13,16 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use wire::Uuid;
 
-use super::expiry::ends;
+use super::{expiry::ends, ids};
 use crate::error::HttpError;
 
 /// Longest name of a policy, bytes.
 pub(crate) const POLICY_NAME_BYTES_MAX: usize = 128;
 /// Longest name of a role, bytes.
 pub(crate) const ROLE_NAME_BYTES_MAX: usize = 256;
+
+/// The byte-order mark that Windows editors put at the start of a file.
+const BOM: &str = "\u{feff}";
 
 /// A link by id, else by name.
 #[derive(Default, Deserialize)]
@@ -105,6 +108,7 @@ struct RoleBody {
 /// Reads a body; `what` it is stands in the error.
 fn parse<T: DeserializeOwned>(body: &[u8], what: &str) -> Result<T, HttpError> {
     let failed = |why: String| HttpError::bad(format!("{what} decoding failed: {why}"));
+    let body = body.strip_prefix(BOM.as_bytes()).unwrap_or(body);
     let value: Value = serde_json::from_slice(body).map_err(|error| failed(error.to_string()))?;
     let members = match lowered(value) {
         // Nothing is given.
@@ -139,11 +143,7 @@ pub(crate) fn bootstrap_secret(body: &[u8]) -> Result<String, HttpError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Ok(String::new());
     }
-    let failed = |why: String| HttpError::bad(format!("Request decoding failed: {why}"));
-    let value: Value = serde_json::from_slice(body).map_err(|error| failed(error.to_string()))?;
-    let wanted: Bootstrap =
-        serde_json::from_value(lowered(value)).map_err(|error| failed(error.to_string()))?;
-    let secret = wanted.bootstrapsecret;
+    let secret = parse::<Bootstrap>(body, "Request")?.bootstrapsecret;
     match secret.is_empty() || Uuid::parse(&secret).is_some() && !reserved(&secret) {
         true => Ok(secret),
         false => Err(HttpError::internal(
@@ -196,6 +196,8 @@ pub(crate) fn token(body: &[u8], create: bool, now_ns: u64) -> Result<AclToken, 
         }
     }
     no_templates(&wanted.templatedpolicies)?;
+    check_links("policy", &wanted.policies)?;
+    check_links("role", &wanted.roles)?;
     let ttl = wanted.expirationttl.as_ref();
     let expiration_time = match (create, ttl) {
         (false, Some(ttl)) if *ttl != 0 && *ttl != "" => {
@@ -206,7 +208,7 @@ pub(crate) fn token(body: &[u8], create: bool, now_ns: u64) -> Result<AclToken, 
         (false, _) => ends(&wanted.expirationtime, None, None)?,
     };
     Ok(AclToken {
-        accessor_id: wanted.accessorid.to_lowercase(),
+        accessor_id: wanted.accessorid,
         secret_id: wanted.secretid,
         description: wanted.description,
         policies: policy_links(wanted.policies),
@@ -242,12 +244,14 @@ pub(crate) fn policy(body: &[u8]) -> Result<AclPolicy, HttpError> {
             "Invalid Policy: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
         ));
     }
-    Rules::parse(&wanted.rules).map_err(|error| HttpError::internal(error.to_string()))?;
+    // Not stored, because Consul could not parse the policy after restoring an archive.
+    let rules = wanted.rules.strip_prefix(BOM).unwrap_or(&wanted.rules);
+    Rules::parse(rules).map_err(|error| HttpError::internal(error.to_string()))?;
     Ok(AclPolicy {
         id: wanted.id.to_lowercase(),
         name: wanted.name,
         description: wanted.description,
-        rules: wanted.rules,
+        rules: rules.to_owned(),
         datacenters: wanted.datacenters,
         ..AclPolicy::default()
     })
@@ -266,6 +270,7 @@ pub(crate) fn role(body: &[u8]) -> Result<AclRole, HttpError> {
         ));
     }
     no_templates(&wanted.templatedpolicies)?;
+    check_links("policy", &wanted.policies)?;
     Ok(AclRole {
         id: wanted.id.to_lowercase(),
         name: wanted.name,
@@ -299,6 +304,16 @@ fn no_templates(templates: &[Value]) -> Result<(), HttpError> {
 fn plain_name(name: &str, bytes_max: usize) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
     name.len() <= bytes_max && name.bytes().all(plain)
+}
+
+fn check_links(kind: &str, links: &[Link]) -> Result<(), HttpError> {
+    let mut by_id = links.iter().filter(|link| !link.id.is_empty());
+    by_id.try_for_each(|Link { id, .. }| {
+        ids::check(kind, id).map_err(|why| {
+            let (id, why) = (quote(id), why.text);
+            HttpError::internal(format!("Error looking up {kind} for id {id}: {why}"))
+        })
+    })
 }
 
 fn policy_links(links: Vec<Link>) -> Vec<PolicyLink> {
@@ -375,7 +390,8 @@ mod tests {
     #[test]
     fn tokens_are_read_as_consul_reads_them() {
         let token = made(
-            r#"{"accessorid": null, "Description": "d", "Policies": [{"Name": "p"}, {"ID": "x"}],
+            r#"{"accessorid": null, "Description": "d", "Policies": [{"Name": "p"},
+                {"ID": "00000000-0000-0000-0000-000000000001"}],
                 "ServiceIdentities": [{"ServiceName": "web", "Datacenters": ["dc1"]}],
                 "NodeIdentities": [{"NodeName": "n1", "Datacenter": "dc1"}],
                 "ExpirationTTL": "1h", "Hash": "AAAA", "CreateIndex": 7, "ModifyIndex": 9}"#,
@@ -425,6 +441,10 @@ mod tests {
             (
                 r#"{"ExpirationTime": "2030-01-01T00:00:00Z", "ExpirationTTL": "1h"}"#,
                 "Token Expiration TTL and Expiration Time cannot both be set",
+            ),
+            (
+                r#"{"Roles": [{"ID": "x"}]}"#,
+                "Error looking up role for id \"x\": failed acl role lookup: index error: UUID must be 36 characters",
             ),
             (
                 r#"{"Rules": "x"}"#,
@@ -494,6 +514,30 @@ mod tests {
         assert_eq!(described("").unwrap(), "");
         assert_eq!(described("{\"description\": \"d\"}").unwrap(), "d");
         assert!(described("{\"Descripton\": \"d\"}").is_err());
+    }
+
+    #[test]
+    fn null_is_absent_and_names_match_in_any_case() {
+        let body = br#"{"NAME": "a", "description": null, "Datacenters": null, "rules": null}"#;
+        assert_eq!(policy(body).unwrap().name, "a");
+        let body =
+            br#"{"name": "a", "POLICIES": [{"id": null, "NAME": "p"}], "NodeIdentities": null}"#;
+        assert_eq!(role(body).unwrap().policies[0].name, "p");
+        for body in ["null", r#"{"bootstrapsecret": null}"#] {
+            assert_eq!(bootstrap_secret(body.as_bytes()).unwrap(), "");
+        }
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_dropped() {
+        let body = format!(r#"{BOM}{{"Name": "a", "Rules": "{BOM}acl = \"read\"\r\n"}}"#);
+        assert_eq!(policy(body.as_bytes()).unwrap().rules, "acl = \"read\"\r\n");
+    }
+
+    #[test]
+    fn a_ttl_in_nanoseconds_may_have_a_point() {
+        let token = made(r#"{"ExpirationTTL": 3.6e12}"#).unwrap();
+        assert_eq!(token.expiration_time, NOW_NS + 3_600_000_000_000);
     }
 
     #[test]

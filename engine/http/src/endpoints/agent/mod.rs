@@ -169,8 +169,7 @@ async fn register_service<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let body = call.body().await?;
     let mut definition = ServiceDefinition::from_json(&body).map_err(|error| invalid(&error))?;
     let principal = call.principal().await?;
-    let (name, id) = (&definition.name, &definition.id);
-    auth::check_service(&call.context.gateway, &principal, name, id).await?;
+    auth::check_service(&call.context.gateway, &principal, &definition).await?;
     let node = &call.context.info.node_name;
     let checks = definition.checks.iter().map(|check| &check.id);
     auth::check_places(&call.context.gateway, &principal, node, checks).await?;

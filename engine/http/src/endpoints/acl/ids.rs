@@ -1,0 +1,47 @@
+//! Refuses the id of a token, policy or role that is not a UUID, with Consul's error.
+
+use wire::Uuid;
+
+use crate::error::HttpError;
+
+/// Checks the id with which an object of `kind` (`token`, `policy` or `role`) is looked up.
+pub(super) fn check(kind: &str, id: &str) -> Result<(), HttpError> {
+    if Uuid::parse(id).is_some() {
+        return Ok(());
+    }
+    let why = match id.bytes().find(|b| !b.is_ascii_hexdigit() && *b != b'-') {
+        _ if id.len() != 36 => "UUID must be 36 characters".to_owned(),
+        Some(byte) => format!(
+            "Invalid UUID: encoding/hex: invalid byte: U+{byte:04X} {:?}",
+            char::from(byte)
+        ),
+        None => "Invalid UUID: write groups of 8, 4, 4, 4 and 12 digits".to_owned(),
+    };
+    Err(HttpError::internal(format!(
+        "failed acl {kind} lookup: index error: {why}"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_a_uuid_in_either_case() {
+        assert!(check("token", "ABCDEF00-0000-4000-8000-00000000000a").is_ok());
+        for (id, why) in [
+            ("x", "UUID must be 36 characters"),
+            (
+                "z0000000-0000-4000-8000-000000000000",
+                "Invalid UUID: encoding/hex: invalid byte: U+007A 'z'",
+            ),
+            (
+                "0000000-00000-4000-8000-000000000000",
+                "Invalid UUID: write groups of 8, 4, 4, 4 and 12 digits",
+            ),
+        ] {
+            let text = check("role", id).unwrap_err().text;
+            assert_eq!(text, format!("failed acl role lookup: index error: {why}"));
+        }
+    }
+}
