@@ -3,10 +3,19 @@
 //! A run always ends within its timeout. Its output matches Consul's, because operators' alerts match on
 //! these texts.
 
-use std::{pin::Pin, time::Duration};
+use std::{
+    io::ErrorKind,
+    net::SocketAddr,
+    pin::Pin,
+    task::Poll,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
-use curia_registry::local::{HttpCheck, Status, TcpCheck, TlsOptions};
+use curia_registry::{
+    local::{HttpCheck, Status, TcpCheck, TlsOptions},
+    target::{redacted, split_host_port},
+};
 use curia_runtime::{
     dial::{DialError, connect},
     stream::Stream,
@@ -14,20 +23,29 @@ use curia_runtime::{
 use curia_syntax::go_compat::quote;
 use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
 use glommio::{Task, timer::sleep};
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::{
     body::{Body, Incoming},
     client::conn::http1,
 };
 
-use crate::{client_io::ClientIo, resolver::Resolver, tls::Trust};
+use crate::{check_request::CheckRequest, client_io::ClientIo, resolver::Resolver, tls::Trust};
 
-/// Longest run of a check that does not say otherwise.
+/// Longest run of a check without a timeout of its own, whatever its interval.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// Redirections that are followed, as Go's client does.
-const REDIRECTS_MAX: usize = 10;
+/// How long one address of a name is tried alone before the next is tried too (RFC 8305).
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);
+
+/// Requests of one run. As in Go, a redirect in response to the last one is an error.
+const REQUESTS_MAX: usize = 10;
+
+/// Status line and headers of a response, as in Go.
+const RESPONSE_HEAD_BYTES_MAX: usize = 10 << 20;
+
+/// Header lines of a response.
+const RESPONSE_HEADERS_MAX: usize = 4096;
 
 /// Bytes of an answer that are read; what is kept is the end of them.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -35,10 +53,10 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// What a run found.
 pub(crate) type CheckResult = (Status, String);
 
-/// How long a run may take, by the check's timeout and interval.
-pub(crate) fn timeout(timeout_ns: u64, interval_ns: u64) -> Duration {
+/// How long a run may take; `timeout_ns` is 0 for the default.
+pub(crate) fn timeout(timeout_ns: u64) -> Duration {
     match timeout_ns {
-        0 => TIMEOUT_DEFAULT.min(Duration::from_nanos(interval_ns)),
+        0 => TIMEOUT_DEFAULT,
         given => Duration::from_nanos(given),
     }
 }
@@ -52,10 +70,10 @@ pub(crate) struct Reach {
 /// Connects, with TLS where the check wants it.
 pub(crate) async fn tcp(reach: &Reach, check: &TcpCheck, timeout: Duration) -> CheckResult {
     let address = &check.address;
-    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+    let (host, port) = split_host_port(address);
     let run = async {
         let reached = async {
-            let stream = reach.connect(address).await?;
+            let stream = reach.connect(host, port).await?;
             match &check.tls {
                 Some(tls) => reach.secure(stream, host, tls).await.map(drop),
                 None => Ok(()),
@@ -80,46 +98,45 @@ pub(crate) async fn http(
     output_bytes_max: usize,
     timeout: Duration,
 ) -> CheckResult {
-    let (method, url) = (&check.method, &check.url);
-    let failed = |why: &str| {
-        let mut name = method.to_ascii_lowercase();
-        name[..1].make_ascii_uppercase();
-        (Status::Critical, format!("{name} {}: {why}", quote(url)))
-    };
-    let run = async {
-        match exchange(reach, check, output_bytes_max).await {
-            Err(why) => failed(&why),
-            Ok((status, output)) => {
-                let found = match status {
-                    StatusCode::TOO_MANY_REQUESTS => Status::Warning,
-                    status if status.is_success() => Status::Passing,
-                    _ => Status::Critical,
-                };
-                (
-                    found,
-                    format!("HTTP {method} {url}: {status} Output: {output}"),
-                )
-            }
-        }
-    };
+    let started = Instant::now();
+    let (method, url) = (&check.method, redacted(&check.url));
+    let mut location = url.clone();
     let late = async {
         sleep(timeout).await;
-        failed("context deadline exceeded (Client.Timeout exceeded while awaiting headers)")
+        Err("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".to_owned())
     };
-    run.or(late).await
+    let answer = exchange(reach, check, &mut location).or(late).await;
+    let answer = match answer {
+        Ok(answer) => answer,
+        Err(why) => {
+            let mut name = method.to_ascii_lowercase();
+            name[..1].make_ascii_uppercase();
+            return (
+                Status::Critical,
+                format!("{name} {}: {why}", quote(&location)),
+            );
+        }
+    };
+    let status = answer.status();
+    let found = match status {
+        StatusCode::TOO_MANY_REQUESTS => Status::Warning,
+        status if status.is_success() => Status::Passing,
+        _ => Status::Critical,
+    };
+    let left = timeout.saturating_sub(started.elapsed());
+    let output = tail(answer.into_body(), output_bytes_max, left).await;
+    (
+        found,
+        format!("HTTP {method} {url}: {status} Output: {output}"),
+    )
 }
 
 impl Reach {
-    /// Connects; the error is said as Go does.
-    async fn connect(&self, address: &str) -> Result<Stream, String> {
-        let mut why = format!("dial tcp: lookup {address}: no such host");
-        for resolved in self.names.resolve(address).await? {
-            match connect(resolved, None).await {
-                Ok((_, stream)) => return Ok(stream),
-                Err(error) => why = format!("dial tcp {resolved}: connect: {}", plain(&error)),
-            }
-        }
-        Err(why)
+    /// Connects; the error is worded as Go's.
+    async fn connect(&self, host: &str, port: &str) -> Result<Stream, String> {
+        let addresses = self.names.resolve(host, port).await?;
+        let connected = connect_any(addresses).await;
+        connected.unwrap_or_else(|| Err(format!("dial tcp: lookup {host}: no such host")))
     }
 
     /// Speaks TLS to a service on `host`.
@@ -129,11 +146,58 @@ impl Reach {
         host: &str,
         tls: &TlsOptions,
     ) -> Result<impl AsyncRead + AsyncWrite + Unpin + 'static, String> {
-        let name = match &*tls.server_name {
-            "" => host,
-            name => name,
+        let name = match (&*tls.server_name, host) {
+            ("", "") => "localhost",
+            // A certificate names no IPv6 zone.
+            ("", host) => host.split('%').next().unwrap_or_default(),
+            (name, _) => name,
         };
         self.trust.connect(stream, name, tls.skip_verify).await
+    }
+}
+
+/// The first connection to any of the addresses, or else the first error. `None` without addresses.
+async fn connect_any(addresses: Vec<SocketAddr>) -> Option<Result<Stream, String>> {
+    let mut waiting = addresses.into_iter();
+    let mut attempts = Vec::new();
+    let mut first_error = None;
+    loop {
+        attempts.extend(waiting.next().map(|address| Box::pin(connect_one(address))));
+        if attempts.is_empty() {
+            return first_error.map(Err);
+        }
+        let finished = poll_fn(|cx| {
+            for (at, attempt) in attempts.iter_mut().enumerate() {
+                if let Poll::Ready(result) = attempt.as_mut().poll(cx) {
+                    return Poll::Ready(Some((at, result)));
+                }
+            }
+            Poll::Pending
+        });
+        let slow = async {
+            sleep(FALLBACK_DELAY).await;
+            None
+        };
+        let finished = finished.or(slow).await;
+        match finished {
+            Some((_, Ok(stream))) => return Some(Ok(stream)),
+            Some((at, Err(why))) => {
+                drop(attempts.remove(at));
+                first_error.get_or_insert(why);
+            }
+            None => {}
+        }
+    }
+}
+
+async fn connect_one(address: SocketAddr) -> Result<Stream, String> {
+    loop {
+        match connect(address, None).await {
+            Ok((_, stream)) => return Ok(stream),
+            // The socket's own timeout may be shorter than the check's.
+            Err(DialError::Io(error)) if error.kind() == ErrorKind::TimedOut => {}
+            Err(error) => return Err(format!("dial tcp {address}: connect: {}", plain(&error))),
+        }
     }
 }
 
@@ -143,44 +207,27 @@ fn plain(error: &DialError) -> String {
     text.to_lowercase()
 }
 
-/// Asks, follows redirections, and takes in the answer's status and the end of its body.
+/// Sends the check's request and follows redirects. `location` is kept at the URL that an error is about.
 async fn exchange(
     reach: &Reach,
     check: &HttpCheck,
-    output_bytes_max: usize,
-) -> Result<(StatusCode, String), String> {
-    let mut method = Method::from_bytes(check.method.as_bytes()).map_err(|e| e.to_string())?;
-    let mut url: Uri = check
-        .url
-        .parse()
-        .map_err(|e: http::uri::InvalidUri| e.to_string())?;
-    let mut body = Bytes::copy_from_slice(check.body.as_bytes());
-    for _ in 0..=REDIRECTS_MAX {
-        let request = request(check, &method, &url, body.clone())?;
-        let place = Place::of(&url)?;
-        let stream = reach.connect(&place.address).await?;
-        let answer = match place.tls {
-            false => send(stream, request).await?,
-            true => {
-                let stream = reach.secure(stream, &place.host, &check.tls).await?;
-                send(stream, request).await?
-            }
+    location: &mut String,
+) -> Result<Response<Held>, String> {
+    let mut request = CheckRequest::new(check)?;
+    for _ in 0..REQUESTS_MAX {
+        let (host, port) = (request.host(), request.port()?);
+        let message = request.message()?;
+        let stream = reach.connect(&host, &port.to_string()).await?;
+        let answer = match request.is_tls() {
+            false => send(stream, message).await?,
+            true => send(reach.secure(stream, &host, &check.tls).await?, message).await?,
         };
-        let status = answer.status();
-        let next = match check.disable_redirects {
-            true => None,
-            false => redirection(status, answer.headers().get(header::LOCATION), &url)?,
-        };
-        let Some(next) = next else {
-            let output = tail(answer.into_body(), output_bytes_max).await?;
-            return Ok((status, output));
-        };
-        if status.as_u16() < 307 && method != Method::HEAD {
-            (method, body) = (Method::GET, Bytes::new());
+        if check.disable_redirects || !request.follow(answer.status(), answer.headers())? {
+            return Ok(answer);
         }
-        url = next;
+        *location = request.location();
     }
-    Err(format!("stopped after {REDIRECTS_MAX} redirects"))
+    Err(format!("stopped after {REQUESTS_MAX} redirects"))
 }
 
 /// Sends a request; its answer, whose body holds the connection.
@@ -190,7 +237,13 @@ where
 {
     let (mut sender, connection) = http1::Builder::new()
         .title_case_headers(true)
-        .handshake(ClientIo(stream))
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .max_headers(RESPONSE_HEADERS_MAX)
+        .max_header_size(RESPONSE_HEAD_BYTES_MAX)
+        .max_buf_size(RESPONSE_HEAD_BYTES_MAX)
+        .handshake(ClientIo::new(stream))
         .await
         .map_err(|error| error.to_string())?;
     // Ends with the answer that holds it, taken in or not.
@@ -212,178 +265,187 @@ struct Held {
     _connection: Task<()>,
 }
 
-/// Where a URL's service lies.
-#[derive(Debug, PartialEq)]
-struct Place {
-    host: String,
-    /// `host:port`.
-    address: String,
-    tls: bool,
-}
-
-impl Place {
-    fn of(url: &Uri) -> Result<Self, String> {
-        let (tls, port) = match url.scheme_str() {
-            Some("http") => (false, 80),
-            Some("https") => (true, 443),
-            _ => return Err(format!("{url}: only http and https are supported")),
-        };
-        let host = url.host().ok_or_else(|| format!("{url}: no host"))?;
-        let port = url.port_u16().unwrap_or(port);
-        Ok(Self {
-            host: host.to_owned(),
-            address: format!("{host}:{port}"),
-            tls,
-        })
-    }
-}
-
-fn request(
-    check: &HttpCheck,
-    method: &Method,
-    url: &Uri,
-    body: Bytes,
-) -> Result<Request<Full<Bytes>>, String> {
-    let target = url.path_and_query().map_or("/", |target| target.as_str());
-    let authority = url.authority().map_or("", |authority| authority.as_str());
-    let mut request = Request::builder()
-        .method(method)
-        .uri(target)
-        .body(Full::new(body))
-        .map_err(|error| error.to_string())?;
-    let headers = request.headers_mut();
-    for (name, values) in &check.headers {
-        let name = HeaderName::from_bytes(name.as_bytes()).map_err(|e| e.to_string())?;
-        for value in values {
-            let value = HeaderValue::from_str(value).map_err(|e| e.to_string())?;
-            headers.append(name.clone(), value);
-        }
-    }
-    let host = HeaderValue::from_str(authority.rsplit('@').next().unwrap_or_default());
-    let host = host.map_err(|error| error.to_string())?;
-    for (name, value) in [
-        (header::HOST, host),
-        (
-            header::USER_AGENT,
-            HeaderValue::from_static("Consul Health Check"),
-        ),
-        (
-            header::ACCEPT,
-            HeaderValue::from_static("text/plain, text/*, */*"),
-        ),
-        (header::CONNECTION, HeaderValue::from_static("close")),
-    ] {
-        headers.entry(name).or_insert(value);
-    }
-    Ok(request)
-}
-
-/// Where an answer sends its reader, if it does.
-fn redirection(
-    status: StatusCode,
-    location: Option<&HeaderValue>,
-    from: &Uri,
-) -> Result<Option<Uri>, String> {
-    if !matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308) {
-        return Ok(None);
-    }
-    let Some(location) = location.and_then(|location| location.to_str().ok()) else {
-        return Err(format!("{status} response missing Location header"));
-    };
-    let absolute = match location {
-        there if there.contains("://") => there.to_owned(),
-        path => {
-            let authority = from.authority().map_or("", |authority| authority.as_str());
-            let folder = match path.starts_with('/') {
-                true => "",
-                false => from
-                    .path()
-                    .rsplit_once('/')
-                    .map_or("", |(folder, _)| folder),
-            };
-            let slash = if path.starts_with('/') { "" } else { "/" };
-            let scheme = from.scheme_str().unwrap_or("http");
-            format!("{scheme}://{authority}{folder}{slash}{path}")
-        }
-    };
-    match absolute.parse() {
-        Ok(url) => Ok(Some(url)),
-        Err(_) => Err(format!(
-            "failed to parse Location header {}",
-            quote(location)
-        )),
-    }
-}
-
-/// The last bytes of a body.
-async fn tail(mut held: Held, bytes_max: usize) -> Result<String, String> {
-    let (mut kept, mut read) = (Vec::new(), 0);
-    while read < ANSWER_BYTES_MAX {
-        let frame = poll_fn(|cx| Pin::new(&mut held.body).poll_frame(cx)).await;
-        match frame {
-            None => break,
-            Some(Err(error)) => return Err(error.to_string()),
-            Some(Ok(frame)) => {
-                let Ok(data) = frame.into_data() else {
-                    continue;
-                };
-                read += data.len();
-                kept.extend_from_slice(&data);
-                if kept.len() > 2 * bytes_max {
-                    kept.drain(..kept.len() - bytes_max);
-                }
+/// The last bytes of a body. As in Consul, a body that breaks off or outlasts `timeout` is no failure.
+async fn tail(mut held: Held, bytes_max: usize, timeout: Duration) -> String {
+    let mut kept = Vec::new();
+    let reading = async {
+        let mut read = 0;
+        while read < ANSWER_BYTES_MAX
+            && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut held.body).poll_frame(cx)).await
+        {
+            let data = frame.into_data().unwrap_or_default();
+            read += data.len();
+            kept.extend_from_slice(&data);
+            if kept.len() > 2 * bytes_max {
+                kept.drain(..kept.len() - bytes_max);
             }
         }
-    }
+    };
+    let late = async {
+        sleep(timeout).await;
+    };
+    reading.or(late).await;
     kept.drain(..kept.len().saturating_sub(bytes_max));
-    Ok(String::from_utf8_lossy(&kept).into_owned())
+    String::from_utf8_lossy(&kept).into_owned()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        io::{BufRead, BufReader, Write},
+        net::TcpListener,
+    };
+
+    use curia_runtime::worker_thread::WorkerThread;
+    use glommio::{LocalExecutorBuilder, Placement};
+
     use super::*;
 
-    #[test]
-    fn a_run_takes_no_longer_than_its_interval_unless_it_says_so() {
-        let second = 1_000_000_000;
-        assert_eq!(timeout(0, 5 * second), Duration::from_secs(5));
-        assert_eq!(timeout(0, 60 * second), TIMEOUT_DEFAULT);
-        assert_eq!(timeout(30 * second, 5 * second), Duration::from_secs(30));
+    fn with_reach<T: Send + 'static>(run: impl AsyncFnOnce(Reach) -> T + Send + 'static) -> T {
+        let executor = LocalExecutorBuilder::new(Placement::Unbound).spawn(move || async move {
+            let names = Resolver::new();
+            let trust = Trust::new(WorkerThread::new("curia-test"));
+            run(Reach { names, trust }).await
+        });
+        executor.unwrap().join().unwrap()
     }
 
-    #[test]
-    fn redirections_are_resolved_against_where_they_came_from() {
-        let from: Uri = "http://a:81/x/y?z".parse().unwrap();
-        let to = |location: &'static str| {
-            let location = HeaderValue::from_static(location);
-            redirection(StatusCode::FOUND, Some(&location), &from)
-                .map(|url| url.map(|url| url.to_string()))
+    /// Answers each request by its target, and leaves the connection open.
+    fn serve(answer: impl Fn(&str) -> String + Send + 'static) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            let mut open = Vec::new();
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                if let Some(target) = head.first().and_then(|line| line.split(' ').nth(1)) {
+                    let _ = stream.write_all(answer(target).as_bytes());
+                }
+                open.push(stream);
+            }
+        });
+        address
+    }
+
+    fn get(url: String, timeout: Duration) -> CheckResult {
+        let check = HttpCheck {
+            url,
+            method: "GET".into(),
+            headers: Default::default(),
+            body: String::new(),
+            disable_redirects: false,
+            tls: TlsOptions::default(),
         };
-        for (location, url) in [
-            ("http://b/c", "http://b/c"),
-            ("/c?d", "http://a:81/c?d"),
-            ("c", "http://a:81/x/c"),
-        ] {
-            assert_eq!(to(location), Ok(Some(url.to_owned())));
-        }
-        assert!(redirection(StatusCode::FOUND, None, &from).is_err());
-        assert_eq!(redirection(StatusCode::OK, None, &from), Ok(None));
-        let from: Uri = "https://a/x".parse().unwrap();
-        let location = HeaderValue::from_static("/c");
-        let to = redirection(StatusCode::FOUND, Some(&location), &from);
-        assert_eq!(to.unwrap().unwrap(), "https://a/c", "it stays secure");
+        with_reach(async move |reach| http(&reach, &check, 100, timeout).await)
+    }
+
+    fn status_of(answer: String) -> Status {
+        let address = serve(move |_| answer.clone());
+        get(format!("http://{address}/"), TIMEOUT_DEFAULT).0
+    }
+
+    const NO_CONTENT: &str = "HTTP/1.1 204 No Content\r\n";
+
+    #[test]
+    fn the_default_timeout_is_ten_seconds() {
+        assert_eq!(timeout(0), Duration::from_secs(10));
+        assert_eq!(timeout(30_000_000_000), Duration::from_secs(30));
     }
 
     #[test]
-    fn urls_name_a_place_and_whether_it_speaks_tls() {
-        for (url, address, tls) in [
-            ("http://[::1]/", "[::1]:80", false),
-            ("https://web.example/x", "web.example:443", true),
-            ("https://127.0.0.1:8443", "127.0.0.1:8443", true),
-        ] {
-            let place = Place::of(&url.parse().unwrap()).unwrap();
-            assert_eq!((&*place.address, place.tls), (address, tls), "{url}");
-        }
-        assert!(Place::of(&"ftp://a/".parse().unwrap()).is_err());
+    fn the_output_has_no_password() {
+        let address = serve(|target| match target {
+            "/a/../b%20c" => format!("{NO_CONTENT}\r\n"),
+            _ => "not HTTP\r\n\r\n".to_owned(),
+        });
+        let url = |password: &str, path: &str| format!("http://ann:{password}@{address}{path}");
+        let (_, output) = get(url("secret", "/a/../b c"), TIMEOUT_DEFAULT);
+        let shown = url("***", "/a/../b c");
+        assert_eq!(output, format!("HTTP GET {shown}: 204 No Content Output: "));
+        let (status, output) = get(url("secret", "/"), TIMEOUT_DEFAULT);
+        assert_eq!(status, Status::Critical);
+        assert!(
+            output.starts_with(&format!("Get {:?}: ", url("***", "/"))),
+            "{output}"
+        );
+    }
+
+    #[test]
+    fn requests_max_is_reached() {
+        let address = serve(|target| match target[1..].parse::<usize>().unwrap() {
+            1 => format!("{NO_CONTENT}\r\n"),
+            left => format!("HTTP/1.1 302 Found\r\nLocation: {}\r\n\r\n", left - 1),
+        });
+        let run = |requests: usize| get(format!("http://{address}/{requests}"), TIMEOUT_DEFAULT);
+        assert_eq!(run(REQUESTS_MAX).0, Status::Passing);
+        assert!(
+            run(REQUESTS_MAX + 1)
+                .1
+                .ends_with("stopped after 10 redirects")
+        );
+    }
+
+    #[test]
+    fn interim_responses_and_loose_headers_are_taken() {
+        let interim = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: <a>\r\n\r\n";
+        let answer = format!("{interim}{NO_CONTENT}A: b\r\n c\r\nD : e\r\nF G: h\r\n\r\n");
+        assert_eq!(status_of(answer), Status::Passing);
+    }
+
+    #[test]
+    fn response_headers_max_and_head_bytes_max_are_reached() {
+        let lines = |count: usize| format!("{NO_CONTENT}{}\r\n", "A: b\r\n".repeat(count));
+        assert_eq!(status_of(lines(RESPONSE_HEADERS_MAX)), Status::Passing);
+        assert_eq!(status_of(lines(RESPONSE_HEADERS_MAX + 1)), Status::Critical);
+        let long = |bytes: usize| format!("{NO_CONTENT}A: {}\r\n\r\n", "b".repeat(bytes));
+        assert_eq!(status_of(long(1 << 20)), Status::Passing);
+        assert_eq!(status_of(long(RESPONSE_HEAD_BYTES_MAX)), Status::Critical);
+    }
+
+    #[test]
+    fn the_status_decides_even_if_the_body_is_broken_or_endless() {
+        let head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nup\r\n";
+        assert_eq!(status_of(format!("{head}?\r\n")), Status::Passing);
+        let address = serve(move |_| head.to_owned());
+        let (status, output) = get(format!("http://{address}/"), Duration::from_secs(2));
+        assert_eq!(status, Status::Passing);
+        assert!(output.ends_with("Output: up"), "{output}");
+    }
+
+    #[test]
+    fn a_response_may_arrive_before_the_request() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let status = with_reach(async move |_| {
+            let stream = connect_one(listener.local_addr().unwrap()).await.unwrap();
+            let (mut service, _) = listener.accept().unwrap();
+            write!(service, "{NO_CONTENT}\r\n").unwrap();
+            let answer = send(stream, Request::new(Full::default())).await;
+            answer.map(|answer| answer.status())
+        });
+        assert_eq!(status, Ok(StatusCode::NO_CONTENT));
+    }
+
+    #[test]
+    fn any_address_of_a_name_will_do_and_no_host_is_this_machine() {
+        let address = serve(|_| String::new());
+        let closed = TcpListener::bind("127.0.0.1:0")
+            .unwrap()
+            .local_addr()
+            .unwrap();
+        with_reach(async move |reach| {
+            assert!(matches!(
+                connect_any(vec![closed, address]).await,
+                Some(Ok(_))
+            ));
+            let check = TcpCheck {
+                address: format!(":{}", address.port()),
+                tls: None,
+            };
+            assert_eq!(
+                tcp(&reach, &check, TIMEOUT_DEFAULT).await.0,
+                Status::Passing
+            );
+        });
     }
 }

@@ -8,6 +8,7 @@
 //! service         the agent: handles requests, persists registrations, schedules checks
 //!   disk          registration files in the data directory
 //!   check_runner  one run of a check
+//!   check_request the request of an HTTP check, and its redirects
 //!   client_io     hyper's client on our streams
 //!   resolver      host name lookups for checks
 //!   tls           TLS for checks
@@ -23,6 +24,7 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod anti_entropy;
+mod check_request;
 mod check_runner;
 mod client_io;
 mod disk;

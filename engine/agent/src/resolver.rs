@@ -7,8 +7,7 @@
 
 use std::{
     hash::{BuildHasher, RandomState},
-    io,
-    net::{SocketAddr, ToSocketAddrs},
+    net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs},
     rc::Rc,
 };
 
@@ -16,6 +15,9 @@ use curia_runtime::worker_thread::WorkerThread;
 
 /// Threads that look up names.
 const LANES: usize = 4;
+
+/// Ports that are known without `/etc/services`, which containers often lack.
+const COMMON_SERVICES: &str = "ftp 21/tcp\nssh 22/tcp\nsmtp 25/tcp\nhttp 80/tcp\nhttps 443/tcp";
 
 /// The way to the resolver.
 pub(crate) struct Resolver {
@@ -32,15 +34,61 @@ impl Resolver {
         }
     }
 
-    /// Addresses of a `host:port`. The error is said as Go does.
-    pub(crate) async fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, String> {
-        if let Ok(address) = address.parse::<SocketAddr>() {
-            return Ok(vec![address]);
+    /// Addresses of a host, which is this machine if empty. The port is a number or a name.
+    pub(crate) async fn resolve(&self, host: &str, port: &str) -> Result<Vec<SocketAddr>, String> {
+        let port = match port.parse() {
+            Ok(port) => port,
+            Err(_) => self.port(port).await?,
+        };
+        if host.is_empty() {
+            return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
         }
-        let name = address.to_owned();
-        let lane = self.hasher.hash_one(&name) as usize % LANES;
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            return Ok(vec![(ip, port).into()]);
+        }
+        let name = (host.to_owned(), port);
         let look_up = move || name.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
-        let found: io::Result<Vec<SocketAddr>> = self.lanes[lane].run(look_up).await.flatten();
-        found.map_err(|error| format!("dial tcp: lookup {address}: {error}"))
+        let found = self.lane(host).run(look_up).await.flatten();
+        found.map_err(|error| format!("dial tcp: lookup {host}: {error}"))
+    }
+
+    async fn port(&self, name: &str) -> Result<u16, String> {
+        let read = || std::fs::read_to_string("/etc/services");
+        let services = self.lane(name).run(read).await.flatten();
+        port_named(&services.unwrap_or_default(), name)
+            .or_else(|| port_named(COMMON_SERVICES, name))
+            .ok_or_else(|| format!("dial tcp: lookup tcp/{name}: unknown port"))
+    }
+
+    fn lane(&self, name: &str) -> &Rc<WorkerThread> {
+        &self.lanes[self.hasher.hash_one(name) as usize % LANES]
+    }
+}
+
+/// The TCP port of a name or alias in a text of the format services(5).
+fn port_named(services: &str, name: &str) -> Option<u16> {
+    services.lines().find_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let official = words.next()?;
+        let port = words.next()?.strip_suffix("/tcp")?.parse().ok()?;
+        let named = words
+            .chain([official])
+            .any(|word| word.eq_ignore_ascii_case(name));
+        named.then_some(port)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_are_found_by_name_or_alias() {
+        let services = "# ports\nntp 123/udp\nhttp\t80/tcp www # web\n";
+        assert_eq!(port_named(services, "HTTP"), Some(80));
+        assert_eq!(port_named(services, "www"), Some(80));
+        assert_eq!(port_named(services, "ntp"), None);
+        assert_eq!(port_named(services, "web"), None);
+        assert_eq!(port_named(COMMON_SERVICES, "ssh"), Some(22));
     }
 }

@@ -505,7 +505,7 @@ impl Agent {
             let Ok(permit) = self.runs.acquire_permit(1).await else {
                 return;
             };
-            let timeout = check_runner::timeout(check.timeout_ns, interval_ns);
+            let timeout = check_runner::timeout(check.timeout_ns);
             let bytes_max = self.local.borrow().output_bytes_max(&check);
             let (status, output) = match &check.kind {
                 CheckKind::Http(request) => {

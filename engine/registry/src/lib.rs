@@ -6,4 +6,5 @@ pub mod configured;
 pub mod events;
 pub mod local;
 pub mod request;
+pub mod target;
 pub mod tokens;

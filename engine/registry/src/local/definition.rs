@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use curia_query::service_fields;
 use curia_syntax::go_compat::quote;
-use http::{HeaderName, HeaderValue, Method, Uri};
+use http::{HeaderName, HeaderValue, Method};
 use serde_json::Value;
 
 use super::{
@@ -18,6 +18,7 @@ use super::{
     limits::{check_meta, check_name},
     status::{Status, Thresholds},
 };
+use crate::target::{CheckUrl, UrlError, has_port, redacted};
 
 /// Weights of a service's instance in DNS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -630,26 +631,19 @@ impl Source {
 }
 
 fn check_address(address: &str) -> Result<(), String> {
-    let port = address.rsplit_once(':').map(|(_, port)| port);
-    match port.map(str::parse::<u16>) {
-        Some(Ok(1..)) => Ok(()),
-        _ => Err(format!("TCP {} is not host:port", quote(address))),
+    match has_port(address) {
+        true => Ok(()),
+        false => Err(format!("TCP {} is not host:port", quote(address))),
     }
 }
 
 fn check_request(request: &HttpCheck) -> Result<(), String> {
-    let url: Uri = request
-        .url
-        .parse()
-        .map_err(|error| format!("HTTP {}: {error}", quote(&request.url)))?;
-    match (url.scheme_str(), url.host()) {
-        (Some("http" | "https"), Some(host)) if !host.is_empty() => {}
-        _ => {
-            return Err(format!(
-                "HTTP {} is neither http://host/… nor https://host/…",
-                quote(&request.url)
-            ));
-        }
+    if let Err(error) = CheckUrl::parse(&request.url) {
+        let url = quote(&redacted(&request.url));
+        return Err(match error {
+            UrlError::Control => format!("HTTP {url}: {error}"),
+            _ => format!("HTTP {url} is neither http://host/… nor https://host/…"),
+        });
     }
     Method::from_bytes(request.method.as_bytes())
         .map_err(|_| format!("Method {} is invalid", quote(&request.method)))?;

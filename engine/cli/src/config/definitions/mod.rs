@@ -14,6 +14,7 @@ use curia_config::{
         META_VALUE_BYTES_MAX, ServiceDefinition,
     },
 };
+use curia_registry::target::{CheckUrl, UrlError, has_port, redacted};
 use serde_json::{Map, Value};
 
 use super::{
@@ -409,7 +410,8 @@ fn check_kind(fields: &mut Fields<'_>) -> Option<CheckKind> {
             wrong(fields, "Interval must be > 0 for HTTP or TCP checks")
         }
         (None, Some(url), None) => {
-            if !url.starts_with("http://") && !url.starts_with("https://") {
+            if CheckUrl::parse(&url) == Err(UrlError::Scheme) {
+                let url = redacted(&url);
                 return wrong(
                     fields,
                     &format!("http: {url:?} does not begin with http:// or https://"),
@@ -428,8 +430,7 @@ fn check_kind(fields: &mut Fields<'_>) -> Option<CheckKind> {
             })
         }
         (None, None, Some(address)) => {
-            let port = address.rsplit_once(':').map(|(_, port)| port);
-            if !port.is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port > 0)) {
+            if !has_port(&address) {
                 return wrong(fields, &format!("tcp: {address:?} is not HOST:PORT"));
             }
             Some(CheckKind::Tcp {
