@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{
     definitions::Findings,
-    layer::{list, single},
+    layer::{several, single},
 };
 
 /// A name without case and underscores: as files and the API spell it alike.
@@ -20,6 +20,22 @@ pub(super) fn plain(key: &str) -> String {
         .filter(|b| *b != b'_')
         .map(|b| char::from(b.to_ascii_lowercase()))
         .collect()
+}
+
+/// A string, which is empty for `null`.
+fn text(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => Some(String::new()),
+        value => value.as_str().map(String::from),
+    }
+}
+
+/// A list of strings. A single string is a list of one.
+fn list(value: &Value) -> Option<Vec<String>> {
+    match value {
+        Value::Null => Some(Vec::new()),
+        value => several(value.clone()).iter().map(text).collect(),
+    }
 }
 
 /// Members of an object that are taken out one by one.
@@ -78,7 +94,9 @@ impl<'o> Fields<'o> {
     pub(super) fn whole(&mut self, key: &str, min: i64, max: i64) -> Option<i64> {
         let wanted = format!("a whole number from {min} to {max}");
         self.read(key, &wanted, |value| {
-            value.as_i64().filter(|value| (min..=max).contains(value))
+            // Generators may write 8080 as `8080.0`.
+            let number = value.as_f64().filter(|number| number.fract() == 0.0)? as i64;
+            (min..=max).contains(&number).then_some(number)
         })
     }
 
@@ -105,7 +123,7 @@ impl<'o> Fields<'o> {
             };
             members
                 .into_iter()
-                .map(|(name, value)| Some((name, value.as_str()?.to_string())))
+                .map(|(name, value)| Some((name, text(&value)?)))
                 .collect()
         })
         .unwrap_or_default()

@@ -526,3 +526,39 @@ fn events_are_fired_listed_and_waited_for() {
     );
     assert_eq!(server.get("/v1/event/fire/e").status, 405);
 }
+
+#[test]
+fn definitions_are_taken_as_generators_write_them() {
+    let server = Server::start();
+    let body = r#"{"NAME": "web", "port": 8080.0, "Address": null, "weights": {"PASSING": 2e0},
+        "Checks": [null, {"ttl": "1h", "args": [], "Header": {"A": null, "B": [null]}}]}
+        what follows is ignored"#;
+    let answer = server.put("/v1/agent/service/register", body);
+    assert_eq!(answer.outcome(), EMPTY);
+    let web = server.get("/v1/agent/service/web").json();
+    assert_eq!(
+        (&web["Port"], &web["Weights"]["Passing"]),
+        (&json!(8080), &json!(2))
+    );
+    assert_eq!(check(&server, "service:web")["Type"], "ttl");
+    let answer = server.put(
+        "/v1/agent/service/register",
+        r#"{"Name": "a", "Port": 80.5}"#,
+    );
+    assert_eq!(answer.status, 400);
+}
+
+#[test]
+fn reserved_meta_is_refused_except_wan_federation_on_a_mesh_gateway() {
+    let server = Server::start();
+    for (kind, key, status) in [
+        ("", "consul-x", 400),
+        ("", "consul-wan-federation", 400),
+        ("mesh-gateway", "consul-x", 400),
+        ("mesh-gateway", "consul-wan-federation", 200),
+    ] {
+        let body = json!({"Name": "a", "Kind": kind, "Port": 8443, "Meta": {key: "1"}});
+        let answer = server.put("/v1/agent/service/register", body.to_string());
+        assert_eq!(answer.status, status, "{body}");
+    }
+}

@@ -183,12 +183,13 @@ impl From<DecodeError> for AgentError {
     }
 }
 
-/// Reads a body as JSON.
-pub(super) fn parse(body: &[u8]) -> Checked<Value> {
-    serde_json::from_slice(body).map_err(|error| match body.is_empty() {
-        true => DecodeError("EOF".into()).into(),
-        false => DecodeError(error.to_string()).into(),
-    })
+/// Reads a body as Go's decoder does: the first JSON value, with invalid UTF-8 replaced.
+fn parse(body: &[u8]) -> Checked<Value> {
+    let text = String::from_utf8_lossy(body);
+    match serde_json::Deserializer::from_str(&text).into_iter().next() {
+        Some(value) => value.map_err(|error| DecodeError(error.to_string()).into()),
+        None => Err(DecodeError("EOF".into()).into()),
+    }
 }
 
 impl ServiceDefinition {
@@ -279,7 +280,8 @@ impl ServiceDefinition {
         if is_any(&self.address) {
             return Err(invalid("Invalid service address"));
         }
-        check_meta(&self.meta).map_err(|why| invalid(format!("Invalid Service Meta: {why}")))?;
+        check_meta(&self.kind, &self.meta)
+            .map_err(|why| invalid(format!("Invalid Service Meta: {why}")))?;
         if self.tags.len() > TAGS_MAX {
             let count = self.tags.len();
             return Err(invalid(format!(

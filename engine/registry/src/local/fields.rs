@@ -102,7 +102,7 @@ impl<'a> Fields<'a> {
     pub(super) fn number(&self, name: &str) -> Read<Option<i64>> {
         match self.get(name) {
             None => Ok(None),
-            Some(value) => match value.as_i64() {
+            Some(value) => match whole(value) {
                 Some(number) => Ok(Some(number)),
                 None => Err(self.wrong(name, "a whole number", value)),
             },
@@ -157,10 +157,12 @@ impl<'a> Fields<'a> {
         let wanted = "an object of lists of strings";
         let text = |value: &Value| match value {
             Value::String(text) => Ok(text.clone()),
+            Value::Null => Ok(String::new()),
             other => Err(self.wrong(name, wanted, other)),
         };
         self.map(name, wanted, |value| match value {
             Value::Array(list) => list.iter().map(text).collect(),
+            Value::Null => Ok(Vec::new()),
             one => Ok(vec![text(one)?]),
         })
     }
@@ -215,6 +217,12 @@ impl<'a> Fields<'a> {
             Value::Bool(true) => false,
         })
     }
+}
+
+/// A whole number, which generators may write as `8080.0`.
+fn whole(value: &Value) -> Option<i64> {
+    let float = value.as_f64().filter(|number| number.fract() == 0.0);
+    value.as_i64().or(float.map(|number| number as i64))
 }
 
 /// A field's name without what Go's decoder does not look at.

@@ -26,15 +26,15 @@ pub const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// What a run of a check says at most, with the URL that comes before the output, bytes.
 pub(super) const FOUND_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
-/// Consul's `validateMetadata`, in its words.
-pub(super) fn check_meta(meta: &BTreeMap<String, String>) -> Result<(), String> {
+/// Consul's `ValidateServiceMetadata` for a service of this kind, in its words.
+pub(super) fn check_meta(kind: &str, meta: &BTreeMap<String, String>) -> Result<(), String> {
     if meta.len() > META_PAIRS_MAX {
         return Err(format!(
             "Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"
         ));
     }
     for (key, value) in meta {
-        if let Err(why) = check_pair(key, value) {
+        if let Err(why) = check_pair(kind, key, value) {
             return Err(format!(
                 "Couldn't load metadata pair ('{key}', '{value}'): {why}"
             ));
@@ -43,7 +43,7 @@ pub(super) fn check_meta(meta: &BTreeMap<String, String>) -> Result<(), String> 
     Ok(())
 }
 
-fn check_pair(key: &str, value: &str) -> Result<(), String> {
+fn check_pair(kind: &str, key: &str, value: &str) -> Result<(), String> {
     if key.is_empty() {
         return Err("Key cannot be blank".into());
     }
@@ -56,7 +56,7 @@ fn check_pair(key: &str, value: &str) -> Result<(), String> {
             "Key is too long (limit: {META_KEY_BYTES_MAX} characters)"
         ));
     }
-    if key.starts_with("consul-") {
+    if key.starts_with("consul-") && (kind, key) != ("mesh-gateway", "consul-wan-federation") {
         return Err("Key prefix 'consul-' is reserved for internal use".into());
     }
     if value.len() > META_VALUE_BYTES_MAX {

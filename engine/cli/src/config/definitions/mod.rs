@@ -55,7 +55,7 @@ pub(super) struct Definitions {
 /// Reads all definitions. Of two with one id the later one counts, as in Consul.
 pub(super) fn definitions(layer: &Layer, out: &mut Findings) -> Definitions {
     let mut found = Definitions::default();
-    for definition in &layer.services {
+    for definition in layer.services.iter().filter(|one| !one.value.is_null()) {
         let Some(service) = service(definition, out) else {
             continue;
         };
@@ -71,7 +71,7 @@ pub(super) fn definitions(layer: &Layer, out: &mut Findings) -> Definitions {
             None => found.services.push(service),
         }
     }
-    for definition in &layer.checks {
+    for definition in layer.checks.iter().filter(|one| !one.value.is_null()) {
         let Some(check) = check(&definition.value, &definition.origin, out) else {
             continue;
         };
@@ -168,7 +168,11 @@ fn service(definition: &Sourced<Value>, out: &mut Findings) -> Option<ServiceDef
     if service.port != 0 && !service.socket_path.is_empty() {
         out.error(format!("{at}: port and socket_path exclude each other"));
     }
-    if let Err(why) = check_meta(service.meta.iter()) {
+    let mut meta = service.meta.clone();
+    if service.kind == "mesh-gateway" {
+        meta.remove("consul-wan-federation");
+    }
+    if let Err(why) = check_meta(meta.iter()) {
         out.error(format!("{at}.meta: {why}"));
     }
     (out.errors.len() == before).then_some(service)
@@ -232,6 +236,17 @@ fn connect(fields: &mut Fields<'_>) -> Value {
     }
 }
 
+/// Whether a value is what generators write for an unset field.
+fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(members) => members.is_empty(),
+        _ => false,
+    }
+}
+
 /// `check` and `checks` of a service.
 fn service_checks(service: &ServiceDefinition, fields: &mut Fields<'_>) -> Vec<CheckDefinition> {
     let mut given = Vec::new();
@@ -247,12 +262,14 @@ fn service_checks(service: &ServiceDefinition, fields: &mut Fields<'_>) -> Vec<C
             None => {}
         }
     }
+    given.retain(|(value, _)| !is_unset(value));
     let several = given.len() > 1;
     let mut checks: Vec<CheckDefinition> = Vec::new();
     for (at_number, (value, at)) in given.into_iter().enumerate() {
         // Its id and name are made of the service's where it has none.
         let mut value = single(value);
         if let Value::Object(members) = &mut value {
+            members.retain(|_, value| !value.is_null() && *value != "");
             let absent = |members: &Map<String, Value>, name: &str| {
                 !members.keys().any(|key| plain(key) == name)
             };
@@ -294,7 +311,7 @@ fn check(value: &Value, at: &str, out: &mut Findings) -> Option<CheckDefinition>
         .or_else(|| fields.text("check_id"))
         .filter(|id| !id.is_empty());
     for foreign in CHECK_FOREIGN {
-        if fields.take(foreign).is_some() {
+        if fields.take(foreign).is_some_and(|value| !is_unset(&value)) {
             let why = "curia runs ttl, http, tcp and alias_service checks and no others: remove \
                  the check, or run it externally and report the result to a ttl check";
             fields.error(foreign, why);

@@ -259,3 +259,25 @@ fn meta_pairs_max_key_bytes_max_and_value_bytes_max_are_reached() {
         "Key cannot be blank"
     );
 }
+
+#[test]
+fn files_are_taken_as_generators_write_them() {
+    let (found, out) = read(json!({"services": [null, {
+        "NAME": "web", "port": 8080.0, "address": null, "tags": [null], "check": {},
+        "kind": "mesh-gateway", "meta": {"owner": null, "consul-wan-federation": "1"},
+        "checks": [null, {
+            "id": null, "name": null, "http": "HTTP://a/", "interval": "1s", "header": {"A": null},
+            "args": [], "grpc": "", "grpc_use_tls": false, "failures_before_critical": 3.0,
+        }],
+    }]}));
+    assert!(out.errors.is_empty() && out.warnings.is_empty(), "{out:?}");
+    let web = &found.services[0];
+    assert_eq!((web.port, &*web.meta["owner"]), (8080, ""));
+    let [check] = &web.checks[..] else {
+        panic!("one check")
+    };
+    assert_eq!(
+        (&*check.id, check.failures_before_critical),
+        ("service:web", 3)
+    );
+}
