@@ -1,8 +1,7 @@
 //! The service and check definitions of configuration files.
 //!
-//! They are Consul's `services`, `service`, `checks` and `check`, already validated, so the code that
-//! registers them need not check them again. The catalog has its own types; these represent what the
-//! operator wrote.
+//! They are Consul's `services`, `service`, `checks` and `check`, as the agent's parser has validated them:
+//! with its defaults, and within its bounds on intervals and output sizes.
 
 use std::{collections::BTreeMap, time::Duration};
 

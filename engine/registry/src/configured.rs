@@ -1,11 +1,14 @@
 //! Converts the services and checks of configuration files into registrations.
 //!
-//! Each definition is turned into the JSON that a client would send and passes the same validation, so a file
-//! cannot register what a client could not. An invalid definition is skipped and logged with the reason; the
-//! others are registered.
+//! The definitions of an [`AgentConfig`] are filled from the result of the agent's own parser, so
+//! `curia validate` and the agent agree on them. Programs can also build an `AgentConfig` themselves, so its
+//! definitions are registered as requests are. An invalid one is skipped and logged with the reason.
+
+use std::time::Duration;
 
 use curia_config::{
     AgentConfig,
+    acl::Secret,
     definitions::{
         CheckDefinition as CheckText, CheckKind, CheckStatus, ServiceDefinition as ServiceText,
     },
@@ -13,7 +16,10 @@ use curia_config::{
 };
 use serde_json::{Value, json};
 
-use crate::local::{AgentError, CheckDefinition, ServiceDefinition};
+use crate::local::{
+    AgentError, CheckDefinition, CheckKind as Kind, ServiceDefinition, Status,
+    parser::{self, Findings, Source, parse, parse_or_refuse},
+};
 
 /// What configuration files say is to be registered.
 #[derive(Debug, Default)]
@@ -30,13 +36,11 @@ impl Configured {
     /// What `config` says; what cannot be registered is named in the log.
     pub fn of(config: &AgentConfig) -> Self {
         let services = config.services.iter().filter_map(|service| {
-            let read = ServiceDefinition::from_value(&service_json(service))
-                .and_then(ServiceDefinition::with_short_tags)
-                .and_then(ServiceDefinition::with_typed_parts);
+            let read = parse_or_refuse(&service_json(service), Source::Request, parser::service);
             registrable("service", &service.id, read)
         });
         let checks = config.checks.iter().filter_map(|check| {
-            let read = CheckDefinition::from_value(&check_json(check));
+            let read = parse_or_refuse(&check_json(check), Source::Request, parser::check);
             registrable("check", &check.id, read)
         });
         Self {
@@ -54,6 +58,121 @@ fn registrable<T>(what: &str, id: &str, read: Result<T, AgentError>) -> Option<T
             log::error!(target: "agent", "{what} {id:?} of the configuration is not registered: {error}");
             None
         }
+    }
+}
+
+/// One block of a configuration file, parsed. Each text begins with the position that it is about.
+#[derive(Debug)]
+pub struct Parsed<T> {
+    /// `None` after any mistake.
+    pub definition: Option<T>,
+    /// Mistakes that make the configuration invalid.
+    pub errors: Vec<String>,
+    /// Mistakes that only leave this definition out.
+    pub unusable: Vec<String>,
+    /// Keys without effect.
+    pub warnings: Vec<String>,
+}
+
+impl<T> Parsed<T> {
+    fn new(definition: Option<T>, findings: Findings) -> Self {
+        Self {
+            definition,
+            errors: findings.errors,
+            unusable: findings.unusable,
+            warnings: findings.warnings,
+        }
+    }
+}
+
+/// Parses the `service` block at the position `at`.
+pub fn parse_service(block: &Value, at: &str) -> Parsed<ServiceText> {
+    let (service, findings) = parse(block, Source::File, at, parser::service);
+    Parsed::new(service.map(service_text), findings)
+}
+
+/// Parses the `check` block at the position `at`.
+pub fn parse_check(block: &Value, at: &str) -> Parsed<CheckText> {
+    let (check, findings) = parse(block, Source::File, at, parser::check);
+    Parsed::new(check.map(check_text), findings)
+}
+
+fn secret(token: String) -> Option<Secret> {
+    (!token.is_empty()).then(|| Secret::new(token))
+}
+
+fn service_text(service: ServiceDefinition) -> ServiceText {
+    ServiceText {
+        id: service.id,
+        name: service.name,
+        tags: service.tags,
+        address: service.address,
+        port: service.port,
+        socket_path: service.socket_path,
+        tagged_addresses: service.tagged_addresses,
+        meta: service.meta,
+        weight_passing: service.weights.passing,
+        weight_warning: service.weights.warning,
+        enable_tag_override: service.enable_tag_override,
+        checks: service.checks.into_iter().map(check_text).collect(),
+        kind: service.kind,
+        proxy: service.proxy.unwrap_or_default(),
+        connect: service.connect.unwrap_or_default(),
+        token: secret(service.token),
+    }
+}
+
+fn check_text(check: CheckDefinition) -> CheckText {
+    let interval = Duration::from_nanos(check.interval_ns);
+    let timeout = Duration::from_nanos(check.timeout_ns);
+    let kind = match check.kind {
+        Kind::Ttl { ttl_ns } => CheckKind::Ttl {
+            ttl: Duration::from_nanos(ttl_ns),
+        },
+        Kind::Alias { service_id } => CheckKind::Alias { service_id },
+        Kind::Tcp(tcp) => {
+            let use_tls = tcp.tls.is_some();
+            let tls = tcp.tls.unwrap_or_default();
+            CheckKind::Tcp {
+                address: tcp.address,
+                use_tls,
+                tls_skip_verify: tls.skip_verify,
+                tls_server_name: tls.server_name,
+                interval,
+                timeout,
+            }
+        }
+        Kind::Http(http) => CheckKind::Http {
+            url: http.url,
+            method: http.method,
+            headers: http.headers,
+            body: http.body,
+            tls_skip_verify: http.tls.skip_verify,
+            tls_server_name: http.tls.server_name,
+            disable_redirects: http.disable_redirects,
+            interval,
+            timeout,
+        },
+        Kind::Maintenance => unreachable!("the parser makes no maintenance checks"),
+    };
+    let after = Duration::from_nanos(check.deregister_after_ns);
+    CheckText {
+        id: check.id,
+        name: check.name,
+        notes: check.notes,
+        service_id: check.service_id,
+        status: match check.status {
+            Status::Passing => CheckStatus::Passing,
+            Status::Warning => CheckStatus::Warning,
+            Status::Critical => CheckStatus::Critical,
+        },
+        kind,
+        success_before_passing: check.thresholds.success_before_passing,
+        failures_before_warning: check.thresholds.failures_before_warning,
+        failures_before_critical: check.thresholds.failures_before_critical,
+        deregister_critical_service_after: (!after.is_zero()).then_some(after),
+        output_bytes_max: check.output_bytes_max as u32,
+        token: secret(check.token),
     }
 }
 
@@ -84,7 +203,7 @@ pub fn service_json(service: &ServiceText) -> Value {
 }
 
 fn check_json(check: &CheckText) -> Value {
-    let nanos = |duration: &std::time::Duration| duration.as_nanos() as u64;
+    let nanos = |duration: &Duration| duration.as_nanos() as u64;
     let mut document = json!({
         "CheckID": check.id,
         "Name": check.name,
@@ -150,10 +269,10 @@ fn check_json(check: &CheckText) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, time::Duration};
+    use std::collections::BTreeMap;
 
     use super::*;
-    use crate::local::{CheckKind as Kind, Status, TcpCheck, TlsOptions};
+    use crate::local::{TcpCheck, TlsOptions};
 
     fn check(kind: CheckKind) -> CheckText {
         CheckText {
@@ -232,6 +351,26 @@ mod tests {
         assert_eq!((&*request.method, &*request.body), ("PUT", "b"));
         assert!(request.disable_redirects && request.tls.skip_verify);
         assert_eq!(request.tls.server_name, "web.example");
+    }
+
+    #[test]
+    fn a_file_registers_what_the_same_request_does() {
+        let block = json!({
+            "name": "web", "port": 80, "address": "10.0.0.1", "tags": ["a"], "token": "t",
+            "meta": {"v": "1"}, "weights": {"passing": 2, "warning": 0}, "connect": {"native": true},
+            "checks": [
+                {"ttl": "1m", "status": "passing", "deregister_critical_service_after": "1s"},
+                {"tcp": ":80", "interval": "10ms", "tcp_use_tls": true, "tls_server_name": "a"},
+                {"http": "https://a/b c", "interval": "5s", "timeout": "1s", "header": {"A": "b"},
+                 "tls_skip_verify": true, "failures_before_critical": 2, "output_max_size": 9},
+                {"alias_service": "db", "id": "alias", "notes": "n"},
+            ],
+        });
+        let configured = parse_service(&block, "service").definition.unwrap();
+        let registered =
+            parse_or_refuse(&service_json(&configured), Source::Request, parser::service);
+        let requested = ServiceDefinition::from_json(block.to_string().as_bytes());
+        assert_eq!(registered.unwrap(), requested.unwrap());
     }
 
     #[test]

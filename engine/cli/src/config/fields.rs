@@ -1,11 +1,10 @@
-//! Extracts typed fields from the object of a definition and reports the remaining ones.
+//! Extracts typed fields from the object of a watch and reports the remaining ones.
 //!
 //! Fields are taken one at a time. An error is recorded with its position, and parsing continues. Any
 //! field left at the end is unknown.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use curia_config::definitions::CheckStatus;
 use curia_syntax::{durations::parse_duration, suggest::nearest};
 use serde_json::Value;
 
@@ -15,7 +14,7 @@ use super::{
 };
 
 /// A name without case and underscores: as files and the API spell it alike.
-pub(super) fn plain(key: &str) -> String {
+fn plain(key: &str) -> String {
     key.bytes()
         .filter(|b| *b != b'_')
         .map(|b| char::from(b.to_ascii_lowercase()))
@@ -91,19 +90,6 @@ impl<'o> Fields<'o> {
         self.read(key, "true or false", Value::as_bool)
     }
 
-    pub(super) fn whole(&mut self, key: &str, min: i64, max: i64) -> Option<i64> {
-        let wanted = format!("a whole number from {min} to {max}");
-        self.read(key, &wanted, |value| {
-            // Generators may write 8080 as `8080.0`.
-            let number = value.as_f64().filter(|number| number.fract() == 0.0)? as i64;
-            (min..=max).contains(&number).then_some(number)
-        })
-    }
-
-    pub(super) fn count(&mut self, key: &str) -> Option<u32> {
-        self.whole(key, 0, i64::from(u32::MAX)).map(|n| n as u32)
-    }
-
     pub(super) fn duration(&mut self, key: &str) -> Option<Duration> {
         self.read(key, "a duration such as \"10s\"", |value| {
             let nanos = parse_duration(value.as_str()?)?;
@@ -114,19 +100,6 @@ impl<'o> Fields<'o> {
     pub(super) fn texts(&mut self, key: &str) -> Vec<String> {
         self.read(key, "a list of strings", list)
             .unwrap_or_default()
-    }
-
-    pub(super) fn text_map(&mut self, key: &str) -> BTreeMap<String, String> {
-        self.read(key, "an object of strings", |value| {
-            let Value::Object(members) = single(value.clone()) else {
-                return None;
-            };
-            members
-                .into_iter()
-                .map(|(name, value)| Some((name, text(&value)?)))
-                .collect()
-        })
-        .unwrap_or_default()
     }
 
     pub(super) fn headers(&mut self) -> BTreeMap<String, Vec<String>> {
@@ -140,39 +113,6 @@ impl<'o> Fields<'o> {
                 .collect()
         })
         .unwrap_or_default()
-    }
-
-    pub(super) fn status(&mut self) -> CheckStatus {
-        self.read("status", "passing, warning or critical", |value| {
-            Some(match value.as_str()? {
-                "passing" => CheckStatus::Passing,
-                "warning" => CheckStatus::Warning,
-                "critical" | "" => CheckStatus::Critical,
-                _ => return None,
-            })
-        })
-        .unwrap_or_default()
-    }
-
-    pub(super) fn tagged_addresses(&mut self) -> BTreeMap<String, (String, u16)> {
-        let mut found = BTreeMap::new();
-        let Some(value) = self.take("tagged_addresses") else {
-            return found;
-        };
-        let Value::Object(members) = single(value) else {
-            self.error("tagged_addresses", "must be an object");
-            return found;
-        };
-        for (name, value) in members {
-            let at = format!("{}.tagged_addresses.{name}", self.at);
-            if let Some(mut fields) = Fields::open(&value, &at, self.out) {
-                let address = fields.text("address").unwrap_or_default();
-                let port = fields.whole("port", 0, 65_535).unwrap_or(0) as u16;
-                fields.close(&[], &["address", "port"]);
-                found.insert(name, (address, port));
-            }
-        }
-        found
     }
 
     /// What is left: a warning for `ignored`, an error for what is not known.

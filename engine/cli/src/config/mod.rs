@@ -12,8 +12,8 @@
 //!     interfaces     this machine's addresses
 //!   options        acl, autopilot, telemetry, …
 //!   definitions    services and checks
-//!     fields         the fields of one definition
 //!   watches        watch definitions
+//!     fields         the fields of one watch
 //!   entries        config entries
 //! ```
 //!
@@ -69,6 +69,7 @@ pub(crate) fn services(
         warnings: std::mem::take(&mut layer.warnings),
     };
     let found = definitions(&layer, &mut out);
+    out.errors.extend(found.unusable);
     match out.errors.is_empty() {
         true => Ok((found.services, out.warnings)),
         false => Err(out.errors),

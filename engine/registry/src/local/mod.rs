@@ -1,8 +1,8 @@
 //! The agent's local services, checks and check statuses, without sockets, clocks or file I/O.
 //!
 //! ```text
-//! fields       lenient reading of Consul's JSON objects
-//! definition   parsed and validated service and check definitions
+//! definition   service and check definitions
+//! parser       the one parser of definitions, for requests and files
 //! limits       limits on metadata, names and counts
 //! status       passing, warning, critical; thresholds; output truncation
 //! state        the registrations, and the effect of each request on them
@@ -16,9 +16,9 @@
 //! milliseconds of a monotonic clock that the caller passes in.
 
 mod definition;
-mod fields;
 mod files;
 mod limits;
+pub(crate) mod parser;
 mod rows;
 mod state;
 mod status;
@@ -29,12 +29,12 @@ mod timers;
 pub use definition::{
     CheckDefinition, CheckKind, HttpCheck, ServiceDefinition, TcpCheck, TlsOptions, Weights,
 };
-pub use fields::DecodeError;
 pub use files::{FileError, Item, Kept, Place, Stored, content_hash};
 pub use limits::{
     CHECK_OUTPUT_BYTES, CHECKS_MAX, ID_BYTES_MAX, META_KEY_BYTES_MAX, META_PAIRS_MAX,
     META_VALUE_BYTES_MAX, OUTPUT_BYTES_MAX, SERVICES_MAX, TAGS_BYTES_MAX, TAGS_MAX,
 };
+pub use parser::DecodeError;
 pub use rows::{CheckRow, HealthRow, ServiceHealth, ServiceRow, go_duration, worst};
 pub use state::{AgentError, Check, Local, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, Service};
 pub use status::{Standing, Status};

@@ -1,8 +1,8 @@
 //! Tests of parsing service and check definitions, and of the error for each mistake.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use curia_config::definitions::CheckStatus;
+use curia_config::definitions::{CheckKind, CheckStatus};
 use serde_json::json;
 
 use super::*;
@@ -148,7 +148,7 @@ fn every_mistake_names_its_place() {
         ),
         (
             json!({"service": {"name": "a", "meta": {"a b": "c"}}}),
-            "service.meta: Couldn't load metadata pair ('a b', …): Key contains invalid characters: use letters, digits, '-' and '_'",
+            "service.meta: Couldn't load metadata pair ('a b', 'c'): Key contains invalid characters",
         ),
         (
             json!({"service": {"name": "a", "checks": [{"id": "x", "ttl": "1s"}, {"id": "x", "ttl": "1s"}]}}),
@@ -280,4 +280,28 @@ fn files_are_taken_as_generators_write_them() {
         (&*check.id, check.failures_before_critical),
         ("service:web", 3)
     );
+}
+
+#[test]
+fn what_the_agent_would_not_register_is_left_out_with_a_warning() {
+    let (found, out) = read(json!({"services": [
+        {"name": "a", "address": "0.0.0.0"},
+        {"name": "b", "proxy": {"local_service_port": "80"}},
+        {"name": "c", "check": {"http": "http://ann:secret@/", "interval": "1s"}},
+    ]}));
+    assert!(
+        out.errors.is_empty() && found.services.is_empty(),
+        "{out:?}"
+    );
+    let reasons = [
+        "services[0]: Invalid service address",
+        "services[1]: Proxy.LocalServicePort cannot be \"80\"",
+        "services[2].check: Invalid check: HTTP \"http://ann:***@/\" is neither http://host/… nor \
+         https://host/…",
+    ];
+    assert_eq!(
+        out.warnings,
+        reasons.map(|why| format!("{why}; the service is not registered"))
+    );
+    assert_eq!(found.unusable, reasons.map(|why| ConfigError(why.into())));
 }

@@ -1,0 +1,265 @@
+//! Parses and validates a check definition.
+//!
+//! A check that would run a program, or needs a protocol that this server does not implement, is refused,
+//! because it would never report a result.
+
+use curia_syntax::go_compat::quote;
+use http::{HeaderName, HeaderValue, Method};
+
+use super::fields::{Fields, is_unset};
+use crate::{
+    local::{
+        CHECK_OUTPUT_BYTES, CheckDefinition, CheckKind, HttpCheck, OUTPUT_BYTES_MAX, Status,
+        TcpCheck, TlsOptions, limits::check_name, status::Thresholds,
+    },
+    target::{CheckUrl, UrlError, has_port, redacted},
+};
+
+/// Checks run at most this often, as in Consul.
+const INTERVAL_NS_MIN: u64 = 1_000_000_000;
+
+/// Services are taken out for being critical no sooner than this, as in Consul.
+const DEREGISTER_NS_MIN: u64 = 60_000_000_000;
+
+/// Fields of a check that mean nothing here, and get a warning in a file.
+const IGNORED: [&str; 5] = [
+    "shell",
+    "grpc_use_tls",
+    "h2ping_use_tls",
+    "namespace",
+    "partition",
+];
+
+/// Types of checks that are not run here, by the fields that ask for them.
+const UNSUPPORTED: [(&str, &str); 9] = [
+    ("script", "script"),
+    ("args", "script"),
+    ("script_args", "script"),
+    ("docker_container_id", "docker"),
+    ("shell", "script"),
+    ("grpc", "gRPC"),
+    ("h2ping", "H2PING"),
+    ("udp", "UDP"),
+    ("os_service", "OS service"),
+];
+
+/// A check that is registered by itself. It is valid unless a mistake was recorded.
+pub(crate) fn check(fields: &Fields<'_>) -> Option<CheckDefinition> {
+    let is_set = |name| fields.raw(name).is_some_and(|value| !is_unset(value));
+    // As in Consul, an id is enough in a file.
+    let named = is_set("name") || fields.in_file() && (is_set("id") || is_set("check_id"));
+    if !named {
+        fields.refuse("Missing check name", "a check needs a name");
+    }
+    let mut check = read(fields, "Bad check status")?;
+    if check.id.is_empty() {
+        check.id.clone_from(&check.name);
+    } else if check.name.is_empty() {
+        check.name.clone_from(&check.id);
+    }
+    limit_name(fields, "Check ID", &check.id);
+    Some(check)
+}
+
+/// A check within a service, which may lack an id and a name.
+pub(super) fn check_of_service(fields: &Fields<'_>) -> Option<CheckDefinition> {
+    read(
+        fields,
+        "Status for checks must 'passing', 'warning', 'critical'",
+    )
+}
+
+/// Refuses an id or a name that is too long.
+pub(super) fn limit_name(fields: &Fields<'_>, what: &str, text: &str) {
+    if let Err(why) = check_name(what, text) {
+        fields.unusable(&why);
+    }
+}
+
+fn invalid(why: &str) -> String {
+    format!("Invalid check: {why}")
+}
+
+fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
+    let status = match &*fields.text("status") {
+        "" => Some(Status::Critical),
+        text => Status::parse(text),
+    };
+    if status.is_none() {
+        fields.refuse_field("status", bad_status, "must be passing, warning or critical");
+    }
+    let is_set = |name| {
+        let ignored = fields.in_file() && IGNORED.contains(&name);
+        !ignored && fields.raw(name).is_some_and(|value| !is_unset(value))
+    };
+    if let Some((name, kind)) = UNSUPPORTED.into_iter().find(|(name, _)| is_set(*name)) {
+        let why =
+            format!("{kind} checks are not supported: this agent runs TTL, HTTP and TCP checks");
+        let in_file = "curia runs ttl, http, tcp and alias_service checks and no others: remove the \
+                       check, or run it externally and report the result to a ttl check";
+        fields.refuse_field(name, &invalid(&why), in_file);
+        return None;
+    }
+    let kind = kind(fields);
+    let name = fields.text("name");
+    limit_name(fields, "Check name", &name);
+    let (check_id, id) = (fields.text("check_id"), fields.text("id"));
+    let (notes, service_id) = (fields.text("notes"), fields.text("service_id"));
+    let (timeout_ns, token) = (fields.duration_ns("timeout"), fields.text("token"));
+    let thresholds = thresholds(fields);
+    let deregister_after_ns = match fields.duration_ns("deregister_critical_service_after") {
+        0 => 0,
+        after => after.max(DEREGISTER_NS_MIN),
+    };
+    let negative = |_| invalid("MaxOutputMaxSize must be positive");
+    let output_bytes_max = match fields.number("output_max_size", 0..=i64::MAX, negative) {
+        None | Some(0) => CHECK_OUTPUT_BYTES,
+        Some(bytes) => OUTPUT_BYTES_MAX.min(bytes as usize),
+    };
+    fields.close(&IGNORED);
+    let (kind, interval_ns) = kind?;
+    Some(CheckDefinition {
+        id: if check_id.is_empty() { id } else { check_id },
+        name,
+        notes,
+        service_id,
+        status: status?,
+        kind,
+        interval_ns,
+        timeout_ns,
+        thresholds,
+        deregister_after_ns,
+        output_bytes_max,
+        token,
+    })
+}
+
+fn thresholds(fields: &Fields<'_>) -> Thresholds {
+    let count = |name: &'static str, in_request: &str| {
+        let outside = |_| invalid(&format!("{in_request} must not be negative"));
+        fields
+            .number(name, 0..=u32::MAX.into(), outside)
+            .unwrap_or(0) as u32
+    };
+    let critical = count("failures_before_critical", "FailuresBeforeCritical");
+    let warning = count("failures_before_warning", "FailuresBeforeWarning");
+    if warning > critical {
+        fields.refuse(
+            &invalid("FailuresBeforeWarning can't be higher than FailuresBeforeCritical"),
+            "failures_before_warning can't be higher than failures_before_critical",
+        );
+    }
+    Thresholds {
+        success_before_passing: count("success_before_passing", "SuccessBeforePassing"),
+        failures_before_warning: if warning == 0 { critical } else { warning },
+        failures_before_critical: critical,
+    }
+}
+
+/// What the check does, and its interval in nanoseconds. The rules are those of Consul's `CheckType.Validate`.
+fn kind(fields: &Fields<'_>) -> Option<(CheckKind, u64)> {
+    const NOT_BOTH: &str = "Interval and TTL cannot both be specified";
+    const ONE_TYPE: &str =
+        "a check has exactly one type: give one of ttl, http, tcp and alias_service";
+    const ALIAS_NODE: &str =
+        "AliasNode is not supported: a check is an alias of a service of its own agent";
+    let errors = fields.error_count();
+    let (ttl_ns, interval_ns) = (fields.duration_ns("ttl"), fields.duration_ns("interval"));
+    let (service_id, alias_node) = (fields.text("alias_service"), fields.text("alias_node"));
+    let (address, tcp_tls) = (fields.text("tcp"), fields.flag("tcp_use_tls"));
+    let request = request(fields);
+    if fields.error_count() > errors {
+        return None;
+    }
+    let (http, tcp) = (!request.url.is_empty(), !address.is_empty());
+    let alias = !service_id.is_empty() || !alias_node.is_empty();
+    let (in_request, in_file) = match (http || tcp, alias) {
+        _ if interval_ns > 0 && ttl_ns > 0 => (NOT_BOTH, NOT_BOTH),
+        (true, _) if interval_ns == 0 => (
+            "Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks",
+            "Interval must be > 0 for HTTP or TCP checks",
+        ),
+        (true, true) => ("Interval cannot be set for Alias checks", ONE_TYPE),
+        (true, false) if http && tcp => ("a check has one of HTTP and TCP, not both", ONE_TYPE),
+        (true, false) => {
+            let kind = match http {
+                true => http_kind(request, fields),
+                false => tcp_kind(address, tcp_tls.then_some(request.tls), fields),
+            };
+            return Some((kind, interval_ns.max(INTERVAL_NS_MIN)));
+        }
+        (false, true) if ttl_ns > 0 => ("TTL must be not be set for Alias checks", ONE_TYPE),
+        (false, true) if !alias_node.is_empty() => (ALIAS_NODE, ALIAS_NODE),
+        (false, true) => return Some((CheckKind::Alias { service_id }, 0)),
+        (false, false) if ttl_ns == 0 => (
+            "TTL must be > 0 for TTL checks",
+            "TTL must be > 0 for TTL checks; a check needs one of ttl, http, tcp and alias_service",
+        ),
+        (false, false) => return Some((CheckKind::Ttl { ttl_ns }, 0)),
+    };
+    fields.refuse(&invalid(in_request), in_file);
+    None
+}
+
+fn request(fields: &Fields<'_>) -> HttpCheck {
+    let method = fields.text("method");
+    HttpCheck {
+        url: fields.text("http"),
+        method: if method.is_empty() {
+            "GET".into()
+        } else {
+            method
+        },
+        headers: fields.headers("header"),
+        body: fields.text("body"),
+        disable_redirects: fields.flag("disable_redirects"),
+        tls: TlsOptions {
+            server_name: fields.text("tls_server_name"),
+            skip_verify: fields.flag("tls_skip_verify"),
+        },
+    }
+}
+
+fn tcp_kind(address: String, tls: Option<TlsOptions>, fields: &Fields<'_>) -> CheckKind {
+    if !has_port(&address) {
+        let address = quote(&address);
+        fields.refuse(
+            &invalid(&format!("TCP {address} is not host:port")),
+            &format!("tcp: {address} is not HOST:PORT"),
+        );
+    }
+    CheckKind::Tcp(Box::new(TcpCheck { address, tls }))
+}
+
+fn http_kind(request: HttpCheck, fields: &Fields<'_>) -> CheckKind {
+    if let Err(error) = CheckUrl::parse(&request.url) {
+        let url = quote(&redacted(&request.url));
+        let no_url = invalid(&format!(
+            "HTTP {url} is neither http://host/… nor https://host/…"
+        ));
+        match error {
+            UrlError::Scheme => {
+                let in_file = format!("http: {url} does not begin with http:// or https://");
+                fields.refuse(&no_url, &in_file);
+            }
+            UrlError::Host => fields.unusable(&no_url),
+            UrlError::Control => fields.unusable(&invalid(&format!("HTTP {url}: {error}"))),
+        }
+    }
+    if Method::from_bytes(request.method.as_bytes()).is_err() {
+        fields.unusable(&invalid(&format!(
+            "Method {} is invalid",
+            quote(&request.method)
+        )));
+    }
+    for (name, values) in &request.headers {
+        let bad = HeaderName::from_bytes(name.as_bytes()).is_err()
+            || values
+                .iter()
+                .any(|value| HeaderValue::from_str(value).is_err());
+        if bad {
+            fields.unusable(&invalid(&format!("Header {} cannot be sent", quote(name))));
+        }
+    }
+    CheckKind::Http(Box::new(request))
+}

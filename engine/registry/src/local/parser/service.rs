@@ -1,0 +1,170 @@
+//! Parses and validates a service definition with its checks.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::{
+    Source,
+    check::{check_of_service, limit_name},
+    fields::{Fields, undecodable},
+    proxy::{connect, proxy},
+};
+use crate::local::{
+    CheckDefinition, ServiceDefinition, TAGS_BYTES_MAX, TAGS_MAX, Weights, limits::check_meta,
+};
+
+/// Fields of a service that mean nothing here.
+const IGNORED: [&str; 3] = ["namespace", "partition", "locality"];
+
+/// A service, which is valid unless a mistake was recorded.
+pub(crate) fn service(fields: &Fields<'_>) -> Option<ServiceDefinition> {
+    let (name, id) = (fields.text("name"), fields.text("id"));
+    let mut service = ServiceDefinition {
+        kind: fields.text("kind"),
+        id: if id.is_empty() { name.clone() } else { id },
+        name,
+        tags: fields.texts("tags"),
+        address: fields.text("address"),
+        port: port(fields, |port| format!("Invalid service port {port}")),
+        socket_path: fields.text("socket_path"),
+        tagged_addresses: tagged_addresses(fields),
+        meta: fields.pairs("meta"),
+        weights: weights(fields),
+        enable_tag_override: fields.flag("enable_tag_override"),
+        proxy: proxy(fields),
+        connect: connect(fields),
+        token: fields.text("token"),
+        checks: Vec::new(),
+    };
+    validate(&service, fields);
+    // A configuration holds only the addresses that its file names.
+    if !fields.in_file() {
+        add_default_addresses(&mut service);
+    }
+    service.checks = checks(&service, fields);
+    fields.close(&IGNORED);
+    Some(service)
+}
+
+fn validate(service: &ServiceDefinition, fields: &Fields<'_>) {
+    if service.name.is_empty() {
+        fields.refuse("Missing service name", "a service needs a name");
+    }
+    limit_name(fields, "Service name", &service.name);
+    limit_name(fields, "Service ID", &service.id);
+    if service
+        .address
+        .parse()
+        .is_ok_and(|ip: IpAddr| ip.is_unspecified())
+    {
+        fields.unusable("Invalid service address");
+    }
+    if let Err(why) = check_meta(&service.kind, &service.meta) {
+        fields.refuse_field("meta", &format!("Invalid Service Meta: {why}"), &why);
+    }
+    let count = service.tags.len();
+    if count > TAGS_MAX {
+        fields.unusable(&format!("{count} tags are too many, at most {TAGS_MAX}"));
+    }
+    let bytes: usize = service.tags.iter().map(String::len).sum();
+    if bytes > TAGS_BYTES_MAX && fields.source != Source::Stored {
+        fields.unusable(&format!(
+            "Tags of {bytes} bytes are too long, at most {TAGS_BYTES_MAX} bytes in all"
+        ));
+    }
+    if service.port != 0 && !service.socket_path.is_empty() {
+        fields.refuse(
+            "Validation failed: a service has a port or a socket path, not both",
+            "port and socket_path exclude each other",
+        );
+    }
+}
+
+fn port(fields: &Fields<'_>, outside: impl FnOnce(i64) -> String) -> u16 {
+    fields.number("port", 0..=65_535, outside).unwrap_or(0) as u16
+}
+
+fn tagged_addresses(fields: &Fields<'_>) -> BTreeMap<String, (String, u16)> {
+    let mut addresses = BTreeMap::new();
+    for (name, fields) in fields.named_objects("tagged_addresses") {
+        let port = port(&fields, |port| {
+            undecodable(format!("TaggedAddresses: bad port {port}"))
+        });
+        addresses.insert(name.clone(), (fields.text("address"), port));
+        fields.close(&[]);
+    }
+    addresses
+}
+
+/// Consul's tagged addresses that follow from the service's address.
+fn add_default_addresses(service: &mut ServiceDefinition) {
+    let names = match service.address.parse::<IpAddr>() {
+        Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"],
+        Ok(IpAddr::V6(_)) => ["lan_ipv6", "wan_ipv6"],
+        Err(_) => return,
+    };
+    for name in names {
+        let address = (service.address.clone(), service.port);
+        service
+            .tagged_addresses
+            .entry(name.to_owned())
+            .or_insert(address);
+    }
+}
+
+fn weights(fields: &Fields<'_>) -> Weights {
+    const NOT_PASSING: &str = "Invalid Weights: Passing must be greater than 0";
+    const NEGATIVE: &str = "Invalid Weights: Warning must be greater or equal than 0";
+    const TOO_HIGH: &str = "Invalid Weights: DNS Weight must be between 0 and 65535";
+    let Some(fields) = fields.object("weights") else {
+        return Weights::default();
+    };
+    // As in Consul, an absent weight is 1 in a file and 0 in a request.
+    let weight = |name: &'static str, min: i64, too_low: &str| {
+        let outside = |weight| if weight < min { too_low } else { TOO_HIGH }.to_owned();
+        let given = fields.number(name, min..=65_535, outside);
+        given.unwrap_or(fields.in_file().into()) as u16
+    };
+    let passing = weight("passing", 1, NOT_PASSING);
+    if passing == 0 {
+        fields.unusable(NOT_PASSING);
+    }
+    let warning = weight("warning", 0, NEGATIVE);
+    fields.close(&[]);
+    Weights { passing, warning }
+}
+
+/// `check` and `checks`, with the service's id, name and token where they have none.
+fn checks(service: &ServiceDefinition, fields: &Fields<'_>) -> Vec<CheckDefinition> {
+    let mut given = match fields.in_file() {
+        true => fields.objects("check"),
+        false => fields.object("check").into_iter().collect(),
+    };
+    given.retain(|check| !check.is_unset());
+    let listed = fields.objects("checks").into_iter();
+    given.extend(listed.filter(|check| !(check.in_file() && check.is_unset())));
+    let mut checks: Vec<CheckDefinition> = Vec::new();
+    for (at, fields) in given.iter().enumerate() {
+        let Some(mut check) = check_of_service(fields) else {
+            continue;
+        };
+        if check.id.is_empty() {
+            check.id = match given.len() {
+                1 => format!("service:{}", service.id),
+                _ => format!("service:{}:{}", service.id, at + 1),
+            };
+        }
+        limit_name(fields, "Check ID", &check.id);
+        if check.name.is_empty() {
+            check.name = format!("Service '{}' check", service.name);
+            limit_name(fields, "Default check name", &check.name);
+        }
+        check.service_id.clone_from(&service.id);
+        check.bring(&service.token);
+        if fields.in_file() && checks.iter().any(|other| other.id == check.id) {
+            let why = format!("another check of this service has the id {:?}", check.id);
+            fields.refuse(&why, &why);
+        }
+        checks.push(check);
+    }
+    checks
+}
