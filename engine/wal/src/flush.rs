@@ -5,7 +5,7 @@
 //! single writer never waits for a timer. Writes may complete out of order, but durability advances in
 //! order: a batch counts only together with all batches before it.
 //!
-//! A failed or short write is final, because a failed `fsync` cannot be retried: the log issues nothing
+//! A failed write is final, because a failed `fsync` cannot be retried: the log issues nothing
 //! more and returns that failure from then on. A failed *preparation* of a segment is retried, and until
 //! it succeeds [`space`](Log::space) tells the caller to refuse entries.
 
@@ -32,7 +32,7 @@ pub(crate) struct InFlight {
 }
 
 impl Log {
-    /// Adds what is to be done now to `ops`: durable writes, the preparation of segments, and,
+    /// Adds what is to be done now to `ops`: durable writes, retried reads, the preparation of segments, and,
     /// after [`idle_mark_ns`](crate::LogConfig::idle_mark_ns) without a write, a mark. To be
     /// called after each turn's appends, after each `done`, and at
     /// [`next_deadline_ns`](Self::next_deadline_ns). Nothing after a failure.
@@ -40,6 +40,7 @@ impl Log {
         if self.failure.is_some() {
             return;
         }
+        self.retry_reads(ops);
         self.read_to_carry(ops);
         if self.mark_is_due(now_ns) {
             self.ensure_open();
@@ -145,8 +146,13 @@ impl Log {
             return self.failure.clone().map_or(Ok(Progress::Nothing), Err);
         }
         if let Some(read) = self.reads.iter_mut().find(|read| read.token == token) {
+            // Relocation has its own retry, which plans the read anew.
+            let relocates = self.carry.reading == Some(token);
+            if !relocates && read.retry_after(&result) {
+                return Ok(Progress::Nothing);
+            }
             read.answer = Some((done.buf, result));
-            if self.carry.reading != Some(token) {
+            if !relocates {
                 return Ok(Progress::Read(token));
             }
             self.write_carried(token);

@@ -4,12 +4,16 @@
 //! own check and the stamp of its batch, so part of a batch can be read and trusted without the rest. The
 //! running log (asynchronously, through an op) and the replay at startup (blocking) use the same read
 //! plan and decoder.
+//!
+//! As in recovery, entries count as corrupt only after two failed reads, and never after an error that says
+//! nothing about the data.
 
 use std::{io, ops::Range};
 
 use bytes::Bytes;
 use curia_io::{
-    AlignedBuf, BLOCK_BYTES, Disk, LogOp, SectorKey, SegmentNo, sector, sector::SECTOR_BYTES,
+    AlignedBuf, BLOCK_BYTES, Disk, LogOp, SectorKey, SegmentNo, insist, is_unreadable, sector,
+    sector::SECTOR_BYTES,
 };
 use wire::{Index, ShardId, Term};
 
@@ -34,12 +38,44 @@ struct Plan {
     extents: Vec<Extent>,
 }
 
+impl Plan {
+    fn op(&self, token: u64) -> LogOp {
+        LogOp::Read {
+            segment: self.segment,
+            offset: self.offset,
+            buf: AlignedBuf::used(self.length),
+            length: self.length,
+            token,
+        }
+    }
+}
+
 /// A read that was started.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub token: u64,
     pub answer: Option<(Option<AlignedBuf>, io::Result<()>)>,
     plan: Plan,
+    retry: Retry,
+}
+
+/// The state of a read's one retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Retry {
+    Unused,
+    Due,
+    Issued,
+}
+
+impl Reading {
+    /// Asks for the retry if `result` calls for it, and returns whether it did.
+    pub fn retry_after(&mut self, result: &io::Result<()>) -> bool {
+        let again = self.retry == Retry::Unused && result.as_ref().is_err_and(is_unreadable);
+        if again {
+            self.retry = Retry::Due;
+        }
+        again
+    }
 }
 
 impl Log {
@@ -58,12 +94,9 @@ impl Log {
     ) -> Result<Vec<Entry>, LogError> {
         let plan = self.plan(shard, first, last, bytes_max)?;
         let mut buf = AlignedBuf::used(plan.length);
-        let read = disk.read_at(
-            &plan.segment.file_name(),
-            plan.offset,
-            &mut buf[..plan.length],
-        );
-        read.map_err(|_| damaged(&plan, plan.offset))?;
+        let file = plan.segment.file_name();
+        insist(|| disk.read_at(&file, plan.offset, &mut buf[..plan.length]))
+            .map_err(|error| failed(&plan, error))?;
         decode(&plan, &buf[..plan.length], self.key)
     }
 
@@ -84,25 +117,31 @@ impl Log {
         let plan = self.plan(shard, first, last, bytes_max)?;
         self.next_token += 1;
         let token = self.next_token;
-        ops.push(LogOp::Read {
-            segment: plan.segment,
-            offset: plan.offset,
-            buf: AlignedBuf::used(plan.length),
-            length: plan.length,
-            token,
-        });
+        ops.push(plan.op(token));
         self.reads.push(Reading {
             token,
             answer: None,
             plan,
+            retry: Retry::Unused,
         });
         Ok(token)
+    }
+
+    /// Issues the reads again that have failed once.
+    pub(crate) fn retry_reads(&mut self, ops: &mut Vec<LogOp>) {
+        for read in &mut self.reads {
+            if read.retry == Retry::Due {
+                read.retry = Retry::Issued;
+                ops.push(read.plan.op(read.token));
+            }
+        }
     }
 
     /// The entries of an answered read.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] when what was read does not check, or the device could not read it.
+    /// [`LogError::Corrupt`] when what was read does not check, or the device could not read it twice;
+    /// [`LogError::Io`] for an error that says nothing about the data.
     ///
     /// # Panics
     /// When the read was not announced by [`Progress::Read`](crate::Progress::Read).
@@ -110,11 +149,9 @@ impl Log {
         let no = self.reads.iter().position(|read| read.token == token);
         let read = self.reads.swap_remove(no.expect("the read was started"));
         let (buf, result) = read.answer.expect("the read was answered");
-        let bytes = match (&buf, result) {
-            (Some(buf), Ok(())) => &buf[..read.plan.length],
-            _ => return Err(damaged(&read.plan, read.plan.offset)),
-        };
-        let entries = decode(&read.plan, bytes, self.key)?;
+        result.map_err(|error| failed(&read.plan, error))?;
+        let buf = buf.ok_or_else(|| damaged(&read.plan, read.plan.offset))?;
+        let entries = decode(&read.plan, &buf[..read.plan.length], self.key)?;
         self.stats.entries_read += entries.len() as u64;
         Ok(entries)
     }
@@ -182,6 +219,13 @@ impl Log {
             last: last.0,
             extents: taken,
         })
+    }
+}
+
+fn failed(plan: &Plan, error: io::Error) -> LogError {
+    match is_unreadable(&error) {
+        true => damaged(plan, plan.offset),
+        false => LogError::io("read", plan.segment.file_name())(error),
     }
 }
 

@@ -10,6 +10,9 @@
 //! dropped; a failed write is reported as failed and never retried here. So that no write fails for lack
 //! of a file descriptor, a segment is opened as part of its preparation, which is retried, and the newest
 //! segments stay open.
+//!
+//! A short write or read is no failure: the rest is submitted, and the op is answered once, when all of it
+//! is done. Each part of a write has `RWF_DSYNC`, or one flush follows the last part.
 
 use std::{
     collections::VecDeque,
@@ -25,7 +28,7 @@ use std::{
 use io_uring::{opcode, squeue, types};
 
 use crate::{
-    AlignedBuf, LogDone, LogOp, SegmentNo,
+    AlignedBuf, BLOCK_BYTES, LogDone, LogOp, SegmentNo,
     probe::{WritePath, probe},
     ring::{Owner, Ring},
 };
@@ -92,8 +95,35 @@ struct Flight {
     segment: SegmentNo,
     token: u64,
     buf: AlignedBuf,
+    offset: u64,
     length: usize,
+    /// Bytes of `length` that earlier submissions have transferred.
+    moved: usize,
     kind: Kind,
+}
+
+impl Flight {
+    /// Takes the result of a submission, and returns whether all bytes are transferred.
+    fn advance(&mut self, result: i32) -> io::Result<bool> {
+        let count = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
+        let end = self.moved + count;
+        if self.kind == Kind::Flush || end == self.length {
+            return Ok(true);
+        }
+        if count == 0 {
+            let (kind, what) = match self.kind {
+                Kind::Read => (io::ErrorKind::UnexpectedEof, "read"),
+                _ => (io::ErrorKind::WriteZero, "write"),
+            };
+            let text = format!("short {what}: {end} of {} bytes", self.length);
+            return Err(io::Error::new(kind, text));
+        }
+        // Direct I/O needs an aligned start, so a partial block is repeated. If that is all that was
+        // transferred, the file takes smaller units, and repeating it might never end.
+        let aligned = end - end % BLOCK_BYTES;
+        self.moved = if aligned > self.moved { aligned } else { end };
+        Ok(false)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -245,19 +275,26 @@ impl LogRing {
                 panic!("this op belongs on a background thread: {op:?}")
             }
         };
-        let slot = match self.slot(segment) {
-            Ok(slot) => slot,
-            Err(error) => return self.refuse(token, buf, error),
-        };
-        let flight = Flight {
+        self.transfer(Flight {
             segment,
             token,
             buf,
+            offset,
             length,
+            moved: 0,
             kind,
-        };
-        let entry = self.entry(slot, &flight, offset);
-        self.push(flight, entry);
+        });
+    }
+
+    /// Queues what is left of a write or a read.
+    fn transfer(&mut self, flight: Flight) {
+        match self.slot(flight.segment) {
+            Err(error) => self.refuse(flight.token, flight.buf, error),
+            Ok(slot) => {
+                let entry = self.entry(slot, &flight);
+                self.push(flight, entry);
+            }
+        }
     }
 
     /// Hands everything submitted to the kernel, in one call.
@@ -340,21 +377,23 @@ impl LogRing {
     }
 
     fn complete(&mut self, id: usize, result: i32, done: &mut Vec<LogDone>) {
-        let flight = self.flights[id]
+        let mut flight = self.flights[id]
             .take()
             .expect("a completion has its flight");
         self.in_flight -= 1;
-        let result = outcome(&flight, result);
-        if result.is_ok() && flight.kind == Kind::Write && !self.path.dsync {
-            self.flush_file(flight);
-            return self.flush();
+        match flight.advance(result) {
+            Ok(false) => self.transfer(flight),
+            Ok(true) if flight.kind == Kind::Write && !self.path.dsync => self.flush_file(flight),
+            result => {
+                return done.push(LogDone {
+                    token: flight.token,
+                    buf: Some(flight.buf),
+                    result: result.map(drop),
+                    formatted_bytes: 0,
+                });
+            }
         }
-        done.push(LogDone {
-            token: flight.token,
-            buf: Some(flight.buf),
-            result,
-            formatted_bytes: 0,
-        });
+        self.flush();
     }
 
     /// The write is complete but not durable.
@@ -383,8 +422,10 @@ impl LogRing {
         self.ring.wake_log();
     }
 
-    fn entry(&self, slot: usize, flight: &Flight, offset: u64) -> squeue::Entry {
-        let (start, length) = (flight.buf.as_ptr(), flight.length as u32);
+    fn entry(&self, slot: usize, flight: &Flight) -> squeue::Entry {
+        let start = flight.buf.as_ptr().wrapping_add(flight.moved);
+        let length = (flight.length - flight.moved) as u32;
+        let offset = flight.offset + flight.moved as u64;
         debug_assert!(flight.length <= flight.buf.len());
         let flags = if self.path.dsync { libc::RWF_DSYNC } else { 0 };
         let registered = flight.buf.slot();
@@ -552,25 +593,6 @@ fn register_buffers(
             fallbacks.unregistered_buffers = true;
             Vec::new()
         }
-    }
-}
-
-fn outcome(flight: &Flight, result: i32) -> io::Result<()> {
-    if result < 0 {
-        return Err(io::Error::from_raw_os_error(-result));
-    }
-    let moved = result as usize;
-    match flight.kind {
-        Kind::Flush => Ok(()),
-        _ if moved == flight.length => Ok(()),
-        Kind::Write => Err(io::Error::new(
-            io::ErrorKind::WriteZero,
-            format!("short write: {moved} of {} bytes", flight.length),
-        )),
-        Kind::Read => Err(io::Error::new(
-            io::ErrorKind::UnexpectedEof,
-            format!("short read: {moved} of {} bytes", flight.length),
-        )),
     }
 }
 

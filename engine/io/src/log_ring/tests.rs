@@ -1,6 +1,6 @@
 //! Tests of the log ring on real files: every write path, more files than slots, errors and shutdown.
 
-use std::{io::Read, path::Path};
+use std::{io::Read, os::unix::fs::FileExt, path::Path};
 
 use super::*;
 use crate::{Dir, SectorKey, prepare_segment, ring::SUBMISSIONS};
@@ -265,6 +265,81 @@ fn errors_and_short_transfers_are_answers() {
             .to_string()
             .contains("4096 of 8192")
     );
+}
+
+/// Waits for the one submission in flight, runs `then`, and reports `result` in place of the kernel's.
+fn complete_with(ring: &mut LogRing, result: i32, then: impl FnOnce()) -> Vec<LogDone> {
+    let (mut completions, mut done) = (Vec::new(), Vec::new());
+    while completions.is_empty() {
+        ring.ring.wait(None).unwrap();
+        ring.ring.take_log_done(&mut completions);
+    }
+    then();
+    ring.complete(completions[0].0, result, &mut done);
+    done
+}
+
+#[test]
+fn a_short_write_is_completed_from_a_block_boundary_on_every_path() {
+    const OFFSET: u64 = 8192;
+    for path in ALL_PATHS {
+        let place = tempfile::tempdir().unwrap();
+        prepare(place.path(), 1, None);
+        let options = RingOptions::default();
+        let (mut ring, mut buffers) =
+            LogRing::open_with(Ring::open().unwrap(), place.path(), path, options).unwrap();
+        let segment = place.path().join(SegmentNo(1).file_name());
+        let file = File::options().write(true).open(&segment).unwrap();
+        buffers.push(AlignedBuf::new(4 * BLOCK_BYTES));
+        for mut buf in buffers {
+            for (at, byte) in buf.iter_mut().enumerate() {
+                *byte = (at % 251) as u8;
+            }
+            let expected = buf.to_vec();
+            ring.submit(write(1, OFFSET, buf, 7));
+            let written = BLOCK_BYTES + 100;
+            let done = complete_with(&mut ring, written as i32, || {
+                // Undoes the end of the write, as if the kernel had stopped there.
+                let rest = vec![0; expected.len() - written];
+                file.write_all_at(&rest, OFFSET + written as u64).unwrap();
+                file.sync_all().unwrap();
+            });
+            assert!(done.is_empty(), "answered before the rest was written");
+            let done = drain(&mut ring);
+            assert!(
+                matches!(
+                    done[..],
+                    [LogDone {
+                        token: 7,
+                        result: Ok(()),
+                        ..
+                    }]
+                ),
+                "{path:?}"
+            );
+            let found = fs::read(&segment).unwrap();
+            assert!(found[OFFSET as usize..].starts_with(&expected), "{path:?}");
+        }
+    }
+}
+
+#[test]
+fn a_short_write_fails_if_its_rest_fails_or_gets_no_further() {
+    for (result, kind) in [
+        (-libc::ENOSPC, io::ErrorKind::StorageFull),
+        (0, io::ErrorKind::WriteZero),
+    ] {
+        let place = tempfile::tempdir().unwrap();
+        prepare(place.path(), 1, None);
+        let (mut ring, _) =
+            LogRing::open(Ring::open().unwrap(), place.path(), RingOptions::default()).unwrap();
+        ring.submit(write(1, 0, AlignedBuf::new(2 * BLOCK_BYTES), 1));
+        // Less than a block is progress too.
+        assert!(complete_with(&mut ring, 512, || ()).is_empty());
+        let done = complete_with(&mut ring, result, || ()).pop().unwrap();
+        assert_eq!(done.result.unwrap_err().kind(), kind);
+        assert_eq!(ring.in_flight(), 0);
+    }
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub enum Fault {
     /// ever flushed. So a kernel treats pages that it could not write (and calls the next flush a
     /// success).
     Lost(i32),
-    /// A write stops half-way and fails; other operations fail with `EIO`.
+    /// A write stops half-way, and writing the rest fails; other operations fail with `EIO`.
     Short,
 }
 

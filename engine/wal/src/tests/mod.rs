@@ -7,6 +7,7 @@ mod device;
 mod faults;
 mod golden;
 mod losses;
+mod reads;
 mod relocation;
 mod tools;
 mod verdicts;
