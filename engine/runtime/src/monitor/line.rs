@@ -7,7 +7,8 @@
 //! {"@level":"info","@message":"message: key=value","@module":"agent.server.raft","@timestamp":"…"}
 //! ```
 //!
-//! The module is the `log` crate's target. One record is one line, whatever a client's text contains.
+//! The module is the `log` crate's target. One record is one line, whatever a client's text contains, and
+//! a text line cannot control the terminal that shows it.
 
 use std::time::SystemTime;
 
@@ -48,7 +49,7 @@ pub fn line(form: Form, record: &Record<'_>, now: SystemTime) -> String {
         Form::Text => {
             let time = humantime::format_rfc3339_millis(now);
             let level = bracketed(record.level());
-            let message = message.replace('\n', "\\n");
+            let message = escape_controls(&message);
             format!("{time} {level} {module}: {message}\n")
         }
         Form::Json => {
@@ -61,6 +62,22 @@ pub fn line(form: Form, record: &Record<'_>, now: SystemTime) -> String {
             format!("{line}\n")
         }
     }
+}
+
+/// Replaces control characters, line separators and bidirectional controls by Go's escapes for them.
+pub fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\n' | '\r' | '\t' => escaped.extend(c.escape_default()),
+            '\0'..='\x1f' | '\x7f' => escaped += &format!("\\x{:02x}", u32::from(c)),
+            '\u{80}'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+                escaped += &format!("\\u{:04x}", u32::from(c));
+            }
+            _ => escaped.push(c),
+        }
+    }
+    escaped
 }
 
 fn bracketed(level: Level) -> &'static str {
@@ -121,5 +138,13 @@ mod tests {
         ] {
             assert_eq!(parse_level(text), level, "{text}");
         }
+    }
+
+    #[test]
+    fn control_characters_are_escaped_in_text() {
+        let text = "a\r\x1b[2J\t\0\x7f\u{85}\u{9b}\u{2028}\u{202e} Büro \"日本\"";
+        let line = written(Form::Text, Level::Info, "agent", text);
+        let escaped = r#"a\r\x1b[2J\t\x00\x7f\u0085\u009b\u2028\u202e Büro "日本""#;
+        assert!(line.ends_with(&format!("agent: {escaped}\n")), "{line}");
     }
 }

@@ -25,6 +25,7 @@ use curia_gateway::{
     Gateway,
     metrics::{COUNTED, Figures, INTERVAL, Interval, Meters, Timer, Times, timers},
 };
+use curia_runtime::monitor::line::escape_controls;
 use futures_lite::stream;
 use glommio::timer::sleep;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -185,7 +186,7 @@ impl<'t> Names<'t> {
         for gauge in self.gauges(gauges) {
             let labels = gauge.labels.iter();
             let labels: String = labels
-                .map(|(name, of)| format!("{{{name}=\"{of}\"}}"))
+                .map(|(name, of)| format!("{{{name}=\"{}\"}}", label_value(of)))
                 .collect();
             say(&gauge.name, "gauge", &[(&labels, gauge.value.to_string())]);
         }
@@ -264,6 +265,21 @@ fn sample(name: String, timer: &Timer, times: &Times) -> Sampled {
                 .into(),
         },
     }
+}
+
+/// Prometheus's text has escapes for backslash, quote and line feed only, and any other fails the scrape.
+/// So another control character becomes the text that the log shows for it.
+fn label_value(value: &str) -> String {
+    let escaped = |line| {
+        escape_controls(line)
+            .replace('\\', r"\\")
+            .replace('"', "\\\"")
+    };
+    value
+        .split('\n')
+        .map(escaped)
+        .collect::<Vec<_>>()
+        .join(r"\n")
 }
 
 fn underscored(name: &str) -> String {
@@ -516,5 +532,15 @@ mod tests {
         ] {
             assert!(text.contains(line), "{text}");
         }
+    }
+
+    #[test]
+    fn label_values_are_escaped_for_prometheus() {
+        let telemetry = TelemetryOptions::default();
+        let figures = Meter::default().meters().totals();
+        let gauges = [("curia.x;peer=a\"} 1\nb\\c\r\x1bü".to_owned(), 2.0)].into();
+        let text = names(&telemetry).prometheus(&gauges, &figures, &figures);
+        let line = r#"curia_x{peer="a\"} 1\nb\\c\\r\\x1bü"} 2"#;
+        assert!(text.lines().any(|found| found == line), "{text}");
     }
 }
