@@ -5,6 +5,8 @@
 //! polled until there is a leader, and stopped with SIGINT or SIGTERM. Also tested is the configuration
 //! that only a running server shows: sockets, rules, limits and reloads.
 
+mod host;
+
 use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},
@@ -29,9 +31,15 @@ struct Agent {
 
 impl Agent {
     fn start(dir: &Path, args: &[&str]) -> Self {
+        Self::start_with(dir, args, |_| {})
+    }
+
+    fn start_with(dir: &Path, args: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
         let log = dir.join("output");
         let output = fs::File::create(&log).unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_curia"))
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curia"));
+        prepare(&mut command);
+        let child = command
             .args(args)
             .current_dir(dir)
             .env("TMPDIR", dir)

@@ -10,7 +10,7 @@ use std::{
     io,
     io::{ErrorKind, Write},
     ops::RangeBounds,
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
@@ -34,7 +34,10 @@ pub(crate) fn write(data: &Path, files: Vec<Stored>) -> Failed {
     let mut failed = Failed::default();
     for folder in Place::FOLDERS {
         // Refused, the files say so.
-        let _ = fs::create_dir_all(data.join(folder));
+        let _ = fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(data.join(folder));
     }
     let mut folders: Vec<PathBuf> = Vec::new();
     for file in files {

@@ -10,11 +10,11 @@ use std::{
     fs,
     fs::File,
     io,
-    os::fd::AsRawFd,
+    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
-use curia_io::{Dir, random::random_u64, replace_file};
+use curia_io::{Dir, private, random::random_u64, replace_file};
 use serde::{Deserialize, Serialize};
 use wire::{NodeId, ServerId, Uuid};
 
@@ -124,7 +124,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens, or makes, the directory and takes its lock.
+    /// Opens, or makes, the directory, takes its lock and restricts it to its owner.
     ///
     /// `node_id`: wanted node id, `None` to keep or draw one. `logs`: number of logs for a new directory.
     pub fn open(
@@ -137,7 +137,7 @@ impl DataDir {
             path: path.to_owned(),
             error,
         };
-        fs::create_dir_all(path).map_err(io)?;
+        private::create_dir(path).map_err(io)?;
         let lock = take_lock(path)?;
         let file = path.join(IDENTITY_FILE);
         let identity = if file.exists() {
@@ -166,11 +166,22 @@ impl DataDir {
                 datacenter.to_owned(),
             ));
         }
-        Ok(Self {
+        let data = Self {
             path: path.to_owned(),
             identity,
             lock,
-        })
+        };
+        data.restrict();
+        Ok(data)
+    }
+
+    fn restrict(&self) {
+        private::restrict(&self.path);
+        // These may be links to other disks.
+        private::restrict(&self.images_path());
+        for lane in 0..self.identity.logs.len() {
+            private::restrict(&self.log_path(lane as u16));
+        }
     }
 
     /// Keeps the lock until the process has ended, however long `self` lives: its other threads write here too.
@@ -278,6 +289,7 @@ pub fn take_lock(path: &Path) -> Result<File, IdentityError> {
         .create(true)
         .truncate(false)
         .write(true)
+        .mode(private::FILE_MODE)
         .open(path.join(LOCK_FILE))
         .map_err(io)?;
     // SAFETY: flock on a descriptor that `lock` owns; it takes no pointers.
@@ -421,6 +433,8 @@ fn from_hex(hex: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
     use super::*;
 
     #[test]
@@ -513,5 +527,20 @@ mod tests {
             DataDir::open(dir.path(), other, "dc1", 1),
             Err(IdentityError::Mismatch { .. })
         ));
+    }
+
+    #[test]
+    fn a_linked_log_is_restricted_and_a_foreign_directory_is_not() {
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::write(other.path().join("file"), b"x").unwrap();
+        fs::set_permissions(other.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        assert!(DataDir::open(other.path(), None, "dc1", 1).is_err());
+        assert_eq!(mode(other.path()), 0o755);
+
+        drop(DataDir::open(dir.path(), None, "dc1", 1).unwrap());
+        symlink(other.path(), log_path(dir.path(), 0)).unwrap();
+        drop(DataDir::open(dir.path(), None, "dc1", 1).unwrap());
+        assert_eq!(mode(other.path()), 0o700);
     }
 }

@@ -11,7 +11,7 @@
 use std::{
     fs::{File, OpenOptions},
     io,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel},
     thread,
@@ -20,7 +20,9 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, perform, publish};
+use crate::{
+    Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, perform, private::FILE_MODE, publish,
+};
 
 /// Most requests of each kind that may be queued. The log has one under way and each shard's snapshot work
 /// a few; a caller that sends more blocks.
@@ -181,7 +183,7 @@ impl Images {
         let mut open = OpenOptions::new();
         // The first piece begins the file anew: what an earlier attempt left must not stay behind it.
         open.write(true).create(true).truncate(offset == 0);
-        let file = open.open(self.0.join(name))?;
+        let file = open.mode(FILE_MODE).open(self.0.join(name))?;
         file.write_all_at(bytes, offset)?;
         match (offset + bytes.len() as u64) / FLUSH_BYTES > offset / FLUSH_BYTES {
             true => file.sync_data(),
@@ -210,7 +212,7 @@ impl Images {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{fs, os::unix::fs::PermissionsExt};
 
     use super::*;
     use crate::{SectorKey, SegmentNo};
@@ -360,6 +362,11 @@ mod tests {
             lane.reap(&mut done);
         }
         assert_eq!(fs::read(place.path().join("x")).unwrap(), b"short");
+        let mode = fs::metadata(place.path().join("x"))
+            .unwrap()
+            .permissions()
+            .mode();
+        assert_eq!(mode & 0o777, FILE_MODE);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{BLOCK_BYTES, Disk};
+use crate::{BLOCK_BYTES, Disk, private::FILE_MODE};
 
 /// A directory on a real file system.
 #[derive(Clone, Debug)]
@@ -49,7 +49,11 @@ impl Dir {
 
     fn writable(&self, name: &str, direct: bool) -> io::Result<File> {
         let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false);
+        options
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(FILE_MODE);
         if direct {
             options.custom_flags(libc::O_DIRECT);
         }
@@ -83,11 +87,11 @@ impl Disk for Dir {
 
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if is_aligned(offset, bytes) {
-            match self.writable(name, true) {
-                Ok(file) => return file.write_all_at(bytes, offset),
-                // This filesystem has no direct I/O.
+            let file = self.writable(name, true);
+            match file.and_then(|file| file.write_all_at(bytes, offset)) {
+                // This filesystem has no direct I/O, or a short write left an unaligned rest.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {}
-                Err(error) => return Err(error),
+                written => return written,
             }
         }
         self.writable(name, false)?.write_all_at(bytes, offset)

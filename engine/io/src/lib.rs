@@ -17,6 +17,7 @@ pub mod event;
 mod log_ring;
 pub mod mem;
 mod perform;
+pub mod private;
 mod probe;
 mod readiness;
 mod replace;
@@ -219,7 +220,7 @@ pub struct LogDone {
     pub token: u64,
     /// The op's buffer, for reuse; for a read, what was read.
     pub buf: Option<AlignedBuf>,
-    /// Whether all of it happened. A short write is an error.
+    /// Whether all of it happened. The device continues a short write, which fails only if it gets no further.
     pub result: io::Result<()>,
     /// Bytes written to format a segment; 0 for one that was recycled, and for other ops.
     pub formatted_bytes: u64,

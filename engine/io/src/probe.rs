@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-use crate::{AlignedBuf, BLOCK_BYTES};
+use crate::{AlignedBuf, BLOCK_BYTES, private::FILE_MODE};
 
 const SCRATCH: &str = "probe.tmp";
 
@@ -74,7 +74,12 @@ fn is_full(error: &io::Error) -> bool {
 
 fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).truncate(true);
+    options
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(FILE_MODE);
     options
 }
 

@@ -48,8 +48,10 @@ use crate::{
     signals::Signals,
     startup::{
         bootstrap::{BootstrapState, find_cluster},
+        host,
         recover::{ExecutorSpec, Opened, create_logs, image_config, tick},
         repair::RepairTransport,
+        systemd,
     },
     transport::{
         connection_limit::{ClientTicket, Clients, TooMany},
@@ -126,11 +128,7 @@ impl Executor {
         status_cache: &StatusCache,
         ends: ChannelEnds,
     ) -> Result<(Rc<Self>, Vec<Inbound>), String> {
-        let ring = reactor::start(ends.bell()).map_err(|error| {
-            format!(
-                "cannot set up io_uring: {error} (is it forbidden by kernel.io_uring_disabled or a seccomp filter?)"
-            )
-        })?;
+        let ring = reactor::start(ends.bell()).map_err(|error| host::io_uring_error(&error))?;
         let (core_channels, inbound) = CoreChannels::connect(ends).await;
         let cluster: Rc<RefCell<Option<Configuration>>> = Rc::default();
         let introduce = introduction(
@@ -231,6 +229,7 @@ impl Executor {
         }
         glommio::spawn_local(Rc::clone(&self).stop_on(signals.stop)).detach();
         let _reloading = glommio::spawn_local(Rc::clone(&self).reload_on(signals.reload));
+        let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
         let result = self
             .join_and_serve(data, &bootstrap_state, &port)
             .or(self.stopped())
@@ -470,6 +469,14 @@ impl Executor {
         Ok(())
     }
 
+    async fn report_ready(self: Rc<Self>) {
+        let has_leader = || {
+            let leader = self.event_loop.leader(ShardId(0));
+            leader.here || leader.server.is_some()
+        };
+        systemd::report_ready(has_leader, || self.stopping.get()).await;
+    }
+
     async fn stop_on(self: Rc<Self>, stop: OwnedFd) {
         // SAFETY: the descriptor is an open eventfd, and its ownership passes to the file.
         let file = unsafe { BufferedFile::from_raw_fd(stop.into_raw_fd()) };
@@ -478,6 +485,7 @@ impl Executor {
             log::error!(target: "agent", "cannot wait for signals, so stopping: {error}");
         }
         log::info!(target: "agent", "Gracefully shutting down agent...");
+        systemd::report_stopping();
         self.reload.stopping();
         self.stop();
     }

@@ -1,15 +1,17 @@
 //! Starts a server from a validated configuration, and stops it again.
 //!
 //! ```text
-//! directory and lock ─ ports ─ executors ─┬─ no cluster yet: form or find one   (executor)
-//!                                         ├─ recover the log, repair it         (recover)
-//!                                         └─ open the shards ─ serve ─ signal ─ stop
+//! host ─ directory and lock ─ ports ─ executors ─┬─ no cluster yet: form or find one   (executor)
+//!                                                ├─ recover the log, repair it         (recover)
+//!                                                └─ open the shards ─ serve ─ signal ─ stop
 //! ```
 //!
 //! The ports are open from the start: until the server can serve, they answer with the reason.
 
 use std::{
+    fs::DirBuilder,
     net::{SocketAddr, TcpListener},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
     thread,
@@ -23,10 +25,10 @@ use curia_consensus::Configuration;
 use curia_http::{
     UnixSocketFile, bind_after_others, bind_after_predecessor, listen_after_predecessor,
 };
-use curia_io::random::random_u64;
+use curia_io::{private, random::random_u64};
 use curia_registry::tokens::Tokens;
-use curia_runtime::{affinity, fd_limit, startup_watchdog::StartupWatchdog};
-use glommio::{LocalExecutor, LocalExecutorBuilder};
+use curia_runtime::{affinity, startup_watchdog::StartupWatchdog};
+use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
 use rustix::process::{Resource, getrlimit};
 
 use crate::{
@@ -34,7 +36,10 @@ use crate::{
     executor::{Executor, Listeners},
     reload::Reload,
     signals::Signals,
-    startup::recover::{ExecutorSpec, in_dir},
+    startup::{
+        host,
+        recover::{ExecutorSpec, in_dir},
+    },
     transport::cross_core::{ChannelEnds, mesh},
     watch_handlers::Watches,
 };
@@ -47,32 +52,11 @@ const GLOMMIO_RING_DEPTH: usize = 128;
 /// preempted before it began starts late (see [`curia_runtime::startup_watchdog`]).
 const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 
-/// Lets the process have as many descriptors as it may: shells start it with a lower bound, for the
-/// sake of programs that cannot take more.
-fn raise_descriptor_limit(executors: u16) {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the kernel fills the pointed-to local, and then reads it.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
-            let before = limit.rlim_cur;
-            limit.rlim_cur = limit.rlim_max;
-            if libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) != 0 {
-                // Refused, it goes on with what it has.
-                limit.rlim_cur = before;
-            }
-            fd_limit::set_limit(limit.rlim_cur, executors);
-        }
-    }
-}
-
 /// Runs a server until it is signalled; `source` reads its configuration again. The error is one
 /// sentence for the operator.
 pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
     let descriptors = getrlimit(Resource::Nofile);
-    raise_descriptor_limit(config.executors);
+    host::prepare(config.executors)?;
     only_what_is_built(&config)?;
     let as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;
@@ -88,6 +72,9 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         .map_err(|error| format!("-data-dir: {}: {error}", path.display()))?;
     refuse_data_of_another(data.identity(), &config)
         .map_err(|why| format!("-data-dir: {}: {why}", path.display()))?;
+    if temporary.is_none() {
+        host::check_file_system(&path);
+    }
     let logs = data.identity().logs.len();
     if logs > usize::from(config.executors) {
         return Err(format!(
@@ -151,13 +138,23 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
         listeners.server.push(server);
     }
     let mut files = Vec::new();
+    let wildcard = config
+        .http_addresses
+        .iter()
+        .find_map(|address| match address {
+            HttpAddress::Tcp(any) if any.ip().is_unspecified() && any.port() != 0 => Some(*any),
+            _ => None,
+        });
     for address in &mut config.http_addresses {
         match address {
+            // A wildcard's socket has its port at every address of both families.
+            HttpAddress::Tcp(address)
+                if wildcard.is_some_and(|any| any != *address && any.port() == address.port()) => {}
             HttpAddress::Tcp(address) => {
                 let http = bind_after_predecessor(*address, "-client, -http-port")
                     .map_err(|error| error.to_string())?;
                 // Of port 0, the one that was chosen: it is logged, and told to clients.
-                *address = http.local_addr().map_err(|error| error.to_string())?;
+                address.set_port(http.local_addr().map_err(|error| error.to_string())?.port());
                 listeners.http.push(http.into());
             }
             HttpAddress::Unix(path) => {
@@ -277,7 +274,10 @@ fn make_executor(
     config: &AgentConfig,
     index: usize,
 ) -> Result<(LocalExecutor, StartupWatchdog), String> {
-    let executor = builder(config, index).make().map_err(executor_error)?;
+    let executor = builder(config, index).make().map_err(|error| match error {
+        GlommioError::IoError(error) => host::io_uring_error(&error),
+        error => executor_error(error),
+    })?;
     let watchdog = StartupWatchdog::new().map_err(executor_error)?;
     Ok((executor, watchdog))
 }
@@ -293,7 +293,7 @@ fn builder(config: &AgentConfig, index: usize) -> LocalExecutorBuilder {
 
 fn executor_error(error: impl std::fmt::Display) -> String {
     format!(
-        "cannot start an executor: {error}; is io_uring allowed here (kernel.io_uring_disabled, memlock limit)?"
+        "cannot start an executor: {error}; lower -executors, or raise the limits of threads, open files and locked memory (ulimit -u, -n, -l)"
     )
 }
 
@@ -306,7 +306,11 @@ impl TemporaryDir {
             return Ok(None);
         }
         let path = std::env::temp_dir().join(format!("curia-dev-{:016x}", random_u64()));
-        std::fs::create_dir(&path).map_err(in_dir(&path))?;
+        // Not recursive, so that a directory that another user has put there is refused.
+        DirBuilder::new()
+            .mode(private::DIR_MODE)
+            .create(&path)
+            .map_err(in_dir(&path))?;
         Ok(Some(Self(path)))
     }
 }

@@ -33,6 +33,8 @@ use curia_config::{AgentConfig, options::WatchDefinition};
 use log::Level;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
+use crate::startup::systemd::NOTIFY_SOCKET;
+
 /// Before a watch whose process has ended is started again; doubled each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Longest such pause. A process that has lived longer is started again after the shortest.
@@ -243,6 +245,8 @@ impl Launch {
             .arg("watch")
             .arg(format!("-http-addr={}", self.address))
             .arg(format!("-agent={}", process::id()))
+            // Only the server reports to its service manager.
+            .env_remove(NOTIFY_SOCKET)
             // What a terminal sends to the server is not for its watches.
             .process_group(0)
             .stdin(Stdio::piped())

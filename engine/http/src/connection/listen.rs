@@ -3,10 +3,13 @@
 //! glommio's own `TcpListener::bind` sets `SO_REUSEPORT`, with which a second process of the same user binds
 //! the same port *successfully* and steals connections. Here `SO_REUSEADDR` lets a restarted server bind
 //! despite connections in `TIME_WAIT`, and a port that a running process listens on is an error.
+//!
+//! As in Go, `0.0.0.0` and `::` each take both IPv4 and IPv6. An IPv4 client then has a mapped address
+//! (`::ffff:10.0.0.1`), which limits, rules and log lines must canonicalise.
 
 use std::{
     io,
-    net::SocketAddr,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     time::{Duration, Instant},
 };
 
@@ -122,11 +125,26 @@ const OTHERS_PATIENCE: Duration = Duration::from_millis(100);
 pub(crate) const PREDECESSOR_PAUSE: Duration = Duration::from_millis(5);
 
 fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+    if address.ip() == Ipv4Addr::UNSPECIFIED {
+        match listen_at((Ipv6Addr::UNSPECIFIED, address.port()).into()) {
+            // The host has no IPv6, or forbids it. Any other cause recurs with IPv4.
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => {}
+            both => return both,
+        }
+    }
+    listen_at(address)
+}
+
+fn listen_at(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(
         Domain::for_address(address),
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        // The default depends on the sysctl `net.ipv6.bindv6only`.
+        socket.set_only_v6(false)?;
+    }
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
@@ -157,5 +175,23 @@ mod tests {
     fn an_address_of_another_machine_is_an_error_that_says_so() {
         let error = bind_exclusive("192.0.2.1:8500".parse().unwrap(), "-bind").unwrap_err();
         assert!(matches!(error, ListenError::NotOurs { .. }), "{error}");
+    }
+
+    #[test]
+    fn a_wildcard_takes_both_families_exclusively() {
+        if std::net::TcpListener::bind("[::1]:0").is_err() {
+            return eprintln!("skipped: this host has no IPv6");
+        }
+        for wildcard in ["0.0.0.0:0", "[::]:0"] {
+            let listener = bind_exclusive(wildcard.parse().unwrap(), "-client").unwrap();
+            let port = listener.local_addr().unwrap().port();
+            for ip in ["127.0.0.1", "::1"] {
+                let _client = std::net::TcpStream::connect((ip, port)).unwrap();
+                let (_, from) = listener.accept().unwrap();
+                assert_eq!(from.ip().to_canonical().to_string(), ip);
+            }
+            let again = bind_exclusive((Ipv4Addr::UNSPECIFIED, port).into(), "-client");
+            assert!(matches!(again, Err(ListenError::InUse { .. })), "{again:?}");
+        }
     }
 }

@@ -99,6 +99,8 @@ impl Connection {
     pub(crate) fn client(&self) -> String {
         let address = self.stream.borrow().socket().peer_addr().ok();
         let address = address.and_then(|address| address.as_socket());
+        let address =
+            address.map(|at| std::net::SocketAddr::new(at.ip().to_canonical(), at.port()));
         address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
     }
 

@@ -135,6 +135,7 @@ impl RpcListener {
         let Err(end) = self.converse(socket).await else {
             return;
         };
+        let peer = peer.map(|p| std::net::SocketAddr::new(p.ip().to_canonical(), p.port()));
         let peer = peer.map_or_else(|| "?".to_owned(), |p| p.to_string());
         match end {
             // They come and go.

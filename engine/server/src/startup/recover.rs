@@ -14,7 +14,7 @@ use curia_cluster::identity::{Identity, log_path};
 use curia_config::AgentConfig;
 use curia_consensus::{Configuration, LEASE_TICK_NS_MAX};
 use curia_gateway::rate_limit::Buckets;
-use curia_io::{BackgroundLane, Dir, LogRing, RingOptions, random::random_u64};
+use curia_io::{BackgroundLane, Dir, LogRing, RingOptions, private, random::random_u64};
 use curia_registry::tokens::Tokens;
 use curia_runtime::clock::boottime_ns;
 use curia_shard::{
@@ -84,7 +84,7 @@ pub fn create_logs(
     place: &ExecutorSpec,
     configuration: &Configuration,
 ) -> Result<(), String> {
-    std::fs::create_dir_all(place.images_path()).map_err(in_dir(&place.path))?;
+    private::create_dir(&place.images_path()).map_err(in_dir(&place.path))?;
     for index in 0..place.logs() {
         create_log(config, place, index, configuration)?;
     }
@@ -106,7 +106,7 @@ fn create_log(
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(io(error)),
     }
-    std::fs::create_dir_all(&path).map_err(in_dir(&path))?;
+    private::create_dir(&path).map_err(in_dir(&path))?;
     let disk = Dir::open(&path).map_err(in_dir(&path))?;
     let mut log = Log::create(&disk, log_config(config), log_identity(place, index))
         .map_err(in_dir(&path))?;

@@ -1,0 +1,297 @@
+//! Tests of how a server fits its host: io_uring, limits, systemd, IPv6, file systems and file modes.
+
+use std::{
+    io,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::{self, net::UnixDatagram, process::CommandExt},
+    },
+};
+
+use super::*;
+
+/// Starts a server with its data in `data`; returns it and its HTTP port.
+fn server(
+    dir: &Path,
+    data: &Path,
+    flags: &[&str],
+    prepare: impl FnOnce(&mut Command),
+) -> (Agent, u16) {
+    let [http_port, server_port] = free_ports();
+    let own = [
+        format!("-data-dir={}", data.display()),
+        format!("-http-port={http_port}"),
+        format!("-server-port={server_port}"),
+    ];
+    let mut args = vec!["agent", "-server", "-bind=127.0.0.1", "-executors=1"];
+    args.push("-set=log.segment_mb=4");
+    args.extend(own.iter().map(String::as_str));
+    args.extend(flags);
+    (Agent::start_with(dir, &args, prepare), http_port)
+}
+
+/// A single server with its data below `dir`.
+fn single(dir: &Path, prepare: impl FnOnce(&mut Command)) -> (Agent, u16) {
+    server(dir, &dir.join("data"), &["-bootstrap"], prepare)
+}
+
+/// Waits until a server has refused to start; returns its output.
+fn refusal(mut agent: Agent) -> String {
+    let child = agent.child.as_mut().expect("it was started");
+    let status = wait_for("the end of a server", || {
+        child.try_wait().unwrap().ok_or("it runs on".to_owned())
+    });
+    assert_eq!(status.code(), Some(1), "{status}");
+    agent.output()
+}
+
+/// Makes one system call of the child fail with `errno`, or only its calls with this first argument.
+fn forbid(command: &mut Command, call: libc::c_long, argument: Option<i32>, errno: i32) {
+    // Offsets in `seccomp_data`, on a little-endian machine.
+    const NUMBER: u32 = 0;
+    const FIRST_ARGUMENT: u32 = 16;
+    let op = |code: u32, k, jf| libc::sock_filter {
+        code: code as u16,
+        jt: 0,
+        jf,
+        k,
+    };
+    let load = |offset| op(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset, 0);
+    let skip_unless = |value, skip| op(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, value, skip);
+    let mut filter = [
+        load(NUMBER),
+        skip_unless(call as u32, 3),
+        load(FIRST_ARGUMENT),
+        skip_unless(argument.unwrap_or(0) as u32, argument.is_some().into()),
+        op(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | errno as u32, 0),
+        op(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+    ];
+    // SAFETY: between fork and exec only prctl is called, with a program that outlives the call.
+    unsafe {
+        command.pre_exec(move || {
+            let program = libc::sock_fprog {
+                len: filter.len() as u16,
+                filter: filter.as_mut_ptr(),
+            };
+            let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
+            succeeded(libc::prctl(
+                libc::PR_SET_NO_NEW_PRIVS,
+                1u64,
+                0u64,
+                0u64,
+                0u64,
+            ))?;
+            succeeded(libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program))
+        });
+    }
+}
+
+/// Lowers the child's soft limit of locked memory to 64 KiB, and if `hard` its hard limit too.
+fn limit_memlock(command: &mut Command, hard: bool) {
+    // SAFETY: between fork and exec only getrlimit and setrlimit are called, on a local.
+    unsafe {
+        command.pre_exec(move || {
+            let mut limit: libc::rlimit = std::mem::zeroed();
+            succeeded(libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit))?;
+            limit.rlim_cur = 64 << 10;
+            if hard {
+                limit.rlim_max = limit.rlim_cur;
+            }
+            succeeded(libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const limit))
+        });
+    }
+}
+
+/// Gives the child a umask that restricts nothing.
+fn clear_umask(command: &mut Command) {
+    // SAFETY: between fork and exec only umask is called, which takes no pointers.
+    unsafe {
+        command.pre_exec(|| {
+            libc::umask(0);
+            Ok(())
+        });
+    }
+}
+
+fn succeeded(code: i32) -> io::Result<()> {
+    match code {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+#[test]
+fn forbidden_io_uring_is_an_error_with_cause_and_remedy() {
+    for (call, errno) in [
+        (libc::SYS_io_uring_setup, libc::EPERM),
+        (libc::SYS_io_uring_setup, libc::ENOSYS),
+        (libc::SYS_io_uring_register, libc::EPERM),
+        (libc::SYS_io_uring_enter, libc::EPERM),
+    ] {
+        let dir = dir();
+        let (agent, _) = single(dir.path(), |command| forbid(command, call, None, errno));
+        let output = refusal(agent);
+        for part in ["cannot set up io_uring", "seccomp", "io_uring_disabled"] {
+            assert!(output.contains(part), "{output}");
+        }
+        assert!(!dir.path().join("data").exists());
+    }
+}
+
+#[test]
+fn a_soft_limit_of_locked_memory_is_raised_and_a_hard_one_is_named() {
+    let dir = dir();
+    let (agent, _) = single(dir.path(), |command| limit_memlock(command, true));
+    let output = refusal(agent);
+    for part in ["is 64 KiB", "512 KiB", "ulimit -l", "LimitMEMLOCK"] {
+        assert!(output.contains(part), "{output}");
+    }
+    let (agent, port) = single(dir.path(), |command| limit_memlock(command, false));
+    wait_for_leader(&http(port));
+    agent.end(libc::SIGTERM);
+}
+
+fn notification(socket: &UnixDatagram) -> String {
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut bytes = [0; 64];
+    let length = socket.recv(&mut bytes).expect("a notification");
+    String::from_utf8_lossy(&bytes[..length]).trim().to_owned()
+}
+
+#[test]
+fn a_single_server_tells_systemd_when_it_serves_and_when_it_stops() {
+    let dir = dir();
+    let socket = UnixDatagram::bind(dir.path().join("notify")).unwrap();
+    let (agent, port) = single(dir.path(), |command| {
+        command.env("NOTIFY_SOCKET", dir.path().join("notify"));
+    });
+    assert_eq!(notification(&socket), "READY=1");
+    writes_and_reads(&http(port));
+    agent.end(libc::SIGTERM);
+    assert_eq!(notification(&socket), "STOPPING=1");
+}
+
+/// Reaches `LEADER_WAIT_MAX`.
+#[test]
+fn a_server_without_a_quorum_is_ready_after_a_limited_wait() {
+    let dir = dir();
+    let name = format!("curia-test-{}", std::process::id());
+    let address = unix::net::SocketAddr::from_abstract_name(&name).unwrap();
+    let socket = UnixDatagram::bind_addr(&address).unwrap();
+    let data = dir.path().join("data");
+    let (agent, _) = server(dir.path(), &data, &["-bootstrap-expect=3"], |command| {
+        command.env("NOTIFY_SOCKET", format!("@{name}"));
+    });
+    assert_eq!(notification(&socket), "READY=1");
+    agent.wait_for_output("no leader after 10s");
+    agent.end(libc::SIGTERM);
+}
+
+#[test]
+fn the_wildcard_address_takes_ipv6_too_and_rules_see_ipv4_clients_as_such() {
+    if TcpListener::bind("[::1]:0").is_err() {
+        return eprintln!("skipped: this host has no IPv6");
+    }
+    let dir = dir();
+    let flags = [
+        "-bootstrap",
+        "-client=::1 0.0.0.0",
+        "-allow-write-http-from=127.0.0.0/8",
+        "-log-level=debug",
+    ];
+    let (agent, port) = server(dir.path(), &dir.path().join("data"), &flags, |_| {});
+    wait_for_leader(&http(port));
+    writes_and_reads(&http(port));
+    let ipv6 = Http::new(format!("[::1]:{port}").parse().unwrap(), PATIENCE);
+    assert_eq!(ipv6.get("/v1/kv/a?raw").unwrap().text(), "1");
+    assert_eq!(ipv6.put("/v1/kv/a", b"2").unwrap().status, 403);
+    agent.wait_for_output(&format!("0.0.0.0:{port}"));
+    agent.wait_for_output("from=127.0.0.1:");
+    agent.end(libc::SIGTERM);
+}
+
+#[test]
+fn the_wildcard_address_works_on_a_host_without_ipv6() {
+    let dir = dir();
+    let flags = ["-bootstrap", "-client=0.0.0.0"];
+    let (agent, port) = server(dir.path(), &dir.path().join("data"), &flags, |command| {
+        forbid(
+            command,
+            libc::SYS_socket,
+            Some(libc::AF_INET6),
+            libc::EAFNOSUPPORT,
+        );
+    });
+    wait_for_leader(&http(port));
+    agent.end(libc::SIGTERM);
+}
+
+#[test]
+fn a_data_directory_on_tmpfs_gets_one_warning() {
+    let (dir, data) = (dir(), TempDir::new_in("/dev/shm").unwrap());
+    let (agent, _) = server(dir.path(), data.path(), &["-bootstrap"], |_| {});
+    agent.wait_for_output("serving: ");
+    let output = agent.output();
+    assert_eq!(output.matches("is on tmpfs: nothing is durable").count(), 1);
+    agent.end(libc::SIGTERM);
+}
+
+/// `path` and everything below it, with their modes.
+fn modes(path: &Path) -> Vec<(PathBuf, u32)> {
+    // A running server renames its temporary files.
+    let Ok(found) = fs::metadata(path) else {
+        return Vec::new();
+    };
+    let below = fs::read_dir(path).into_iter().flatten().flatten();
+    let mut all = vec![(path.to_owned(), found.permissions().mode() & 0o777)];
+    all.extend(below.flat_map(|entry| modes(&entry.path())));
+    all
+}
+
+fn assert_private(data: &Path) {
+    let mut found = modes(data);
+    assert!(found.len() > 5, "{found:?}");
+    found.retain(|(_, mode)| mode & 0o077 != 0);
+    assert!(found.is_empty(), "open to others: {found:?}");
+}
+
+#[test]
+fn stored_data_is_private_whatever_the_umask_and_the_modes_found() {
+    let dir = dir();
+    let data = dir.path().join("data");
+    let flags = ["-bootstrap", "-pid-file=pid"];
+    let (agent, port) = server(dir.path(), &data, &flags, clear_umask);
+    wait_for_leader(&http(port));
+    let registered = http(port).put("/v1/agent/service/register", br#"{"Name": "web"}"#);
+    assert_eq!(registered.unwrap().status, 200);
+    assert_eq!(
+        modes(&dir.path().join("pid"))[0].1,
+        0o666,
+        "the umask stays"
+    );
+    agent.end(libc::SIGTERM);
+    assert_private(&data);
+
+    for (path, mode) in modes(&data) {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o055)).unwrap();
+    }
+    let (agent, port) = single(dir.path(), clear_umask);
+    wait_for_leader(&http(port));
+    agent.end(libc::SIGTERM);
+    assert_private(&data);
+}
+
+#[test]
+fn the_data_of_a_dev_server_is_private() {
+    let dir = dir();
+    let [port] = free_ports();
+    let flag = format!("-http-port={port}");
+    let args = ["agent", "-dev", &flag, "-server-port=-1"];
+    let agent = Agent::start_with(dir.path(), &args, clear_umask);
+    wait_for_leader(&http(port));
+    let mut paths = fs::read_dir(dir.path())
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    assert_private(&paths.find(|path| path.is_dir()).expect("its data"));
+    agent.end(libc::SIGTERM);
+}
