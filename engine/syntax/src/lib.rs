@@ -6,4 +6,5 @@ pub mod durations;
 pub mod filter;
 pub mod go_compat;
 pub mod hcl;
+pub mod hints;
 pub mod suggest;

@@ -17,6 +17,8 @@ use serde::{
 };
 use serde_json::Number;
 
+use crate::hints::json_error;
+
 /// A value of the text. Members keep their order, and may repeat.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Node {
@@ -56,10 +58,33 @@ pub fn parse(text: &str) -> Result<Vec<(String, Node)>, String> {
     if !text.trim_start().starts_with('{') {
         return reader::parse(text);
     }
-    match serde_json::from_str(text).map_err(|error| error.to_string())? {
-        Node::Object(members) => Ok(members),
-        node => Err(format!("{} where a block is needed", node.what())),
+    match serde_json::from_slice(&without_trailing_commas(text)) {
+        Ok(Node::Object(members)) => Ok(members),
+        Ok(node) => Err(format!("{} where a block is needed", node.what())),
+        Err(error) => Err(json_error(text, &error)),
     }
+}
+
+/// HCL 1's JSON parser allows a comma after the last member or item. A space takes its place, so that
+/// errors keep their columns.
+fn without_trailing_commas(text: &str) -> Vec<u8> {
+    let mut bytes = text.as_bytes().to_vec();
+    let (mut in_string, mut escaped) = (false, false);
+    let (mut previous, mut comma) = (b'{', None::<usize>);
+    for (at, byte) in text.bytes().enumerate() {
+        if in_string {
+            in_string = escaped || byte != b'"';
+            escaped = !escaped && byte == b'\\';
+        } else if !byte.is_ascii_whitespace() {
+            if let (Some(comma), b'}' | b']') = (comma, byte) {
+                bytes[comma] = b' ';
+            }
+            comma = (byte == b',' && previous != b'{').then_some(at);
+            in_string = byte == b'"';
+            previous = byte;
+        }
+    }
+    bytes
 }
 
 impl<'de> Deserialize<'de> for Node {
@@ -108,5 +133,21 @@ impl<'de> Visitor<'de> for NodeVisitor {
             members.push(entry);
         }
         Ok(Node::Object(members))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_may_have_trailing_commas() {
+        let plain = parse(r#"{"a": {"b": [1, ",]"]}, "c\\": "\",}"}"#).unwrap();
+        let text = "{\"a\": {\"b\": [1, \",]\",],\r\n}, \"c\\\\\": \"\\\",}\" , }";
+        assert_eq!(parse(text).unwrap(), plain);
+        assert_eq!(plain[1], ("c\\".to_owned(), Node::Text("\",}".into())));
+        for text in ["{,}", r#"{"a": 1,,}"#, r#"{"a":,}"#, r#"{"a": 1},"#] {
+            assert!(parse(text).is_err(), "{text}");
+        }
     }
 }

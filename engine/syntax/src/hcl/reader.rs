@@ -10,7 +10,7 @@
 //! key     = identifier | string
 //! block   = "{" items "}"
 //! value   = string | heredoc | block | list | number | "true" | "false" | "null"
-//! list    = "[" [ value { "," value } [","] ] "]"
+//! list    = "[" [ value ] { "," [ value ] } "]"
 //! comment = "#" … | "//" … | "/*" … "*/"
 //! ```
 //!
@@ -20,6 +20,7 @@
 use serde_json::Number;
 
 use super::Node;
+use crate::hints;
 
 /// Maximum nesting of blocks and lists. Real files reach about ten. Each level costs a stack frame in
 /// the parser, and another when the tree is dropped.
@@ -35,6 +36,9 @@ pub(super) fn parse(text: &str) -> Result<Vec<(String, Node)>, String> {
     let items = reader.items()?;
     match reader.peek()? {
         None => Ok(items),
+        Some(b'{') => {
+            Err(reader.wrong("a name is needed; JSON must have nothing before its brace"))
+        }
         Some(_) => Err(reader.wrong("a name is needed")),
     }
 }
@@ -92,6 +96,9 @@ impl Reader<'_> {
         self.deeper()?;
         let mut list = Vec::new();
         while !self.take(b']')? {
+            if self.take(b',')? {
+                continue;
+            }
             list.push(self.value()?);
             if !self.take(b',')? && self.peek()? != Some(b']') {
                 return Err(self.wrong("\",\" or \"]\" is needed"));
@@ -121,7 +128,7 @@ impl Reader<'_> {
                 self.list()
             }
             Some(b'<') => self.heredoc().map(Node::Text),
-            Some(b'-' | b'0'..=b'9') => self.number(),
+            Some(b'-' | b'.' | b'0'..=b'9') => self.number(),
             _ => self.named_value(),
         }
     }
@@ -142,7 +149,7 @@ impl Reader<'_> {
 
     fn number(&mut self) -> Result<Node, String> {
         let begun = self.at;
-        let word = self.word(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'+' | b'.'));
+        let word = self.word(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '+' | '.'));
         number(&word).map(Node::Number).ok_or_else(|| {
             self.at = begun;
             self.wrong(&format!(
@@ -152,7 +159,7 @@ impl Reader<'_> {
     }
 
     /// `<<MARK`, lines, and MARK alone on the last one. After `<<-MARK` the lines lose the
-    /// indentation of the last one, if all have it.
+    /// indentation of the last one, if all have it. After `<<MARK` that indentation ends the text.
     fn heredoc(&mut self) -> Result<String, String> {
         let rest = &self.text[self.at..];
         let (first, body) = rest.split_once('\n').unwrap_or((rest, ""));
@@ -173,11 +180,13 @@ impl Reader<'_> {
                 continue;
             };
             self.at = at + line.len();
+            let end = if cut { "" } else { indent };
             let cut = cut && lines.iter().all(|line| line.starts_with(indent));
             let skipped = if cut { indent.len() } else { 0 };
             return Ok(lines
                 .iter()
                 .flat_map(|line| [&line[skipped..], "\n"])
+                .chain([end])
                 .collect());
         }
         Err(self.wrong(&format!(
@@ -186,78 +195,60 @@ impl Reader<'_> {
     }
 
     fn key(&mut self) -> Result<Option<String>, String> {
-        match self.peek()? {
-            Some(b'"') => self.string().map(Some),
-            Some(b) if b.is_ascii_alphabetic() || b == b'_' => {
-                let word =
-                    self.word(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'));
-                Ok(Some(word))
-            }
-            _ => Ok(None),
+        if self.peek()? == Some(b'"') {
+            return self.string().map(Some);
         }
+        let is_name = self.text[self.at..].starts_with(|c: char| c.is_alphabetic() || c == '_');
+        Ok(is_name.then(|| self.word(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'))))
     }
 
-    fn word(&mut self, belongs: impl Fn(u8) -> bool) -> String {
-        let rest = &self.text.as_bytes()[self.at..];
-        let length = rest.iter().take_while(|b| belongs(**b)).count();
-        let word = &self.text[self.at..self.at + length];
+    fn word(&mut self, belongs: impl Fn(char) -> bool) -> String {
+        let rest = &self.text[self.at..];
+        let length = rest.find(|c: char| !belongs(c)).unwrap_or(rest.len());
         self.at += length;
-        word.to_owned()
+        rest[..length].to_owned()
     }
 
     fn string(&mut self) -> Result<String, String> {
         let opened = self.at;
         self.at += 1;
-        let mut out = String::new();
+        // Bytes, because `\x` and octal escapes give one byte of a character each.
+        let mut out = Vec::new();
         let mut braces = 0_usize;
-        let unended = |reader: &mut Self| {
+        let refuse = |reader: &mut Self, why: &str| {
             reader.at = opened;
-            Err(reader.wrong("unterminated string: close it on the same line"))
+            reader.wrong(why)
         };
         while let Some(next) = self.text[self.at..].chars().next() {
+            let after_dollar = self.text[..self.at].ends_with('$');
             self.at += next.len_utf8();
             match next {
-                '"' if braces == 0 => return Ok(out),
-                '\n' if braces == 0 => return unended(self),
+                '"' if braces == 0 => {
+                    let why = "the escaped bytes of this string are not UTF-8: write a character \
+                               as \\uXXXX";
+                    return String::from_utf8(out).map_err(|_| refuse(self, why));
+                }
+                '\n' if braces == 0 => break,
                 '\\' if braces == 0 => {
-                    let escaped = self.escaped()?;
-                    out.push(escaped);
+                    let Some(length) = unescape(&self.text[self.at..], &mut out) else {
+                        self.at -= 1;
+                        return Err(
+                            self.wrong("invalid escape sequence: write a backslash as \\\\")
+                        );
+                    };
+                    self.at += length;
                     continue;
                 }
-                '{' if braces > 0 || out.ends_with('$') => braces += 1,
+                '{' if braces > 0 || after_dollar => braces += 1,
                 '}' if braces > 0 => braces -= 1,
                 _ => {}
             }
-            out.push(next);
+            out.extend(next.encode_utf8(&mut [0; 4]).bytes());
         }
-        unended(self)
-    }
-
-    /// What stands behind a backslash.
-    fn escaped(&mut self) -> Result<char, String> {
-        let next = self.text[self.at..].chars().next();
-        let next = next.ok_or_else(|| self.wrong("unterminated escape sequence"))?;
-        self.at += next.len_utf8();
-        let digits = match next {
-            'a' => return Ok('\u{7}'),
-            'b' => return Ok('\u{8}'),
-            'f' => return Ok('\u{c}'),
-            'n' => return Ok('\n'),
-            'r' => return Ok('\r'),
-            't' => return Ok('\t'),
-            'v' => return Ok('\u{b}'),
-            '"' | '\\' => return Ok(next),
-            'u' => 4,
-            'U' => 8,
-            _ => return Err(self.wrong("unknown escape sequence")),
-        };
-        let number = self.text.get(self.at..self.at + digits);
-        let number = number.filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
-        let number = number.and_then(|digits| u32::from_str_radix(digits, 16).ok());
-        self.at += number.map_or(0, |_| digits);
-        number
-            .and_then(char::from_u32)
-            .ok_or_else(|| self.wrong("invalid Unicode escape"))
+        Err(refuse(
+            self,
+            "unterminated string: close it on the same line",
+        ))
     }
 
     /// Takes the sign if it comes next.
@@ -291,14 +282,43 @@ impl Reader<'_> {
         let before = &self.text[..self.at];
         let line = before.matches('\n').count() + 1;
         let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
-        let hint = match self.text[self.at..].chars().next() {
-            Some(quote @ ('\u{2018}'..='\u{201f}')) => {
-                format!("; {quote} is a typographic quotation mark: write \"")
-            }
-            _ => String::new(),
-        };
+        let hint = hints::before(&self.text[self.at..]);
         format!("line {line}, column {column}: {why}{hint}")
     }
+}
+
+/// Appends what the escape sequence at the start of `text` stands for, and returns its length. `text`
+/// starts after the backslash.
+fn unescape(text: &str, out: &mut Vec<u8>) -> Option<usize> {
+    let digits = |from: usize, to: usize, radix: u32| {
+        let digits = text.get(from..to).filter(|text| !text.starts_with('+'))?;
+        u32::from_str_radix(digits, radix).ok()
+    };
+    let (byte, length) = match text.bytes().next()? {
+        b'a' => (0x07, 1),
+        b'b' => (0x08, 1),
+        b'f' => (0x0c, 1),
+        b'n' => (b'\n', 1),
+        b'r' => (b'\r', 1),
+        b't' => (b'\t', 1),
+        b'v' => (0x0b, 1),
+        byte @ (b'"' | b'\\') => (byte, 1),
+        b'x' => (u8::try_from(digits(1, 3, 16)?).ok()?, 3),
+        b'0'..=b'7' => (u8::try_from(digits(0, 3, 8)?).ok()?, 3),
+        letter @ (b'u' | b'U') => {
+            let length = if letter == b'u' { 5 } else { 9 };
+            let character = match digits(1, length, 16)? {
+                // As Go encodes a surrogate.
+                0xd800..=0xdfff => char::REPLACEMENT_CHARACTER,
+                number => char::from_u32(number)?,
+            };
+            out.extend(character.encode_utf8(&mut [0; 4]).bytes());
+            return Some(length);
+        }
+        _ => return None,
+    };
+    out.push(byte);
+    Some(length)
 }
 
 fn is_blank(text: &str) -> bool {
@@ -311,7 +331,7 @@ fn number(word: &str) -> Option<Number> {
     let (digits, radix) = match digits.as_bytes() {
         [b'0', b'x' | b'X', ..] => (&digits[2..], 16),
         [b'0', _, ..] if digits.bytes().all(|b| b.is_ascii_digit()) => (&digits[1..], 8),
-        [b'0'..=b'9', ..] => (digits, 10),
+        [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => (digits, 10),
         _ => return None,
     };
     if radix == 10 && !digits.bytes().all(|b| b.is_ascii_digit()) {
@@ -364,7 +384,20 @@ mod tests {
                 "a = [\"b\", \"c\",]",
                 Node::List(vec![text("b"), text("c")]),
             ),
-            ("a = <<E\n b\n\n  E", text(" b\n\n")),
+            ("a = <<E\n b\n\n  E", text(" b\n\n  ")),
+            (r#"a = "\x41\101\xc3\xA9\303\251""#, text("AAéé")),
+            (r#"a = "\a\b\f\r\t\v\000""#, text("\x07\x08\x0c\r\t\x0b\0")),
+            (r#"a = "\ud800""#, text("\u{fffd}")),
+            (r#"a = "\x24{\x41""#, text("${A")),
+            ("a = .5", Node::Number(Number::from_f64(0.5).unwrap())),
+            ("a = 80.", Node::Number(Number::from_f64(80.0).unwrap())),
+            ("a = 09.5", Node::Number(Number::from_f64(9.5).unwrap())),
+            ("a = 1E3", Node::Number(Number::from_f64(1000.0).unwrap())),
+            ("a = [,\"b\",,]", Node::List(vec![text("b")])),
+            (
+                "a { büro = \"b\" }",
+                Node::Object(vec![("büro".into(), text("b"))]),
+            ),
             ("a = <<-E\r\n  b\r\n   c E\r\n  E\r\n", text("b\n c E\n")),
             ("a = <<-E\n  b\n c\n  E\n", text("  b\n c\n")),
             ("a = <<E\nE\n", text("")),
@@ -404,12 +437,34 @@ mod tests {
                 "a = \"b",
                 "line 1, column 5: unterminated string: close it on the same line",
             ),
-            ("a = \"\\x\"", "line 1, column 8: unknown escape sequence"),
             (
-                "a = \"\\ud800\"",
-                "line 1, column 12: invalid Unicode escape",
+                r#"a = "C:\data""#,
+                r"line 1, column 8: invalid escape sequence: write a backslash as \\",
             ),
-            ("a = \"\\u00\"", "line 1, column 8: invalid Unicode escape"),
+            (
+                r#"a = "\u00""#,
+                r"line 1, column 6: invalid escape sequence: write a backslash as \\",
+            ),
+            (
+                r#"a = "\400""#,
+                r"line 1, column 6: invalid escape sequence: write a backslash as \\",
+            ),
+            (
+                r#"a = "\U00110000""#,
+                r"line 1, column 6: invalid escape sequence: write a backslash as \\",
+            ),
+            (
+                r#"a = "\xe9""#,
+                r"line 1, column 5: the escaped bytes of this string are not UTF-8: write a character as \uXXXX",
+            ),
+            (
+                "// b\n{}",
+                "line 2, column 1: a name is needed; JSON must have nothing before its brace",
+            ),
+            (
+                "a = 'b'",
+                "line 1, column 5: a value is needed; put strings in double quotes",
+            ),
             ("a = ", "line 1, column 5: a value is needed"),
             (
                 "a = b",
@@ -432,7 +487,7 @@ mod tests {
                 "a = \u{201c}b\u{201d}",
                 "line 1, column 5: a value is needed; \u{201c} is a typographic quotation mark: write \"",
             ),
-            ("é = 1", "line 1, column 1: a name is needed"),
+            ("€ = 1", "line 1, column 1: a name is needed"),
             ("a {} }", "line 1, column 6: a name is needed"),
             (
                 "/* a",
