@@ -840,7 +840,7 @@ fn validate_says_valid_or_all_that_is_wrong() {
     let good = write(
         dir.path(),
         "good.hcl",
-        "data_dir = \"/nonexistent\"\nserver = true\nui = true\nservice {\n  name = \"web\"\n}\n",
+        "data_dir = \"/nonexistent\"\nserver = true\nbind_addr = \"127.0.0.1\"\nui = true\nservice {\n  name = \"web\"\n}\n",
     );
     let good = good.to_str().unwrap();
     let (code, out, error) = said(&curia(&["validate", good]));
@@ -875,7 +875,11 @@ fn validate_says_valid_or_all_that_is_wrong() {
             at("worse.json"),
         )
     );
-    let bare = write(dir.path(), "bare.conf", "server = true");
+    let bare = write(
+        dir.path(),
+        "bare.conf",
+        "server = true bind_addr = \"127.0.0.1\"",
+    );
     let args = ["validate", "-config-format=hcl", bare.to_str().unwrap()];
     let (code, _, error) = said(&curia(&args));
     assert_eq!(

@@ -256,8 +256,8 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
             "-log-level: \"loud\" is not a log level: use trace, debug, info, warn or err",
         ),
         (
-            &["-dev", "-node=a b"],
-            "-node: \"a b\" is not a node name: give 1 to 255 bytes without white space",
+            &["-dev", "-node=a\nb"],
+            "-node: \"a\\nb\" is not a node name: give 1 to 255 bytes of printable characters",
         ),
         (
             &["-dev", "-node-id=1"],
@@ -424,6 +424,24 @@ fn what_consul_starts_with_is_started_with() {
     ];
     assert_eq!(parsed(&empty), parsed(&["-dev"]));
     assert_eq!(parsed(&["-dev", "-node-meta=a"]).node_meta["a"], "");
+}
+
+#[test]
+fn node_names_that_dns_cannot_carry_are_warned_of() {
+    let named = |name: &str| parse(&["-dev", "-node", name]);
+    let config = named("Büro PC\r").unwrap();
+    assert_eq!(config.node_name, "Büro PC");
+    assert_eq!(
+        config.warnings,
+        [
+            "Node name \"Büro PC\" will not be discoverable via DNS due to invalid characters. \
+             Valid characters include all alpha-numerics and dashes."
+        ]
+    );
+    for (bytes, warnings) in [(63, 0), (64, 1), (255, 1)] {
+        assert_eq!(named(&"a".repeat(bytes)).unwrap().warnings.len(), warnings);
+    }
+    assert!(named(&"a".repeat(256)).is_err() && named(" ").is_err());
 }
 
 #[test]

@@ -396,3 +396,62 @@ fn every_way_to_save_a_file_is_read() {
         "{latin}"
     );
 }
+
+#[test]
+fn keys_of_late_releases_are_known() {
+    let text = "disable_kv_key_validation = true performance { enable_xds_load_balancing = false }";
+    assert_eq!(
+        ignored(&dev("a.hcl", text)),
+        [
+            "disable_kv_key_validation",
+            "performance.enable_xds_load_balancing"
+        ]
+    );
+}
+
+#[test]
+fn validate_and_agent_agree() {
+    let base = r#"data_dir = "/nonexistent/d" bind_addr = "10.1.2.3""#;
+    let watch = r#"watches = [{ type = "nodes" args = ["true"] }]"#;
+    for (more, valid) in [
+        ("server = true", true),
+        ("", false),
+        ("server = false", false),
+        (r#"server = true advertise_addr = "x""#, false),
+        (r#"server = true advertise_addr = "0.0.0.0""#, false),
+        ("server = true ports { server = -1 }", false),
+        ("server = true ports { server = -1 } bootstrap = true", true),
+        (r#"server = true client_addr = "0.0.0.0 127.0.0.1""#, false),
+        (
+            r#"server = true client_addr = "0.0.0.0" ports { http = 8300 }"#,
+            false,
+        ),
+        (&*format!("server = true {watch}"), true),
+        (
+            &*format!("server = true ports {{ http = -1 }} {watch}"),
+            false,
+        ),
+    ] {
+        let text = format!("{base} {more}");
+        let validated = curia_cli::fuzz::configuration(&text, true);
+        let loaded = load("a.hcl", &text, &[]);
+        assert_eq!(
+            (validated.is_ok(), loaded.is_ok()),
+            (valid, valid),
+            "{more}"
+        );
+    }
+}
+
+/// What an unreadable file sets is not reported as missing.
+#[test]
+fn a_syntax_error_is_reported_alone() {
+    let text = r#"{"server": true, "data_dir": "d",}"#;
+    let why = "not JSON: trailing comma at line 1 column 34";
+    let errors = curia_cli::fuzz::configuration(text, false).unwrap_err();
+    assert_eq!(errors, [why]);
+    assert_eq!(
+        load("a.json", text, &[]).unwrap_err(),
+        format!("Error: -config-file=a.json: {why}")
+    );
+}

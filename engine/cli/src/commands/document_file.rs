@@ -21,6 +21,13 @@ pub(crate) fn text(path: &str) -> Result<String, CliError> {
     decode(&bytes).map_err(|why| wrong(&why))
 }
 
+/// As [`text`], for a file in the agent's format: errors in a `.json` file are those of JSON.
+pub(crate) fn agent_text(path: &str) -> Result<String, CliError> {
+    let text = text(path)?;
+    config::check_json(path.as_ref(), &text).map_err(CliError)?;
+    Ok(text)
+}
+
 /// Reads a document: JSON if it begins as an object of JSON does, otherwise HCL.
 pub(crate) fn parse(text: &str) -> Result<Value, CliError> {
     config::parse_hcl(text).map_err(CliError)

@@ -43,7 +43,8 @@ pub(crate) fn validate(flags: &ValidateFlags) -> Result<(), CliError> {
 ///   curia validate /etc/curia.d
 ///   curia validate -config-format=hcl curia.conf
 ///
-/// Prints "Configuration is valid!", or all errors that were found.
+/// Prints "Configuration is valid!" if `curia agent` accepts these files on this machine without further
+/// flags, or else all errors that were found.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ValidateFlags {

@@ -11,10 +11,13 @@ use curia_config::{GOSSIP_PORT, HttpAddress, UnixSocketOptions};
 use super::{
     ConfigError,
     check::err,
-    interfaces::{all_ipv4, ipv4_of, private_ipv4},
+    interfaces::{self, private_ipv4},
     layer::{Layer, Sourced},
     templates::rendered,
 };
+
+/// Longest path of a Unix socket, bytes: `sun_path` without its final zero.
+const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// A port number, or `-1` for none, as which Consul takes any negative one.
 pub(super) fn port(
@@ -37,6 +40,12 @@ pub(super) fn port(
 /// An IP address, or one of the templates by which Consul's users name one.
 pub(super) fn ip(text: &Sourced<&str>) -> Result<IpAddr, ConfigError> {
     let expanded = expanded(text.value, &text.origin)?;
+    if text.value.contains("{{") && expanded.split_whitespace().count() > 1 {
+        return err(format!(
+            "{}: {} gives several addresses, {expanded}: select one",
+            text.origin, text.value
+        ));
+    }
     one_ip(expanded.trim(), &text.origin)
 }
 
@@ -49,54 +58,45 @@ fn one_ip(text: &str, origin: &str) -> Result<IpAddr, ConfigError> {
     })
 }
 
-/// A text with the address in the place of each template, `{{ … }}`.
+/// A text with its addresses in the place of each template, `{{ … }}`. As in Consul, a template may find
+/// none if the rest of the text has one.
 fn expanded(text: &str, origin: &str) -> Result<String, ConfigError> {
     let mut out = String::new();
     let mut rest = text;
     while let Some((before, template)) = rest.split_once("{{") {
-        let Some((template, after)) = template.split_once("}}") else {
+        let Some((mut template, after)) = template.split_once("}}") else {
             return err(format!("{origin}: {text:?}: a template must end with }}}}"));
         };
         out.push_str(before);
-        out.push_str(&named_ip(template.trim(), origin)?);
         rest = after;
+        // Go's `{{-` and `-}}` remove the white space beside them.
+        if let Some(inner) = template.strip_prefix('-') {
+            out.truncate(out.trim_end().len());
+            template = inner;
+        }
+        if let Some(inner) = template.strip_suffix('-') {
+            rest = rest.trim_start();
+            template = inner;
+        }
+        let Some(found) = rendered(template, interfaces::addresses()) else {
+            return err(format!(
+                "{origin}: {:?}: unsupported template; curia supports functions such as {{{{ \
+                 GetPrivateIP }}}} and {{{{ GetInterfaceIP \"NAME\" }}}}, and pipelines such as \
+                 {{{{ GetPrivateInterfaces | include \"network\" \"10.0.0.0/8\" | attr \
+                 \"address\" }}}}: give the address itself",
+                template.trim()
+            ));
+        };
+        out.push_str(&found);
     }
     out.push_str(rest);
+    if out.trim().is_empty() && text.contains("{{") {
+        return err(format!(
+            "{origin}: {text}: no interface that is up has such an address: change the template, or \
+             give the address itself"
+        ));
+    }
     Ok(out)
-}
-
-/// The address that a template names, or several.
-fn named_ip(template: &str, origin: &str) -> Result<String, ConfigError> {
-    let (function, argument) = template.split_once(' ').unwrap_or((template, ""));
-    let quoted = argument.trim();
-    let name = ['"', '`'].iter().find_map(|quote| {
-        let rest = quoted.strip_prefix(*quote)?;
-        rest.strip_suffix(*quote)
-    });
-    let (found, missing) = match (function, name) {
-        ("GetPrivateIP", None) if quoted.is_empty() => {
-            let first = private_ipv4().into_iter().next();
-            (first, "this machine has no private IPv4 address".to_owned())
-        }
-        ("GetInterfaceIP", Some(name)) => {
-            let missing = format!("no interface {name} is up and has an IPv4 address");
-            (ipv4_of(name), missing)
-        }
-        _ => match rendered(template, all_ipv4()) {
-            Some(found) if !found.is_empty() => return Ok(found),
-            Some(_) => (None, "this machine has no such IPv4 address".to_owned()),
-            None => {
-                return err(format!(
-                    "{origin}: {template:?}: unsupported template; curia supports {{{{ \
-                     GetPrivateIP }}}}, {{{{ GetInterfaceIP \"NAME\" }}}} and simple pipelines \
-                     such as {{{{ GetPrivateInterfaces | include \"network\" \"10.0.0.0/8\" | attr \
-                     \"address\" }}}}: give the address itself"
-                ));
-            }
-        },
-    };
-    let found = found.map(|ip| ip.to_string());
-    found.ok_or_else(|| ConfigError(format!("{origin}: {template}: {missing}")))
 }
 
 /// The address that other servers are told: a concrete one.
@@ -114,7 +114,7 @@ pub(super) fn advertise(layer: &Layer, bind: IpAddr) -> Result<IpAddr, ConfigErr
     if !bind.is_unspecified() {
         return Ok(bind);
     }
-    let found = private_ipv4();
+    let found = private_ipv4(&interfaces::addresses());
     match found[..] {
         [ip] => Ok(IpAddr::V4(ip)),
         [] => err(format!(
@@ -159,6 +159,12 @@ pub(super) fn http_addresses(layer: &Layer) -> Result<Vec<HttpAddress>, ConfigEr
                     "{origin}: unix:// needs a path: unix:///run/curia.sock"
                 ));
             }
+            Some(path) if path.len() > SOCKET_PATH_BYTES_MAX => {
+                return err(format!(
+                    "{origin}: {text}: the path of a socket has at most {SOCKET_PATH_BYTES_MAX} \
+                     bytes: choose a shorter one"
+                ));
+            }
             Some(path) => Some(HttpAddress::Unix(PathBuf::from(path))),
             None => {
                 let ip = one_ip(text, &origin)?;
@@ -168,6 +174,34 @@ pub(super) fn http_addresses(layer: &Layer) -> Result<Vec<HttpAddress>, ConfigEr
         addresses.extend(address.filter(|address| !addresses.contains(address)));
     }
     Ok(addresses)
+}
+
+/// Refuses listeners that cannot all be bound: 0.0.0.0 and :: take their port on every address.
+pub(super) fn check_overlap(server: SocketAddr, http: &[HttpAddress]) -> Result<(), ConfigError> {
+    let overlap = |one: SocketAddr, other: SocketAddr| {
+        let any = one.ip().is_unspecified() || other.ip().is_unspecified();
+        let shared = one.ip() == other.ip() || (any && one.is_ipv4() == other.is_ipv4());
+        shared && one.port() == other.port() && one.port() != 0
+    };
+    let mut earlier: Vec<SocketAddr> = Vec::new();
+    for address in http {
+        let HttpAddress::Tcp(address) = address else {
+            continue;
+        };
+        if overlap(*address, server) {
+            return err(format!(
+                "-http-port and -server-port are both {address}: give them different ports"
+            ));
+        }
+        if let Some(other) = earlier.iter().find(|other| overlap(**other, *address)) {
+            return err(format!(
+                "the HTTP addresses {other} and {address} overlap: remove one from -client, \
+                 client_addr or addresses.http"
+            ));
+        }
+        earlier.push(*address);
+    }
+    Ok(())
 }
 
 /// `unix_sockets`.
@@ -229,7 +263,16 @@ pub(super) fn to_join(layer: &Layer) -> impl Iterator<Item = &Sourced<String>> {
 pub(super) fn retry_join(layer: &Layer, default_port: u16) -> Result<Vec<String>, ConfigError> {
     let mut addresses: Vec<String> = Vec::new();
     for Sourced { value, origin } in to_join(layer) {
-        for address in value.split(',').map(str::trim) {
+        // A template may give several addresses, with spaces between.
+        let listed = match value.contains("{{") {
+            true => {
+                let text = expanded(value, origin)?;
+                let each = text.split([' ', ',']).filter(|one| !one.is_empty());
+                each.collect::<Vec<_>>().join(",")
+            }
+            false => value.clone(),
+        };
+        for address in listed.split(',').map(str::trim) {
             let address = match with_port(address, default_port) {
                 Some(address) => address,
                 None if address.contains("provider=") => {
@@ -290,7 +333,10 @@ pub(super) fn without_gossip(
 
 /// `host:port` with the port filled in; `None` for what is neither.
 fn with_port(address: &str, default_port: u16) -> Option<String> {
-    if let Ok(ip) = address.parse::<IpAddr>() {
+    let bare = address
+        .strip_prefix('[')
+        .and_then(|ip| ip.strip_suffix(']'));
+    if let Ok(ip) = bare.unwrap_or(address).parse::<IpAddr>() {
         return Some(SocketAddr::new(ip, default_port).to_string());
     }
     if let Ok(address) = address.parse::<SocketAddr>() {
@@ -416,34 +462,50 @@ mod tests {
         );
     }
 
-    /// A template may stand among other addresses, and may name an interface.
+    /// A template may stand among other addresses, and may find none if they are there.
     #[test]
     fn templates_stand_among_other_addresses() {
-        let text = "{{ GetInterfaceIP \"lo\" }} ::1 {{GetInterfaceIP `lo`}}";
+        let text = "{{- GetInterfaceIP \"^lo$\" }} ::1 {{GetInterfaceIP `none such` -}} ";
         let found = http_addresses(&layer(json!({ "client_addr": text }))).unwrap();
         let found: Vec<String> = found.iter().map(HttpAddress::to_string).collect();
         assert_eq!(found, ["127.0.0.1:8500", "[::1]:8500"]);
-        let none = layer(json!({"client_addr": "{{ GetInterfaceIP \"none such\" }}"}));
+        let none = layer(json!({"client_addr": "{{ GetInterfaceIP `none such` }}"}));
         assert_eq!(
             http_addresses(&none).unwrap_err().0,
-            "client_addr: GetInterfaceIP \"none such\": no interface none such is up and has an IPv4 \
-             address"
+            "client_addr: {{ GetInterfaceIP `none such` }}: no interface that is up has such an \
+             address: change the template, or give the address itself"
         );
     }
 
     #[test]
-    fn templates_that_are_not_known_are_named() {
-        let read = |text| ip(&Sourced::new(text, "bind_addr"));
-        for text in ["{{ GetPublicIP }}", "{{ GetInterfaceIP lo }}"] {
-            let wrong = read(text).unwrap_err();
-            assert!(wrong.0.contains("give the address itself"), "{wrong}");
+    fn servers_are_joined_by_template_and_in_brackets() {
+        let given = json!({"retry_join": ["{{ GetInterfaceIP `lo` }}:9 a, b", "[::1]", null]});
+        assert_eq!(
+            retry_join(&layer(given), 8300).unwrap(),
+            ["127.0.0.1:9", "a:8300", "b:8300", "[::1]:8300"]
+        );
+    }
+
+    #[test]
+    fn templates_that_give_no_single_address_are_named() {
+        for (text, end) in [
+            ("{{ GetNearestIP }}", "give the address itself"),
+            ("{{ GetInterfaceIP lo }}", "give the address itself"),
+            ("{{ GetPrivateIP", "a template must end with }}"),
+            ("{{ GetInterfaceIP `lo` }} ::1", "127.0.0.1 ::1: select one"),
+        ] {
+            let wrong = ip(&Sourced::new(text, "bind_addr")).unwrap_err();
+            assert!(wrong.0.ends_with(end), "{wrong}");
         }
-        let wrong = read("{{ GetPrivateIP").unwrap_err();
-        assert!(wrong.0.ends_with("a template must end with }}"), "{wrong}");
-        match (read("{{GetPrivateIP}}"), private_ipv4().first()) {
-            (Ok(ip), Some(private)) => assert_eq!(ip, IpAddr::V4(*private)),
-            (Err(error), None) => assert!(error.0.contains("no private IPv4"), "{error}"),
-            (other, _) => panic!("{other:?}"),
-        }
+    }
+
+    #[test]
+    fn socket_path_bytes_max_is_reached() {
+        let of = |bytes: usize| {
+            let address = format!("unix://{}", "a".repeat(bytes));
+            http_addresses(&layer(json!({ "client_addr": address })))
+        };
+        assert!(of(SOCKET_PATH_BYTES_MAX).is_ok());
+        assert!(of(SOCKET_PATH_BYTES_MAX + 1).is_err());
     }
 }

@@ -11,8 +11,8 @@ use std::{
 };
 
 use curia_config::{
-    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, HttpAddress, LogCompletion, LogOptions,
-    RaftOptions, SEGMENT_MB_MAX, SEGMENT_MB_MIN, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST,
+    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion, LogOptions, RaftOptions,
+    SEGMENT_MB_MAX, SEGMENT_MB_MIN, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST,
     WATCH_HISTORY_BYTES_MIN,
     http_limits::{
         ARCHIVE_BYTES_MAX, HttpLimits, RateMode, RequestLimits, TXN_BODY_BYTES_MAX, TXN_OPS_DEFAULT,
@@ -20,6 +20,7 @@ use curia_config::{
 };
 use curia_runtime::monitor::parse_level;
 use curia_state::HISTORY_BYTES_DEFAULT;
+use curia_syntax::go_compat::quote;
 use wire::{
     Uuid,
     limits::{
@@ -31,8 +32,8 @@ use wire::{
 use super::{
     ConfigError,
     addresses::{
-        advertise, gossip_port, http_addresses, ip, port, retry_join, to_join, unix_sockets,
-        without_gossip,
+        advertise, check_overlap, gossip_port, http_addresses, ip, port, retry_join, to_join,
+        unix_sockets, without_gossip,
     },
     definitions::{Findings, check_meta, definitions},
     entries::entries,
@@ -41,12 +42,12 @@ use super::{
     watches::watches,
 };
 
-/// What a configuration is checked for.
+/// What a configuration is checked for. The checks are the same; only their remedies differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// A server is to run on it.
     Run,
-    /// Files are checked; flags may complete them.
+    /// Files are checked, without flags.
     Validate,
 }
 
@@ -56,6 +57,10 @@ const COMMAND_OVERHEAD_BYTES: usize = 1024;
 const TXN_BYTES_LIMIT_MAX: usize = 2 * COMMAND_BYTES_MAX;
 /// Longest TTL of a session, Consul's.
 const SESSION_TTL_MAX: Duration = Duration::from_secs(86_400);
+/// Longest name of a node, bytes.
+const NODE_NAME_BYTES_MAX: usize = 255;
+/// Longest label of a DNS name, bytes.
+const DNS_LABEL_BYTES_MAX: usize = 63;
 
 pub(super) fn err<T>(text: String) -> Result<T, ConfigError> {
     Err(ConfigError(text))
@@ -90,42 +95,38 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
 fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig {
     let dev = layer.dev;
     // What kind of server it is decides what else it needs: without that, no more is said.
-    let role = check_role(layer, purpose);
+    // Nor is a key missed that may be in a file, or have a value, that could not be read.
+    let all_read = out.errors.is_empty();
+    let role = check_role(layer, purpose, all_read);
     let role_known = role.is_ok();
     out.or(role, ());
     let bootstrap = bootstrap(layer, dev, &mut out.warnings);
     let bootstrap = out.or(bootstrap, BootstrapMode::Alone);
-    let server_port = server_port(layer, bootstrap, purpose);
+    let server_port = server_port(layer, bootstrap, all_read);
     let server_port = out.or(server_port, 8300);
     let bind_ip = match layer.text("bind_addr") {
         Some(bind) => out.or(ip(&bind), Ipv4Addr::LOCALHOST.into()),
         None if dev => IpAddr::V4(Ipv4Addr::LOCALHOST),
         None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
     };
-    let told = match purpose {
-        Purpose::Run if role_known => advertise(layer, bind_ip),
-        // Another machine may have another address.
-        _ => Ok(bind_ip),
+    let told = match role_known && (all_read || layer.said("advertise_addr").is_some()) {
+        true => advertise(layer, bind_ip),
+        false => Ok(bind_ip),
     };
     let told = out.or(told, bind_ip);
     let server_bind = SocketAddr::new(bind_ip, server_port);
     let http_addresses = http_addresses(layer);
     let http_addresses = out.or(http_addresses, Vec::new());
-    if server_port != 0 && http_addresses.contains(&HttpAddress::Tcp(server_bind)) {
-        out.error(format!(
-            "-http-port and -server-port are both {server_bind}: give them different ports"
-        ));
-    }
+    out.or(check_overlap(server_bind, &http_addresses), ());
     let datacenter = out.or(datacenter(layer), "dc1".into());
     let (executors, executors_chosen) = out.or(executors(layer), (1, false));
-    let data_dir = match role_known {
+    let data_dir = match role_known && (all_read || layer.text("data_dir").is_some()) {
         true => data_dir(layer, dev, purpose, &mut out.warnings),
         false => Ok(DataDir::Temporary),
     };
     let definitions = definitions(layer, out);
     if let Some(watch) = layer.watches.first()
         && http_addresses.is_empty()
-        && purpose == Purpose::Run
         && out.errors.is_empty()
     {
         let origin = &watch.origin;
@@ -136,6 +137,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     }
     let joined = out.or(retry_join(layer, server_port.max(1)), Vec::new());
     let gossip_port = out.or(gossip_port(layer), None);
+    let node_name = node_name(layer, &mut out.warnings);
     AgentConfig {
         dev,
         bootstrap,
@@ -148,7 +150,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
             ),
             Duration::ZERO,
         ),
-        node_name: out.or(node_name(layer), String::new()),
+        node_name: out.or(node_name, String::new()),
         node_id: out.or(node_id(layer), None),
         node_meta: node_meta(layer, out),
         primary_datacenter: primary_datacenter(layer, &datacenter, out),
@@ -213,7 +215,7 @@ fn wan_advertise(layer: &Layer) -> Result<Option<IpAddr>, ConfigError> {
 }
 
 /// What kind of agent this is, and what that excludes.
-fn check_role(layer: &Layer, purpose: Purpose) -> Result<(), ConfigError> {
+fn check_role(layer: &Layer, purpose: Purpose, all_read: bool) -> Result<(), ConfigError> {
     let dev = layer.dev;
     match layer.flag("server") {
         Some(server) if !server.value && dev => err(format!(
@@ -224,7 +226,10 @@ fn check_role(layer: &Layer, purpose: Purpose) -> Result<(), ConfigError> {
             "{}: curia has no client agents: it must be true",
             server.origin
         )),
-        None if dev || purpose == Purpose::Validate => Ok(()),
+        None if dev || !all_read => Ok(()),
+        None if purpose == Purpose::Validate => {
+            err("server is missing: curia has no client agents. Set server = true".into())
+        }
         Some(server) if server.value => Ok(()),
         _ => err(
             "-server is missing: curia has no client agents. Add -server, or -dev to try it out"
@@ -294,11 +299,11 @@ fn bootstrap(
 fn server_port(
     layer: &Layer,
     bootstrap: BootstrapMode,
-    purpose: Purpose,
+    all_read: bool,
 ) -> Result<u16, ConfigError> {
     let given = layer.number("ports.server");
     match port(given.clone(), "-server-port", 8300, false)? {
-        -1 if bootstrap == BootstrapMode::Alone || purpose == Purpose::Validate => Ok(0),
+        -1 if bootstrap == BootstrapMode::Alone || !all_read => Ok(0),
         -1 => err(format!(
             "{}: -1 disables the port that other servers connect to: this is allowed only for a \
              single server (-dev, -bootstrap)",
@@ -525,7 +530,7 @@ fn session_ttl_min(layer: &Layer) -> Result<Duration, ConfigError> {
     Ok(ttl)
 }
 
-fn node_name(layer: &Layer) -> Result<String, ConfigError> {
+fn node_name(layer: &Layer, warnings: &mut Vec<String>) -> Result<String, ConfigError> {
     let Some(Sourced { value, origin }) = layer.said("node_name") else {
         let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         return match name.trim() {
@@ -533,13 +538,27 @@ fn node_name(layer: &Layer) -> Result<String, ConfigError> {
             name => Ok(name.to_string()),
         };
     };
-    let fine = |c: char| !c.is_control() && !c.is_whitespace();
-    if value.len() > 255 || !value.chars().all(fine) {
+    let name = value.trim();
+    let fine = |c: char| c == ' ' || !(c.is_control() || c.is_whitespace());
+    if !(1..=NODE_NAME_BYTES_MAX).contains(&name.len()) || !name.chars().all(fine) {
         return err(format!(
-            "{origin}: {value:?} is not a node name: give 1 to 255 bytes without white space"
+            "{origin}: {value:?} is not a node name: give 1 to {NODE_NAME_BYTES_MAX} bytes of \
+             printable characters"
         ));
     }
-    Ok(value.to_string())
+    // Consul's warnings: what publishes the catalog in DNS has the same limits.
+    let why = if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
+        "invalid characters. Valid characters include all alpha-numerics and dashes."
+    } else if name.len() > DNS_LABEL_BYTES_MAX {
+        "it being too long. Valid lengths are between 1 and 63 bytes."
+    } else {
+        return Ok(name.to_string());
+    };
+    warnings.push(format!(
+        "Node name {} will not be discoverable via DNS due to {why}",
+        quote(name)
+    ));
+    Ok(name.to_string())
 }
 
 fn node_id(layer: &Layer) -> Result<Option<Uuid>, ConfigError> {

@@ -11,6 +11,8 @@ pub(super) enum Kind {
     Flag,
     /// A whole number.
     Number,
+    /// A number per second; a fraction is rounded up.
+    Rate,
     /// Go's duration.
     Duration,
     Text,
@@ -37,8 +39,8 @@ pub(super) enum Kind {
 }
 
 use Kind::{
-    Checks, Duration, Entries, Flag, Ignored, Number, Object, Old, Protection, Services, Text,
-    TextMap, Texts, Watches,
+    Checks, Duration, Entries, Flag, Ignored, Number, Object, Old, Protection, Rate, Services,
+    Text, TextMap, Texts, Watches,
 };
 
 /// Every key, with the path to it.
@@ -102,6 +104,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("performance.raft_multiplier", Number),
     ("performance.rpc_hold_timeout", Duration),
     ("performance.leave_drain_time", Ignored),
+    ("performance.enable_xds_load_balancing", Ignored),
     ("performance.grpc_keepalive_interval", Ignored),
     ("performance.grpc_keepalive_timeout", Ignored),
     ("raft_snapshot_threshold", Number),
@@ -131,8 +134,8 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("limits.https_handshake_timeout", Ignored),
     ("limits.request_limits", Object),
     ("limits.request_limits.mode", Text),
-    ("limits.request_limits.read_rate", Number),
-    ("limits.request_limits.write_rate", Number),
+    ("limits.request_limits.read_rate", Rate),
+    ("limits.request_limits.write_rate", Rate),
     ("limits.rpc_client_timeout", Ignored),
     ("limits.rpc_handshake_timeout", Ignored),
     ("limits.rpc_max_burst", Ignored),
@@ -148,6 +151,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("http_config.response_headers", TextMap),
     ("http_config.max_header_bytes", Ignored),
     ("http_config.use_cache", Ignored),
+    ("http_config.idle_timeout", Ignored),
+    ("http_config.read_header_timeout", Ignored),
+    ("http_config.read_timeout", Ignored),
+    ("http_config.write_timeout", Ignored),
     (
         "http_api_response_headers",
         Old("http_config.response_headers"),
@@ -266,6 +273,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("auto_config", Ignored),
     ("auto_encrypt", Ignored),
     ("auto_reload_config", Ignored),
+    ("build_date", Ignored),
     ("cache", Ignored),
     ("check_deregister_interval_min", Ignored),
     ("check_reap_interval", Ignored),
@@ -278,6 +286,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("disable_host_node_id", Ignored),
     ("disable_http_unprintable_char_filter", Ignored),
     ("disable_keyring_file", Ignored),
+    ("disable_kv_key_validation", Ignored),
     ("disable_remote_exec", Ignored),
     ("disable_update_check", Ignored),
     ("discovery_max_stale", Ignored),
@@ -292,11 +301,17 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("encrypt_verify_incoming", Ignored),
     ("encrypt_verify_outgoing", Ignored),
     ("experiments", Ignored),
+    ("federation_state_anti_entropy_sync_interval", Ignored),
     ("gossip_lan", Ignored),
     ("gossip_wan", Ignored),
     ("leave_on_terminate", Ignored),
     ("license_path", Ignored),
+    ("license_poll_base_time", Ignored),
+    ("license_poll_max_time", Ignored),
+    ("license_update_base_time", Ignored),
+    ("license_update_max_time", Ignored),
     ("locality", Ignored),
+    ("log_sublevels", Ignored),
     ("non_voting_server", Ignored),
     ("partition", Ignored),
     ("peering", Ignored),
@@ -318,6 +333,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("retry_join_wan", Ignored),
     ("retry_max", Ignored),
     ("retry_max_wan", Ignored),
+    ("revision", Ignored),
     ("rpc", Ignored),
     ("segment", Ignored),
     ("segment_limit", Ignored),
@@ -346,6 +362,9 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("ui_content_path", Ignored),
     ("ui_dir", Ignored),
     ("use_streaming_backend", Ignored),
+    ("version", Ignored),
+    ("version_metadata", Ignored),
+    ("version_prerelease", Ignored),
     ("xds", Ignored),
 ];
 

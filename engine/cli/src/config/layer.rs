@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use curia_syntax::{durations::parse_duration, suggest::nearest};
+use curia_syntax::{durations::parse_duration, hcl::Node, suggest::nearest};
 use serde_json::{Map, Value};
 
 use super::{
@@ -80,7 +80,7 @@ impl Layer {
     pub(super) fn number(&self, key: &'static str) -> Option<Sourced<i64>> {
         debug_assert!(matches!(
             find(key),
-            Some((_, Kind::Number | Kind::Duration))
+            Some((_, Kind::Number | Kind::Rate | Kind::Duration))
         ));
         let Sourced { value, origin } = self.scalars.get(key)?;
         match value {
@@ -162,8 +162,8 @@ impl Layer {
             )));
             return;
         };
-        let value = serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_string()));
-        self.set(key, value, &|key| format!("-set {key}"));
+        let node = serde_json::from_str(text).unwrap_or_else(|_| Node::Text(text.to_string()));
+        self.set(key, Tree::new(node).value, &|key| format!("-set {key}"));
     }
 
     /// Applies a file. `origin` says where a key of it stands.
@@ -235,7 +235,11 @@ impl Layer {
     fn set_value(&mut self, key: &'static str, kind: Kind, value: Value, at: &str) {
         let scalar = match kind {
             Kind::Flag => value.as_bool().map(Scalar::Flag).ok_or("true or false"),
-            Kind::Number => whole(&value).map(Scalar::Number).ok_or("a whole number"),
+            Kind::Number => value.as_i64().map(Scalar::Number).ok_or("a whole number"),
+            Kind::Rate => value
+                .as_f64()
+                .map(|rate| Scalar::Number(if rate < 0.0 { -1 } else { rate.ceil() as i64 }))
+                .ok_or("a number"),
             Kind::Duration => value
                 .as_str()
                 .and_then(parse_duration)
@@ -278,6 +282,7 @@ impl Layer {
                     Value::Array(items) => items
                         .into_iter()
                         .enumerate()
+                        .filter(|(_, item)| !item.is_null())
                         .map(|(i, item)| Sourced::new(item, &format!("{at}[{i}]")))
                         .collect(),
                     one => vec![Sourced::new(one, at)],
@@ -296,12 +301,12 @@ impl Layer {
     fn add_texts(&mut self, key: &'static str, members: Map<String, Value>, at: &str) {
         for (name, value) in members {
             let at = format!("{at}.{name}");
-            match value {
-                Value::String(text) => {
+            match text(&value) {
+                Some(text) => {
                     let map = self.maps.entry(key).or_default();
                     map.insert(name, Sourced::new(text, &at));
                 }
-                value => self.wrong(&at, "text", &value),
+                None => self.wrong(&at, "text", &value),
             }
         }
     }
@@ -344,20 +349,17 @@ pub(super) fn several(value: Value) -> Vec<Value> {
 pub(super) fn list(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::String(text) => Some(vec![text.clone()]),
-        Value::Array(items) => items.iter().map(|i| i.as_str().map(String::from)).collect(),
+        Value::Array(items) => items.iter().map(text).collect(),
         _ => None,
     }
 }
 
-/// A whole number. What renders files from other data may write 3 as `3.0`.
-fn whole(value: &Value) -> Option<i64> {
-    let float = || {
-        let number = value.as_f64()?;
-        // Beyond it not every whole number has a float of its own.
-        let exact = number.fract() == 0.0 && number.abs() < (1_u64 << f64::MANTISSA_DIGITS) as f64;
-        exact.then_some(number as i64)
-    };
-    value.as_i64().or_else(float)
+/// A text in a list or a map, where Go reads `null` as the empty one.
+fn text(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => Some(String::new()),
+        value => value.as_str().map(String::from),
+    }
 }
 
 /// Whether a value asks for nothing.
@@ -455,6 +457,30 @@ mod tests {
                 layer.warnings,
                 [format!("0.json: {key}: has no effect on a curia server")]
             );
+        }
+    }
+
+    #[test]
+    fn null_is_empty_in_lists_and_maps() {
+        let layer = layer(&[
+            json!({"node_meta": {"rack": null}, "retry_join": [null], "services": [null]}),
+        ]);
+        assert!(layer.errors.is_empty(), "{:?}", layer.errors);
+        assert_eq!(layer.map("node_meta").next().unwrap().1.value, "");
+        assert_eq!(layer.texts("retry_join")[0].value, "");
+        assert!(layer.services.is_empty());
+    }
+
+    #[test]
+    fn numbers_may_have_a_point() {
+        let mut layer = Layer::default();
+        for (key, text, number) in [
+            ("ports.http", "8080.0", 8080),
+            ("limits.request_limits.read_rate", "0.5", 1),
+            ("limits.request_limits.write_rate", "-0.5", -1),
+        ] {
+            layer.set_pair(&format!("{key}={text}"));
+            assert_eq!(layer.number(key).unwrap().value, number);
         }
     }
 

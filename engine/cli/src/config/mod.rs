@@ -57,6 +57,16 @@ pub(crate) fn parse_hcl(text: &str) -> Result<serde_json::Value, String> {
     sources::parse(text, Format::Hcl).map(|tree| tree.value)
 }
 
+/// Refuses a `.json` file that is not JSON, as the agent does, unless it is HCL.
+pub(crate) fn check_json(path: &Path, text: &str) -> Result<(), String> {
+    match Format::of(path) {
+        Some(Format::Json) if !sources::is_hcl(text) => {
+            sources::parse(text, Format::Json).map(drop)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The services that a text defines as a configuration file would, and the warnings.
 pub(crate) fn services(
     text: &str,
@@ -104,8 +114,7 @@ pub(crate) fn build(flags: &AgentFlags) -> Result<AgentConfig, Vec<ConfigError>>
     check(layer, Purpose::Run)
 }
 
-/// Checks files and directories for themselves: what a flag may still say is not missed, except for
-/// the data directory, as in Consul. Gives back the warnings.
+/// Checks files and directories as [`build`] does when no other flag is given. Gives back the warnings.
 pub(crate) fn validate(
     paths: &[PathBuf],
     config_format: Option<&str>,

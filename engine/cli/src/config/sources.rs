@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use curia_syntax::{hcl, hcl::Node};
+use curia_syntax::{hcl, hcl::Node, hints::json_error};
 
 use super::{ConfigError, tree::Tree};
 use crate::format::encoding::decode;
@@ -33,12 +33,9 @@ impl Format {
         }
     }
 
-    fn of(path: &Path) -> Option<Self> {
-        match path.extension()?.to_str()? {
-            "json" => Some(Self::Json),
-            "hcl" => Some(Self::Hcl),
-            _ => None,
-        }
+    /// By the extension, in any case.
+    pub(super) fn of(path: &Path) -> Option<Self> {
+        Self::parse(&path.extension()?.to_str()?.to_ascii_lowercase()).ok()
     }
 }
 
@@ -128,7 +125,12 @@ fn files_of(
         }
     }
     paths.sort();
-    let read = |path: &PathBuf| format.is_some() || Format::of(path).is_some();
+    // Consul skips `.JSON` in a directory, so such a file must not begin to count here.
+    let known = |path: &Path| {
+        path.extension()
+            .is_some_and(|end| end == "json" || end == "hcl")
+    };
+    let read = |path: &PathBuf| format.is_some() || known(path);
     Ok(paths.into_iter().partition(read))
 }
 
@@ -149,21 +151,31 @@ pub(super) fn parse(text: &str, format: Format) -> Result<Tree, String> {
     match format {
         Format::Hcl => hcl::parse(text)
             .map(|members| Tree::new(Node::Object(members)))
-            .map_err(|why| format!("not HCL: {why}")),
+            .map_err(|why| match opens_as_json(text) {
+                true => format!("not JSON: {why}"),
+                false => format!("not HCL: {why}"),
+            }),
         // As to Consul, an empty file says nothing yet: a reload may find it filled.
         Format::Json if text.trim().is_empty() => Ok(Tree::new(Node::Object(Vec::new()))),
         Format::Json => match serde_json::from_str(text) {
             Ok(object @ Node::Object(_)) => Ok(Tree::new(object)),
+            Ok(Node::Null) => Ok(Tree::new(Node::Object(Vec::new()))),
             Ok(_) => Err("must be a JSON object {\"key\": …}".into()),
-            Err(error) => {
-                let hint = match hcl::parse(text) {
-                    Ok(_) => "; it is HCL: use the extension .hcl, or -config-format=hcl",
-                    Err(_) => "",
-                };
-                Err(format!("not JSON: {error}{hint}"))
-            }
+            Err(error) if is_hcl(text) => Err(format!(
+                "not JSON: {error}; it is HCL: use the extension .hcl, or -config-format=hcl"
+            )),
+            Err(error) => Err(format!("not JSON: {}", json_error(text, &error))),
         },
     }
+}
+
+fn opens_as_json(text: &str) -> bool {
+    text.trim_start().starts_with('{')
+}
+
+/// Whether a text is valid in HCL's own syntax.
+pub(super) fn is_hcl(text: &str) -> bool {
+    !opens_as_json(text) && hcl::parse(text).is_ok()
 }
 
 #[cfg(test)]
@@ -230,10 +242,29 @@ mod tests {
     /// Consul 1.8.7 starts with an empty file, which may be filled in before a later reload.
     #[test]
     fn an_empty_file_says_nothing_yet() {
-        for (text, format) in [("", Format::Json), ("\n", Format::Json), ("", Format::Hcl)] {
+        for (text, format) in [
+            ("", Format::Json),
+            ("\n", Format::Json),
+            ("null", Format::Json),
+            ("", Format::Hcl),
+        ] {
             let tree = parse(text, format).unwrap();
             assert_eq!(tree.value, serde_json::json!({}), "{format:?} {text:?}");
         }
+    }
+
+    /// As in Consul, only HCL's parser takes a trailing comma in JSON.
+    #[test]
+    fn an_error_in_json_names_json() {
+        let text = r#"{"server": true,}"#;
+        assert!(parse(text, Format::Hcl).is_ok());
+        assert_eq!(
+            parse(text, Format::Json).unwrap_err(),
+            "not JSON: trailing comma at line 1 column 17"
+        );
+        let error = parse("{", Format::Hcl).unwrap_err();
+        assert!(error.starts_with("not JSON: "), "{error}");
+        assert_eq!(Format::of(Path::new("A.JSON")), Some(Format::Json));
     }
 
     #[test]

@@ -7,6 +7,8 @@
 use curia_syntax::hcl::Node;
 use serde_json::{Map, Value};
 
+use crate::format::go_json::whole;
+
 /// An object of a text, and the paths of keys whose earlier value was replaced.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Tree {
@@ -26,7 +28,7 @@ fn value(node: Node, path: &str, replaced: &mut Vec<String>) -> Value {
     match node {
         Node::Null => Value::Null,
         Node::Flag(flag) => Value::Bool(flag),
-        Node::Number(number) => Value::Number(number),
+        Node::Number(number) => Value::Number(whole(number)),
         Node::Text(text) => Value::String(text),
         Node::List(items) => items
             .into_iter()
@@ -113,6 +115,13 @@ mod tests {
             })
         );
         assert!(replaced.is_empty(), "{replaced:?}");
+    }
+
+    #[test]
+    fn whole_numbers_lose_their_point() {
+        for text in ["a = [8080.0, 1e3, 0.5]", r#"{"a": [8080.0, 1e3, 0.5]}"#] {
+            assert_eq!(tree(text).value, json!({"a": [8080, 1000, 0.5]}));
+        }
     }
 
     #[test]
