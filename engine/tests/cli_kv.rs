@@ -94,10 +94,19 @@ fn put_get_and_delete() {
     );
     says(&curia(&server, &["kv", "get", "empty"]), "\n");
     says(
-        &curia(&server, &["kv", "put", "a//b c?", "odd"]),
-        "Success! Data written to: a//b c?\n",
+        &curia(&server, &["kv", "put", "a/b c?", "odd"]),
+        "Success! Data written to: a/b c?\n",
     );
-    says(&curia(&server, &["kv", "get", "a//b c?"]), "odd\n");
+    says(&curia(&server, &["kv", "get", "a/b c?"]), "odd\n");
+    fails(
+        &curia(&server, &["kv", "put", "app//port", "80"]),
+        "Error! Failed writing data: Invalid key. Key must not contain an empty, '.' or '..' \
+         segment, which HTTP clients cannot request: \"app//port\"",
+    );
+    says(
+        &curia(&server, &["kv", "delete", "app//port"]),
+        "Success! Deleted key: app//port\n",
+    );
 }
 
 #[test]
@@ -122,7 +131,7 @@ fn data_comes_from_arguments_files_and_standard_input() {
     );
     says(&piped, "Success! Data written to: p\n");
     says(&curia(&server, &["kv", "get", "p"]), "from a pipe\n");
-    assert!(curia(&server, &["kv", "put", "-base64", "b", "aGVsbG8="]).ok);
+    assert!(curia(&server, &["kv", "put", "-base64", "b", "aGVs\r\nbG8=\r\n"]).ok);
     says(&curia(&server, &["kv", "get", "b"]), "hello\n");
     let missing = curia(&server, &["kv", "put", "f", "@/nonexistent"]);
     fails(

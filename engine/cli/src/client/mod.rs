@@ -14,6 +14,7 @@ use std::{env, io::Read, time::Duration};
 use address::Address;
 pub(crate) use address::DEFAULT as DEFAULT_ADDRESS;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use curia_syntax::go_compat::{is_print, quote};
 use flags::ClientFlags;
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
@@ -417,21 +418,35 @@ fn basic_auth(user: &str) -> Option<String> {
 
 /// Path of a key.
 pub(crate) fn kv_path(key: &str) -> String {
-    // A server would redirect `//`, `/./` and `/../` to another key; an escaped slash stays.
     let escaped = utf8_percent_encode(key, PATH).to_string();
-    let odd = escaped.starts_with('/')
-        || escaped.contains("//")
-        || escaped
-            .split('/')
-            .any(|segment| matches!(segment, "." | ".."));
-    format!(
-        "/v1/kv/{}",
-        if odd {
-            escaped.replace('/', "%2F")
-        } else {
-            escaped
-        }
-    )
+    // With its slashes escaped, such a key can still be read and deleted.
+    match is_redirected(key) {
+        true => format!("/v1/kv/{}", escaped.replace('/', "%2F")),
+        false => format!("/v1/kv/{escaped}"),
+    }
+}
+
+/// Whether a server answers the plain path of a key with a redirect to another key.
+fn is_redirected(key: &str) -> bool {
+    let is_dots = |segment: &str| matches!(segment, "." | "..");
+    key.starts_with('/') || key.contains("//") || key.split('/').any(is_dots)
+}
+
+/// Refuses to write a key that HTTP clients cannot name in a path.
+pub(crate) fn check_key(key: &str) -> Result<(), String> {
+    let rule = if key.starts_with('/') {
+        return Err(format!("Invalid key. Key must not begin with a '/': {key}"));
+    } else if is_redirected(key) {
+        "an empty, '.' or '..' segment"
+    } else if !key.chars().all(is_print) {
+        "unprintable characters"
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "Invalid key. Key must not contain {rule}, which HTTP clients cannot request: {}",
+        quote(key)
+    ))
 }
 
 /// `prefix/name`, where the name is one segment whatever is in it.
@@ -480,6 +495,16 @@ mod tests {
         assert_eq!(chosen("given", &named), "named");
         assert_eq!(chosen("given", ""), "given");
         assert_eq!(chosen("", ""), "environment");
+    }
+
+    #[test]
+    fn keys_that_no_path_names_are_refused() {
+        for key in ["a", "a/", "a/.lock", "a/.../b", "a b?", "\u{e9}"] {
+            assert_eq!(check_key(key), Ok(()));
+        }
+        for key in ["/a", "a//b", "a//", ".", "a/./b", "../a", "a/..", "a\r"] {
+            assert!(check_key(key).is_err(), "{key:?}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::{fail, key_of};
 use crate::{
     client::{Client, flags::ClientFlags, kv_path, kv_row::Row},
     error::CliError,
-    format::{go_json::null_is_empty, output::write_out},
+    format::output::write_out,
 };
 
 /// Prints all keys with a prefix as JSON, for `curia kv import`.
@@ -27,21 +27,18 @@ pub(crate) struct KvExport {
     client: ClientFlags,
 }
 
-/// One key of an exported document. Listings of the API, with their capital letters, are read too, as
-/// Consul reads them.
+/// One key of an exported document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
 pub(super) struct Entry {
-    #[serde(alias = "Key")]
     pub(super) key: String,
-    #[serde(default, alias = "Flags")]
     pub(super) flags: u64,
     /// Base64.
-    #[serde(default, alias = "Value", deserialize_with = "null_is_empty")]
     pub(super) value: String,
     /// Only exports of Consul's enterprise edition say these.
-    #[serde(default, alias = "Namespace", skip_serializing)]
+    #[serde(skip_serializing)]
     pub(super) namespace: String,
-    #[serde(default, alias = "Partition", skip_serializing)]
+    #[serde(skip_serializing)]
     pub(super) partition: String,
 }
 

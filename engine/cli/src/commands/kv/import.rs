@@ -8,15 +8,16 @@ use std::io::IsTerminal;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
+use curia_syntax::hints::json_error;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
-use serde_json::value::RawValue;
+use serde_json::{Map, Value, value::RawValue};
 
-use super::{export::Entry, fail, read_data};
+use super::{export::Entry, fail, from_base64, read_data};
 use crate::{
-    client::{Client, flags::ClientFlags, kv_path},
+    client::{Client, check_key, flags::ClientFlags, kv_path},
     error::CliError,
-    format::{encoding::decode, output::say},
+    format::{encoding::decode, go_json::whole, output::say},
 };
 
 /// Keys in one transaction: what the oldest servers in use take.
@@ -88,22 +89,42 @@ pub(super) fn run(flags: &KvImport) -> Result<(), CliError> {
 fn entries(document: &[u8], prefix: &str) -> Result<Vec<Entry>, CliError> {
     let wrong = |why: String| CliError(format!("Error! Cannot unmarshal data: {why}"));
     let document = decode(document).map_err(wrong)?;
-    let entries: Vec<&RawValue> =
-        serde_json::from_str(&document).map_err(|error| wrong(error.to_string()))?;
+    // Go writes a list without items as `null`.
+    let entries: Option<Vec<&RawValue>> =
+        serde_json::from_str(&document).map_err(|error| wrong(json_error(&document, &error)))?;
+    let entries = entries.unwrap_or_default();
     let prefix = prefix.strip_prefix('/').unwrap_or(prefix);
     let read = |(at, text): (usize, &&RawValue)| {
-        entry(text.get(), prefix)
-            .map_err(|why| wrong(format!("entry {} of {}: {why}", at + 1, entries.len())))
+        let entry = entry(text.get(), prefix)
+            .map_err(|why| wrong(format!("entry {} of {}: {why}", at + 1, entries.len())))?;
+        let key = &entry.key;
+        check_key(key).or_else(|why| fail(format!("Failed writing data for key {key}: {why}")))?;
+        Ok(entry)
     };
     entries.iter().enumerate().map(read).collect()
 }
 
+/// Reads field names in any case and `null` as absent, as Go does, and `3.0` as 3.
+fn fields(text: &str) -> serde_json::Result<Entry> {
+    let given: Map<String, Value> = serde_json::from_str(text)?;
+    let fields = given.into_iter().filter_map(|(name, value)| {
+        let value = match value {
+            Value::Null => return None,
+            Value::Number(number) => Value::Number(whole(number)),
+            value => value,
+        };
+        Some((name.to_ascii_lowercase(), value))
+    });
+    serde_json::from_value(Value::Object(fields.collect()))
+}
+
 fn entry(text: &str, prefix: &str) -> Result<Entry, String> {
-    let mut entry: Entry = serde_json::from_str(text).map_err(|error| {
+    let mut entry = fields(text).map_err(|error| {
         // Its place is in the entry, which nobody can look up by it.
         let why = error.to_string();
         let why = why.split(" at line ").next().unwrap_or_default();
-        let begin: String = text.chars().take(SHOWN_CHARS).collect();
+        let line = text.lines().flat_map(|line| line.trim().chars());
+        let begin: String = line.take(SHOWN_CHARS).collect();
         format!("{why}, in {begin}")
     })?;
     if entry.key.is_empty() {
@@ -116,14 +137,12 @@ fn entry(text: &str, prefix: &str) -> Result<Entry, String> {
             "key {key} belongs to another namespace or partition; only the default ones are supported"
         ));
     }
-    if let Err(error) = STANDARD.decode(&entry.value) {
-        return Err(format!(
-            "base64 decoding value for key {}: {error}",
-            entry.key
-        ));
-    }
+    let value = from_base64(&entry.value)
+        .map_err(|error| format!("base64 decoding value for key {}: {error}", entry.key))?;
+    entry.value = STANDARD.encode(value);
     if !prefix.is_empty() {
-        entry.key = format!("{}/{}", prefix.trim_end_matches('/'), entry.key);
+        let key = entry.key.trim_start_matches('/');
+        entry.key = format!("{}/{key}", prefix.trim_end_matches('/'));
     }
     Ok(entry)
 }
@@ -240,7 +259,11 @@ mod tests {
 
     fn any_entries() -> impl Strategy<Value = Vec<Entry>> {
         let value = prop::collection::vec(any::<u8>(), 0..64);
-        let entry = ("[ -~\u{e9}/]{1,12}", any::<u64>(), value)
+        let entry = (
+            "([ -,0-~\u{e9}]{1,5}/){0,2}[ -,0-~\u{e9}]{1,5}/?",
+            any::<u64>(),
+            value,
+        )
             .prop_map(|(key, flags, value)| entry(key, flags, &value));
         prop::collection::vec(entry, 0..300)
     }
@@ -296,6 +319,27 @@ mod tests {
             let why = told.strip_prefix("Error! Cannot unmarshal data: ");
             assert!(why.is_some_and(|why| why.starts_with(error)), "{told}");
         }
+    }
+
+    #[test]
+    fn documents_of_generators_are_read() {
+        let text = br#"[{"KEY":"a","flags":null,"value":"e\r\nA==\n","namespace":null},
+                        {"key":"b","flags":3.0}]"#;
+        assert_eq!(
+            entries(text, "").unwrap(),
+            [entry("a".into(), 0, b"x"), entry("b".into(), 3, b"")]
+        );
+        assert!(entries(b"null", "").unwrap().is_empty());
+    }
+
+    #[test]
+    fn keys_that_no_client_can_reach_are_refused() {
+        for (key, prefix) in [("a//b", ""), ("/a", ""), ("a\\n", ""), ("a", "b/..")] {
+            let text = format!(r#"[{{"key":"fine"}}, {{"key":"{key}"}}]"#);
+            let CliError(told) = entries(text.as_bytes(), prefix).unwrap_err();
+            assert!(told.contains("Invalid key"), "{told}");
+        }
+        assert_eq!(entries(br#"[{"key":"/a"}]"#, "b").unwrap()[0].key, "b/a");
     }
 
     #[test]

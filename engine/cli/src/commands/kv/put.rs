@@ -1,12 +1,12 @@
 //! `curia kv put`: writes a key unconditionally, with check-and-set, or as a lock operation.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
 
-use super::{fail, key_of, number, read_data, tell};
+use super::{fail, from_base64, key_of, number, read_data, tell};
 use crate::{
-    client::{Client, flags::ClientFlags, kv_path, pair},
+    client::{Client, check_key, flags::ClientFlags, kv_path, pair},
     error::CliError,
+    format::encoding::decode,
 };
 
 /// Writes a key.
@@ -63,11 +63,12 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
     if key.is_empty() {
         return fail("Missing KEY argument");
     }
+    check_key(&key).or_else(|why| fail(format!("Failed writing data: {why}")))?;
     let data = match flags.base64 {
         false => data,
-        true => STANDARD
-            .decode(data.trim_ascii())
-            .map_err(|error| CliError(format!("Error! Cannot base64 decode data: {error}")))?,
+        true => decode(&data)
+            .and_then(|text| from_base64(text.trim()).map_err(|error| error.to_string()))
+            .or_else(|why| fail(format!("Cannot base64 decode data: {why}")))?,
     };
     let session = flags.session.as_deref().unwrap_or_default();
     if (flags.acquire || flags.release) && session.is_empty() {

@@ -32,7 +32,7 @@ use self::{
     store::{Failure, Look, Store},
 };
 use crate::{
-    client::{Client, flags::ClientFlags},
+    client::{Client, check_key, flags::ClientFlags},
     error::CliError,
     format::{durations, output::say},
     process::{
@@ -263,6 +263,7 @@ impl Wanted {
         if prefix.is_empty() {
             return fail("Key prefix must not be empty");
         }
+        check_key(&prefix).map_err(|why| CliError(format!("Lock acquisition failed: {why}")))?;
         let timeout = flags.attempt.as_ref().unwrap_or(&flags.timeout);
         let Some(timeout) = durations::parse(timeout) else {
             return fail("Timeout must be positive, such as 10s or 1m30s");
@@ -513,5 +514,16 @@ mod tests {
         ] {
             assert_eq!(cleaned(given), meant, "{given}");
         }
+    }
+
+    #[test]
+    fn a_prefix_that_no_client_can_reach_is_refused() {
+        let flags = LockFlags {
+            limit: "1".into(),
+            args: vec!["a/../../b".into(), "true".into()],
+            ..LockFlags::default()
+        };
+        let CliError(why) = Wanted::new(&flags).err().unwrap();
+        assert!(why.contains("Invalid key"), "{why}");
     }
 }
