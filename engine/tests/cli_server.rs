@@ -54,6 +54,21 @@ fn what_was_exported_is_imported() {
 }
 
 #[test]
+fn an_error_in_a_json_service_file_names_json() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("web.json");
+    fs::write(&file, "// web\n{\"service\": {\"name\": \"web\"}}").unwrap();
+    let file = file.to_str().unwrap();
+    for verb in ["register", "deregister"] {
+        let command = curia(&["services", verb, file]);
+        finish(command, "").fails(&format!(
+            "Error reading service {file}: not JSON: expected value at line 1 column 1; JSON has no \
+             comments"
+        ));
+    }
+}
+
+#[test]
 fn imports_of_large_values_and_mistakes() {
     let dev = Dev::start();
     let large = |bytes: usize| "A".repeat(bytes / 3 * 4);

@@ -215,7 +215,7 @@ fn definitions(paths: &[String]) -> Result<Vec<ServiceDefinition>, CliError> {
     let mut services = Vec::new();
     for file in &files_at(paths)? {
         let wrong = |why: &dyn Display| format!("Error reading service {file}: {why}");
-        let text = document_file::text(file).map_err(|error| wrong(&error))?;
+        let text = document_file::agent_text(file).map_err(|error| wrong(&error))?;
         let (found, warnings) = config::services(&text).map_err(|errors| {
             let lines: Vec<String> = errors.iter().map(|error| wrong(error)).collect();
             lines.join("\n")
@@ -243,7 +243,7 @@ fn ids(paths: &[String]) -> Result<Vec<String>, CliError> {
     for file in &files_at(paths)? {
         let wrong =
             |CliError(why): CliError| CliError(format!("Error reading service {file}: {why}"));
-        let document = document_file::text(file)
+        let document = document_file::agent_text(file)
             .and_then(|text| document_file::parse(&text))
             .map_err(wrong)?;
         let before = ids.len();
