@@ -235,7 +235,11 @@ fn refusals_have_consuls_statuses_and_texts() {
     let limit = "Bad limit: strconv.Atoi: parsing \"x\": invalid syntax";
     for (path, status, text) in [
         (at.clone(), 404, "Query not found"),
-        ("/v1/query/no-uuid".into(), 404, "Query not found"),
+        (
+            "/v1/query/no-uuid".into(),
+            500,
+            "failed prepared query lookup: index error: UUID must be 36 characters",
+        ),
         (format!("/v1/query/{template}/execute"), 500, by_id),
         (format!("/v1/query/{template}/explain"), 500, by_id),
         ("/v1/query/taken/execute?limit=x".into(), 400, limit),

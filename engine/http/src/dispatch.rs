@@ -14,7 +14,7 @@ use crate::{
     },
     error::HttpError,
     handler::{
-        call::{Call, Outcome, unknown},
+        call::{Call, Outcome},
         context::Context,
     },
     request::{
@@ -22,6 +22,7 @@ use crate::{
         params,
         params::{Decisive, Params},
         path::Family,
+        unsupported,
     },
     response::reply::{Content, Reply, not_allowed},
 };
@@ -38,7 +39,7 @@ pub(crate) async fn answer<G: Gateway>(
 ) -> Outcome<G> {
     let (family, rest, served) = route;
     let Some(served) = served else {
-        return Err(unknown());
+        return Err(unsupported::refusal(parts.uri.path()));
     };
     if let Some(reply) = not_allowed(&parts.method, ROUTES[served].methods) {
         return Ok(reply);

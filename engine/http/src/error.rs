@@ -8,20 +8,6 @@ use std::borrow::Cow;
 use http::StatusCode;
 use wire::{Failure, FailureKind};
 
-const NO_MESH: &str = "there is no service mesh";
-
-/// Endpoints of Consul's that are not here, by the beginnings of their paths, and what there is instead.
-const ABSENT: &[(&str, &str)] = &[
-    ("/v1/connect/", NO_MESH),
-    ("/v1/discovery-chain/", NO_MESH),
-    ("/v1/exported-services", NO_MESH),
-    (
-        "/v1/operator/keyring",
-        "there is no gossip, so there is no gossip key",
-    ),
-    ("/v1/peering", "cluster peering is not supported"),
-];
-
 /// An answer that is not a success.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpError {
@@ -62,22 +48,25 @@ impl HttpError {
 
     /// A body over the limit, in Consul's words. `found` is what was announced or already seen.
     pub(crate) fn body_too_large(found: u64, max: usize) -> Self {
-        let text = format!(
-            "Request body({found} bytes) too large, max size: {max} bytes. See \
-             https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size."
-        );
+        let text = format!("Request body({found} bytes) too large, max size: {max} bytes.");
         Self {
             close: true,
             ..Self::new(StatusCode::PAYLOAD_TOO_LARGE, text)
         }
     }
 
-    /// A path below `/v1/` that names nothing. By Consul's sentence clients know what a server has not
-    /// learned yet; what follows it is for people whose command asked.
-    pub(crate) fn no_endpoint(path: &str) -> Self {
-        let absent = ABSENT.iter().find(|(begin, _)| path.starts_with(*begin));
-        let instead = absent.map_or("", |(_, instead)| *instead);
-        let text = format!("Invalid URL path: not a recognized HTTP API endpoint\n{instead}");
+    /// Adds to [`Self::body_too_large`] the configuration key that sets the limit. Other errors are unchanged.
+    pub(crate) fn limited_by(mut self, key: &str) -> Self {
+        const PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files";
+        if self.status == StatusCode::PAYLOAD_TOO_LARGE {
+            self.text = format!("{} See {PAGE}#{key}.", self.text).into();
+        }
+        self
+    }
+
+    /// A path below `/v1/` that names nothing. Clients match on Consul's text.
+    pub(crate) fn no_endpoint() -> Self {
+        let text = "Invalid URL path: not a recognized HTTP API endpoint\n";
         Self::new(StatusCode::NOT_FOUND, text)
     }
 
@@ -144,19 +133,6 @@ impl From<Failure> for HttpError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Each unsupported endpoint says why it is missing. Otherwise a user of Consul's command line would see
-    /// only that a URL is wrong, without having typed one.
-    #[test]
-    fn who_asks_for_what_is_not_here_hears_what_is() {
-        let unknown = "Invalid URL path: not a recognized HTTP API endpoint\n";
-        for (path, instead) in ABSENT {
-            let refusal = HttpError::no_endpoint(&format!("{path}/x"));
-            assert_eq!(refusal.status, StatusCode::NOT_FOUND);
-            assert_eq!(refusal.text, format!("{unknown}{instead}"));
-        }
-        assert_eq!(HttpError::no_endpoint("/v1/nothing").text, unknown);
-    }
 
     #[test]
     fn every_failure_has_its_status_and_text() {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use curia_fsm::{
     acl::{PolicySet, RoleSet, TokenSet},
     autopilot::AutopilotRequest,
-    catalog,
     catalog::DeregisterRequest,
     config::{ConfigRequest, ConfigVerb},
     queries::{QueryRequest, QueryVerb},
@@ -22,16 +21,14 @@ use crate::{
     auth,
     endpoints::{
         acl, agent, autopilot,
-        catalog::{DeregisterBody, RegisterBody},
+        catalog::{DeregisterBody, RegisterBody, check_registration},
         config, coordinates,
         kv::{pages::Page, watch::Begin},
         queries, sessions, txn,
     },
     error::HttpError,
-    handler::call::decode,
-    request::{
-        lenient_json::LenientObject, params::Params, path, path::Route, reads::ReadOptions, tenant,
-    },
+    handler::call::{RECORD_BODY_BYTES_MAX, decode},
+    request::{json_text, params::Params, path, path::Route, reads::ReadOptions, tenant},
     response::{json, json::Style, sse::Place},
 };
 
@@ -160,17 +157,18 @@ impl Endpoint {
 /// # Errors
 /// A refusal.
 pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
+    let json = json_text::valid_utf8(Bytes::copy_from_slice(body), RECORD_BODY_BYTES_MAX);
+    let body = &json.map_err(told)?[..];
     tenant::only_in(body).map_err(told)?;
     let op = match endpoint {
         Endpoint::CatalogRegister => {
-            let LenientObject(body) = decode::<LenientObject<RegisterBody>>(body).map_err(told)?;
+            let body = decode::<RegisterBody>(body).map_err(told)?;
             let request = body.request();
-            catalog::check(&request)?;
+            check_registration(&request)?;
             RecordOp::Register(request)
         }
         Endpoint::CatalogDeregister => {
-            let LenientObject(body) =
-                decode::<LenientObject<DeregisterBody>>(body).map_err(told)?;
+            let body = decode::<DeregisterBody>(body).map_err(told)?;
             RecordOp::Deregister(DeregisterRequest {
                 node: body.node,
                 service_id: body.serviceid,

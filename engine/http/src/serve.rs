@@ -40,10 +40,11 @@ use crate::{
     handler::{context::Context, rate_limit},
     request::{
         body::Upload,
+        host,
         params::{Freshness, Params},
         path,
         path::{Endpoint, Route},
-        routes, rules,
+        routes, rules, unsupported,
     },
     response::{
         gzip,
@@ -257,7 +258,8 @@ async fn respond<G: Gateway>(
     let mut goes_on = parts.method != Method::GET || read_to_its_end(&mut body, &link).await;
     let mut admitted = None;
     let rules = context.rules.borrow().clone();
-    let let_in = rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip());
+    let let_in = host::check(&parts)
+        .and_then(|()| rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip()));
     let route = path::parse(parts.uri.path());
     let served = routes::place_of(&route);
     let answered = match let_in {
@@ -407,7 +409,7 @@ fn other<R: RowStream>(
             HttpError::bad(format!("Invalid URL escape {text:?} in the path"))
         }
         Route::Root if *method == Method::GET => HttpError::new(StatusCode::OK, "curia agent\n"),
-        Route::Unknown { v1: true } => HttpError::no_endpoint(uri.path()),
+        Route::Unknown { v1: true } => unsupported::refusal(uri.path()),
         _ => HttpError::new(
             StatusCode::NOT_FOUND,
             "Invalid URL path: if attempting to target the HTTP API, ensure the path starts with '/v1/'\n",

@@ -18,8 +18,9 @@ use wire::{Command, Failure, FailureKind};
 
 use crate::{
     endpoints::{
+        catalog::check_reserved_meta,
         queries, sessions,
-        txn::{check_count, check_value},
+        txn::{check_count, check_service, check_value},
     },
     error::HttpError,
 };
@@ -56,8 +57,17 @@ fn judge(
             check_count(txn.ops.len(), limits.txn_ops_max)?;
             txn.ops.iter().try_for_each(|op| match op {
                 MixedOp::Kv(op) => check_value(&op.key, &op.value, value_max),
+                MixedOp::Service { verb, service } => {
+                    check_service(*verb, service).map_err(HttpError::bad)
+                }
                 _ => Ok(()),
             })
+        }
+        (_, Some(RecordOp::Register(request))) => {
+            let mut service = request.service.iter();
+            let checked =
+                service.try_for_each(|service| check_reserved_meta(&request.node, service));
+            checked.map_err(HttpError::bad)
         }
         (_, Some(RecordOp::Session(request))) if request.op == SessionVerb::Create => {
             session(&request.session, limits)
@@ -110,8 +120,14 @@ fn query(request: &QueryRequest) -> Result<(), HttpError> {
 mod tests {
     use std::time::Duration;
 
-    use curia_fsm::{records::check_sent, sessions::SessionRequest};
+    use curia_fsm::{
+        catalog::{CatalogVerb, RegisterRequest},
+        records::check_sent,
+        sessions::SessionRequest,
+        txn_catalog::MixedTxn,
+    };
     use curia_query::prepared::ServiceQuery;
+    use curia_state::records::Service;
     use wire::{KvCommand, KvVerb, TxnOp, TxnOps, TxnVerb};
 
     use super::*;
@@ -202,6 +218,39 @@ mod tests {
         ] {
             let said = made(ttl, ttl_ms, behavior).unwrap_err();
             assert!(said.starts_with(why), "{said}");
+        }
+    }
+
+    #[test]
+    fn reserved_service_meta_is_refused() {
+        for (kind, key, fits) in [
+            ("", "consul-x", false),
+            ("", "consul-wan-federation", false),
+            ("mesh-gateway", "consul-x", false),
+            ("mesh-gateway", "consul-wan-federation", true),
+            ("", "Consul-x", true),
+            ("", "consul_x", true),
+        ] {
+            let service = Service {
+                service: "web".into(),
+                kind: kind.into(),
+                meta: [(key.to_owned(), "1".to_owned())].into(),
+                ..Service::default()
+            };
+            let txn = |verb| {
+                let service = Box::new(service.clone());
+                let ops = vec![MixedOp::Service { verb, service }];
+                RecordOp::Txn(MixedTxn { ops })
+            };
+            let register = RecordOp::Register(RegisterRequest {
+                node: "n".into(),
+                service: Some(service.clone()),
+                ..RegisterRequest::default()
+            });
+            for op in [register, txn(CatalogVerb::Set), txn(CatalogVerb::Cas)] {
+                assert_eq!(judged(&op.encode()).is_ok(), fits, "{kind} {key}");
+            }
+            assert_eq!(judged(&txn(CatalogVerb::Delete).encode()), Ok(()));
         }
     }
 

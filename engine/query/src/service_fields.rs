@@ -199,8 +199,17 @@ impl Holds {
                 });
             }
             (Self::Nanos, _) => return nanos(value, path).map(Value::from),
+            // Generators write `8080.0`. Consul takes that in files, but Go's client cannot read it.
+            (Self::Number, Value::Number(number)) if number.is_f64() => {
+                let whole = number
+                    .as_f64()
+                    .filter(|float| float.fract() == 0.0 && float.abs() < i64::MAX as f64);
+                return whole
+                    .map(|float| (float as i64).into())
+                    .ok_or_else(|| unfit(value, path));
+            }
             (Self::Flag, _) => value.is_boolean(),
-            (Self::Number, _) => value.is_i64() || value.is_u64(),
+            (Self::Number, _) => value.is_number(),
             (Self::Text, _) => value.is_string(),
             (Self::Texts, _) => are_texts(value),
             (Self::Headers, Value::Object(map)) => {
@@ -258,6 +267,14 @@ mod tests {
             connect(&json!({"native": true})),
             Ok(json!({"Native": true}))
         );
+    }
+
+    #[test]
+    fn a_whole_number_may_have_a_point() {
+        let port =
+            |port: Value| proxy(&json!({"LocalServicePort": port})).map(|kept| kept.to_string());
+        assert_eq!(port(json!(8080.0)).unwrap(), r#"{"LocalServicePort":8080}"#);
+        assert!(port(json!(8080.5)).is_err() && port(json!(1e30)).is_err());
     }
 
     /// Go writes `null` for a nil list and accepts it anywhere. Its client sends a header without

@@ -27,7 +27,7 @@ use wire::{ClusterStatus, Member};
 use crate::{
     error::HttpError,
     handler::call::{Call, Outcome, decode},
-    request::{lenient_json::LenientObject, reads::ReadOptions},
+    request::reads::ReadOptions,
     response::reply::{Content, Reply},
 };
 
@@ -81,7 +81,7 @@ async fn configuration<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 
 /// What a client may say of it; what it leaves out is Consul's default.
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct Wanted {
     cleanupdeadservers: Option<bool>,
     lastcontactthreshold: Option<Value>,
@@ -128,15 +128,16 @@ impl Wanted {
 
 /// Reads the body of a new configuration.
 pub(crate) fn wanted(body: &[u8]) -> Result<AutopilotConfig, HttpError> {
-    decode::<LenientObject<Wanted>>(body)?.0.config()
+    decode::<Wanted>(body)?.config()
 }
 
-/// A duration as text, or as nanoseconds.
+/// A duration as text, or as nanoseconds, which may be written as `2e8`.
 fn duration_ns(given: &Value) -> Result<u64, String> {
     let ns = match given {
         Value::String(text) => parse_duration(text).ok_or_else(|| duration_error(text))?,
         other => other
             .as_i64()
+            .or_else(|| other.as_f64().map(|ns| ns as i64))
             .ok_or_else(|| format!("{other} is not a duration"))?,
     };
     u64::try_from(ns).map_err(|_| format!("{} is negative", print_duration(ns)))
@@ -302,6 +303,8 @@ mod tests {
             ..AutopilotConfig::default()
         };
         assert_eq!(config, expected);
+        let text = r#"{"LastContactThreshold": 1e9, "MINQUORUM": 3, "MaxTrailingLogs": null}"#;
+        assert_eq!(read(text), Ok(expected));
         for (given, why) in [
             ("\"x\"", "time: invalid duration \"x\""),
             ("\"-1s\"", "-1s is negative"),

@@ -31,7 +31,7 @@ use crate::{
         cached::Cache,
         call::{Call, Outcome},
     },
-    request::{lenient_json, lenient_json::LenientObject, reads::ReadOptions},
+    request::reads::ReadOptions,
     response::reply::{Content, Reply},
 };
 
@@ -185,15 +185,42 @@ fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 }
 
 async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let LenientObject(body) = call.json::<LenientObject<RegisterBody>>().await?;
+    let body = call.json::<RegisterBody>().await?;
     let mut request = body.request();
     datacenter(&call, &mut request.datacenter)?;
-    catalog::check(&request).map_err(HttpError::internal)?;
+    check_registration(&request).map_err(HttpError::internal)?;
     commit(call, RecordOp::Register(request)).await
 }
 
+/// Whether a registration may be proposed.
+pub(crate) fn check_registration(request: &RegisterRequest) -> Result<(), String> {
+    catalog::check(request)?;
+    let mut service = request.service.iter();
+    service.try_for_each(|service| check_reserved_meta(&request.node, service))
+}
+
+/// Refuses the service metadata that Consul reserves: it cannot restore an archive that has any. The state
+/// machine accepts it, because old logs contain it. Node metadata is exempt, as in Consul.
+pub(crate) fn check_reserved_meta(node: &str, service: &Service) -> Result<(), String> {
+    let is_reserved = |key: &str| {
+        key.starts_with("consul-")
+            && (service.kind != "mesh-gateway" || key != "consul-wan-federation")
+    };
+    let Some((key, value)) = service.meta.iter().find(|(key, _)| is_reserved(key)) else {
+        return Ok(());
+    };
+    let id = match service.id.is_empty() {
+        true => &service.service,
+        false => &service.id,
+    };
+    Err(format!(
+        "Invalid Service Meta for node {node} and serviceID {id}: Couldn't load metadata pair \
+         ('{key}', '{value}'): Key prefix 'consul-' is reserved for internal use"
+    ))
+}
+
 async fn deregister<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let LenientObject(mut body) = call.json::<LenientObject<DeregisterBody>>().await?;
+    let mut body = call.json::<DeregisterBody>().await?;
     datacenter(&call, &mut body.datacenter)?;
     if body.node.is_empty() {
         return Err(HttpError::internal("Must provide node"));
@@ -230,7 +257,7 @@ fn datacenter<G: Gateway>(call: &Call<'_, G>, named: &mut String) -> Result<(), 
 
 /// What is not known is refused, as in Consul: without a service or a check the whole node goes.
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct DeregisterBody {
     datacenter: String,
     pub(crate) node: String,
@@ -251,38 +278,33 @@ pub(crate) struct DeregisterBody {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 pub(crate) struct RegisterBody {
     datacenter: String,
     id: String,
     node: String,
     address: String,
-    #[serde(deserialize_with = "lenient_json::map")]
     taggedaddresses: BTreeMap<String, String>,
-    #[serde(deserialize_with = "lenient_json::map")]
     nodemeta: BTreeMap<String, String>,
-    service: Option<LenientObject<ServiceBody>>,
-    check: Option<LenientObject<CheckBody>>,
-    checks: Vec<LenientObject<CheckBody>>,
+    service: Option<ServiceBody>,
+    check: Option<CheckBody>,
+    checks: Vec<CheckBody>,
     skipnodeupdate: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 pub(crate) struct ServiceBody {
     id: String,
     service: String,
     kind: String,
-    #[serde(deserialize_with = "lenient_json::list")]
     tags: Vec<String>,
     address: String,
-    #[serde(deserialize_with = "lenient_json::map")]
-    taggedaddresses: BTreeMap<String, LenientObject<AddressBody>>,
-    #[serde(deserialize_with = "lenient_json::map")]
+    taggedaddresses: BTreeMap<String, AddressBody>,
     meta: BTreeMap<String, String>,
     port: u32,
     socketpath: String,
-    weights: Option<LenientObject<WeightsBody>>,
+    weights: Option<WeightsBody>,
     enabletagoverride: bool,
     #[serde(deserialize_with = "proxy")]
     proxy: Option<Value>,
@@ -293,21 +315,21 @@ pub(crate) struct ServiceBody {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct AddressBody {
     address: String,
     port: u32,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct WeightsBody {
     passing: u64,
     warning: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 pub(crate) struct CheckBody {
     node: String,
     checkid: String,
@@ -367,13 +389,9 @@ impl RegisterBody {
             address: self.address,
             tagged_addresses: self.taggedaddresses,
             node_meta: self.nodemeta,
-            service: self.service.map(|LenientObject(service)| service.record()),
-            check: self.check.map(|LenientObject(check)| check.record()),
-            checks: self
-                .checks
-                .into_iter()
-                .map(|LenientObject(check)| check.record())
-                .collect(),
+            service: self.service.map(ServiceBody::record),
+            check: self.check.map(CheckBody::record),
+            checks: self.checks.into_iter().map(CheckBody::record).collect(),
             skip_node_update: self.skipnodeupdate,
         }
     }
@@ -384,7 +402,7 @@ const WEIGHT_MAX: u64 = 65_535;
 
 impl ServiceBody {
     pub(crate) fn record(self) -> Service {
-        let address = |LenientObject(given): LenientObject<AddressBody>| ServiceAddress {
+        let address = |given: AddressBody| ServiceAddress {
             address: given.address,
             port: given.port.into(),
         };
@@ -405,7 +423,7 @@ impl ServiceBody {
             socket_path: self.socketpath,
             // Go's client always sends some, 0 and 0 where nobody gave any.
             weights: match self.weights {
-                Some(LenientObject(given))
+                Some(given)
                     if (1..=WEIGHT_MAX).contains(&given.passing) && given.warning <= WEIGHT_MAX =>
                 {
                     Weights {
@@ -468,6 +486,7 @@ fn kind_of(definition: &Option<Value>) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::lenient_json;
 
     #[test]
     fn bodies_are_read_as_consul_reads_them() {
@@ -480,8 +499,7 @@ mod tests {
             "Checks": [{"CheckID": "c", "Status": "passing", "Type": "ttl"}],
             "Unknown": 1
         }"#;
-        let LenientObject(body) =
-            serde_json::from_str::<LenientObject<RegisterBody>>(text).expect("fits");
+        let body = lenient_json::from_slice::<RegisterBody>(text.as_bytes()).expect("fits");
         let request = body.request();
         assert_eq!((&*request.node, &*request.address), ("n", "1.1.1.1"));
         assert_eq!(request.node_meta["Rack"], "7");
@@ -502,12 +520,12 @@ mod tests {
     /// else would remove the whole node.
     #[test]
     fn a_deregistration_with_a_slip_is_refused() {
-        let read = serde_json::from_str::<LenientObject<DeregisterBody>>;
+        let read = |text: &str| lenient_json::from_slice::<DeregisterBody>(text.as_bytes());
         let error = read(r#"{"Node": "n", "service_id": "web"}"#).unwrap_err();
         assert!(error.to_string().contains("`service_id`"), "{error}");
         let fine = r#"{"Node": "n", "serviceID": "web", "Address": "10.0.0.1", "Namespace": "default",
             "Partition": null, "Token": ""}"#;
-        assert_eq!(read(fine).expect("known").0.serviceid, "web");
+        assert_eq!(read(fine).expect("known").serviceid, "web");
     }
 
     /// As in Consul 1.8.7, a registration may have `null` among its tags or in its metadata.
@@ -515,8 +533,7 @@ mod tests {
     fn a_null_within_is_as_good_as_an_empty_text() {
         let text = r#"{"NodeMeta": {"a": null}, "Service": {"Service": "web", "Tags": ["x", null],
             "Meta": {"b": null}, "TaggedAddresses": {"lan": null}, "Proxy": null, "Connect": {}}}"#;
-        let LenientObject(body) =
-            serde_json::from_str::<LenientObject<RegisterBody>>(text).expect("fits");
+        let body = lenient_json::from_slice::<RegisterBody>(text.as_bytes()).expect("fits");
         let request = body.request();
         assert_eq!(request.node_meta["a"], "");
         let service = request.service.expect("given");
@@ -534,7 +551,7 @@ mod tests {
             r#"{"Check": {"Name": "c", "Definition": {"Interval": "soon"}}}"#,
             r#"{"Service": {"Service": "web", "Port": 18446744073709551615}}"#,
         ] {
-            let read = serde_json::from_str::<LenientObject<RegisterBody>>(bad);
+            let read = lenient_json::from_slice::<RegisterBody>(bad.as_bytes());
             assert!(read.is_err(), "{bad}");
         }
     }

@@ -174,6 +174,16 @@ mod tests {
     }
 
     #[test]
+    fn indexes_that_were_read_are_dropped_in_any_case() {
+        let body = br#"{"KIND":"service-defaults","name":"a","createIndex":1,"modifyindex":2}"#;
+        let entry = parse(body).unwrap();
+        assert_eq!(
+            entry.body.as_str(),
+            r#"{"Kind":"service-defaults","Name":"a"}"#
+        );
+    }
+
+    #[test]
     fn bad_entries_are_refused_in_words() {
         for (body, status, text) in [
             ("[]", 400, "Request decoding failed: "),

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::{
     error::HttpError,
     handler::call::{Call, Outcome, decode},
-    request::{lenient_json::LenientObject, reads::ReadOptions},
+    request::reads::ReadOptions,
     response::reply::{Content, Reply},
 };
 
@@ -58,15 +58,15 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct UpdateBody {
     node: String,
     segment: String,
-    coord: LenientObject<CoordBody>,
+    coord: CoordBody,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct CoordBody {
     vec: Vec<f64>,
     error: f64,
@@ -82,11 +82,11 @@ async fn update<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 
 /// Reads the body of an update.
 pub(crate) fn wanted(body: &[u8]) -> Result<CoordinatesRequest, HttpError> {
-    let LenientObject(given): LenientObject<UpdateBody> = decode(body)?;
+    let given: UpdateBody = decode(body)?;
     if given.node.is_empty() {
         return Err(HttpError::bad("Must provide node"));
     }
-    let LenientObject(coord) = given.coord;
+    let coord = given.coord;
     let update = Coordinate {
         node: given.node,
         segment: given.segment,

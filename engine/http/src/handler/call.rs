@@ -14,7 +14,7 @@ use curia_gateway::{
 use curia_query::RecordQuery;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
-use http::{Method, StatusCode, request::Parts};
+use http::{Method, request::Parts};
 use wire::{Failure, FailureKind, QueryBody, limits};
 
 use super::context::Context;
@@ -26,7 +26,9 @@ use crate::{
         socket::{Connection, Phase},
     },
     error::HttpError,
-    request::{body::Upload, params::Params, reads, reads::ReadOptions, tenant},
+    request::{
+        body::Upload, json_text, lenient_json, params::Params, reads, reads::ReadOptions, tenant,
+    },
     response::{
         json,
         json_body::JsonBody,
@@ -68,12 +70,12 @@ impl<G: Gateway> Call<'_, G> {
 
     /// The answer to a path that names nothing in its family.
     pub(crate) fn unknown(&self) -> Outcome<G> {
-        Err(unknown())
+        Err(HttpError::no_endpoint())
     }
 
     /// Takes in the request's body, which says what to do in JSON.
     pub(crate) async fn body(&mut self) -> Result<Bytes, HttpError> {
-        let body = self.payload().await?;
+        let body = json_text::valid_utf8(self.payload().await?, RECORD_BODY_BYTES_MAX)?;
         tenant::only_in(&body)?;
         Ok(body)
     }
@@ -320,13 +322,6 @@ impl<G: Gateway> Call<'_, G> {
     }
 }
 
-pub(crate) fn unknown() -> HttpError {
-    HttpError::new(
-        StatusCode::NOT_FOUND,
-        "Invalid URL path: not a recognized HTTP API endpoint\n",
-    )
-}
-
 /// What a command is timed as.
 fn timed(op: &RecordOp) -> Option<Timed> {
     Some(match op {
@@ -349,6 +344,6 @@ fn refused(failure: Failure, said: &'static str) -> HttpError {
 
 /// A body as JSON of this form. Consul's words for what is not.
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
-    serde_json::from_slice(body)
+    lenient_json::from_slice(body)
         .map_err(|error| HttpError::bad(format!("Request decode failed: {error}")))
 }

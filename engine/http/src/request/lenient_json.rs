@@ -1,81 +1,283 @@
-//! Deserializes JSON objects as leniently as Go's decoder.
+//! Deserializes JSON as leniently as Go's `encoding/json`.
 //!
-//! Field names match in any case, `null` counts as absent, and unknown fields are ignored. A struct that is
-//! read through [`LenientObject`] names its fields in lower case
-//! (`#[serde(rename_all = "lowercase", default)]`); the keys of nested maps are left unchanged.
+//! Field names match in any case, and of repeated ones the last counts. `null` is the zero value of any type.
+//! The keys of maps are left unchanged. A struct that is read here needs `#[serde(default)]`.
 
-use std::collections::BTreeMap;
+use std::{fmt, vec};
 
 use serde::{
     Deserialize, Deserializer,
-    de::{DeserializeOwned, Error},
+    de::{
+        DeserializeSeed, Error as _, IntoDeserializer, MapAccess, Visitor, value::SeqDeserializer,
+    },
+    forward_to_deserialize_any,
 };
-use serde_json::{Map, Value};
+use serde_json::{Error, Map, Value, value::RawValue};
 
-/// A struct read that way.
-#[derive(Debug, Default)]
-pub(crate) struct LenientObject<T>(pub(crate) T);
+/// Reads a document. An error names the fields that lead to the wrong value.
+pub(crate) fn from_slice<'de, T: Deserialize<'de>>(json: &'de [u8]) -> Result<T, Error> {
+    // Raw values have no limit on nesting, and parts that are stored must be readable again.
+    serde_json::from_slice::<Value>(json)?;
+    T::deserialize(Lenient(serde_json::from_slice(json)?))
+}
 
-impl<'de, T: DeserializeOwned> Deserialize<'de> for LenientObject<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let object = Map::<String, Value>::deserialize(deserializer)?;
-        let lowered = object
-            .into_iter()
-            .filter(|(_, value)| !value.is_null())
-            .map(|(name, value)| (name.to_lowercase(), value))
-            .collect();
-        T::deserialize(Value::Object(lowered))
-            .map(LenientObject)
-            .map_err(D::Error::custom)
+/// One value, as text: a [`Value`] would lose the order of an object's members.
+struct Lenient<'de>(&'de RawValue);
+
+impl Lenient<'_> {
+    fn is_null(&self) -> bool {
+        self.0.get() == "null"
+    }
+
+    /// The value, or `zero` in place of `null`.
+    fn or(&self, zero: impl Into<Value>) -> Result<Value, Error> {
+        match self.is_null() {
+            true => Ok(zero.into()),
+            false => serde_json::from_str(self.0.get()),
+        }
     }
 }
 
-/// A map in which `null` is as good as an empty value.
-pub(crate) fn map<'de, D, V>(deserializer: D) -> Result<BTreeMap<String, V>, D::Error>
-where
-    D: Deserializer<'de>,
-    V: Default + Deserialize<'de>,
-{
-    let given = BTreeMap::<String, Option<V>>::deserialize(deserializer)?;
-    let members = given.into_iter();
-    Ok(members
-        .map(|(name, value)| (name, value.unwrap_or_default()))
-        .collect())
+macro_rules! scalars {
+    ($($method:ident => $zero:expr,)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            self.or($zero)?.$method(visitor)
+        }
+    )*};
 }
 
-/// A list, likewise.
-pub(crate) fn list<'de, D, V>(deserializer: D) -> Result<Vec<V>, D::Error>
-where
-    D: Deserializer<'de>,
-    V: Default + Deserialize<'de>,
-{
-    let given = Vec::<Option<V>>::deserialize(deserializer)?;
-    Ok(given.into_iter().map(Option::unwrap_or_default).collect())
+impl<'de> Deserializer<'de> for Lenient<'de> {
+    type Error = Error;
+
+    scalars! {
+        deserialize_any => Value::Null,
+        deserialize_bool => false,
+        deserialize_i64 => 0,
+        deserialize_u32 => 0,
+        deserialize_u64 => 0,
+        deserialize_f64 => 0,
+        deserialize_str => "",
+        deserialize_string => "",
+    }
+
+    forward_to_deserialize_any! {
+        i8 i16 i32 u8 u16 f32 char bytes byte_buf unit unit_struct tuple tuple_struct enum identifier
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.is_null() {
+            true => visitor.visit_none(),
+            false => visitor.visit_some(self),
+        }
+    }
+
+    /// A field of type [`RawValue`] is read this way.
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.0.deserialize_newtype_struct(name, visitor)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if !self.0.get().starts_with('[') {
+            return self.or(Vec::<Value>::new())?.deserialize_seq(visitor);
+        }
+        let items = Vec::<&RawValue>::deserialize(self.0)?;
+        visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(Lenient)))
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if !self.0.get().starts_with('{') {
+            return self.or(Map::new())?.deserialize_map(visitor);
+        }
+        visitor.visit_map(Members::new(self.0.deserialize_map(InOrder)?))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        if !self.0.get().starts_with('{') {
+            return self.deserialize_map(visitor);
+        }
+        let (mut known, mut unknown) = (Vec::<Member<'de>>::new(), Vec::new());
+        for mut member in self.0.deserialize_map(InOrder)? {
+            let mut fields = fields.iter().copied();
+            member.field = fields.find(|field| field.eq_ignore_ascii_case(&member.name));
+            let earlier = known.iter().position(|other| other.field == member.field);
+            match (member.field, earlier) {
+                (Some(_), None) => known.push(member),
+                _ if member.value.is_null() => {}
+                (Some(_), Some(at)) => known[at] = member,
+                (None, _) => unknown.push(member),
+            }
+        }
+        known.append(&mut unknown);
+        visitor.visit_map(Members::new(known))
+    }
+}
+
+impl<'de> IntoDeserializer<'de, Error> for Lenient<'de> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+/// A member of an object.
+struct Member<'de> {
+    /// As the client wrote it.
+    name: String,
+    /// The field of a struct that it sets.
+    field: Option<&'static str>,
+    value: Lenient<'de>,
+}
+
+/// Collects the members of an object in the order in which they were written.
+struct InOrder;
+
+impl<'de> Visitor<'de> for InOrder {
+    type Value = Vec<Member<'de>>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
+        let mut members = Vec::new();
+        while let Some((name, value)) = object.next_entry()? {
+            let (field, value) = (None, Lenient(value));
+            members.push(Member { name, field, value });
+        }
+        Ok(members)
+    }
+}
+
+/// Hands members to a struct or a map.
+struct Members<'de> {
+    rest: vec::IntoIter<Member<'de>>,
+    current: Option<Member<'de>>,
+}
+
+impl<'de> Members<'de> {
+    fn new(members: Vec<Member<'de>>) -> Self {
+        Self {
+            rest: members.into_iter(),
+            current: None,
+        }
+    }
+}
+
+impl<'de> MapAccess<'de> for Members<'de> {
+    type Error = Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Error> {
+        self.current = self.rest.next();
+        let Some(member) = &self.current else {
+            return Ok(None);
+        };
+        let name: &str = member.field.unwrap_or(&member.name);
+        seed.deserialize(name.into_deserializer()).map(Some)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
+        let Member { name, value, .. } = self.current.take().expect("a key precedes its value");
+        seed.deserialize(value)
+            .map_err(|error| Error::custom(format!("{name}: {error}")))
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
-    #[derive(Debug, Default, Deserialize)]
-    #[serde(rename_all = "lowercase", default)]
+    #[derive(Debug, Default, Deserialize, PartialEq)]
+    #[serde(default)]
     struct Body {
         checkid: String,
+        port: u32,
+        native: bool,
         meta: BTreeMap<String, String>,
-        inner: Option<LenientObject<Box<Body>>>,
+        tags: Vec<String>,
+        vec: Vec<f64>,
+        inner: Vec<Body>,
+        any: Option<Value>,
+    }
+
+    fn read(text: &str) -> Result<Body, String> {
+        from_slice(text.as_bytes()).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn names_of_fields_count_in_any_case_and_keys_of_maps_as_they_are() {
-        let text = r#"{"CheckID": "a", "META": {"Key": "v"}, "Inner": {"checkId": "b", "meta": null}, "x": 1}"#;
-        let LenientObject(body) = serde_json::from_str::<LenientObject<Body>>(text).expect("fits");
-        assert_eq!((&*body.checkid, &*body.meta["Key"]), ("a", "v"));
-        assert_eq!(body.inner.expect("given").0.checkid, "b");
-        for bad in [r#"{"CheckID": 1}"#, "[]", r#"{"Inner": []}"#] {
-            assert!(
-                serde_json::from_str::<LenientObject<Body>>(bad).is_err(),
-                "{bad}"
-            );
+    fn field_names_match_in_any_case_and_map_keys_are_unchanged() {
+        let text = r#" {"CheckID": "a", "META": {"Key": "v", "key": "w"}, "Inner": [ {"checkId": "b"} ], "x": 1}"#;
+        let body = read(text).unwrap();
+        assert_eq!((&*body.checkid, &*body.inner[0].checkid), ("a", "b"));
+        assert_eq!((&*body.meta["Key"], &*body.meta["key"]), ("v", "w"));
+    }
+
+    #[test]
+    fn null_is_the_zero_value() {
+        let fields = r#"{"CheckID": null, "Port": null, "Native": null, "Meta": null, "Tags": null, "Any": null}"#;
+        for text in ["null", " null\r\n", fields] {
+            assert_eq!(read(text), Ok(Body::default()), "{text}");
         }
+        let text = r#"{"Meta": {"a": null}, "Tags": [null], "Vec": [null, 1], "Inner": [null]}"#;
+        let body = read(text).unwrap();
+        assert_eq!((&*body.meta["a"], &*body.tags[0]), ("", ""));
+        assert_eq!(body.vec, [0.0, 1.0]);
+        assert_eq!(body.inner, [Body::default()]);
+    }
+
+    #[test]
+    fn the_last_of_repeated_fields_counts() {
+        for text in [
+            r#"{"Port": 1, "Port": 2}"#,
+            r#"{"port": 1, "Port": 2}"#,
+            r#"{"Port": 1, "port": 2}"#,
+            r#"{"Port": null, "port": 2, "PORT": null}"#,
+        ] {
+            assert_eq!(read(text).unwrap().port, 2, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_field() {
+        for (text, why) in [
+            (r#"{"CheckID": 1}"#, "CheckID: invalid type: integer `1`"),
+            (r#"{"Tags": "a"}"#, "Tags: invalid type: string"),
+            (r#"{"Inner": [[]]}"#, "Inner: invalid type: sequence"),
+            // Go refuses this too.
+            (
+                r#"{"Inner": [{"Port": 80.0}]}"#,
+                "Inner: Port: invalid type",
+            ),
+            ("[]", "invalid type: sequence"),
+            ("{} {}", "trailing characters"),
+        ] {
+            let error = read(text).unwrap_err();
+            assert!(error.starts_with(why), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn nesting_is_limited_in_the_whole_document() {
+        let deep = |levels| format!(r#"{{"Any":{}{}}}"#, "[".repeat(levels), "]".repeat(levels));
+        assert!(read(&deep(126)).is_ok());
+        assert!(read(&deep(127)).is_err());
     }
 }

@@ -1,6 +1,9 @@
 //! Request parsing: path, route, parameters, body and read options.
 
 pub(crate) mod body;
+pub(crate) mod host;
+pub(crate) mod ids;
+pub(crate) mod json_text;
 pub(crate) mod lenient_json;
 pub(crate) mod params;
 pub(crate) mod path;
@@ -8,3 +11,4 @@ pub(crate) mod reads;
 pub(crate) mod routes;
 pub(crate) mod rules;
 pub(crate) mod tenant;
+pub(crate) mod unsupported;

@@ -31,6 +31,7 @@ use crate::{
 const X_CONSUL_INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 const X_CONSUL_KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 const X_CONSUL_LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
+const X_CONSUL_QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 const X_CONSUL_EFFECTIVE_CONSISTENCY: HeaderName =
     HeaderName::from_static("x-consul-effective-consistency");
 pub(crate) const X_CONSUL_DEFAULT_ACL_POLICY: HeaderName =
@@ -41,7 +42,7 @@ const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// Consul's three headers of every read.
+/// What the headers of every read report.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Meta {
     pub(crate) index: u64,
@@ -76,7 +77,7 @@ pub(crate) enum Content<R: RowStream> {
 
 impl<R: RowStream> Reply<R> {
     pub(crate) fn new(status: StatusCode, content: Content<R>) -> Self {
-        // As many as a read of a key has. A larger map is over the size that the allocator has at hand.
+        // Enough for a write. A larger map is over the size that the allocator has at hand.
         let mut headers = HeaderMap::with_capacity(6);
         headers.insert(
             X_CONSUL_DEFAULT_ACL_POLICY,
@@ -185,6 +186,8 @@ impl<R: RowStream> Reply<R> {
             X_CONSUL_LAST_CONTACT,
             HeaderValue::from(meta.last_contact_ms),
         );
+        let backend = HeaderValue::from_static("blocking-query");
+        self.headers.insert(X_CONSUL_QUERY_BACKEND, backend);
         self
     }
 

@@ -110,6 +110,7 @@ fn agent_self_tells_client_libraries_what_they_ask_for() {
     );
     assert_eq!(this["Member"]["Addr"], "127.0.0.2");
     assert_eq!(this["Member"]["Port"], 8300);
+    assert_eq!(this["Member"]["Tags"]["build"], "1.21.0:abc123");
     assert_eq!(this["Stats"]["raft"]["state"], "Leader");
     assert_eq!(this["Stats"]["raft"]["applied_index"], "41");
     assert_eq!(this["Stats"]["raft"]["num_peers"], "1");
@@ -120,6 +121,14 @@ fn agent_self_tells_client_libraries_what_they_ask_for() {
         server.get("/v1/agent/version").text(),
         r#"{"SHA":"abc123","HumanVersion":"1.21.0","FIPS":"","Curia":"0.1.0"}"#
     );
+}
+
+/// Nomad takes a build without a colon for a very old Consul.
+#[test]
+fn the_build_has_a_colon_without_a_revision() {
+    let server = Server::with(Default::default(), |state| state.info.revision.clear());
+    let this = server.get("/v1/agent/self").json();
+    assert_eq!(this["Member"]["Tags"]["build"], "1.21.0:");
 }
 
 /// `DebugConfig` has the field names of Consul 1.8.7. `consul debug` needs them, and so does a client that

@@ -190,13 +190,33 @@ fn malformed_requests_are_400_and_closed() {
     assert_eq!(server.state().writes, 0);
 }
 
+#[test]
+fn a_request_has_one_host() {
+    let server = Server::start();
+    for (rest, why) in [
+        ("1.1\r\n", "missing required Host header"),
+        ("1.1\r\nHost: a\r\nhost: a\r\n", "too many Host headers"),
+    ] {
+        let mut client = server.client();
+        client.send(format!("DELETE /v1/kv/a HTTP/{rest}\r\n").as_bytes());
+        let text = format!("Malformed request: {why}");
+        assert_eq!(client.read().outcome(), (400, &*text));
+        assert!(client.is_closed());
+    }
+    assert_eq!(server.state().writes, 0);
+    let mut client = server.client();
+    client.send(b"DELETE /v1/kv/a HTTP/1.1\r\nHost:\r\n\r\n");
+    assert_eq!(client.read().status, 200);
+}
+
 /// Go's server takes what should have been written in percent, and users' scripts have such URLs.
 #[test]
 fn urls_with_raw_quotes_are_read() {
     let server = Server::start();
     for length in [1, 100_000] {
         let mut client = server.client();
-        let head = format!("PUT /v1/kv/a\"b\"<c> HTTP/1.1\r\nContent-Length: {length}\r\n\r\n");
+        let head =
+            format!("PUT /v1/kv/a\"b\"<c> HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
         let value = "x".repeat(length);
         client.send(format!("{head}{value}").as_bytes());
         assert_eq!(client.read().text(), "true");
@@ -213,7 +233,7 @@ fn bodies_that_look_like_requests_are_not_touched() {
     let body = "P /\"\"\"\" HTTP/1.1\n\nDELETE /v1/kv/?recurse HTTP/1.1\r\n\r\n";
     let mut client = server.client();
     let head = format!(
-        "PUT /v1/kv/a HTTP/1.1\r\nContent-Length: {}\r\n\r\n",
+        "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     client.send([get("/v1/kv/a"), head.into_bytes()].concat().as_slice());

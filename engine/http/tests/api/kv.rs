@@ -206,9 +206,15 @@ fn locks_are_acquired_and_released() {
             "raft apply failed: invalid session \"33333333-3333-3333-3333-333333333333\""
         )
     );
+    let text = "raft apply failed: invalid session \"x\": UUID must be 36 characters";
+    assert_eq!(server.put("/v1/kv/l?acquire=x", "x").outcome(), (500, text));
+    assert_eq!(
+        server.put("/v1/kv/l?release=x", "x").outcome(),
+        (200, "false")
+    );
     // SESSION_BYTES_MAX: no command can carry more.
     let long = "s".repeat(wire::limits::SESSION_BYTES_MAX + 1);
-    let text = format!("raft apply failed: invalid session \"{long}\"");
+    let text = format!("raft apply failed: invalid session \"{long}\": UUID must be 36 characters");
     assert_eq!(
         server
             .put(&format!("/v1/kv/l?acquire={long}"), "x")

@@ -6,6 +6,7 @@ mod gzip;
 mod hostile;
 mod kv;
 mod pages;
+mod records;
 mod registrations;
 mod snapshot;
 mod streams;

@@ -75,6 +75,29 @@ fn fields_in_lower_case_are_the_same_fields() {
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
+#[test]
+fn what_go_reads_alike_is_the_same_operation() {
+    let server = Server::start();
+    for op in [
+        r#"{"kV":{"VERB":"set","KEY":"k","vALUE":"djE=","FLAGS":4,"INDEX":null,"SESSION":null},"NODE":null}"#,
+        r#"{"KV":{"Verb":"get","Key":"k","Value":"djE=","Flags":4,"verb":"set"}}"#,
+        r#"{"KV":{"Verb":"set","Key":"k","Value":[118,49],"Flags":4}}"#,
+        r#"{"KV":{"VERB":"set","Key":"k","Value":[118,49],"Flags":4}}"#,
+        r#"{"KV":{"Verb":"set","Key":"k","Value":"djF=","Flags":4}}"#,
+    ] {
+        let answer = server.put("/v1/txn", format!("[{op}]"));
+        assert_eq!(answer.status, 200, "{op}: {}", answer.text());
+        let txns = std::mem::take(&mut server.state().txns);
+        assert_eq!(txns, ["Kv(Set) k=v1 flags 4 index 0 session "], "{op}");
+    }
+    assert_eq!(server.put("/v1/txn", "null").json()["Results"], json!([]));
+    let answer = server.put("/v1/txn", r#"[{"NODE":{"VERB":"lock"}}]"#);
+    assert!(answer.text().contains("unknown Node operation: lock"));
+    let answer = server.put("/v1/txn", r#"[{"KV":{"VERB":"set","Kee":"k"}}]"#);
+    let text = r#"Failed to parse body: json: unknown field "Kee""#;
+    assert_eq!(answer.outcome(), (400, text));
+}
+
 /// Java's and .NET's clients write `null` for what is not given.
 #[test]
 fn null_is_what_was_not_given() {
@@ -125,13 +148,56 @@ fn failures_are_a_conflict_that_names_each() {
     let node = r#"{"Node":{"Verb":"get","Node":{"Node":"n"}}}"#;
     for (body, at) in [(format!("[{tree}]"), 0), (format!("[{node},{tree}]"), 1)] {
         let answer = server.put("/v1/txn", body);
-        let errors = format!(
-            r#"{{"Results":null,"Errors":[{{"OpIndex":{at},"What":"Must provide key"}}]}}"#
-        );
-        assert_eq!(answer.outcome(), (409, errors.as_str()));
+        let errors =
+            format!(r#"{{"Results":null,"Errors":[{{"OpIndex":{at},"What":"Must provide key"}}],"#);
+        assert_eq!(answer.status, 409);
+        assert!(answer.text().starts_with(&errors), "{}", answer.text());
     }
     assert_eq!(server.state().txns.len(), 2, "of the first request");
-    assert!(server.state().reads.is_empty());
+}
+
+#[test]
+fn one_that_only_reads_says_how_fresh_it_is_when_it_fails() {
+    let server = Server::start();
+    server.state().txn.errors = vec![TxnError {
+        op: 0,
+        what: "key \"k\" doesn't exist".into(),
+    }];
+    let index = server.state().index;
+    for body in [
+        r#"[{"KV":{"Verb":"get","Key":"k"}}]"#,
+        // These are refused before they run.
+        r#"[{"KV":{"Verb":"get"}}]"#,
+        r#"[{"KV":{"Verb":"get"}},{"Node":{"Verb":"get"}}]"#,
+    ] {
+        let answer = server.put("/v1/txn", body);
+        assert_eq!(answer.status, 409, "{body}");
+        let document: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+        assert_eq!(document["Errors"][0]["OpIndex"], 0, "{body}");
+        assert_eq!(document["Index"], index, "{body}");
+        assert_eq!(document["KnownLeader"], true, "{body}");
+        assert_eq!(answer.header("X-Consul-Index"), Some(&*index.to_string()));
+        assert_eq!(answer.header("X-Consul-Knownleader"), Some("true"));
+    }
+}
+
+#[test]
+fn an_oversized_body_names_its_limit() {
+    let limits = HttpLimits {
+        txn_bytes_max: 4,
+        ..HttpLimits::default()
+    };
+    let server = Server::with(limits, |_| {});
+    for rest in [
+        "Content-Length: 5\r\n\r\n[   ]",
+        "Transfer-Encoding: chunked\r\n\r\n5\r\n[   ]\r\n0\r\n\r\n",
+    ] {
+        let mut client = server.client();
+        client.send(format!("PUT /v1/txn HTTP/1.1\r\nHost: a\r\n{rest}").as_bytes());
+        let text = "Request body(5 bytes) too large, max size: 4 bytes. See \
+                    https://developer.hashicorp.com/docs/agent/config/config-files#txn_max_req_len.";
+        assert_eq!(client.read().outcome(), (413, text));
+    }
 }
 
 #[test]

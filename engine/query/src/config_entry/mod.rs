@@ -45,7 +45,7 @@ pub fn read(mut given: Map<String, Value>) -> Result<ConfigEntry, EntryError> {
     let known = kinds::kind(&kind).map_err(EntryError::Unreadable)?;
     // These are the cluster's to say; who writes back what they have read sends them along.
     for own in ["CreateIndex", "ModifyIndex", "Hash"] {
-        given.remove(own);
+        given.retain(|name, _| !is_spelling(name, own));
     }
     let mut slips = Slips::default();
     let name = take(&mut given, "Name").unwrap_or_default();

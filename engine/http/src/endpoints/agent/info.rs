@@ -170,9 +170,11 @@ impl MemberRow {
             true => "1",
             false => "0",
         };
+        // Nomad requires the colon, even without a revision.
+        let build = format!("{CONSUL_VERSION}:{}", info.revision);
         let tags = [
             ("acls", acls),
-            ("build", CONSUL_VERSION),
+            ("build", &build),
             ("curia", &info.version),
             ("dc", &info.datacenter),
             ("ft_fs", "1"),

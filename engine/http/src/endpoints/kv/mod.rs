@@ -30,7 +30,7 @@ use crate::{
     },
     error::HttpError,
     handler::context::Context,
-    request::{body::Upload, params, params::Params, reads, reads::ReadOptions},
+    request::{body::Upload, ids, params, params::Params, reads, reads::ReadOptions},
     response::{
         json,
         reply::{Content, Meta, Reply},
@@ -76,12 +76,13 @@ pub(crate) async fn answer<G: Gateway>(
         Method::PUT => {
             let put = Put::parse(&key, &params)?;
             let max = context.limits().value_bytes_max;
-            let announced = body.announced(max)?;
+            let limited = |refusal: HttpError| refusal.limited_by("kv_max_value_size");
+            let announced = body.announced(max).map_err(limited)?;
             *admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
             let principal = context.principal(parts, &params).await?;
             auth::must_change(&principal, KvVerb::Set, &key)?;
             link.enter(Phase::Body);
-            let value = body.read(link, max).await?;
+            let value = body.read(link, max).await.map_err(limited)?;
             link.enter(Phase::Serving);
             write_value(context, &key, &params, put, &value).await
         }
@@ -354,8 +355,10 @@ struct Put {
     verb: KvVerb,
     flags: u64,
     index: u64,
-    session: Vec<u8>,
+    session: String,
 }
+
+const INVALID_SESSION: &str = "raft apply failed: invalid session";
 
 impl Put {
     fn parse(key: &[u8], params: &Params<'_>) -> Result<Self, HttpError> {
@@ -380,14 +383,14 @@ impl Put {
         };
         // No session has such an id, and no command can carry it.
         if session.len() > SESSION_BYTES_MAX {
-            let text = format!("raft apply failed: invalid session {}", quote(session));
-            return Err(HttpError::internal(text));
+            let text = format!("{INVALID_SESSION} {}", quote(session));
+            return Err(with_uuid_error(HttpError::internal(text), session));
         }
         Ok(Self {
             verb,
             flags,
             index,
-            session: session.as_bytes().to_vec(),
+            session: session.to_owned(),
         })
     }
 }
@@ -411,9 +414,20 @@ async fn write_value<G: Gateway>(
         value,
         flags,
         index,
-        session: &session,
+        session: session.as_bytes(),
     };
-    write(context, params, command).await
+    let written = write(context, params, command).await;
+    written.map_err(|refusal| with_uuid_error(refusal, &session))
+}
+
+/// Adds to the refusal of an unknown session what is wrong with the form of its id.
+fn with_uuid_error(refusal: HttpError, session: &str) -> HttpError {
+    match ids::check_uuid(session) {
+        Err(why) if refusal.text.starts_with(INVALID_SESSION) => {
+            HttpError::internal(format!("{}: {why}", refusal.text))
+        }
+        _ => refusal,
+    }
 }
 
 async fn delete<G: Gateway>(

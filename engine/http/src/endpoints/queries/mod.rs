@@ -35,12 +35,14 @@ use crate::{
         cached::Cache,
         call::{Call, Outcome},
     },
-    request::reads::ReadOptions,
+    request::{ids, reads::ReadOptions},
     response::reply::{Content, Meta, Reply},
 };
 
 /// Stands before what the state machine has against a command.
 const APPLY_FAILED: &str = "raft apply failed: ";
+/// Stands before what is wrong with the id in a command.
+const LOOKUP_FAILED: &str = "Prepared Query lookup failed: ";
 
 pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
     let asked = [("/execute", true), ("/explain", false)]
@@ -69,6 +71,15 @@ fn not_found() -> HttpError {
     HttpError::new(StatusCode::NOT_FOUND, "Query not found")
 }
 
+/// Refuses an id that is no UUID. `said` stands before the reason, as Consul's endpoints differ in it.
+fn check_id(id: &str, said: &str) -> Result<(), HttpError> {
+    ids::check_uuid(id).map_err(|why| {
+        HttpError::internal(format!(
+            "{said}failed prepared query lookup: index error: {why}"
+        ))
+    })
+}
+
 // ---------------------------------------------------------------------------------- commands
 
 async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
@@ -93,6 +104,7 @@ async fn update<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
         true => Definition::default(),
         false => wanted_query(&body)?,
     };
+    check_id(id, LOOKUP_FAILED)?;
     // The one of the path counts, as in Consul.
     id.clone_into(&mut query.id);
     request::check(&query)?;
@@ -101,6 +113,7 @@ async fn update<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
 }
 
 async fn delete<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+    check_id(id, LOOKUP_FAILED)?;
     let query = Definition {
         id: id.to_owned(),
         ..Definition::default()
@@ -166,6 +179,7 @@ async fn list<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 
 async fn get<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
     let mut asked = ReadOptions::parse(&call.params)?;
+    check_id(id, "")?;
     // One that is not there is not waited for, since ids are never given anew, nor one that may
     // not be seen.
     if asked.waits() && one(&mut call, asked.at_once(), id).await?.1.is_none() {

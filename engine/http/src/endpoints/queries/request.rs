@@ -14,22 +14,22 @@ use curia_query::{
 use curia_syntax::{durations::parse_duration, go_compat::duration_error};
 use serde::Deserialize;
 
-use crate::{error::HttpError, handler::call::decode, request::lenient_json::LenientObject};
+use crate::{error::HttpError, handler::call::decode};
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct QueryBody {
     id: String,
     name: String,
     session: String,
     token: String,
-    template: LenientObject<TemplateBody>,
-    service: LenientObject<ServiceBody>,
-    dns: LenientObject<DnsBody>,
+    template: TemplateBody,
+    service: ServiceBody,
+    dns: DnsBody,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct TemplateBody {
     #[serde(rename = "type")]
     kind: String,
@@ -38,11 +38,11 @@ struct TemplateBody {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct ServiceBody {
     service: String,
     samenessgroup: String,
-    failover: LenientObject<FailoverBody>,
+    failover: FailoverBody,
     onlypassing: bool,
     ignorecheckids: Vec<String>,
     near: String,
@@ -54,37 +54,37 @@ struct ServiceBody {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct FailoverBody {
     nearestn: i64,
     datacenters: Vec<String>,
-    targets: Vec<LenientObject<TargetBody>>,
+    targets: Vec<TargetBody>,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct TargetBody {
     peer: String,
     datacenter: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct DnsBody {
     ttl: String,
 }
 
 /// Reads a body.
 pub(crate) fn query(body: &[u8]) -> Result<Definition, HttpError> {
-    let LenientObject(QueryBody {
+    let QueryBody {
         id,
         name,
         session,
         token,
-        template: LenientObject(template),
-        service: LenientObject(service),
-        dns: LenientObject(DnsBody { ttl }),
-    }) = decode(body)?;
+        template,
+        service,
+        dns: DnsBody { ttl },
+    } = decode(body)?;
     Ok(Definition {
         id,
         name,
@@ -102,8 +102,8 @@ pub(crate) fn query(body: &[u8]) -> Result<Definition, HttpError> {
 
 impl ServiceBody {
     fn query(self) -> ServiceQuery {
-        let LenientObject(failover) = self.failover;
-        let target = |LenientObject(target): LenientObject<TargetBody>| Target {
+        let failover = self.failover;
+        let target = |target: TargetBody| Target {
             peer: target.peer,
             datacenter: target.datacenter,
         };
@@ -203,6 +203,14 @@ mod tests {
             assert_eq!(refusal.status.as_u16(), 400, "{bad}");
             assert!(refusal.text.starts_with("Request decode failed: "), "{bad}");
         }
+    }
+
+    #[test]
+    fn null_in_a_list_or_map_is_an_empty_value() {
+        let text = r#"{"Service": {"Tags": [null], "ServiceMeta": {"a": null}, "Failover": {"Targets": [null]}}}"#;
+        let service = query(text.as_bytes()).unwrap().service;
+        assert_eq!((&*service.tags[0], &*service.service_meta["a"]), ("", ""));
+        assert_eq!(service.failover.targets.len(), 1);
     }
 
     #[test]

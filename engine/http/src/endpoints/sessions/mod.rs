@@ -20,13 +20,13 @@ use curia_syntax::{
     go_compat::duration_error,
 };
 use http::{Method, StatusCode};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::{
     error::HttpError,
-    handler::call::{Call, Outcome},
-    request::{lenient_json::LenientObject, reads::ReadOptions},
+    handler::call::{Call, Outcome, decode},
+    request::{ids, reads::ReadOptions},
     response::reply::{Content, Reply},
 };
 
@@ -51,17 +51,20 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         "" => Err(HttpError::bad(what)),
         given => Ok(given.to_owned()),
     };
+    if matches!(name, "destroy" | "renew" | "info") {
+        check_id(&mut call, &missing("Missing session")?).await?;
+    }
     match name {
         "create" => create(call).await,
         "destroy" => {
-            let id = missing("Missing session")?;
-            let written = write(&mut call, SessionVerb::Destroy, named(id)).await?;
+            let written =
+                write(&mut call, SessionVerb::Destroy, named(argument.to_owned())).await?;
             let style = call.context.style(call.params.pretty);
             Ok(Reply::written(true, written.index.0, style))
         }
-        "renew" => renew(call, missing("Missing session")?).await,
+        "renew" => renew(call, argument.to_owned()).await,
         "info" => {
-            let id = missing("Missing session")?;
+            let id = argument.to_owned();
             call.read(SessionQuery::Info { id }.into()).await
         }
         "node" => {
@@ -69,6 +72,23 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
             call.read(SessionQuery::Node { node }.into()).await
         }
         _ => call.read(SessionQuery::List.into()).await,
+    }
+}
+
+/// Refuses an id that is no UUID, unless a session has it: native clients choose their own ids.
+async fn check_id<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Result<(), HttpError> {
+    let Err(why) = ids::check_uuid(id) else {
+        return Ok(());
+    };
+    let asked = ReadOptions::parse(&call.params)?.at_once();
+    let question = SessionQuery::Info { id: id.to_owned() };
+    // Boxed, so that a blocking query keeps no room for it.
+    let (_, document) = Box::pin(call.ask(asked, question.into())).await?;
+    match &document[..] {
+        b"[]" => Err(HttpError::internal(format!(
+            "failed session lookup: index error: {why}"
+        ))),
+        _ => Ok(()),
     }
 }
 
@@ -149,46 +169,35 @@ struct Wanted {
     behavior: String,
     ttl: String,
     lockdelay: Option<Value>,
+    #[serde(deserialize_with = "given")]
     checks: Option<Vec<String>>,
+    #[serde(deserialize_with = "given")]
     nodechecks: Option<Vec<String>>,
-    servicechecks: Vec<LenientObject<WantedCheck>>,
+    servicechecks: Vec<WantedCheck>,
 }
 
 /// A check of a service, likewise.
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct WantedCheck {
     id: String,
     namespace: String,
+}
+
+/// A list for which `null` means empty rather than absent.
+fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    Vec::deserialize(from).map(Some)
 }
 
 pub(crate) fn parse(body: &[u8]) -> Result<Session, HttpError> {
     let failed = |why: String| HttpError::bad(format!("Request decode failed: {why}"));
     let wanted: Wanted = match body.iter().all(u8::is_ascii_whitespace) {
         true => Wanted::default(),
-        false => {
-            let object: Option<serde_json::Map<String, Value>> =
-                serde_json::from_slice(body).map_err(|error| failed(error.to_string()))?;
-            // To Go `null` is a list with nothing in it, and otherwise as good as nothing.
-            let given = |(name, value): (String, Value)| {
-                let name = name.to_lowercase();
-                match value {
-                    Value::Null if name == "checks" || name == "nodechecks" => {
-                        Some((name, Value::Array(Vec::new())))
-                    }
-                    Value::Null => None,
-                    value => Some((name, value)),
-                }
-            };
-            let lowered = object.unwrap_or_default().into_iter();
-            let lowered = lowered.filter_map(given).collect();
-            serde_json::from_value(Value::Object(lowered))
-                .map_err(|error| failed(error.to_string()))?
-        }
+        false => decode(body)?,
     };
     let node_checks = node_checks(wanted.nodechecks, wanted.checks);
     let service_checks = wanted.servicechecks.into_iter();
-    let service_checks = service_checks.map(|LenientObject(check)| ServiceCheck {
+    let service_checks = service_checks.map(|check| ServiceCheck {
         id: check.id,
         namespace: check.namespace,
     });

@@ -2,18 +2,20 @@
 //!
 //! An error in the request as a whole is a 400 or 413. Errors in single operations are a 409 that names each
 //! of them, and nothing is changed. A read-only transaction does not enter the log; it honours `stale` and
-//! `consistent` and reports how fresh its result is.
+//! `consistent` and reports how fresh its result is, also when it fails.
 
 mod txn_catalog;
+mod value;
 
 use std::borrow::Cow;
 
-use base64::Engine;
 use bytes::Bytes;
 use curia_gateway::{AnswerBody, Gateway, metrics::Timed, rate_limit::Rated};
 use http::{StatusCode, request::Parts};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+pub(crate) use txn_catalog::check_service;
+use value::KvValue;
 use wire::{
     Command, KvVerb, QueryBody, ReadMode, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb,
     limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, SESSION_BYTES_MAX},
@@ -29,7 +31,7 @@ use crate::{
     },
     error::HttpError,
     handler::{context::Context, rate_limit},
-    request::{body::Upload, params::Params, reads, tenant},
+    request::{body::Upload, json_text, lenient_json, params::Params, reads, tenant},
     response::{
         json,
         json::Style,
@@ -51,7 +53,7 @@ struct Item<'a> {
     check: Option<&'a RawValue>,
 }
 
-/// Go matches the names of fields in any case, and there are clients that spell them in lower case.
+/// The aliases and the handling of `null` keep common clients off the slower path of [`parse`].
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase", default)]
 #[derive(Default)]
@@ -61,7 +63,7 @@ pub(crate) struct KvItem<'a> {
     #[serde(alias = "key", borrow, deserialize_with = "text")]
     pub(crate) key: Cow<'a, str>,
     #[serde(alias = "value", borrow)]
-    value: Option<Cow<'a, str>>,
+    value: Option<KvValue<'a>>,
     #[serde(alias = "flags", deserialize_with = "number")]
     pub(crate) flags: u64,
     #[serde(alias = "index", deserialize_with = "number")]
@@ -78,6 +80,7 @@ pub(crate) struct KvItem<'a> {
 /// To Go `null` is what was not given, and there are clients that write all of it.
 fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Cow<'de, str>, D::Error> {
     #[derive(Deserialize)]
+    #[serde(transparent)]
     struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
     let given = Option::<Text<'de>>::deserialize(from)?;
     Ok(given.map_or_else(Cow::default, |Text(text)| text))
@@ -92,6 +95,8 @@ fn number<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
 struct Failed<'a> {
     results: Option<()>,
     errors: Vec<FailedOp<'a>>,
+    #[serde(flatten)]
+    read: Option<Level>,
 }
 
 #[derive(Serialize)]
@@ -118,11 +123,13 @@ pub(crate) async fn answer<G: Gateway>(
 ) -> Result<Reply<G::Rows>, HttpError> {
     let params = Params::of(parts, Some(&context.info.datacenter), &[])?;
     let max = context.limits().txn_bytes_max;
-    let announced = body.announced(max)?;
+    let limited = |refusal: HttpError| refusal.limited_by("txn_max_req_len");
+    let announced = body.announced(max).map_err(limited)?;
     *admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
     link.enter(Phase::Body);
-    let body = body.read(link, max).await?;
+    let body = body.read(link, max).await.map_err(limited)?;
     link.enter(Phase::Serving);
+    let body = json_text::valid_utf8(body, max).map_err(limited)?;
     let principal = context.principal(parts, &params).await?;
     put(context, &principal, &params, &body).await
 }
@@ -153,7 +160,8 @@ async fn put<G: Gateway>(
         }
     }
     if !errors.is_empty() {
-        return Ok(failed(&errors, style));
+        let reads_only = items.iter().all(KvItem::reads);
+        return refused(context, params, &errors, reads_only, style).await;
     }
     let ops: Vec<_> = parsed.iter().map(Parsed::op).collect();
     let ops = TxnOps::new(&ops);
@@ -170,7 +178,7 @@ async fn put<G: Gateway>(
     auth::see_rows(principal, &mut result);
     Ok(match result.errors.is_empty() {
         true => Reply::json(Content::Whole(whole(&result, None, style))).index(index.0),
-        false => failed(&result.errors, style),
+        false => failed(&result.errors, None, style),
     })
 }
 
@@ -202,22 +210,41 @@ async fn read<G: Gateway>(
         ));
     };
     let filtered = auth::see_rows(principal, &mut result);
+    let level = Some(Level::new(&meta, freshness.mode));
     let reply = match result.errors.is_empty() {
-        true => Reply::json(Content::Whole(whole(
-            &result,
-            Some(Level::new(&meta, freshness.mode)),
-            style,
-        ))),
-        false => failed(&result.errors, style),
+        true => Reply::json(Content::Whole(whole(&result, level, style))),
+        false => failed(&result.errors, level, style),
     };
     Ok(reply
         .meta(meta)
         .filtered(filtered && principal.is_told_of_filters()))
 }
 
+/// The response to operations that were refused before they ran.
+async fn refused<G: Gateway>(
+    context: &Context<G>,
+    params: &Params<'_>,
+    errors: &[TxnError],
+    reads_only: bool,
+    style: Style,
+) -> Result<Reply<G::Rows>, HttpError> {
+    if !reads_only {
+        return Ok(failed(errors, None, style));
+    }
+    rate_limit::admit(context, Rated::of_txn(true))?;
+    // An empty transaction reads nothing but the index and the state of the leader.
+    let empty = QueryBody::Txn(Command::Txn(TxnOps::new(&[])).encode());
+    let freshness = params.freshness()?;
+    let meta = Meta::of(&reads::fresh(&context.gateway, freshness, empty).await?);
+    let level = Level::new(&meta, freshness.mode);
+    Ok(failed(errors, Some(level), style).meta(meta))
+}
+
 /// The list of operations, or what is wrong with the request as a whole.
 fn parse(body: &[u8], ops_max: usize) -> Result<Vec<Item<'_>>, HttpError> {
+    // The strict parser takes one pass and copies nothing. What it accepts, the lenient one reads alike.
     let items: Vec<Item<'_>> = serde_json::from_slice(body)
+        .or_else(|_| lenient_json::from_slice(body))
         .map_err(|error| HttpError::bad(format!("Failed to parse body: {}", go_error(&error))))?;
     check_count(items.len(), ops_max)?;
     let kinds = |item: &Item<'_>| {
@@ -250,6 +277,7 @@ async fn mixed<G: Gateway>(
     style: Style,
 ) -> Result<Reply<G::Rows>, HttpError> {
     let (mut ops, mut errors) = (Vec::with_capacity(items.len()), Vec::new());
+    let mut reads_only = true;
     for (at, item) in items.iter().enumerate() {
         let parsed = match item {
             Item {
@@ -268,6 +296,10 @@ async fn mixed<G: Gateway>(
                 check(item).map(|verb| txn_catalog::key(verb, item, value))
             }
         };
+        reads_only &= match &parsed {
+            Ok(op) => op.reads(),
+            Err(_) => item.kv.as_ref().is_some_and(KvItem::reads),
+        };
         match parsed {
             Ok(op) => ops.push(op),
             Err(what) => errors.push(TxnError {
@@ -281,15 +313,15 @@ async fn mixed<G: Gateway>(
     }
     match errors.is_empty() {
         true => txn_catalog::put(context, principal, params.freshness()?, ops, style).await,
-        false => Ok(failed(&errors, style)),
+        false => refused(context, params, &errors, reads_only, style).await,
     }
 }
 
 /// As Go says it, where clients may look for it.
 fn go_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    match text.strip_prefix("unknown field `") {
-        Some(rest) => {
+    match text.split_once("unknown field `") {
+        Some((_, rest)) => {
             let field = rest.split('`').next().unwrap_or_default();
             format!("json: unknown field \"{field}\"")
         }
@@ -298,14 +330,10 @@ fn go_error(error: &serde_json::Error) -> String {
 }
 
 fn decode_value(item: &KvItem<'_>, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
-    const BREAKS: [char; 2] = ['\r', '\n'];
-    let mut text = Cow::Borrowed(item.value.as_deref().unwrap_or_default());
-    // Many encoders break lines, and Go's decoder passes over that.
-    if text.contains(BREAKS) {
-        text = Cow::Owned(text.replace(BREAKS, ""));
-    }
-    let value = base64::engine::general_purpose::STANDARD
-        .decode(&*text)
+    let value = item
+        .value
+        .as_ref()
+        .map_or(Ok(Vec::new()), KvValue::decode)
         .map_err(|error| {
             let key = &item.key;
             HttpError::bad(format!(
@@ -329,24 +357,34 @@ pub(crate) fn check_value(key: &[u8], value: &[u8], bytes_max: usize) -> Result<
     Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text))
 }
 
+impl KvItem<'_> {
+    fn reads(&self) -> bool {
+        self.verb().is_ok_and(|verb| verb.reads())
+    }
+
+    fn verb(&self) -> Result<TxnVerb, String> {
+        Ok(match &*self.verb {
+            "set" => TxnVerb::Kv(KvVerb::Set),
+            "cas" => TxnVerb::Kv(KvVerb::Cas),
+            "lock" => TxnVerb::Kv(KvVerb::Lock),
+            "unlock" => TxnVerb::Kv(KvVerb::Unlock),
+            "delete" => TxnVerb::Kv(KvVerb::Delete),
+            "delete-tree" => TxnVerb::Kv(KvVerb::DeleteTree),
+            "delete-cas" => TxnVerb::Kv(KvVerb::DeleteCas),
+            "get" => TxnVerb::Get,
+            "get-or-empty" => TxnVerb::GetOrEmpty,
+            "get-tree" => TxnVerb::GetTree,
+            "check-index" => TxnVerb::CheckIndex,
+            "check-session" => TxnVerb::CheckSession,
+            "check-not-exists" => TxnVerb::CheckNotExists,
+            other => return Err(format!("unknown KV operation: {other}")),
+        })
+    }
+}
+
 /// What is wrong with one operation whatever the state.
 fn check(item: &KvItem<'_>) -> Result<TxnVerb, String> {
-    let verb = match &*item.verb {
-        "set" => TxnVerb::Kv(KvVerb::Set),
-        "cas" => TxnVerb::Kv(KvVerb::Cas),
-        "lock" => TxnVerb::Kv(KvVerb::Lock),
-        "unlock" => TxnVerb::Kv(KvVerb::Unlock),
-        "delete" => TxnVerb::Kv(KvVerb::Delete),
-        "delete-tree" => TxnVerb::Kv(KvVerb::DeleteTree),
-        "delete-cas" => TxnVerb::Kv(KvVerb::DeleteCas),
-        "get" => TxnVerb::Get,
-        "get-or-empty" => TxnVerb::GetOrEmpty,
-        "get-tree" => TxnVerb::GetTree,
-        "check-index" => TxnVerb::CheckIndex,
-        "check-session" => TxnVerb::CheckSession,
-        "check-not-exists" => TxnVerb::CheckNotExists,
-        other => return Err(format!("unknown KV operation: {other}")),
-    };
+    let verb = item.verb()?;
     tenant::only("ns", &item.namespace)
         .and_then(|()| tenant::only("partition", &item.partition))
         .map_err(|refusal| refusal.text.into_owned())?;
@@ -402,7 +440,11 @@ impl Parsed<'_> {
     }
 }
 
-fn failed<R: curia_gateway::RowStream>(errors: &[TxnError], style: Style) -> Reply<R> {
+fn failed<R: curia_gateway::RowStream>(
+    errors: &[TxnError],
+    read: Option<Level>,
+    style: Style,
+) -> Reply<R> {
     let errors = errors.iter().map(|error| FailedOp {
         op_index: error.op,
         what: &error.what,
@@ -410,6 +452,7 @@ fn failed<R: curia_gateway::RowStream>(errors: &[TxnError], style: Style) -> Rep
     let failed = Failed {
         results: None,
         errors: errors.collect(),
+        read,
     };
     let mut reply = Reply::json(Content::Whole(document(&failed, style)));
     reply.status = StatusCode::CONFLICT;

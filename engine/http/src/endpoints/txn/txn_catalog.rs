@@ -13,7 +13,7 @@ use curia_fsm::{
 };
 use curia_gateway::{AnswerBody, Gateway, metrics::Timed, rate_limit::Rated};
 use curia_query::{RecordQuery, txn::is_failure};
-use curia_state::records::Node;
+use curia_state::records::{Node, Service};
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -22,10 +22,10 @@ use wire::QueryBody;
 use super::{KvItem, Level, check_length};
 use crate::{
     auth::{AclFilter, Filtered, Principal},
-    endpoints::catalog::{CheckBody, ServiceBody},
+    endpoints::catalog::{CheckBody, ServiceBody, check_reserved_meta},
     error::HttpError,
     handler::{context::Context, rate_limit},
-    request::{lenient_json, lenient_json::LenientObject, params::Freshness, reads, tenant},
+    request::{lenient_json, params::Freshness, reads, tenant},
     response::{
         json,
         json::Style,
@@ -37,45 +37,42 @@ use crate::{
 pub(crate) type Parsed = Result<MixedOp, String>;
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct NodeItem {
     verb: String,
-    node: LenientObject<NodeBody>,
+    node: NodeBody,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct NodeBody {
     id: String,
     node: String,
     address: String,
     datacenter: String,
-    #[serde(deserialize_with = "lenient_json::map")]
     taggedaddresses: BTreeMap<String, String>,
-    #[serde(deserialize_with = "lenient_json::map")]
     meta: BTreeMap<String, String>,
     modifyindex: u64,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct ServiceItem {
     verb: String,
     node: String,
-    service: LenientObject<ServiceBody>,
+    service: ServiceBody,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "lowercase", default)]
+#[serde(default)]
 struct CheckItem {
     verb: String,
-    check: LenientObject<CheckBody>,
+    check: CheckBody,
 }
 
 fn read<T: serde::de::DeserializeOwned>(raw: &RawValue) -> Result<T, HttpError> {
     tenant::only_in(raw.get().as_bytes())?;
-    let read: Result<LenientObject<T>, _> = serde_json::from_str(raw.get());
-    read.map(|LenientObject(item)| item)
+    lenient_json::from_slice(raw.get().as_bytes())
         .map_err(|error| HttpError::bad(format!("Failed to parse body: {error}")))
 }
 
@@ -94,7 +91,7 @@ fn verb(kind: &str, verb: &str) -> Result<CatalogVerb, String> {
 pub(crate) fn node(raw: &RawValue, datacenter: &str) -> Result<Parsed, HttpError> {
     let NodeItem {
         verb: name,
-        node: LenientObject(body),
+        node: body,
     } = read(raw)?;
     let node = Node {
         id: body.id,
@@ -123,26 +120,34 @@ pub(crate) fn service(raw: &RawValue) -> Result<Parsed, HttpError> {
     let ServiceItem {
         verb: name,
         node,
-        service: LenientObject(body),
+        service: body,
     } = read(raw)?;
     let mut service = body.record();
     service.node = node;
-    Ok(verb("Service", &name).map(|verb| {
+    Ok(verb("Service", &name).and_then(|verb| {
         // As a registration does, before anything is compared or deleted.
         if service.id.is_empty() && verb != CatalogVerb::Get {
             service.id.clone_from(&service.service);
         }
-        MixedOp::Service {
-            verb,
-            service: Box::new(service),
-        }
+        check_service(verb, &service)?;
+        let service = Box::new(service);
+        Ok(MixedOp::Service { verb, service })
     }))
+}
+
+/// Whether an operation on a service may be proposed. Only what is written is checked, so that a stored
+/// service can be deleted with the fields that were read.
+pub(crate) fn check_service(verb: CatalogVerb, service: &Service) -> Result<(), String> {
+    match verb {
+        CatalogVerb::Set | CatalogVerb::Cas => check_reserved_meta(&service.node, service),
+        CatalogVerb::Get | CatalogVerb::Delete | CatalogVerb::DeleteCas => Ok(()),
+    }
 }
 
 pub(crate) fn check(raw: &RawValue) -> Result<Parsed, HttpError> {
     let CheckItem {
         verb: name,
-        check: LenientObject(body),
+        check: body,
     } = read(raw)?;
     let mut check = body.record();
     Ok(verb("Check", &name).map(|verb| {
@@ -188,8 +193,7 @@ pub(crate) async fn put<G: Gateway>(
             ));
         };
         let (document, told) = seen(principal, document.whole().await?)?;
-        let level = Level::new(&meta, freshness.mode);
-        let document = with_level(&document, &level);
+        let document = Level::new(&meta, freshness.mode).after(&document);
         return Ok(reply(document, style).meta(meta).filtered(told));
     }
     let _doing = context.meter.begin(Timed::TxnApply);
@@ -211,14 +215,6 @@ fn seen(principal: &Principal, document: Bytes) -> Result<(Bytes, bool), HttpErr
     }
     let Filtered { json, filtered } = AclFilter::Results.apply_acls(principal, document)?;
     Ok((json, filtered && principal.is_told_of_filters()))
-}
-
-/// A result of a transaction that only read also says how fresh it is.
-fn with_level(document: &Bytes, level: &Level) -> Bytes {
-    if is_failure(document) {
-        return document.clone();
-    }
-    level.after(document)
 }
 
 fn reply<R: curia_gateway::RowStream>(document: Bytes, style: Style) -> Reply<R> {
@@ -304,13 +300,12 @@ mod tests {
         };
         let level = Level::new(&meta, wire::ReadMode::Stale);
         let document = Bytes::from_static(br#"{"Results":[],"Errors":null}"#);
-        let read: serde_json::Value =
-            serde_json::from_slice(&with_level(&document, &level)).unwrap();
+        let read: serde_json::Value = serde_json::from_slice(&level.after(&document)).unwrap();
         assert_eq!(
             (&read["Index"], &read["ConsistencyLevel"]),
             (&9.into(), &"stale".into())
         );
         let failure = Bytes::from_static(br#"{"Results":null,"Errors":[]}"#);
-        assert_eq!(with_level(&failure, &level), failure);
+        assert!(is_failure(&level.after(&failure)));
     }
 }

@@ -1,0 +1,66 @@
+//! The routes of Consul 1.21 that curia does not serve.
+//!
+//! They answer 501 and name the feature, because clients take a 404 to mean that an object does not exist.
+//! Routes of Consul Enterprise and of older versions are not listed: Consul's community edition answers 404 too.
+
+use http::StatusCode;
+use percent_encoding::percent_decode_str;
+
+use crate::error::HttpError;
+
+/// Each feature's error text and its paths below `/v1/`. A path that ends in `/` is a prefix.
+const FEATURES: &[(&str, &[&str])] = &[
+    (
+        "Service mesh is not supported: curia only stores proxy registrations and config entries",
+        &[
+            "agent/connect/",
+            "catalog/gateway-services/",
+            "connect/",
+            "discovery-chain/",
+            "health/ingress/",
+            "internal/service-virtual-ip",
+        ],
+    ),
+    (
+        "Cluster peering is not supported: a cluster serves only its own catalog",
+        &["exported-services", "peering/", "peerings"],
+    ),
+    (
+        "WAN federation is not supported: a cluster has one datacenter",
+        &["internal/federation-state/", "internal/federation-states/"],
+    ),
+    (
+        "The gossip keyring is not supported: curia does not use gossip",
+        &["operator/keyring"],
+    ),
+    (
+        "Leadership transfer is not supported: stop the leader, and another server takes over",
+        &["operator/raft/transfer-leader"],
+    ),
+    (
+        "Autopilot state is not supported: use /v1/operator/autopilot/health",
+        &["operator/autopilot/state"],
+    ),
+    (
+        "ACL templated policies are not supported: write the rules with PUT /v1/acl/policy",
+        &["acl/templated-policies", "acl/templated-policy/"],
+    ),
+    (
+        "The web UI and its internal API are not supported: use /v1/catalog, /v1/health and /v1/acl",
+        &["internal/acl/authorize", "internal/ui/"],
+    ),
+];
+
+/// The error for a request path below `/v1/` that has no route.
+pub(crate) fn refusal(path: &str) -> HttpError {
+    let path = percent_decode_str(path).decode_utf8_lossy();
+    let path = path.strip_prefix("/v1/").unwrap_or_default();
+    let matches = |listed: &&str| match listed.strip_suffix('/') {
+        Some(bare) => path == bare || path.starts_with(listed),
+        None => path == *listed,
+    };
+    match FEATURES.iter().find(|(_, paths)| paths.iter().any(matches)) {
+        Some((why, _)) => HttpError::new(StatusCode::NOT_IMPLEMENTED, *why),
+        None => HttpError::no_endpoint(),
+    }
+}
