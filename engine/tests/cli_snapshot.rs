@@ -2,6 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
+use curia_query::archive::container::{Meta, pack};
+
 use crate::cli_support::Dev;
 
 #[test]
@@ -92,6 +94,43 @@ fn what_was_saved_is_inspected_and_restored() {
         "{}",
         refused.err
     );
+}
+
+#[test]
+fn what_a_restore_leaves_out_is_printed() {
+    let dev = Dev::start();
+    // The archive's one session has a TTL, so it continues.
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/query/golden/archive/consul-1.8.7.snap"
+    );
+    let done = dev.run(&["snapshot", "restore", archive]);
+    let warnings = ["FederationState", "Intention"].map(|kind| {
+        format!("Warning: skipped snapshot rows that curia does not support: {kind} (1)\n")
+    });
+    assert_eq!(
+        (done.code, &*done.out, &*done.err),
+        (Some(0), "Restored snapshot\n", &*warnings.concat())
+    );
+}
+
+#[test]
+fn a_restore_reports_only_the_sessions_that_it_ends() {
+    let dev = Dev::start();
+    // Two nodes with a session each, in MessagePack. Only `dev` is a server.
+    let state = b"\x81\xa9LastIndex\x05\x00\x81\xa4Node\xa3dev\x00\x81\xa4Node\xa3old\
+        \x03\x83\xa2ID\xa1a\xa4Node\xa3dev\xaaNodeChecks\x91\xaaserfHealth\
+        \x03\x83\xa2ID\xa1b\xa4Node\xa3old\xaaNodeChecks\x91\xaaserfHealth";
+    let meta = Meta {
+        version: 1,
+        size: state.len() as u64,
+        ..Meta::default()
+    };
+    let file = dev.dir().join("a.snap").display().to_string();
+    fs::write(&file, pack(&meta, 0, &state[..], Vec::new()).unwrap()).unwrap();
+    let done = dev.run(&["snapshot", "restore", &file]);
+    let warning = "Warning: ended sessions without a TTL that depend on the serfHealth of a node that is not a server (1)\n";
+    assert_eq!((done.code, &*done.err), (Some(0), warning));
 }
 
 #[test]

@@ -78,6 +78,8 @@ pub(crate) struct Reply {
     pub(crate) content_hash: Option<String>,
     /// `Location`, of a redirect. It is not followed.
     pub(crate) elsewhere: Option<String>,
+    /// The values of `X-Curia-Warning` that are printable ASCII.
+    pub(crate) warnings: Vec<String>,
     pub(crate) body: Vec<u8>,
 }
 
@@ -283,6 +285,10 @@ impl Client {
         let index = index_of(&response);
         let content_hash = header("X-Consul-ContentHash");
         let elsewhere = header("Location").filter(|_| (300..400).contains(&status));
+        let warnings = response.headers().get_all("X-Curia-Warning").iter();
+        let warnings = warnings
+            .filter_map(|value| Some(value.to_str().ok()?.to_owned()))
+            .collect();
         let mut body = Vec::new();
         response
             .into_body()
@@ -296,6 +302,7 @@ impl Client {
             index,
             content_hash,
             elsewhere,
+            warnings,
             body,
         })
     }

@@ -224,6 +224,7 @@ mod tests {
             index,
             content_hash: None,
             elsewhere: None,
+            warnings: Vec::new(),
             body: body.into(),
         }
     }

@@ -57,6 +57,33 @@ fn an_archive_that_there_is_no_memory_for_is_refused_before_anything_is_proposed
     assert!(server.state().records.is_empty());
 }
 
+#[test]
+fn what_a_restore_leaves_out_is_reported_in_headers() {
+    let server = Server::with(HttpLimits::default(), |_| {});
+    let warnings = |archive: Vec<u8>| -> Vec<String> {
+        let done = server.put("/v1/snapshot", archive);
+        assert_eq!(done.outcome(), (200, ""));
+        let headers = done.headers.iter();
+        let warnings = headers.filter(|(name, _)| name.eq_ignore_ascii_case("X-Curia-Warning"));
+        warnings.map(|(_, value)| value.clone()).collect()
+    };
+    assert!(warnings(archive()).is_empty());
+    let skipped = "skipped snapshot rows that curia does not support: ACLAuthMethod (1)";
+    assert_eq!(warnings(archive_of(27, &json!({}))), [skipped]);
+
+    let id = "11111111-2222-3333-4444-555555555555";
+    let policy = json!({"ID": id, "Name": "b\u{fc}ro\r\nX: \u{1b}", "Rules": "x"});
+    let unparsed = warnings(archive_of(19, &policy));
+    assert!(unparsed[0].ends_with("(1)"), "{unparsed:?}");
+    let named = r#"cannot parse ACL policy "b\u{fc}ro\r\nX: \u{1b}": "#;
+    assert!(unparsed[1].starts_with(named), "{unparsed:?}");
+
+    // The fake gateway lists no sessions, so this one counts as ended.
+    let session = json!({"ID": id, "Node": "n", "NodeChecks": ["serfHealth"]});
+    let ended = warnings(archive_of(3, &session));
+    assert!(ended[0].starts_with("ended sessions"), "{ended:?}");
+}
+
 /// A WAL also reports that it is full while it prepares its next segment. A restore retries a step after that
 /// error, and also when the outcome of the step is unknown.
 #[test]

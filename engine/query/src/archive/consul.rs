@@ -1,8 +1,8 @@
 //! The row types of Consul's snapshot archives.
 //!
 //! Each row is a MessagePack map with the Go field names of Consul's structures; only the fields that
-//! curia's state uses are declared here. Fields that a later Consul adds are ignored, and fields that
-//! an earlier one lacks get Go's zero value. Go writes `nil` for an empty list.
+//! curia's state uses, or whose loss a restore reports, are declared here. Fields that a later Consul adds
+//! are ignored, and fields that an earlier one lacks get Go's zero value. Go writes `nil` for an empty list.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_bytes::ByteBuf;
 use serde_json::Value;
 
-use super::values::{Counted, Json, Text};
+use super::values::{Counted, Int, Json, field, plain_fields};
 
 /// Names of the kinds of rows, by their numbers (Consul: `structs.MessageType`).
 const KINDS: [&str; 44] = [
@@ -85,23 +85,15 @@ pub(super) fn kind_name(kind: u8) -> Option<&'static str> {
     KINDS.get(usize::from(kind)).copied()
 }
 
-/// Go's `nil` is nothing.
-fn or_nothing<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
-}
-
 macro_rules! rows {
     ($($(#[$doc:meta])* $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(rename_all = "PascalCase", default)]
         pub(super) struct $name {
-            $($(#[$attribute])* #[serde(deserialize_with = "or_nothing")] pub(super) $field: $type,)*
+            $($(#[$attribute])* #[serde(deserialize_with = "field")] pub(super) $field: $type,)*
         }
+        plain_fields!($name);
     )*};
 }
 
@@ -126,6 +118,8 @@ rows! {
         check: Option<Check>,
         #[serde(skip_serializing)]
         peer_name: String,
+        #[serde(skip_serializing)]
+        locality: Locality,
         create_index: u64,
         modify_index: u64,
     }
@@ -140,7 +134,7 @@ rows! {
         address: String,
         tagged_addresses: BTreeMap<String, Address>,
         meta: Pairs,
-        port: u64,
+        port: Int,
         socket_path: String,
         weights: Option<Weights>,
         enable_tag_override: bool,
@@ -148,20 +142,31 @@ rows! {
         proxy: Value,
         #[serde(skip_serializing_if = "Value::is_null")]
         connect: Value,
+        #[serde(skip_serializing)]
+        locality: Locality,
+        // Since Consul 1.22.
+        #[serde(skip_serializing)]
+        ports: Vec<Value>,
         create_index: u64,
         modify_index: u64,
+    }
+
+    /// Consul: `structs.Locality`.
+    Locality {
+        region: String,
+        zone: String,
     }
 
     /// Consul: `structs.ServiceAddress`.
     Address {
         address: String,
-        port: u64,
+        port: Int,
     }
 
     /// Consul: `structs.Weights`.
     Weights {
-        passing: u64,
-        warning: u64,
+        passing: Int,
+        warning: Int,
     }
 
     /// Consul: `structs.HealthCheck`.
@@ -171,8 +176,8 @@ rows! {
         check_id: String,
         name: String,
         status: String,
-        notes: Text,
-        output: Text,
+        notes: String,
+        output: String,
         #[serde(rename = "ServiceID")]
         service_id: String,
         service_name: String,
@@ -181,7 +186,7 @@ rows! {
         kind: String,
         interval: String,
         timeout: String,
-        exposed_port: u64,
+        exposed_port: Int,
         #[serde(skip_serializing_if = "Value::is_null")]
         definition: Value,
         create_index: u64,
@@ -209,7 +214,7 @@ rows! {
         id: String,
         name: String,
         node: String,
-        lock_delay: u64,
+        lock_delay: Int,
         behavior: String,
         #[serde(rename = "TTL")]
         ttl: String,
@@ -247,10 +252,10 @@ rows! {
     /// Consul: `autopilot.Config`.
     Autopilot {
         cleanup_dead_servers: bool,
-        last_contact_threshold: u64,
+        last_contact_threshold: Int,
         max_trailing_logs: u64,
         min_quorum: u64,
-        server_stabilization_time: u64,
+        server_stabilization_time: Int,
         redundancy_zone_tag: String,
         disable_upgrade_migration: bool,
         upgrade_version_tag: String,
@@ -264,7 +269,7 @@ rows! {
         accessor_id: String,
         #[serde(rename = "SecretID")]
         secret_id: String,
-        description: Text,
+        description: String,
         policies: Vec<Link>,
         roles: Vec<Link>,
         service_identities: Vec<ServiceIdentity>,
@@ -321,7 +326,7 @@ rows! {
         #[serde(rename = "ID")]
         id: String,
         name: String,
-        description: Text,
+        description: String,
         rules: String,
         datacenters: Vec<String>,
         hash: ByteBuf,
@@ -334,7 +339,7 @@ rows! {
         #[serde(rename = "ID")]
         id: String,
         name: String,
-        description: Text,
+        description: String,
         policies: Vec<Link>,
         service_identities: Vec<ServiceIdentity>,
         node_identities: Vec<NodeIdentity>,
@@ -355,6 +360,8 @@ rows! {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub(super) struct Entry(pub(super) Value);
+
+plain_fields!(Entry);
 
 impl<'de> Deserialize<'de> for Entry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -6,28 +6,30 @@ use curia_state::records::{
     TemplatedPolicy, Weights,
 };
 
-use super::{consul, shapes};
+use super::{consul, losses::Losses, shapes};
+
+const PORT: &str = "port";
 
 /// Names are parts of keys, and name rows of the index table: a longer one could not be read back.
-pub(super) fn fits(what: &str, name: &str) -> Result<(), String> {
-    match name.len() {
-        ..=CATALOG_NAME_BYTES_MAX => Ok(()),
-        bytes => Err(format!(
-            "{what} is too long: {bytes} bytes (limit: {CATALOG_NAME_BYTES_MAX} bytes)"
-        )),
-    }
+pub(super) fn fits(name: &str) -> bool {
+    name.len() <= CATALOG_NAME_BYTES_MAX
 }
 
-pub(super) fn service_of(node: String, given: consul::Service) -> Result<Service, String> {
-    fits("Service name", &given.service)?;
-    fits("Service ID", &given.id)?;
-    fits("Service kind", &given.kind)?;
+/// `None` if a name is too long, or its JSON is nested too deeply.
+pub(super) fn service_of(
+    node: String,
+    given: consul::Service,
+    losses: &mut Losses,
+) -> Option<Service> {
+    if !(fits(&given.service) && fits(&given.id) && fits(&given.kind)) {
+        return None;
+    }
     let weights = given.weights.unwrap_or(consul::Weights {
-        passing: 1,
-        warning: 1,
+        passing: 1.into(),
+        warning: 1.into(),
     });
     let addresses = given.tagged_addresses.into_iter();
-    Ok(Service {
+    Some(Service {
         node,
         id: given.id,
         service: given.service,
@@ -36,41 +38,44 @@ pub(super) fn service_of(node: String, given: consul::Service) -> Result<Service
         address: given.address,
         tagged_addresses: addresses
             .map(|(tag, place)| {
-                let (address, port) = (place.address, place.port);
+                let (address, port) = (place.address, losses.unsigned(PORT, place.port));
                 (tag, ServiceAddress { address, port })
             })
             .collect(),
         meta: given.meta,
-        port: given.port,
+        port: losses.unsigned(PORT, given.port),
         socket_path: given.socket_path,
         weights: Weights {
-            passing: weights.passing,
-            warning: weights.warning,
+            passing: losses.unsigned("service weight", weights.passing),
+            warning: losses.unsigned("service weight", weights.warning),
         },
         enable_tag_override: given.enable_tag_override,
-        proxy: shapes::from_go(given.proxy)?,
-        connect: shapes::from_go(given.connect)?,
+        proxy: shapes::from_go(given.proxy).ok()?,
+        connect: shapes::from_go(given.connect).ok()?,
         ..Service::default()
     })
 }
 
-pub(super) fn check_of(node: String, given: consul::Check) -> Result<Check, String> {
-    fits("Check ID", &given.check_id)?;
-    Ok(Check {
+/// `None` if its id is too long, or its JSON is nested too deeply.
+pub(super) fn check_of(node: String, given: consul::Check, losses: &mut Losses) -> Option<Check> {
+    if !fits(&given.check_id) {
+        return None;
+    }
+    Some(Check {
         node,
         check_id: given.check_id,
         name: given.name,
         status: given.status,
-        notes: given.notes.0,
-        output: given.output.0,
+        notes: given.notes,
+        output: given.output,
         service_id: given.service_id,
         service_name: given.service_name,
         service_tags: given.service_tags,
         kind: given.kind,
         interval: given.interval,
         timeout: given.timeout,
-        exposed_port: given.exposed_port,
-        definition: shapes::from_go(given.definition)?,
+        exposed_port: losses.unsigned(PORT, given.exposed_port),
+        definition: shapes::from_go(given.definition).ok()?,
         ..Check::default()
     })
 }

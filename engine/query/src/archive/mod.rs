@@ -15,7 +15,9 @@
 mod consul;
 pub mod container;
 mod convert;
+mod export;
 pub mod inspect;
+mod losses;
 mod read;
 mod shapes;
 #[cfg(test)]
@@ -26,7 +28,8 @@ mod write;
 use std::io;
 
 use curia_state::Tables;
-pub use read::{ConvertError, Records, convert};
+pub use losses::GossipSessions;
+pub use read::{ConvertError, Records, convert, convert_with_sessions};
 use wire::Index;
 
 use crate::list::Made;

@@ -1,15 +1,16 @@
 //! Converts the rows of a snapshot archive into curia's rows.
 //!
-//! Rows are read in sequence, and all are validated before anything is proposed: one row that the state
-//! cannot hold rejects the entire archive, with an error that names the row. Keys are streamed, since
+//! Rows are read in sequence, and all are validated before anything is proposed. Keys are streamed, since
 //! they may not fit in memory twice. Records are collected in memory, because an archive spreads a node
 //! over its registrations; conversion fails as soon as they exceed the memory available for them.
 //!
-//! What Consul has and curia does not (service mesh, auth methods, peers) is skipped, with one note per
-//! kind. The archive's indexes are dropped too: see `curia_fsm::restore`.
+//! What Consul has and curia cannot hold is skipped or adjusted, and counted in [`Losses`]. A malformed row
+//! rejects the entire archive, with an error that names the row. So does a key or an ACL object that is too
+//! large: nothing registers those again, and applications would run on incomplete data. The archive's
+//! indexes are dropped: see `curia_fsm::restore`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt::Display,
     io,
     io::{Read, Write},
@@ -17,15 +18,16 @@ use std::{
 
 use curia_acl::Rules;
 use curia_fsm::{
-    catalog::DIMENSIONS,
+    catalog::{DIMENSIONS, cut_output},
     queries::QUERY_NAME_BYTES_MAX,
     restore::{stage, try_out},
 };
 use curia_state::{
     IndexRow, KvRow,
+    index::Key,
     records::{
         AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry, Coord, Coordinate, NOT_BEGUN,
-        Node, Record, RecordRow, RoleLink, ServiceCheck, Session,
+        Node, Record, RecordRow, RoleLink, ServiceCheck, Session, catalog::SERF_HEALTH,
     },
     row::SESSION_BYTES_MAX,
     schema::{
@@ -40,6 +42,7 @@ use rmp_serde::Deserializer;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::Value;
 use wire::{Index, KvRowRef, limits};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     ArchiveError, consul,
@@ -47,23 +50,23 @@ use super::{
         check_of, fits, node_identities, policy_links, service_identities, service_of,
         templated_policies,
     },
+    losses::{GossipSessions, Loss, Losses},
     shapes,
     values::Counted,
 };
-use crate::prepared::Definition;
+use crate::prepared::{Definition, Failover, check_template};
 
 /// Longest row of an archive, bytes. None that can be kept is nearly as long, and what a row claims to be is
 /// not to be believed: it is read into memory, several times over.
 pub(super) const ROW_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Most ACL policies that are noted by name, for they cannot be read here.
-pub(super) const NOTED_POLICIES_MAX: usize = 100;
 
 /// What an archive has beside its keys.
 #[derive(Debug, Default)]
 pub struct Records {
     /// In the format of `curia_fsm::restore`.
     pub staged: Vec<u8>,
-    /// What was left out, and what will not work, in words.
+    /// What was left out, and what will not work: a line per kind, with its count. Lines that name ACL
+    /// policies follow, and may hold any text of the archive.
     pub notes: Vec<String>,
 }
 
@@ -95,6 +98,18 @@ pub fn convert(
     keys: &mut impl Write,
     records_bytes_max: u64,
 ) -> Result<Records, ConvertError> {
+    convert_with_sessions(state, keys, records_bytes_max).map(|(records, _)| records)
+}
+
+/// As [`convert`], and returns the sessions that the restore may end as well.
+///
+/// # Errors
+/// Those of [`convert`].
+pub fn convert_with_sessions(
+    state: impl Read,
+    keys: &mut impl Write,
+    records_bytes_max: u64,
+) -> Result<(Records, GossipSessions), ConvertError> {
     let mut rows = Rows::new(state);
     let _: consul::Header = rows.value("header")?;
     let mut found = Found::default();
@@ -155,16 +170,24 @@ pub fn convert(
             }
             _ => {
                 rows.skip(name)?;
-                found.leave_out(name);
+                found.losses.add(Loss::Unsupported(name));
             }
         }
         found.check_length(records_bytes_max)?;
     }
-    let records = found.finish();
+    let records = Records {
+        staged: found.records.into_values().collect::<Vec<_>>().concat(),
+        notes: found.losses.notes(),
+    };
     try_out(&records.staged)
         .map_err(|why| ArchiveError(format!("the snapshot cannot be restored: {why}")))?;
-    Ok(records)
+    Ok((records, found.gossip_sessions))
 }
+
+/// What to do about a key that curia cannot hold.
+const REMEDY: &str = "delete it in Consul and save the snapshot again";
+/// Most characters that an error shows of a key that is too long.
+const SHOWN_KEY_CHARS_MAX: usize = 64;
 
 /// Row of the index table that says when the first management token was made.
 const BOOTSTRAPPED: &str = "acl-token-bootstrap";
@@ -245,6 +268,15 @@ fn wrong_at(name: &str, at: u64, why: impl Display) -> ArchiveError {
     ))
 }
 
+/// Identifies a record by its table and the names in its primary key, which may be megabytes long.
+fn digest<D: TableDef>(names: &[&str]) -> (u16, u128) {
+    let mut key = Key::default();
+    for name in names {
+        key.lower(name);
+    }
+    (D::ID, xxh3_128(key.as_bytes()))
+}
+
 /// What was read so far.
 #[derive(Default)]
 struct Found {
@@ -252,12 +284,10 @@ struct Found {
     records: BTreeMap<(u16, Vec<u8>), Vec<u8>>,
     /// Length of all of them as they are staged.
     records_bytes: u64,
-    /// How many rows of which kind were left out.
-    left_out: BTreeMap<&'static str, u64>,
-    /// Why ACL policies cannot be read here, by their names: the first ones.
-    unread_policies: BTreeMap<String, String>,
-    /// Whether there are more of them.
-    has_more_unread: bool,
+    losses: Losses,
+    /// The [`digest`] of each skipped record that others may depend on.
+    skipped: BTreeSet<(u16, u128)>,
+    gossip_sessions: GossipSessions,
     last_key: Vec<u8>,
     row: Vec<u8>,
     scratch: Vec<u8>,
@@ -291,8 +321,21 @@ impl Found {
         self.row::<D>(&row)
     }
 
-    fn leave_out(&mut self, name: &'static str) {
-        *self.left_out.entry(name).or_default() += 1;
+    /// Keeps a row. `None` is one that exceeds a limit: it is counted as one of `kind`, and the result is false.
+    fn row_or_skip<D: TableDef>(
+        &mut self,
+        kind: &'static str,
+        row: Option<D::Row>,
+    ) -> Result<bool, String> {
+        match &row {
+            Some(row) => self.row::<D>(row)?,
+            None => self.losses.add(Loss::OverLimit(kind)),
+        }
+        Ok(row.is_some())
+    }
+
+    fn is_skipped<D: TableDef>(&self, names: &[&str]) -> bool {
+        !self.skipped.is_empty() && self.skipped.contains(&digest::<D>(names))
     }
 
     fn bootstrapped(&mut self) -> Result<(), String> {
@@ -303,11 +346,18 @@ impl Found {
     fn key(&mut self, given: consul::Key) -> Result<&[u8], String> {
         let (key, value, session) = (&given.key[..], &given.value[..], &given.session[..]);
         let shown = || String::from_utf8_lossy(key).into_owned();
-        if key.is_empty() || key.len() > limits::KEY_BYTES_MAX {
+        if key.is_empty() {
+            return Err("a key of 0 bytes".to_owned());
+        }
+        if key.len() > limits::KEY_BYTES_MAX {
             return Err(format!(
-                "a key of {} bytes (limit: {} bytes)",
+                "a key of {} bytes (limit: {} bytes) begins with {:?}; {REMEDY}",
                 key.len(),
-                limits::KEY_BYTES_MAX
+                limits::KEY_BYTES_MAX,
+                shown()
+                    .chars()
+                    .take(SHOWN_KEY_CHARS_MAX)
+                    .collect::<String>()
             ));
         }
         if key <= &self.last_key[..] {
@@ -331,25 +381,41 @@ impl Found {
         // entry.
         if self.row.len() > limits::COMMAND_BYTES_MAX {
             return Err(format!(
-                "key {:?}: its value of {} bytes is too long (limit: about {} bytes)",
+                "key {:?}: its value of {} bytes is too long (limit: about {} bytes); {REMEDY}",
                 shown(),
                 value.len(),
                 limits::COMMAND_BYTES_MAX - key.len()
             ));
+        }
+        if let Some(held) = self
+            .gossip_sessions
+            .held_by(&String::from_utf8_lossy(session))
+        {
+            held.keys += 1;
         }
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
         Ok(&self.row)
     }
 
-    fn register(&mut self, given: consul::Register) -> Result<(), String> {
+    fn register(&mut self, mut given: consul::Register) -> Result<(), String> {
         if !given.peer_name.is_empty() {
-            self.leave_out("Peering");
+            self.losses.add(Loss::FromPeer);
             return Ok(());
         }
-        fits("Node name", &given.node)?;
-        let node = given.node.clone();
-        self.record::<Nodes, _>(Node {
+        let (node, service, check) = (given.node.clone(), given.service.take(), given.check.take());
+        if !self.is_skipped::<Nodes>(&[&node]) {
+            self.node(given)?;
+        }
+        if let Some(service) = service {
+            self.service(&node, service)?;
+        }
+        check.map_or(Ok(()), |check| self.check(&node, check))
+    }
+
+    fn node(&mut self, given: consul::Register) -> Result<(), String> {
+        let name = given.node.clone();
+        let node = RecordRow::new(Node {
             id: given.id,
             node: given.node,
             address: given.address,
@@ -357,23 +423,85 @@ impl Found {
             tagged_addresses: given.tagged_addresses,
             meta: given.node_meta,
             ..Node::default()
-        })?;
-        if let Some(service) = given.service {
-            self.record::<Services, _>(service_of(node.clone(), service)?)?;
+        });
+        let node = node.ok().filter(|_| fits(&name));
+        let records = self.records.len();
+        if !self.row_or_skip::<Nodes>("nodes", node)? {
+            self.skipped.insert(digest::<Nodes>(&[&name]));
         }
-        if let Some(check) = given.check {
-            self.record::<Checks, _>(check_of(node, check)?)?;
+        // The rows of its services and checks repeat the node.
+        let is_new = self.records.len() > records;
+        let has_locality = given.locality != consul::Locality::default();
+        self.losses
+            .add_if(is_new && has_locality, Loss::Field("Locality of nodes"));
+        Ok(())
+    }
+
+    fn service(&mut self, node: &str, given: consul::Service) -> Result<(), String> {
+        if self.is_skipped::<Nodes>(&[node]) {
+            self.losses.add(Loss::Dependent("services"));
+            return Ok(());
+        }
+        let has_locality = given.locality != consul::Locality::default();
+        self.losses
+            .add_if(has_locality, Loss::Field("Locality of services"));
+        self.losses
+            .add_if(!given.ports.is_empty(), Loss::Field("Ports of services"));
+        let id = given.id.clone();
+        let service = service_of(node.to_owned(), given, &mut self.losses);
+        let service = service.and_then(|service| RecordRow::new(service).ok());
+        if !self.row_or_skip::<Services>("services", service)? {
+            self.skipped.insert(digest::<Services>(&[node, &id]));
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, node: &str, given: consul::Check) -> Result<(), String> {
+        let id = given.check_id.clone();
+        if self.is_skipped::<Nodes>(&[node])
+            || self.is_skipped::<Services>(&[node, &given.service_id])
+        {
+            self.losses.add(Loss::Dependent("checks"));
+            self.skipped.insert(digest::<Checks>(&[node, &id]));
+            return Ok(());
+        }
+        self.losses
+            .add_if(given.kind == "session", Loss::SessionCheck);
+        let check = check_of(node.to_owned(), given, &mut self.losses).and_then(|mut check| {
+            RecordRow::new(check.clone()).ok().or_else(|| {
+                check.output = cut_output(&check.output).into_owned();
+                let row = RecordRow::new(check).ok();
+                self.losses.add_if(row.is_some(), Loss::CheckOutput);
+                row
+            })
+        });
+        if !self.row_or_skip::<Checks>("checks", check)? {
+            self.skipped.insert(digest::<Checks>(&[node, &id]));
         }
         Ok(())
     }
 
     fn query(&mut self, given: &Definition) -> Result<(), String> {
-        match given.name.len() {
-            ..=QUERY_NAME_BYTES_MAX => self.record::<PreparedQueries, _>(given.record()),
-            bytes => Err(format!(
-                "name of {bytes} bytes is over the limit of {QUERY_NAME_BYTES_MAX}"
-            )),
+        if self.is_skipped::<Sessions>(&[&given.session]) {
+            self.losses.add(Loss::Dependent("prepared queries"));
+            return Ok(());
         }
+        let query = RecordRow::new(given.record()).ok();
+        let query = query.filter(|_| given.name.len() <= QUERY_NAME_BYTES_MAX);
+        if !self.row_or_skip::<PreparedQueries>("prepared queries", query)? {
+            return Ok(());
+        }
+        if let Some(held) = self.gossip_sessions.held_by(&given.session) {
+            held.queries += 1;
+        }
+        let fails = !given.template.kind.is_empty() && check_template(given).is_err();
+        self.losses.add_if(fails, Loss::QueryTemplate);
+        let service = &given.service;
+        let is_remote = service.failover != Failover::default()
+            || !service.peer.is_empty()
+            || !service.sameness_group.is_empty();
+        self.losses.add_if(is_remote, Loss::RemoteQuery);
+        Ok(())
     }
 
     fn coordinate(&mut self, given: consul::Coordinate) -> Result<(), String> {
@@ -385,9 +513,14 @@ impl Found {
             || !place.vec.iter().all(is_number)
             || !others.iter().all(is_number)
         {
+            self.losses.add(Loss::InvalidCoordinate);
             return Ok(());
         }
-        self.record::<Coordinates, _>(Coordinate {
+        if self.is_skipped::<Nodes>(&[&given.node]) {
+            self.losses.add(Loss::Dependent("coordinates"));
+            return Ok(());
+        }
+        let coordinate = RecordRow::new(Coordinate {
             node: given.node,
             segment: given.segment,
             coord: Coord {
@@ -396,7 +529,9 @@ impl Found {
                 adjustment: given.coord.adjustment,
                 height: given.coord.height,
             },
-        })
+        });
+        self.row_or_skip::<Coordinates>("coordinates", coordinate.ok())
+            .map(drop)
     }
 
     fn session(&mut self, given: consul::Session) -> Result<(), String> {
@@ -407,15 +542,15 @@ impl Found {
             "" => 0,
             ttl => parse_duration(ttl)
                 .and_then(|ns| u64::try_from(ns).ok())
-                .ok_or_else(|| format!("session {}: invalid TTL {ttl:?}", given.id))?,
+                .ok_or_else(|| format!("session {:?}: invalid TTL {ttl:?}", given.id))?,
         };
         let ttl_ms = ttl_ns.div_ceil(1_000_000);
         let service_checks = given.service_checks.into_iter();
-        self.record::<Sessions, _>(Session {
+        let session = Session {
             id: given.id,
             name: given.name,
             node: given.node,
-            lock_delay: given.lock_delay,
+            lock_delay: self.losses.unsigned("session LockDelay", given.lock_delay),
             behavior: match &*given.behavior {
                 "delete" => "delete".to_owned(),
                 _ => "release".to_owned(),
@@ -434,16 +569,39 @@ impl Found {
             ttl_ms,
             renewed_at_ms: if ttl_ms > 0 { NOT_BEGUN } else { 0 },
             ..Session::default()
-        })
+        };
+        let of_services = session.service_checks.iter().map(|check| &check.id);
+        let mut checks = session.node_checks.iter().chain(of_services);
+        if self.is_skipped::<Nodes>(&[&session.node])
+            || checks.any(|id| self.is_skipped::<Checks>(&[&session.node, id]))
+        {
+            self.losses.add(Loss::Dependent("sessions"));
+            self.skipped.insert(digest::<Sessions>(&[&session.id]));
+            return Ok(());
+        }
+        let id = session.id.clone();
+        let deletes = session.behavior == "delete";
+        let by_gossip = ttl_ms == 0 && session.node_checks.iter().any(|id| id == SERF_HEALTH);
+        if !self.row_or_skip::<Sessions>("sessions", RecordRow::new(session).ok())? {
+            self.skipped.insert(digest::<Sessions>(&[&id]));
+        } else if by_gossip {
+            self.gossip_sessions.add(&id, deletes);
+        }
+        Ok(())
     }
 
     fn autopilot(&mut self, given: consul::Autopilot) -> Result<(), String> {
+        let [last_contact_threshold, server_stabilization_time] = [
+            given.last_contact_threshold,
+            given.server_stabilization_time,
+        ]
+        .map(|ns| self.losses.unsigned("autopilot duration", ns));
         self.record::<AutopilotConfigs, _>(AutopilotConfig {
             cleanup_dead_servers: given.cleanup_dead_servers,
-            last_contact_threshold: given.last_contact_threshold,
+            last_contact_threshold,
             max_trailing_logs: given.max_trailing_logs,
             min_quorum: given.min_quorum,
-            server_stabilization_time: given.server_stabilization_time,
+            server_stabilization_time,
             redundancy_zone_tag: given.redundancy_zone_tag,
             disable_upgrade_migration: given.disable_upgrade_migration,
             upgrade_version_tag: given.upgrade_version_tag,
@@ -454,16 +612,18 @@ impl Found {
 
     fn token(&mut self, given: consul::Token) -> Result<(), String> {
         if !given.rules.is_empty() {
-            return Err(format!(
-                "token {} is from before Consul 1.4: upgrade it in Consul first",
-                given.accessor_id
-            ));
+            // Without its rules it could be allowed what they deny.
+            self.losses.add(Loss::LegacyToken);
+            return Ok(());
         }
+        let is_templated = !given.templated_policies.is_empty();
+        self.losses
+            .add_if(is_templated, Loss::TemplatedPolicies("ACL tokens"));
         let ends = given.expiration_time.unwrap_or_default();
         self.record::<AclTokens, _>(AclToken {
             accessor_id: given.accessor_id,
             secret_id: given.secret_id,
-            description: given.description.0,
+            description: given.description,
             policies: policy_links(given.policies),
             roles: given
                 .roles
@@ -487,17 +647,12 @@ impl Found {
 
     fn policy(&mut self, given: consul::Policy) -> Result<(), String> {
         if let Err(why) = Rules::parse_stored(&given.rules) {
-            let unread = &mut self.unread_policies;
-            unread.insert(given.name.clone(), why.to_string());
-            if unread.len() > NOTED_POLICIES_MAX {
-                unread.pop_last();
-                self.has_more_unread = true;
-            }
+            self.losses.unparsed_policy(&given.name, why.to_string());
         }
         self.record::<AclPolicies, _>(AclPolicy {
             id: given.id,
             name: given.name,
-            description: given.description.0,
+            description: given.description,
             rules: given.rules,
             datacenters: given.datacenters,
             hash: given.hash.into_vec(),
@@ -506,10 +661,13 @@ impl Found {
     }
 
     fn role(&mut self, given: consul::Role) -> Result<(), String> {
+        let is_templated = !given.templated_policies.is_empty();
+        self.losses
+            .add_if(is_templated, Loss::TemplatedPolicies("ACL roles"));
         self.record::<AclRoles, _>(AclRole {
             id: given.id,
             name: given.name,
-            description: given.description.0,
+            description: given.description,
             policies: policy_links(given.policies),
             service_identities: service_identities(given.service_identities),
             node_identities: node_identities(given.node_identities),
@@ -524,9 +682,9 @@ impl Found {
         let mut value = Deserializer::new(Counted::new(bytes));
         let kind = String::deserialize(&mut value).map_err(|error| error.to_string())?;
         let request = consul::ConfigRequest::deserialize(&mut value);
-        let request = request.map_err(|error| format!("{kind}: {error}"))?;
+        let request = request.map_err(|error| format!("{kind:?}: {error}"))?;
         let Value::Object(mut fields) = request.entry.0 else {
-            return Err(format!("{kind}: the config entry is missing"));
+            return Err(format!("{kind:?}: the config entry is missing"));
         };
         fields.remove("CreateIndex");
         fields.remove("ModifyIndex");
@@ -540,32 +698,16 @@ impl Found {
         };
         fields.insert("Kind".to_owned(), kind.clone().into());
         fields.insert("Name".to_owned(), name.clone().into());
-        let body = shapes::entry_from_go(&kind, fields)?;
-        self.record::<ConfigEntries, _>(ConfigEntry {
-            kind,
-            name,
-            body,
-            ..ConfigEntry::default()
-        })
-    }
-
-    fn finish(self) -> Records {
-        let staged = self.records.into_values().collect::<Vec<_>>().concat();
-        let left_out = self.left_out.iter();
-        let unread = self.unread_policies.iter();
-        let mut notes: Vec<_> = unread
-            .map(|(name, why)| {
-                format!(
-                    "cannot parse ACL policy {name:?}: {why}; its tokens are denied until it is updated"
-                )
-            })
-            .collect();
-        if self.has_more_unread {
-            notes.push("there are more ACL policies that cannot be parsed".to_owned());
-        }
-        notes.extend(left_out.map(|(name, rows)| {
-            format!("skipped snapshot rows that curia does not support: {name} ({rows})")
-        }));
-        Records { staged, notes }
+        let entry = shapes::entry_from_go(&kind, fields).ok().and_then(|body| {
+            let entry = ConfigEntry {
+                kind,
+                name,
+                body,
+                ..ConfigEntry::default()
+            };
+            RecordRow::new(entry).ok()
+        });
+        self.row_or_skip::<ConfigEntries>("config entries", entry)
+            .map(drop)
     }
 }

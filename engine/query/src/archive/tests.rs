@@ -1,5 +1,7 @@
 //! Tests of snapshot archives: the state survives a round trip, and damaged archives are rejected.
 
+mod migration;
+
 use std::{
     collections::BTreeMap,
     io::{BufReader, Read},
@@ -30,7 +32,8 @@ use wire::{Command, Index, KvCommand, KvVerb, Term};
 
 use super::{
     container::{BESIDE_ROWS_BYTES_MAX, Meta, SMALL_FILE_BYTES_MAX, pack, unpack},
-    read::{NOTED_POLICIES_MAX, ROW_BYTES_MAX},
+    losses::NOTED_POLICIES_MAX,
+    read::ROW_BYTES_MAX,
     values::ROW_READS_MAX,
     *,
 };
@@ -618,11 +621,11 @@ fn notes_of_policies_are_few() {
     };
     // What is replaced takes no memory either.
     let same = unreadable((0..1000).map(|_| (1, "p".to_owned())));
-    assert_eq!(notes(&same, 1000).len(), 1);
+    assert_eq!(notes(&same, 1000).len(), 2);
     let many = unreadable((0..=NOTED_POLICIES_MAX).map(|number| (number, format!("p{number}"))));
     let notes = notes(&many, u64::MAX);
     assert_eq!(notes.len(), NOTED_POLICIES_MAX + 1);
-    assert!(notes[NOTED_POLICIES_MAX].contains("there are more"));
+    assert!(notes[0].ends_with(&format!("({})", NOTED_POLICIES_MAX + 1)));
 }
 
 #[test]
@@ -663,18 +666,13 @@ fn rows_that_cannot_be_kept_are_refused_by_name() {
         "KVS row of the snapshot, at byte 13 of state.bin",
     );
     says(b"\x00\x80", "Register row of the snapshot");
-    let long = [&b"\x00\x81\xa4Node\xda\x08\x01"[..], &[b'n'; 2049]].concat();
-    says(
-        &long,
-        "Node name is too long: 2049 bytes (limit: 2048 bytes)",
-    );
     let policy =
         b"\x13\x83\xa2ID\xd9\x2411111111-2222-3333-4444-555555555555\xa4Name\xa1p\xa5Rules\xa1x";
     let notes = read(policy).unwrap();
-    assert!(notes[0].contains("cannot parse ACL policy"), "{notes:?}");
+    assert!(notes[1].contains("cannot parse ACL policy"), "{notes:?}");
     says(
         b"\x03\x82\xa2ID\xa1s\xa3TTL\xa1x",
-        "session s: invalid TTL \"x\"",
+        "session \"s\": invalid TTL \"x\"",
     );
 }
 

@@ -1,13 +1,13 @@
 //! Decodes archive values that serde would not accept as Consul writes them.
 //!
-//! A Go string may hold any bytes, and a time is fifteen bytes. An empty value takes one byte in an
-//! archive and up to hundreds in memory, so the number of values is limited, whatever type they are
-//! decoded into.
+//! A Go string may hold any bytes, an `int` may be negative, and a time is fifteen bytes. An empty value
+//! takes one byte in an archive and up to hundreds in memory, so the number of values is limited,
+//! whatever type they are decoded into.
 
-use std::{fmt, io, io::Read};
+use std::{collections::BTreeMap, fmt, io, io::Read};
 
 use curia_state::records::RECORD_BYTES_MAX;
-use serde::{Deserialize, Deserializer, Serialize, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 use serde_json::{Map, Value};
 
@@ -41,16 +41,108 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// Program output or user text, possibly invalid UTF-8. Consul keeps the last bytes of a check's
-/// output, which may begin in the middle of a character.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-#[serde(transparent)]
-pub(super) struct Text(pub(super) String);
+/// The type of a row's field.
+pub(super) trait Field: Default {
+    /// The type that it is decoded as.
+    type Encoded: DeserializeOwned;
 
-impl<'de> Deserialize<'de> for Text {
+    fn decode(encoded: Self::Encoded) -> Self;
+}
+
+/// Decodes a field. Go's `nil` is its zero value.
+pub(super) fn field<'de, D: Deserializer<'de>, T: Field>(deserializer: D) -> Result<T, D::Error> {
+    Option::deserialize(deserializer).map(or_zero)
+}
+
+fn or_zero<T: Field>(encoded: Option<T::Encoded>) -> T {
+    encoded.map(T::decode).unwrap_or_default()
+}
+
+/// Implements [`Field`] for types that serde decodes as they are.
+macro_rules! plain_fields {
+    ($($type:ty),*) => {$(
+        impl $crate::archive::values::Field for $type {
+            type Encoded = Self;
+
+            fn decode(encoded: Self) -> Self {
+                encoded
+            }
+        }
+    )*};
+}
+pub(super) use plain_fields;
+
+plain_fields!(bool, u64, f64, ByteBuf, Value, Int);
+
+/// Invalid UTF-8 becomes U+FFFD, as in Consul's JSON. A check's output, for one, may begin in the
+/// middle of a character.
+impl Field for String {
+    type Encoded = ByteBuf;
+
+    fn decode(bytes: ByteBuf) -> Self {
+        Self::from_utf8_lossy(&bytes).into_owned()
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    type Encoded = T::Encoded;
+
+    fn decode(encoded: T::Encoded) -> Self {
+        Some(T::decode(encoded))
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    type Encoded = Vec<Option<T::Encoded>>;
+
+    fn decode(items: Self::Encoded) -> Self {
+        items.into_iter().map(or_zero).collect()
+    }
+}
+
+impl<T: Field> Field for BTreeMap<String, T> {
+    type Encoded = BTreeMap<ByteBuf, Option<T::Encoded>>;
+
+    fn decode(pairs: Self::Encoded) -> Self {
+        let pairs = pairs.into_iter();
+        pairs
+            .map(|(key, value)| (String::decode(key), or_zero(value)))
+            .collect()
+    }
+}
+
+/// A number that is signed in Go (`int`, `time.Duration`) and unsigned in curia's records.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Int {
+    /// 0 for a negative number.
+    pub(super) value: u64,
+    pub(super) is_negative: bool,
+}
+
+impl From<u64> for Int {
+    fn from(value: u64) -> Self {
+        let is_negative = false;
+        Self { value, is_negative }
+    }
+}
+
+impl Serialize for Int {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(self.value)
+    }
+}
+
+impl<'de> Deserialize<'de> for Int {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let bytes = ByteBuf::deserialize(deserializer)?;
-        Ok(Self(String::from_utf8_lossy(&bytes).into_owned()))
+        let number = serde_json::Number::deserialize(deserializer)?;
+        if number.is_f64() {
+            return Err(de::Error::custom(format!("{number} is not an integer")));
+        }
+        let value = number.as_u64();
+        Ok(Self {
+            value: value.unwrap_or(0),
+            is_negative: value.is_none(),
+        })
     }
 }
 

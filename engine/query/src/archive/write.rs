@@ -32,7 +32,7 @@ use serde_bytes::ByteBuf;
 use serde_json::Value;
 use wire::KvRowRef;
 
-use super::{consul, shapes, shapes::Timed, values::Text};
+use super::{consul, export, shapes, shapes::Timed};
 use crate::list::{SLICE_BYTES, SLICE_ROWS, Slices};
 
 /// The rows of an archive in the making.
@@ -103,9 +103,11 @@ impl Stream {
                 service: Some(service(held)),
                 ..node_of(tables, &held.node)
             }),
-            packed::<Checks, _>(tables, consul::REGISTER, |tables, held| consul::Register {
-                check: Some(check(held)),
-                ..node_of(tables, &held.node)
+            packed::<Checks, _>(tables, consul::REGISTER, |tables, held| {
+                let mut row = node_of(tables, &held.node);
+                // Consul compares the two names case-sensitively.
+                row.check = Some(check(held, &row.node));
+                row
             }),
             packed::<Coordinates, _>(tables, consul::COORDINATES, |_, place| [coordinate(place)]),
             packed::<Sessions, _>(tables, consul::SESSION, |_, held| session(held)),
@@ -187,7 +189,7 @@ fn try_key(row: KvRowRef<'_>, out: &mut Vec<u8>) -> Result<(), ValueWriteError> 
 fn register(node: &Node) -> consul::Register {
     consul::Register {
         datacenter: node.datacenter.clone(),
-        id: node.id.clone(),
+        id: export::node_id(&node.id),
         node: node.node.clone(),
         address: node.address.clone(),
         tagged_addresses: node.tagged_addresses.clone(),
@@ -206,7 +208,7 @@ fn service(held: &Service) -> consul::Service {
     let address = |(tag, address): (&String, &curia_state::records::ServiceAddress)| {
         let place = consul::Address {
             address: address.address.clone(),
-            port: address.port,
+            port: address.port.into(),
         };
         (tag.clone(), place)
     };
@@ -217,37 +219,38 @@ fn service(held: &Service) -> consul::Service {
         tags: held.tags.clone(),
         address: held.address.clone(),
         tagged_addresses: held.tagged_addresses.iter().map(address).collect(),
-        meta: held.meta.clone(),
-        port: held.port,
+        meta: export::service_meta(held),
+        port: held.port.into(),
         socket_path: held.socket_path.clone(),
         weights: Some(consul::Weights {
-            passing: held.weights.passing,
-            warning: held.weights.warning,
+            passing: held.weights.passing.into(),
+            warning: held.weights.warning.into(),
         }),
         enable_tag_override: held.enable_tag_override,
-        proxy: shapes::to_go(&held.proxy),
-        connect: shapes::to_go(&held.connect),
+        proxy: export::PROXY.of(&held.proxy),
+        connect: export::CONNECT.of(&held.connect),
         create_index: held.create_index,
         modify_index: held.modify_index,
+        ..consul::Service::default()
     }
 }
 
-fn check(held: &Check) -> consul::Check {
+fn check(held: &Check, node: &str) -> consul::Check {
     consul::Check {
-        node: held.node.clone(),
+        node: node.to_owned(),
         check_id: held.check_id.clone(),
         name: held.name.clone(),
         status: held.status.clone(),
-        notes: Text(held.notes.clone()),
-        output: Text(held.output.clone()),
+        notes: held.notes.clone(),
+        output: held.output.clone(),
         service_id: held.service_id.clone(),
         service_name: held.service_name.clone(),
         service_tags: held.service_tags.clone(),
         kind: held.kind.clone(),
         interval: held.interval.clone(),
         timeout: held.timeout.clone(),
-        exposed_port: held.exposed_port,
-        definition: shapes::to_go(&held.definition),
+        exposed_port: held.exposed_port.into(),
+        definition: export::DEFINITION.of(&held.definition),
         create_index: held.create_index,
         modify_index: held.modify_index,
     }
@@ -272,7 +275,7 @@ fn session(held: &Session) -> consul::Session {
         id: held.id.clone(),
         name: held.name.clone(),
         node: held.node.clone(),
-        lock_delay: held.lock_delay,
+        lock_delay: held.lock_delay.into(),
         behavior: held.behavior.clone(),
         ttl: held.ttl.clone(),
         node_checks: held.node_checks.clone(),
@@ -333,7 +336,7 @@ fn token(held: &AclToken) -> consul::Token {
     consul::Token {
         accessor_id: held.accessor_id.clone(),
         secret_id: held.secret_id.clone(),
-        description: Text(held.description.clone()),
+        description: held.description.clone(),
         policies: all(&held.policies, policy_link),
         roles: all(&held.roles, role_link),
         service_identities: all(&held.service_identities, service_identity),
@@ -354,7 +357,7 @@ fn policy(held: &AclPolicy) -> consul::Policy {
     consul::Policy {
         id: held.id.clone(),
         name: held.name.clone(),
-        description: Text(held.description.clone()),
+        description: held.description.clone(),
         rules: held.rules.clone(),
         datacenters: held.datacenters.clone(),
         hash: ByteBuf::from(held.hash.clone()),
@@ -367,7 +370,7 @@ fn role(held: &AclRole) -> consul::Role {
     consul::Role {
         id: held.id.clone(),
         name: held.name.clone(),
-        description: Text(held.description.clone()),
+        description: held.description.clone(),
         policies: all(&held.policies, policy_link),
         service_identities: all(&held.service_identities, service_identity),
         node_identities: all(&held.node_identities, node_identity),
@@ -395,10 +398,10 @@ fn query(held: &PreparedQuery) -> Value {
 fn autopilot(held: &AutopilotConfig) -> consul::Autopilot {
     consul::Autopilot {
         cleanup_dead_servers: held.cleanup_dead_servers,
-        last_contact_threshold: held.last_contact_threshold,
+        last_contact_threshold: held.last_contact_threshold.into(),
         max_trailing_logs: held.max_trailing_logs,
         min_quorum: held.min_quorum,
-        server_stabilization_time: held.server_stabilization_time,
+        server_stabilization_time: held.server_stabilization_time.into(),
         redundancy_zone_tag: held.redundancy_zone_tag.clone(),
         disable_upgrade_migration: held.disable_upgrade_migration,
         upgrade_version_tag: held.upgrade_version_tag.clone(),

@@ -15,7 +15,8 @@ use crate::{
 ///
 /// Data that is not in the snapshot is deleted; cluster membership is unchanged. The whole file is
 /// verified first, so a damaged file changes nothing. With ACLs enabled, the token needs acl:write,
-/// and after the restore the snapshot's tokens and policies apply.
+/// and after the restore the snapshot's tokens and policies apply. Whatever the restore leaves out is
+/// listed on standard error, by kind and count.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Restore {
@@ -34,8 +35,14 @@ pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
     let mut file = bar.wrap_read(file);
     let reply = client.upload("/v1/snapshot", &mut file);
     bar.finish_and_clear();
-    reply
-        .and_then(|reply| reply.success())
+    let warnings = reply
+        .and_then(|reply| match reply.status {
+            200 => Ok(reply.warnings),
+            _ => Err(reply.refusal()),
+        })
         .map_err(|CliError(why)| CliError(format!("Error restoring snapshot: {why}")))?;
+    for warning in warnings {
+        eprintln!("Warning: {warning}");
+    }
     say("Restored snapshot")
 }

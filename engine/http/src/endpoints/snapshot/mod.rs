@@ -7,15 +7,17 @@
 //! *Restoring*: nothing is proposed until the whole archive has been read and verified. It then enters the
 //! log in pieces ([`curia_fsm::restore`]), to the end even if the client disconnects. Every server must hold
 //! the restored state, so an archive for which this server lacks the memory is not proposed at all.
+//! The response reports what the restore left out ([`warnings`]).
 //!
 //! An archive contains all secrets, so both operations require `acl:write`.
 
 mod memory;
 mod spool;
+mod warnings;
 
 use std::{
     fs::File,
-    io,
+    io, mem,
     path::PathBuf,
     time::{Duration, Instant},
 };
@@ -198,7 +200,7 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let spool = taken_in(&mut call, &workshop, bytes_max).await?;
     let memory_bytes_max = call.context.limits().restore_memory_bytes_max as u64;
     let read = workshop.run(move || unpacked(spool, bytes_max as u64, memory_bytes_max));
-    let staged = read.await.map_err(not_read)??;
+    let mut staged = read.await.map_err(not_read)??;
     let id = random_uuid()?;
     log::info!(
         target: "agent.snapshot",
@@ -206,17 +208,23 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         staged.meta.id,
         staged.meta.size
     );
-    for note in &staged.notes {
-        log::warn!(target: "agent.snapshot", "{note}");
-    }
+    let notes = warnings::logged(&staged.notes);
+    let sessions = mem::take(&mut staged.sessions);
     let gateway = call.context.gateway.clone();
-    let task = glommio::spawn_local(put_into_log(gateway, workshop, staged, id)).detach();
-    let written = task.await.unwrap_or_else(|| {
+    let task = glommio::spawn_local(async move {
+        let written = put_into_log(gateway.clone(), workshop, staged, id).await?;
+        let ended = warnings::ended_sessions(&gateway, sessions, written.index).await;
+        Ok((written, warnings::logged(&ended)))
+    })
+    .detach();
+    let (written, ended) = task.await.unwrap_or_else(|| {
         let why = "this server is stopping: the archive may or may not have been restored";
         Err(HttpError::internal(why))
     })?;
     log::info!(target: "agent.snapshot", "restored an archive: index={}", written.index);
-    Ok(Reply::new(StatusCode::OK, Content::Empty).index(written.index.0))
+    let mut reply = Reply::new(StatusCode::OK, Content::Empty).index(written.index.0);
+    warnings::append(&[ended, notes].concat(), &mut reply.headers);
+    Ok(reply)
 }
 
 /// What the log is to be told. Refuses what would end this server while it reads, or all of them later, and again at

@@ -25,7 +25,9 @@ use std::{
 
 use bytes::Bytes;
 use curia_fsm::restore::PIECE_BYTES;
-use curia_query::archive::{ConvertError, Records, container, container::Meta, convert};
+use curia_query::archive::{
+    ConvertError, GossipSessions, Records, container, container::Meta, convert_with_sessions,
+};
 use curia_runtime::{affinity, worker_thread::WorkerThread};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use xxhash_rust::xxh3::Xxh3;
@@ -241,11 +243,13 @@ impl Spool {
         let meta = container::unpack(packed, &mut state)?;
         let state = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(state.spool.file)?);
         let mut keys = self.place.nameless()?;
-        let Records { staged, notes } = convert(state, &mut keys, records_bytes_max)?;
+        let (Records { staged, notes }, sessions) =
+            convert_with_sessions(state, &mut keys, records_bytes_max)?;
         let keys = rewound(keys)?;
         Ok(Staged {
             meta,
             notes,
+            sessions,
             bytes: staged.len() as u64 + keys.metadata()?.len(),
             rows: Box::new(io::Cursor::new(staged).chain(keys)),
             sum: Xxh3::new(),
@@ -284,6 +288,8 @@ pub struct Staged {
     pub meta: Meta,
     /// What of it has no place here, and what will not work, in words.
     pub notes: Vec<String>,
+    /// Its sessions that the restore may end.
+    pub sessions: GossipSessions,
     /// Length of all its pieces.
     pub bytes: u64,
     rows: Box<dyn Read + Send>,

@@ -1,0 +1,180 @@
+//! Counts what a restore skips, changes or cannot use, and words it for the caller.
+//!
+//! There is one note per kind, with its count. These notes hold no text from the archive, so their number
+//! and length are bounded. The notes that name ACL policies come last.
+
+use std::{collections::BTreeMap, fmt};
+
+use super::values::Int;
+
+/// Most ACL policies that cannot be parsed and are noted by name.
+pub(super) const NOTED_POLICIES_MAX: usize = 100;
+
+/// A kind of loss, in the order of the notes. The text in a variant is a kind of row or a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Loss {
+    UnparsedPolicy,
+    TemplatedPolicies(&'static str),
+    LegacyToken,
+    Unsupported(&'static str),
+    FromPeer,
+    OverLimit(&'static str),
+    Dependent(&'static str),
+    InvalidCoordinate,
+    Field(&'static str),
+    Negative(&'static str),
+    CheckOutput,
+    SessionCheck,
+    QueryTemplate,
+    RemoteQuery,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (text, subject) = match *self {
+            Self::UnparsedPolicy => (
+                "ACL policies that cannot be parsed, whose tokens are denied until they are updated",
+                "",
+            ),
+            Self::TemplatedPolicies(kind) => (
+                "templated policies grant nothing in curia; attach ordinary policies to these: ",
+                kind,
+            ),
+            Self::LegacyToken => ("skipped ACL tokens with rules from before Consul 1.4", ""),
+            Self::Unsupported(kind) => {
+                ("skipped snapshot rows that curia does not support: ", kind)
+            }
+            Self::FromPeer => ("skipped nodes, services and checks imported from peers", ""),
+            Self::OverLimit(kind) => ("skipped records that exceed curia's size limits: ", kind),
+            Self::Dependent(kind) => ("skipped records that depend on a skipped record: ", kind),
+            Self::InvalidCoordinate => ("skipped network coordinates that are invalid", ""),
+            Self::Field(field) => ("dropped fields that curia does not support: ", field),
+            Self::Negative(field) => ("restored negative values as 0: ", field),
+            Self::CheckOutput => (
+                "truncated check outputs that exceed curia's size limits",
+                "",
+            ),
+            Self::SessionCheck => (
+                "checks of type session, which keep their status and do not follow their sessions",
+                "",
+            ),
+            Self::QueryTemplate => (
+                "prepared query templates that curia cannot render, which fail until they are updated",
+                "",
+            ),
+            Self::RemoteQuery => (
+                "prepared queries that refer to other datacenters or peers, which curia does not reach",
+                "",
+            ),
+        };
+        write!(f, "{text}{subject}")
+    }
+}
+
+/// The losses of one archive.
+#[derive(Default)]
+pub(super) struct Losses {
+    counts: BTreeMap<Loss, u64>,
+    /// Why ACL policies cannot be parsed, by name: the first [`NOTED_POLICIES_MAX`].
+    policies: BTreeMap<String, String>,
+}
+
+impl Losses {
+    pub(super) fn add(&mut self, loss: Loss) {
+        *self.counts.entry(loss).or_default() += 1;
+    }
+
+    pub(super) fn add_if(&mut self, is_lost: bool, loss: Loss) {
+        if is_lost {
+            self.add(loss);
+        }
+    }
+
+    /// The value of a field, or 0 and a loss if it is negative.
+    pub(super) fn unsigned(&mut self, field: &'static str, number: Int) -> u64 {
+        self.add_if(number.is_negative, Loss::Negative(field));
+        number.value
+    }
+
+    pub(super) fn unparsed_policy(&mut self, name: &str, why: String) {
+        self.add(Loss::UnparsedPolicy);
+        self.policies.insert(name.to_owned(), why);
+        if self.policies.len() > NOTED_POLICIES_MAX {
+            self.policies.pop_last();
+        }
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        let (counts, policies) = (self.counts.iter(), self.policies.iter());
+        let counts = counts.map(|(loss, count)| format!("{loss} ({count})"));
+        let policies =
+            policies.map(|(name, why)| format!("cannot parse ACL policy {name:?}: {why}"));
+        counts.chain(policies).collect()
+    }
+}
+
+/// The sessions of an archive that a restore may end: those without a TTL that depend on `serfHealth`.
+///
+/// The state machine decides which of them end, from the cluster's servers and sessions at the commit. The
+/// caller therefore compares them with the sessions that exist afterwards.
+#[derive(Debug, Default)]
+pub struct GossipSessions(BTreeMap<String, Held>);
+
+/// What ends with a session.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    /// Whether its keys are deleted, and not only released.
+    deletes: bool,
+    pub(super) keys: u64,
+    pub(super) queries: u64,
+}
+
+impl GossipSessions {
+    pub(super) fn add(&mut self, id: &str, deletes: bool) {
+        let held = Held {
+            deletes,
+            ..Held::default()
+        };
+        self.0.insert(id.to_lowercase(), held);
+    }
+
+    pub(super) fn held_by(&mut self, id: &str) -> Option<&mut Held> {
+        self.0.get_mut(&id.to_lowercase())
+    }
+
+    /// Whether the archive has none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes on the sessions that ended, given the ids of those that exist after the restore.
+    pub fn notes(mut self, existing: impl IntoIterator<Item = String>) -> Vec<String> {
+        for id in existing {
+            self.0.remove(&id.to_lowercase());
+        }
+        let ended = || self.0.values();
+        let keys = |deletes: bool| -> u64 {
+            let sessions = ended().filter(|held| held.deletes == deletes);
+            sessions.map(|held| held.keys).sum()
+        };
+        let counts = [
+            (
+                "ended sessions without a TTL that depend on the serfHealth of a node that is not a server",
+                self.0.len() as u64,
+            ),
+            ("released locks of the ended sessions", keys(false)),
+            (
+                "deleted keys of the ended sessions with the behavior delete",
+                keys(true),
+            ),
+            (
+                "deleted prepared queries of the ended sessions",
+                ended().map(|held| held.queries).sum(),
+            ),
+        ];
+        let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+        counts
+            .map(|(text, count)| format!("{text} ({count})"))
+            .collect()
+    }
+}
