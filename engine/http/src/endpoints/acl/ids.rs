@@ -2,21 +2,15 @@
 
 use wire::Uuid;
 
-use crate::error::HttpError;
+use crate::{error::HttpError, request::ids::check_uuid};
 
 /// Checks the id with which an object of `kind` (`token`, `policy` or `role`) is looked up.
 pub(super) fn check(kind: &str, id: &str) -> Result<(), HttpError> {
     if Uuid::parse(id).is_some() {
         return Ok(());
     }
-    let why = match id.bytes().find(|b| !b.is_ascii_hexdigit() && *b != b'-') {
-        _ if id.len() != 36 => "UUID must be 36 characters".to_owned(),
-        Some(byte) => format!(
-            "Invalid UUID: encoding/hex: invalid byte: U+{byte:04X} {:?}",
-            char::from(byte)
-        ),
-        None => "Invalid UUID: write groups of 8, 4, 4, 4 and 12 digits".to_owned(),
-    };
+    let why = check_uuid(id).err();
+    let why = why.unwrap_or_else(|| "Invalid UUID: write groups of 8, 4, 4, 4 and 12 digits".into());
     Err(HttpError::internal(format!(
         "failed acl {kind} lookup: index error: {why}"
     )))
