@@ -10,7 +10,8 @@ pub(super) fn check(kind: &str, id: &str) -> Result<(), HttpError> {
         return Ok(());
     }
     let why = check_uuid(id).err();
-    let why = why.unwrap_or_else(|| "Invalid UUID: write groups of 8, 4, 4, 4 and 12 digits".into());
+    let why =
+        why.unwrap_or_else(|| "Invalid UUID: write groups of 8, 4, 4, 4 and 12 digits".into());
     Err(HttpError::internal(format!(
         "failed acl {kind} lookup: index error: {why}"
     )))
