@@ -19,8 +19,10 @@ use crate::{
 /// A write is acknowledged once it is on disk on a majority of the servers. Clients use Consul's
 /// HTTP API.
 ///
-/// Start a development server:        curia agent -dev
-/// Write a key and read it back:      curia kv put colour blue; curia kv get colour
+/// Start a development server, then write a key and read it back:
+///
+///   curia agent -dev
+///   curia kv put colour blue; curia kv get colour
 ///
 /// Flags take one dash or two, `-flag=value` or `-flag value`, and come before the arguments.
 #[derive(Debug, Parser)]
