@@ -6,7 +6,7 @@
 //!
 //! [`PreparedQueryRead::Explain`] and [`PreparedQueryRead::Execute`] find a query by id, by name, or by
 //! the template with the longest matching name prefix. Their result, an [`Explained`] or an
-//! [`Executed`](execute), or `null`, is for the API layer, which still has to apply ACLs to it. They
+//! `Executed`, or `null`, is for the API layer, which still has to apply ACLs to it. They
 //! never block.
 
 mod definition;

@@ -103,8 +103,8 @@ pub enum FileError {
 }
 
 impl Local {
-    /// The files that have changed, as they are to be now. Each is named until
-    /// [`written`](Self::written) says so.
+    /// The files that have changed, as they are to be now. Each is returned once, or again after
+    /// [`not_written`](Self::not_written).
     pub fn take_dirty(&mut self, now_ms: u64, unix_ms: u64) -> Vec<Stored> {
         let places = std::mem::take(&mut self.dirty);
         places

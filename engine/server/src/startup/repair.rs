@@ -6,7 +6,7 @@
 //! runs on that executor meanwhile: its clients are refused with the reason, and raft messages for its
 //! shards are dropped. Only other servers under repair are answered, so that all servers may have gaps at
 //! once ([`curia_shard::repair::responder`]), and a minority may have lost its votes
-//! ([`curia_shard::repair::votes`]).
+//! (`curia_shard::repair::votes`).
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
