@@ -25,7 +25,7 @@ static STRANGE: [bool; 256] = {
 
 /// The received bytes with the target of the first line escaped, if it needs that. A line that arrives in
 /// pieces is left unchanged.
-pub(crate) fn mended(request: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn escaped(request: &[u8]) -> Option<Vec<u8>> {
     let line = request.iter().take_while(|byte| **byte != b'\n');
     let strange = line.filter(|byte| STRANGE[usize::from(**byte)]).count();
     // The two blanks of the line itself.
@@ -36,16 +36,16 @@ pub(crate) fn mended(request: &[u8]) -> Option<Vec<u8>> {
     if request[target.clone()].contains(&b' ') {
         return None;
     }
-    let mut mended = Vec::with_capacity(request.len() + 2 * strange);
-    mended.extend(&request[..target.start]);
+    let mut escaped = Vec::with_capacity(request.len() + 2 * strange);
+    escaped.extend(&request[..target.start]);
     for byte in &request[target.clone()] {
         match is_strange(*byte) {
-            true => mended.extend(format!("%{byte:02X}").bytes()),
-            false => mended.push(*byte),
+            true => escaped.extend(format!("%{byte:02X}").bytes()),
+            false => escaped.push(*byte),
         }
     }
-    mended.extend(&request[target.end..]);
-    Some(mended)
+    escaped.extend(&request[target.end..]);
+    Some(escaped)
 }
 
 /// Where the target stands: between the first space of the line and the last.
@@ -69,8 +69,8 @@ mod tests {
     use super::*;
 
     fn after(request: &str) -> String {
-        let mended = mended(request.as_bytes());
-        let bytes = mended.unwrap_or_else(|| request.as_bytes().to_vec());
+        let escaped = escaped(request.as_bytes());
+        let bytes = escaped.unwrap_or_else(|| request.as_bytes().to_vec());
         String::from_utf8(bytes).expect("only ASCII was written")
     }
 

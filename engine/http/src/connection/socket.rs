@@ -185,8 +185,8 @@ impl Connection {
         if !self.begun.replace(true) {
             // SAFETY: so much was just read into it.
             let first = unsafe { buf[..read].assume_init_ref() };
-            if let Some(mended) = request_target::mended(first) {
-                return Poll::Ready(Ok(self.hand_out(&mended, buf)));
+            if let Some(escaped) = request_target::escaped(first) {
+                return Poll::Ready(Ok(self.hand_out(&escaped, buf)));
             }
         }
         Poll::Ready(Ok(read))
