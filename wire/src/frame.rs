@@ -91,6 +91,10 @@ impl FrameKind {
 /// Set on a forwarded Propose or Query: the receiver must not forward it again. A long answer to
 /// it is at most [`limits::REPLY_WINDOW_PIECES`] pieces ahead of the sender's [`crate::Credit`].
 pub const FLAG_NO_FORWARD: u32 = 1;
+/// Set on an Event between servers: the payload is the sender's status report for the shard.
+pub const FLAG_REPORT: u32 = 2;
+/// Set on an Event between servers: the payload is an operation on the peer set, answered by Reply.
+pub const FLAG_OPERATION: u32 = 4;
 
 /// One complete frame; payload and blob are views of the buffer it was received in.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4236,6 +4236,8 @@ impl<'a> ClusterStatus<'a> {
   pub const VT_IMAGE_INDEX: ::flatbuffers::VOffsetT = 18;
   pub const VT_IMAGE_TERM: ::flatbuffers::VOffsetT = 20;
   pub const VT_PEERS: ::flatbuffers::VOffsetT = 22;
+  pub const VT_MORE_MEMBERS: ::flatbuffers::VOffsetT = 24;
+  pub const VT_MORE_PEERS: ::flatbuffers::VOffsetT = 26;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -4254,6 +4256,8 @@ impl<'a> ClusterStatus<'a> {
     builder.add_applied(args.applied);
     builder.add_commit(args.commit);
     builder.add_term(args.term);
+    if let Some(x) = args.more_peers { builder.add_more_peers(x); }
+    if let Some(x) = args.more_members { builder.add_more_members(x); }
     if let Some(x) = args.peers { builder.add_peers(x); }
     if let Some(x) = args.members { builder.add_members(x); }
     if let Some(x) = args.leader { builder.add_leader(x); }
@@ -4331,6 +4335,20 @@ impl<'a> ClusterStatus<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<PeerStatus>>>>(ClusterStatus::VT_PEERS, None)}
   }
+  #[inline]
+  pub fn more_members(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member>>>>(ClusterStatus::VT_MORE_MEMBERS, None)}
+  }
+  #[inline]
+  pub fn more_peers(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<PeerStatus<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<PeerStatus>>>>(ClusterStatus::VT_MORE_PEERS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ClusterStatus<'_> {
@@ -4349,6 +4367,8 @@ impl ::flatbuffers::Verifiable for ClusterStatus<'_> {
      .visit_field::<u64>("image_index", Self::VT_IMAGE_INDEX, false)?
      .visit_field::<u64>("image_term", Self::VT_IMAGE_TERM, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<PeerStatus>>>>("peers", Self::VT_PEERS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>>>("more_members", Self::VT_MORE_MEMBERS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<PeerStatus>>>>("more_peers", Self::VT_MORE_PEERS, false)?
      .finish();
     Ok(())
   }
@@ -4364,6 +4384,8 @@ pub struct ClusterStatusArgs<'a> {
     pub image_index: u64,
     pub image_term: u64,
     pub peers: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<PeerStatus<'a>>>>>,
+    pub more_members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>>,
+    pub more_peers: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<PeerStatus<'a>>>>>,
 }
 impl<'a> Default for ClusterStatusArgs<'a> {
   #[inline]
@@ -4379,6 +4401,8 @@ impl<'a> Default for ClusterStatusArgs<'a> {
       image_index: 0,
       image_term: 0,
       peers: None,
+      more_members: None,
+      more_peers: None,
     }
   }
 }
@@ -4429,6 +4453,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ClusterStatusBuilder<'a, 'b, 
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ClusterStatus::VT_PEERS, peers);
   }
   #[inline]
+  pub fn add_more_members(&mut self, more_members: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Member<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ClusterStatus::VT_MORE_MEMBERS, more_members);
+  }
+  #[inline]
+  pub fn add_more_peers(&mut self, more_peers: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<PeerStatus<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ClusterStatus::VT_MORE_PEERS, more_peers);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ClusterStatusBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ClusterStatusBuilder {
@@ -4456,6 +4488,8 @@ impl ::core::fmt::Debug for ClusterStatus<'_> {
       ds.field("image_index", &self.image_index());
       ds.field("image_term", &self.image_term());
       ds.field("peers", &self.peers());
+      ds.field("more_members", &self.more_members());
+      ds.field("more_peers", &self.more_peers());
       ds.finish()
   }
 }
@@ -5628,6 +5662,7 @@ impl<'a> Hello<'a> {
   pub const VT_MEMBERS: ::flatbuffers::VOffsetT = 32;
   pub const VT_HTTP_ADDRESS: ::flatbuffers::VOffsetT = 34;
   pub const VT_TOKEN: ::flatbuffers::VOffsetT = 36;
+  pub const VT_MORE_MEMBERS: ::flatbuffers::VOffsetT = 38;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5640,6 +5675,7 @@ impl<'a> Hello<'a> {
   ) -> ::flatbuffers::WIPOffset<Hello<'bldr>> {
     let mut builder = HelloBuilder::new(_fbb);
     builder.add_raft_id(args.raft_id);
+    if let Some(x) = args.more_members { builder.add_more_members(x); }
     if let Some(x) = args.token { builder.add_token(x); }
     if let Some(x) = args.http_address { builder.add_http_address(x); }
     if let Some(x) = args.members { builder.add_members(x); }
@@ -5779,6 +5815,13 @@ impl<'a> Hello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Hello::VT_TOKEN, None)}
   }
+  #[inline]
+  pub fn more_members(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member>>>>(Hello::VT_MORE_MEMBERS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Hello<'_> {
@@ -5804,6 +5847,7 @@ impl ::flatbuffers::Verifiable for Hello<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>>>("members", Self::VT_MEMBERS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("http_address", Self::VT_HTTP_ADDRESS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("token", Self::VT_TOKEN, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>>>("more_members", Self::VT_MORE_MEMBERS, false)?
      .finish();
     Ok(())
   }
@@ -5826,6 +5870,7 @@ pub struct HelloArgs<'a> {
     pub members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>>,
     pub http_address: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub token: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub more_members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>>,
 }
 impl<'a> Default for HelloArgs<'a> {
   #[inline]
@@ -5848,6 +5893,7 @@ impl<'a> Default for HelloArgs<'a> {
       members: None,
       http_address: None,
       token: None,
+      more_members: None,
     }
   }
 }
@@ -5926,6 +5972,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Hello::VT_TOKEN, token);
   }
   #[inline]
+  pub fn add_more_members(&mut self, more_members: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Member<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Hello::VT_MORE_MEMBERS, more_members);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     HelloBuilder {
@@ -5960,6 +6010,7 @@ impl ::core::fmt::Debug for Hello<'_> {
       ds.field("members", &self.members());
       ds.field("http_address", &self.http_address());
       ds.field("token", &self.token());
+      ds.field("more_members", &self.more_members());
       ds.finish()
   }
 }
@@ -5982,6 +6033,12 @@ impl<'a> Bootstrap<'a> {
   pub const VT_CLUSTER_ID: ::flatbuffers::VOffsetT = 4;
   pub const VT_SHARDS: ::flatbuffers::VOffsetT = 6;
   pub const VT_MEMBERS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_EPOCH: ::flatbuffers::VOffsetT = 10;
+  pub const VT_INDEX: ::flatbuffers::VOffsetT = 12;
+  pub const VT_FOLLOWS: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SUPERSEDED: ::flatbuffers::VOffsetT = 16;
+  pub const VT_DEPARTED: ::flatbuffers::VOffsetT = 18;
+  pub const VT_PRUNED: ::flatbuffers::VOffsetT = 20;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5993,6 +6050,12 @@ impl<'a> Bootstrap<'a> {
     args: &'args BootstrapArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Bootstrap<'bldr>> {
     let mut builder = BootstrapBuilder::new(_fbb);
+    builder.add_follows(args.follows);
+    builder.add_index(args.index);
+    builder.add_epoch(args.epoch);
+    if let Some(x) = args.pruned { builder.add_pruned(x); }
+    if let Some(x) = args.departed { builder.add_departed(x); }
+    if let Some(x) = args.superseded { builder.add_superseded(x); }
     if let Some(x) = args.members { builder.add_members(x); }
     if let Some(x) = args.cluster_id { builder.add_cluster_id(x); }
     builder.add_shards(args.shards);
@@ -6021,6 +6084,48 @@ impl<'a> Bootstrap<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member>>>>(Bootstrap::VT_MEMBERS, None)}
   }
+  #[inline]
+  pub fn epoch(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Bootstrap::VT_EPOCH, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn index(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Bootstrap::VT_INDEX, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn follows(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Bootstrap::VT_FOLLOWS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn superseded(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(Bootstrap::VT_SUPERSEDED, None)}
+  }
+  #[inline]
+  pub fn departed(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member>>>>(Bootstrap::VT_DEPARTED, None)}
+  }
+  #[inline]
+  pub fn pruned(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(Bootstrap::VT_PRUNED, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Bootstrap<'_> {
@@ -6032,6 +6137,12 @@ impl ::flatbuffers::Verifiable for Bootstrap<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("cluster_id", Self::VT_CLUSTER_ID, false)?
      .visit_field::<u16>("shards", Self::VT_SHARDS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>>>("members", Self::VT_MEMBERS, false)?
+     .visit_field::<u64>("epoch", Self::VT_EPOCH, false)?
+     .visit_field::<u64>("index", Self::VT_INDEX, false)?
+     .visit_field::<u64>("follows", Self::VT_FOLLOWS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("superseded", Self::VT_SUPERSEDED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>>>("departed", Self::VT_DEPARTED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("pruned", Self::VT_PRUNED, false)?
      .finish();
     Ok(())
   }
@@ -6040,6 +6151,12 @@ pub struct BootstrapArgs<'a> {
     pub cluster_id: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub shards: u16,
     pub members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>>,
+    pub epoch: u64,
+    pub index: u64,
+    pub follows: u64,
+    pub superseded: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub departed: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>>,
+    pub pruned: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
 }
 impl<'a> Default for BootstrapArgs<'a> {
   #[inline]
@@ -6048,6 +6165,12 @@ impl<'a> Default for BootstrapArgs<'a> {
       cluster_id: None,
       shards: 0,
       members: None,
+      epoch: 0,
+      index: 0,
+      follows: 0,
+      superseded: None,
+      departed: None,
+      pruned: None,
     }
   }
 }
@@ -6070,6 +6193,30 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> BootstrapBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Bootstrap::VT_MEMBERS, members);
   }
   #[inline]
+  pub fn add_epoch(&mut self, epoch: u64) {
+    self.fbb_.push_slot::<u64>(Bootstrap::VT_EPOCH, epoch, 0);
+  }
+  #[inline]
+  pub fn add_index(&mut self, index: u64) {
+    self.fbb_.push_slot::<u64>(Bootstrap::VT_INDEX, index, 0);
+  }
+  #[inline]
+  pub fn add_follows(&mut self, follows: u64) {
+    self.fbb_.push_slot::<u64>(Bootstrap::VT_FOLLOWS, follows, 0);
+  }
+  #[inline]
+  pub fn add_superseded(&mut self, superseded: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Bootstrap::VT_SUPERSEDED, superseded);
+  }
+  #[inline]
+  pub fn add_departed(&mut self, departed: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Member<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Bootstrap::VT_DEPARTED, departed);
+  }
+  #[inline]
+  pub fn add_pruned(&mut self, pruned: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Bootstrap::VT_PRUNED, pruned);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> BootstrapBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     BootstrapBuilder {
@@ -6090,6 +6237,125 @@ impl ::core::fmt::Debug for Bootstrap<'_> {
       ds.field("cluster_id", &self.cluster_id());
       ds.field("shards", &self.shards());
       ds.field("members", &self.members());
+      ds.field("epoch", &self.epoch());
+      ds.field("index", &self.index());
+      ds.field("follows", &self.follows());
+      ds.field("superseded", &self.superseded());
+      ds.field("departed", &self.departed());
+      ds.field("pruned", &self.pruned());
+      ds.finish()
+  }
+}
+pub enum PeerSetChangeOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct PeerSetChange<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for PeerSetChange<'a> {
+  type Inner = PeerSetChange<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> PeerSetChange<'a> {
+  pub const VT_PREVIOUS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NEXT: ::flatbuffers::VOffsetT = 6;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    PeerSetChange { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args PeerSetChangeArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<PeerSetChange<'bldr>> {
+    let mut builder = PeerSetChangeBuilder::new(_fbb);
+    if let Some(x) = args.next { builder.add_next(x); }
+    if let Some(x) = args.previous { builder.add_previous(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn previous(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(PeerSetChange::VT_PREVIOUS, None)}
+  }
+  #[inline]
+  pub fn next(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(PeerSetChange::VT_NEXT, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for PeerSetChange<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("previous", Self::VT_PREVIOUS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("next", Self::VT_NEXT, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct PeerSetChangeArgs<'a> {
+    pub previous: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub next: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for PeerSetChangeArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    PeerSetChangeArgs {
+      previous: None,
+      next: None,
+    }
+  }
+}
+
+pub struct PeerSetChangeBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerSetChangeBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_previous(&mut self, previous: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerSetChange::VT_PREVIOUS, previous);
+  }
+  #[inline]
+  pub fn add_next(&mut self, next: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerSetChange::VT_NEXT, next);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerSetChangeBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    PeerSetChangeBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<PeerSetChange<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for PeerSetChange<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("PeerSetChange");
+      ds.field("previous", &self.previous());
+      ds.field("next", &self.next());
       ds.finish()
   }
 }
@@ -6760,6 +7026,8 @@ impl<'a> EntriesChunk<'a> {
   pub const VT_OTHER_HISTORY: ::flatbuffers::VOffsetT = 22;
   pub const VT_ROUND: ::flatbuffers::VOffsetT = 24;
   pub const VT_IN_DOUBT: ::flatbuffers::VOffsetT = 26;
+  pub const VT_PEER_SET: ::flatbuffers::VOffsetT = 28;
+  pub const VT_CHANGING: ::flatbuffers::VOffsetT = 30;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -6777,8 +7045,10 @@ impl<'a> EntriesChunk<'a> {
     builder.add_last_index(args.last_index);
     builder.add_commit(args.commit);
     builder.add_term(args.term);
+    if let Some(x) = args.peer_set { builder.add_peer_set(x); }
     if let Some(x) = args.entries { builder.add_entries(x); }
     if let Some(x) = args.reason { builder.add_reason(x); }
+    builder.add_changing(args.changing);
     builder.add_in_doubt(args.in_doubt);
     builder.add_other_history(args.other_history);
     builder.add_refused(args.refused);
@@ -6871,6 +7141,20 @@ impl<'a> EntriesChunk<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(EntriesChunk::VT_IN_DOUBT, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn peer_set(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(EntriesChunk::VT_PEER_SET, None)}
+  }
+  #[inline]
+  pub fn changing(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(EntriesChunk::VT_CHANGING, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for EntriesChunk<'_> {
@@ -6891,6 +7175,8 @@ impl ::flatbuffers::Verifiable for EntriesChunk<'_> {
      .visit_field::<bool>("other_history", Self::VT_OTHER_HISTORY, false)?
      .visit_field::<u64>("round", Self::VT_ROUND, false)?
      .visit_field::<bool>("in_doubt", Self::VT_IN_DOUBT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("peer_set", Self::VT_PEER_SET, false)?
+     .visit_field::<bool>("changing", Self::VT_CHANGING, false)?
      .finish();
     Ok(())
   }
@@ -6908,6 +7194,8 @@ pub struct EntriesChunkArgs<'a> {
     pub other_history: bool,
     pub round: u64,
     pub in_doubt: bool,
+    pub peer_set: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub changing: bool,
 }
 impl<'a> Default for EntriesChunkArgs<'a> {
   #[inline]
@@ -6925,6 +7213,8 @@ impl<'a> Default for EntriesChunkArgs<'a> {
       other_history: false,
       round: 0,
       in_doubt: false,
+      peer_set: None,
+      changing: false,
     }
   }
 }
@@ -6983,6 +7273,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> EntriesChunkBuilder<'a, 'b, A
     self.fbb_.push_slot::<bool>(EntriesChunk::VT_IN_DOUBT, in_doubt, false);
   }
   #[inline]
+  pub fn add_peer_set(&mut self, peer_set: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(EntriesChunk::VT_PEER_SET, peer_set);
+  }
+  #[inline]
+  pub fn add_changing(&mut self, changing: bool) {
+    self.fbb_.push_slot::<bool>(EntriesChunk::VT_CHANGING, changing, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> EntriesChunkBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     EntriesChunkBuilder {
@@ -7012,6 +7310,8 @@ impl ::core::fmt::Debug for EntriesChunk<'_> {
       ds.field("other_history", &self.other_history());
       ds.field("round", &self.round());
       ds.field("in_doubt", &self.in_doubt());
+      ds.field("peer_set", &self.peer_set());
+      ds.field("changing", &self.changing());
       ds.finish()
   }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::{
     ClusterId, Member, NodeId, ServerId, Token, WireError, codec, generated::wire as fb, limits,
+    members::in_two,
 };
 
 /// What a connection to the server port is for.
@@ -115,7 +116,7 @@ impl Hello {
             expect: hello.expect(),
             has_state: hello.has_state(),
             leader: codec::text("leader", hello.leader(), limits::ADDRESS_BYTES_MAX)?,
-            members: Member::read_all(WHAT, hello.members())?,
+            members: Member::read_both(WHAT, hello.members(), hello.more_members())?,
             token: Token::read(hello.token().unwrap_or_default().as_bytes())?,
         })
     }
@@ -124,6 +125,7 @@ impl Hello {
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let token = self.token.expose();
+            let (members, more_members) = in_two(&self.members);
             let args = fb::HelloArgs {
                 protocol: self.protocol,
                 role: self.role as u8,
@@ -139,9 +141,10 @@ impl Hello {
                 expect: self.expect,
                 has_state: self.has_state,
                 leader: Some(builder.create_string(&self.leader)),
-                members: Some(Member::build_all(builder, &self.members)),
+                members: Some(Member::build_all(builder, members)),
                 http_address: Some(builder.create_string(&self.http_address)),
                 token: (!token.is_empty()).then(|| builder.create_string(token)),
+                more_members: more_members.map(|more| Member::build_all(builder, more)),
             };
             let hello = fb::Hello::create(builder, &args);
             builder.finish_minimal(hello);
@@ -183,6 +186,7 @@ impl Bootstrap {
                 cluster_id: Some(codec::put(builder, &self.cluster_id.0)),
                 shards: self.shards,
                 members: Some(Member::build_all(builder, &self.members)),
+                ..fb::BootstrapArgs::default()
             };
             let bootstrap = fb::Bootstrap::create(builder, &args);
             builder.finish_minimal(bootstrap);

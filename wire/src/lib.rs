@@ -17,6 +17,7 @@ mod hello;
 mod ids;
 pub mod limits;
 mod members;
+mod peer_set;
 mod placement;
 mod query;
 mod raft_batch;
@@ -35,11 +36,15 @@ pub use credit::Credit;
 pub use decoder::FrameDecoder;
 pub use error::WireError;
 pub use frame::{FLAG_NO_FORWARD, Frame, FrameKind};
+#[doc(hidden)]
+pub use frame::{FLAG_OPERATION, FLAG_REPORT};
 pub use hello::{Bootstrap, BootstrapAnswer, Hello, Role};
 pub use ids::{
     ClusterId, ExecutorId, Index, Lsn, NodeId, RequestId, ServerId, ShardId, Term, Uuid,
 };
 pub use members::{ClusterStatus, Member, PeerStatus};
+#[doc(hidden)]
+pub use peer_set::{Departed, PeerSet, PeerSetChange, PeerSetStatus};
 pub use placement::{shard_of, spans_shards};
 pub use query::{Query, QueryBody, ReadMode, Wait};
 pub use raft_batch::{RaftEnvelope, decode_raft_frame, encode_raft_frame};

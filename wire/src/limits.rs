@@ -58,8 +58,12 @@ pub const WAIT_MS_MAX: u32 = 600_000;
 pub const WAIT_JITTER_DIVISOR: u32 = 16;
 /// Greatest index or term: leaves room for arithmetic that cannot overflow.
 pub const INDEX_MAX: u64 = 1 << 62;
-/// Most servers in a peer set.
-pub const MEMBERS_MAX: usize = 9;
+/// Most servers in a peer set, voters and non-voters.
+pub const MEMBERS_MAX: usize = 32;
+/// Most voters in a peer set.
+pub const VOTERS_MAX: usize = 9;
+/// Most removed servers that a peer set remembers.
+pub const DEPARTED_MAX: usize = 16;
 /// Most shards in a cluster.
 pub const SHARDS_MAX: usize = 64;
 /// Longest name of a node or datacenter, bytes.

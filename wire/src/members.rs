@@ -15,6 +15,15 @@ use crate::{
 
 const STATUS: &str = "cluster status";
 
+/// Longest list of servers that the first release decodes. Further servers go into a second field.
+const FIRST_LIST_MAX: usize = 9;
+
+/// Splits a list of servers for its two fields.
+pub(crate) fn in_two<T>(all: &[T]) -> (&[T], Option<&[T]>) {
+    let (first, more) = all.split_at(all.len().min(FIRST_LIST_MAX));
+    (first, (!more.is_empty()).then_some(more))
+}
+
 /// One server of the peer set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
@@ -80,7 +89,7 @@ impl ClusterStatus {
             term: codec::term(STATUS, status.term())?,
             commit: codec::index(STATUS, status.commit())?,
             applied: codec::index(STATUS, status.applied())?,
-            members: Member::read_all(STATUS, status.members())?,
+            members: Member::read_both(STATUS, status.members(), status.more_members())?,
             last: place(status.last_index(), status.last_term())?,
             image: place(status.image_index(), status.image_term())?,
             peers: peers(status)?,
@@ -100,31 +109,32 @@ impl ClusterStatus {
                 fb::PeerStatus::create(builder, &args)
             })
             .collect();
+        let (members, more_members) = in_two(&self.members);
+        let (peers, more_peers) = in_two(&peers);
         let args = fb::ClusterStatusArgs {
             leader: Some(builder.create_string(&self.leader)),
             term: self.term.0,
             commit: self.commit.0,
             applied: self.applied.0,
-            members: Some(Member::build_all(builder, &self.members)),
+            members: Some(Member::build_all(builder, members)),
             last_index: self.last.0.0,
             last_term: self.last.1.0,
             image_index: self.image.0.0,
             image_term: self.image.1.0,
-            peers: match &peers[..] {
-                [] => None,
-                peers => Some(builder.create_vector(peers)),
-            },
+            peers: (!peers.is_empty()).then(|| builder.create_vector(peers)),
+            more_members: more_members.map(|more| Member::build_all(builder, more)),
+            more_peers: more_peers.map(|more| builder.create_vector(more)),
         };
         fb::ClusterStatus::create(builder, &args)
     }
 }
 
 fn peers(status: &fb::ClusterStatus<'_>) -> Result<Vec<PeerStatus>, WireError> {
-    let Some(peers) = status.peers() else {
-        return Ok(Vec::new());
-    };
-    if peers.len() > limits::MEMBERS_MAX {
-        let why = format_args!("{} peers are too many", peers.len());
+    let peers = status.peers().unwrap_or_default();
+    let more = status.more_peers().unwrap_or_default();
+    let count = peers.len() + more.len();
+    if count > limits::MEMBERS_MAX {
+        let why = format_args!("{count} peers are too many");
         return Err(codec::malformed(STATUS, why));
     }
     let peer = |peer: fb::PeerStatus<'_>| {
@@ -134,7 +144,7 @@ fn peers(status: &fb::ClusterStatus<'_>) -> Result<Vec<PeerStatus>, WireError> {
             last_index: codec::index(STATUS, peer.last_index())?,
         })
     };
-    peers.iter().map(peer).collect()
+    peers.iter().chain(more).map(peer).collect()
 }
 
 type Members<'a> = Vector<'a, ForwardsUOffset<fb::Member<'a>>>;
@@ -145,19 +155,23 @@ impl Member {
         what: &'static str,
         members: Option<Members<'_>>,
     ) -> Result<Vec<Self>, WireError> {
-        let Some(members) = members else {
-            return Ok(Vec::new());
-        };
-        if members.len() > limits::MEMBERS_MAX {
-            let why = format_args!(
-                "{} members are over the limit of {}",
-                members.len(),
-                limits::MEMBERS_MAX
-            );
+        Self::read_both(what, members, None)
+    }
+
+    /// Reads a peer set that [`in_two`] has split.
+    pub(crate) fn read_both<'a>(
+        what: &'static str,
+        first: Option<Members<'a>>,
+        more: Option<Members<'a>>,
+    ) -> Result<Vec<Self>, WireError> {
+        let (first, more) = (first.unwrap_or_default(), more.unwrap_or_default());
+        let (count, max) = (first.len() + more.len(), limits::MEMBERS_MAX);
+        if count > max {
+            let why = format_args!("{count} members are over the limit of {max}");
             return Err(codec::malformed(what, why));
         }
-        let mut read = Vec::with_capacity(members.len());
-        for member in members {
+        let mut read = Vec::with_capacity(count);
+        for member in first.iter().chain(more) {
             let member = Self::read(what, &member)?;
             if member.raft_id.0 == 0 || read.iter().any(|m: &Self| m.raft_id == member.raft_id) {
                 let why = format_args!("raft id {} twice or zero", member.raft_id);

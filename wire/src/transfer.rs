@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::{
-    Index, Term, WireError, codec,
+    Index, PeerSet, PeerSetStatus, Term, WireError, codec,
     entries::{self, Sequence},
     generated::wire as fb,
     limits,
@@ -295,6 +295,26 @@ impl EntriesChunk {
     ///
     /// If the entries do not fit a frame; ask for fewer at a time.
     pub fn encode(&self) -> (Bytes, Bytes) {
+        self.encode_with(None)
+    }
+
+    /// The answering server's peer set in an encoded chunk; `None` from the first release.
+    #[doc(hidden)]
+    pub fn decode_peers(payload: &Bytes) -> Result<Option<PeerSetStatus>, WireError> {
+        let chunk = codec::root::<fb::EntriesChunk>(Self::WHAT, payload)?;
+        let status = |encoded| {
+            Ok(PeerSetStatus {
+                committed: PeerSet::decode(&codec::shared(payload, Some(encoded)))?,
+                changing: chunk.changing(),
+            })
+        };
+        chunk.peer_set().map(status).transpose()
+    }
+
+    /// [`Self::encode`], with the answering server's peer set.
+    #[doc(hidden)]
+    pub fn encode_with(&self, peers: Option<&PeerSetStatus>) -> (Bytes, Bytes) {
+        let peer_set = peers.map(|peers| peers.committed.encode());
         let mut blob = Vec::with_capacity(self.entries.iter().map(|e| e.data.len()).sum());
         let mut headers = Vec::with_capacity(self.entries.len());
         for entry in &self.entries {
@@ -318,6 +338,8 @@ impl EntriesChunk {
                 other_history: self.other_history,
                 round: self.round,
                 in_doubt: self.in_doubt,
+                peer_set: peer_set.as_ref().map(|bytes| codec::put(builder, bytes)),
+                changing: peers.is_some_and(|peers| peers.changing),
             };
             let chunk = fb::EntriesChunk::create(builder, &args);
             builder.finish_minimal(chunk);

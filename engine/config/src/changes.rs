@@ -124,8 +124,13 @@ impl AgentConfig {
         changes.restart("log_json", self.log_json != log_json);
         changes.restart("log_file, log_rotate_*", self.log_file != log_file);
 
+        changes.restart(
+            "read_replica, leave_on_terminate, skip_leave_on_interrupt, rejoin_after_leave, reconnect_timeout",
+            self.raft.membership != raft.membership,
+        );
         let compaction = RaftOptions {
             multiplier: self.raft.multiplier,
+            membership: self.raft.membership.clone(),
             ..raft
         };
         changes.applied(

@@ -27,7 +27,7 @@ use curia_state::records::ConfigEntry;
 use definitions::{CheckDefinition, ServiceDefinition};
 use http_limits::HttpLimits;
 use http_rules::HttpRules;
-pub use options::AutopilotOptions;
+pub use options::{AutopilotOptions, MembershipOptions};
 use options::{LogFileOptions, OutputOptions, TelemetryOptions, WatchDefinition};
 use wire::NodeId;
 
@@ -39,7 +39,7 @@ pub enum BootstrapMode {
     None,
     /// It forms a cluster of its own (`-bootstrap`, `-bootstrap-expect=1`, `-dev`).
     Alone,
-    /// It forms one with others as soon as so many know each other; 2 to `limits::MEMBERS_MAX`.
+    /// It forms one with others as soon as so many know each other; 2 to `limits::VOTERS_MAX`.
     Expect(u16),
 }
 
@@ -87,6 +87,8 @@ pub struct RaftOptions {
     /// `raft_trailing_logs`: entries kept behind a snapshot for followers that are a little behind,
     /// in memory and within the entry cache's bound; 0 for none.
     pub trailing_logs: u64,
+    /// How this server takes part in the peer set.
+    pub membership: MembershipOptions,
 }
 
 /// Where HTTP is served.

@@ -1,6 +1,8 @@
-//! The settings for autopilot, telemetry, check output, the log file and watches.
+//! The settings for membership, autopilot, telemetry, check output, the log file and watches.
 
 use std::{path::PathBuf, time::Duration};
+
+use curia_state::records::AutopilotConfig;
 
 use crate::acl::Secret;
 
@@ -17,6 +19,30 @@ pub struct AutopilotOptions {
     pub min_quorum: u32,
     /// `server_stabilization_time`: healthy for so long before a new server votes.
     pub server_stabilization_time: Duration,
+    /// `redundancy_zone_tag`: the key of `node_meta` that names a server's zone; empty for no zones.
+    pub redundancy_zone_tag: String,
+    /// `disable_upgrade_migration`: versions play no part in promotion.
+    pub disable_upgrade_migration: bool,
+    /// `upgrade_version_tag`: the key of `node_meta` that names a server's version; empty for curia's own.
+    pub upgrade_version_tag: String,
+}
+
+impl AutopilotOptions {
+    /// The configuration that holds until an operator stores one.
+    pub fn config(&self) -> AutopilotConfig {
+        let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+        AutopilotConfig {
+            cleanup_dead_servers: self.cleanup_dead_servers,
+            last_contact_threshold: nanos(self.last_contact_threshold),
+            max_trailing_logs: self.max_trailing_logs,
+            min_quorum: self.min_quorum.into(),
+            server_stabilization_time: nanos(self.server_stabilization_time),
+            redundancy_zone_tag: self.redundancy_zone_tag.clone(),
+            disable_upgrade_migration: self.disable_upgrade_migration,
+            upgrade_version_tag: self.upgrade_version_tag.clone(),
+            ..AutopilotConfig::default()
+        }
+    }
 }
 
 impl Default for AutopilotOptions {
@@ -27,6 +53,36 @@ impl Default for AutopilotOptions {
             max_trailing_logs: 250,
             min_quorum: 0,
             server_stabilization_time: Duration::from_secs(10),
+            redundancy_zone_tag: String::new(),
+            disable_upgrade_migration: false,
+            upgrade_version_tag: String::new(),
+        }
+    }
+}
+
+/// How this server takes part in the peer set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MembershipOptions {
+    /// `read_replica`, `non_voting_server`: it never becomes a voter.
+    pub read_replica: bool,
+    /// `leave_on_terminate`: SIGTERM removes it from the peer set before it stops.
+    pub leave_on_terminate: bool,
+    /// `skip_leave_on_interrupt = false`: SIGINT does the same.
+    pub leave_on_interrupt: bool,
+    /// `rejoin_after_leave`: when started after `curia leave`, it joins again as a new member.
+    pub rejoin_after_leave: bool,
+    /// `reconnect_timeout`: as the leader, it removes a server that has been silent for this long.
+    pub reconnect_timeout: Duration,
+}
+
+impl Default for MembershipOptions {
+    fn default() -> Self {
+        Self {
+            read_replica: false,
+            leave_on_terminate: false,
+            leave_on_interrupt: false,
+            rejoin_after_leave: false,
+            reconnect_timeout: Duration::from_secs(72 * 3600),
         }
     }
 }

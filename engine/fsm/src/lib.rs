@@ -18,6 +18,7 @@ pub mod catalog;
 pub mod config;
 mod digests;
 mod kv;
+pub mod level;
 pub mod queries;
 pub mod records;
 pub mod restore;
@@ -40,9 +41,8 @@ use records::RecordOp;
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
 
-/// Level of features that the state of a new cluster has, and the highest that this build knows.
-/// A later build raises it by a command, once every server knows the level.
-pub const FEATURE_LEVEL: u32 = 1;
+/// The highest feature level that this build knows. Every log starts at level 1; see [`level`].
+pub const FEATURE_LEVEL: u32 = 2;
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +114,6 @@ pub struct Fsm {
     store: Store,
     applied: Index,
     term: Term,
-    feature_level: u32,
     digests: DigestHistory,
     /// Buffer in which rows are built before they get their own allocation.
     scratch: Vec<u8>,
@@ -144,16 +143,16 @@ impl Default for Fsm {
 impl Fsm {
     /// The state before the first entry.
     pub fn new() -> Self {
-        Self::from_parts(Store::new(), Index(0), Term(0), FEATURE_LEVEL)
+        Self::from_parts(Store::new(), Index(0), Term(0), 1)
     }
 
     /// The state loaded from a snapshot.
-    pub fn from_parts(store: Store, applied: Index, term: Term, feature_level: u32) -> Self {
+    pub fn from_parts(mut store: Store, applied: Index, term: Term, feature_level: u32) -> Self {
+        store.set_feature_level(feature_level);
         Self {
             store,
             applied,
             term,
-            feature_level,
             digests: DigestHistory::default(),
             scratch: Vec::new(),
         }
@@ -272,7 +271,7 @@ impl Fsm {
 
     /// Feature level of the replicated state.
     pub fn feature_level(&self) -> u32 {
-        self.feature_level
+        self.store.feature_level()
     }
 
     /// The state, for reads.
@@ -289,7 +288,7 @@ impl Fsm {
             },
             term: self.term,
             digest: self.digest(),
-            feature_level: self.feature_level,
+            feature_level: self.feature_level(),
             tables: self.store.views(),
         }
     }
@@ -300,7 +299,6 @@ impl Fsm {
         self.store.replace(new.store);
         self.applied = new.applied;
         self.term = new.term;
-        self.feature_level = new.feature_level;
         self.digests = new.digests;
     }
 
@@ -330,6 +328,9 @@ fn apply(
         Some(Command::Txn(ops)) => {
             let outcome = txn::apply(txn, index, &ops, scratch);
             Ok(Outcome::Txn(Box::new(outcome)))
+        }
+        Some(Command::Record(record)) if record.kind == level::KIND => {
+            level::apply(txn, &record).map_err(|source| FsmError::UnknownCommand { index, source })
         }
         Some(Command::Record(record)) => {
             let op = RecordOp::decode(&record)

@@ -14,15 +14,11 @@ pub mod metrics;
 pub mod rate_limit;
 pub mod route_table;
 
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
+use curia_query::operator::Operation;
 use curia_registry::{
     request::{AgentReply, AgentRequest},
     tokens::Tokens,
@@ -31,7 +27,9 @@ use json_stream::JsonStream;
 use key_stream::KeyStream;
 use metrics::Meter;
 use rate_limit::Buckets;
-use wire::{ClusterStatus, Failure, Index, KvChanges, KvRow, KvRowRef, Query, ShardId, TxnResult};
+use wire::{
+    ClusterStatus, Failure, Index, KvChanges, KvRow, KvRowRef, PeerSet, Query, ShardId, TxnResult,
+};
 
 /// A write that is durable on a quorum and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,6 +132,8 @@ pub struct ServerInfo {
     pub acl: curia_config::acl::AclOptions,
     /// What autopilot's configuration begins as.
     pub autopilot: curia_config::AutopilotOptions,
+    /// Whether it is configured never to vote (`read_replica`).
+    pub read_replica: bool,
     /// Its own tokens, where they may change while it runs; otherwise those of `acl`.
     pub tokens: Option<Arc<Tokens>>,
     /// The data directory.
@@ -195,10 +195,19 @@ pub trait Gateway: Clone + 'static {
         async { Err("this server cannot reload its configuration".to_owned()) }
     }
 
-    /// Whether a server of this one's cluster answers at an address. It is asked there.
-    fn is_member(&self, _address: SocketAddr) -> impl Future<Output = bool> {
-        async { false }
-    }
+    /// Has the leader carry out an operation. Returns its JSON result, which is empty if it has none. A leader
+    /// of the first release knows no operations: the failure is then of kind `Invalid`.
+    fn operate(&self, operation: Operation) -> impl Future<Output = Result<Bytes, Failure>>;
+
+    /// Contacts the server at `host[:port]`, so that the one of the two that has no cluster joins the other.
+    /// Succeeds without a change if both are in one cluster.
+    fn join(&self, address: &str) -> impl Future<Output = Result<(), String>>;
+
+    /// Removes this server from the peer set, and stops it shortly after this returns.
+    fn leave(&self) -> impl Future<Output = Result<(), Failure>>;
+
+    /// The newest peer set of the system shard that this server knows; empty before it has a cluster.
+    fn peer_set(&self) -> PeerSet;
 
     /// The index of the last change here to anything that rights depend on, at once.
     fn acl_index(&self) -> u64 {

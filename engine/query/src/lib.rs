@@ -36,6 +36,7 @@ pub mod config;
 pub mod config_entry;
 pub mod coordinates;
 mod list;
+pub mod operator;
 pub mod prepared;
 pub mod service_fields;
 pub mod sessions;

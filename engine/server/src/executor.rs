@@ -758,6 +758,7 @@ fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {
         executors: config.executors,
         hold: config.rpc_hold_timeout,
         acl: config.acl.clone(),
+        read_replica: config.raft.membership.read_replica,
         tokens: Some(Arc::clone(&place.tokens)),
         data_dir: place.path.clone(),
         dev_mode: config.dev,

@@ -42,13 +42,21 @@ pub use txn::Txn;
 pub const HISTORY_BYTES_DEFAULT: usize = 16 << 20;
 
 /// All tables of one shard.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Store {
     tables: Tables,
+    /// Selects the rules by which commands are applied; 1 at the start of every log.
+    feature_level: u32,
     /// Undo log of the transaction under way; empty between transactions.
     changes: Vec<Change>,
     /// Tables of replaced states, to be freed incrementally.
     leftovers: Vec<Box<dyn Release>>,
+}
+
+impl Default for Store {
+    fn default() -> Self {
+        Self::with_tables(Tables::default())
+    }
 }
 
 impl Store {
@@ -61,8 +69,20 @@ impl Store {
     pub fn with_tables(tables: Tables) -> Self {
         Self {
             tables,
-            ..Self::default()
+            feature_level: 1,
+            changes: Vec::new(),
+            leftovers: Vec::new(),
         }
+    }
+
+    /// The feature level of this state.
+    pub fn feature_level(&self) -> u32 {
+        self.feature_level
+    }
+
+    /// Sets the feature level, as loaded from a snapshot.
+    pub fn set_feature_level(&mut self, level: u32) {
+        self.feature_level = level;
     }
 
     /// The tables, for reads.
@@ -88,6 +108,7 @@ impl Store {
     /// Replaces the state with `new`. Views of the old state stay valid; [`Self::release_some`] frees it.
     pub fn replace(&mut self, new: Self) {
         let old = std::mem::replace(&mut self.tables, new.tables);
+        self.feature_level = new.feature_level;
         self.leftovers.extend(old.discard());
         self.leftovers.extend(new.leftovers);
     }

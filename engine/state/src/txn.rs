@@ -72,6 +72,16 @@ impl<'s> Txn<'s> {
         &self.store.tables
     }
 
+    /// The feature level of the state.
+    pub fn feature_level(&self) -> u32 {
+        self.store.feature_level
+    }
+
+    /// Raises the feature level. A rollback does not undo this.
+    pub fn raise_feature_level(&mut self, level: u32) {
+        self.store.feature_level = self.store.feature_level.max(level);
+    }
+
     /// A row by its primary key.
     pub fn get<D: InSchema>(&self, key: &[u8]) -> Option<&D::Row> {
         D::of(&self.store.tables).get(key)

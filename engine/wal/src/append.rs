@@ -11,6 +11,7 @@
 //! Invariant: the open batch always has room for a hard state of every shard ([`KEPT_BYTES`]), so
 //! closing cannot fail.
 
+use bytes::Bytes;
 use curia_fault::{buggify, mutant};
 use curia_io::{BLOCK_BYTES, sector::Stamp};
 use wire::{Index, ShardId};
@@ -159,6 +160,13 @@ impl Log {
         if mutant!(SegmentFreedEarly) {
             self.segments.free_below(self.oldest);
         }
+    }
+
+    /// Replaces the configuration in a shard's checkpoint, and leaves the rest of it as it is. Starts a batch.
+    pub fn put_configuration(&mut self, shard: ShardId, configuration: Bytes) {
+        self.make_room_for_checkpoint(configuration.len());
+        self.shards.entry(shard).configuration = configuration;
+        self.write_checkpoint(shard, false);
     }
 
     /// Restores missing entries, fetched from a peer that proved by (index, term) that it has

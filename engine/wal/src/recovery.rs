@@ -118,9 +118,31 @@ impl Log {
         identity: LogIdentity,
         lone: bool,
     ) -> Result<(Log, Recovered), LogError> {
+        Self::recover_unless(disk, config, identity, |_| lone)
+    }
+
+    /// Reads what a log holds, and changes nothing. Blocking.
+    ///
+    /// # Errors
+    /// As [`Self::recover`] for a server that is not alone.
+    pub fn peek(disk: &dyn Disk, identity: LogIdentity) -> Result<Recovered, LogError> {
+        Ok(find(disk, identity)?.describe())
+    }
+
+    /// [`Self::recover`] for a server that learns from the log itself whether it is alone. `lone` is called
+    /// only if something is missing, and before anything is changed.
+    ///
+    /// # Errors
+    /// As [`Self::recover`].
+    pub fn recover_unless(
+        disk: &dyn Disk,
+        config: LogConfig,
+        identity: LogIdentity,
+        lone: impl FnOnce(&Recovered) -> bool,
+    ) -> Result<(Log, Recovered), LogError> {
         config.check()?;
         let mut found = find(disk, identity)?;
-        if let (true, Some(at)) = (lone, found.missing()) {
+        if let Some(at) = found.missing().filter(|_| lone(&found.describe())) {
             return Err(LogError::Undecided { at });
         }
         for segment in &found.accepted {
@@ -133,13 +155,7 @@ impl Log {
         disk.sync_dir()
             .map_err(LogError::io("flush", "the log directory"))?;
         found.report.incarnation = found.newest_incarnation + 1;
-        let shards = found.replay.shards.iter();
-        let recovered = Recovered {
-            shards: shards
-                .map(|(shard, index)| (shard, describe(index)))
-                .collect(),
-            report: found.report.clone(),
-        };
+        let recovered = found.describe();
         Ok((found.open(disk, config, identity)?, recovered))
     }
 }
@@ -277,6 +293,16 @@ pub(crate) fn describe(index: &ShardIndex) -> RecoveredShard {
 }
 
 impl Found {
+    fn describe(&self) -> Recovered {
+        let shards = self.replay.shards.iter();
+        Recovered {
+            shards: shards
+                .map(|(shard, index)| (shard, describe(index)))
+                .collect(),
+            report: self.report.clone(),
+        }
+    }
+
     /// Where something is missing that this log needs; `None` when nothing is.
     pub fn missing(&self) -> Option<CorruptAt> {
         let mut shards = self.replay.shards.iter();

@@ -24,7 +24,7 @@ use curia_syntax::go_compat::quote;
 use wire::{
     Uuid,
     limits::{
-        COMMAND_BYTES_MAX, KEY_BYTES_MAX, MEMBERS_MAX, SHARDS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
+        COMMAND_BYTES_MAX, KEY_BYTES_MAX, SHARDS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX, VOTERS_MAX,
         WAIT_MS_DEFAULT, WAIT_MS_MAX,
     },
 };
@@ -264,7 +264,7 @@ fn bootstrap(
 ) -> Result<BootstrapMode, ConfigError> {
     let alone = layer.flag("bootstrap").filter(|bootstrap| bootstrap.value);
     let many = layer.number("bootstrap_expect");
-    let expect = range(many.clone(), 0, MEMBERS_MAX as i64)?.unwrap_or(0) as u16;
+    let expect = range(many.clone(), 0, VOTERS_MAX as i64)?.unwrap_or(0) as u16;
     if let (Some(alone), Some(many)) = (&alone, many)
         && expect > 1
     {
@@ -359,6 +359,7 @@ fn raft_options(layer: &Layer, out: &mut Findings) -> RaftOptions {
             Duration::ZERO,
         ),
         trailing_logs: whole("raft_trailing_logs", out).unwrap_or(10_240) as u64,
+        membership: curia_config::MembershipOptions::default(),
     }
 }
 

@@ -123,6 +123,7 @@ pub(super) fn autopilot(layer: &Layer, out: &mut Findings) -> AutopilotOptions {
             default.server_stabilization_time,
             out,
         ),
+        ..default
     }
 }
 

@@ -8,7 +8,6 @@
 use std::{
     cell::{Cell, OnceCell},
     collections::BTreeMap,
-    net::SocketAddr,
     pin::Pin,
     rc::Rc,
     time::{Duration, Instant},
@@ -470,6 +469,22 @@ impl Gateway for Router {
         self.0.calls.ask(request).await
     }
 
+    async fn operate(&self, _: curia_query::operator::Operation) -> Result<Bytes, Failure> {
+        Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
+    }
+
+    async fn join(&self, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn leave(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn peer_set(&self) -> wire::PeerSet {
+        wire::PeerSet::default()
+    }
+
     fn shard_of(&self, key: &[u8]) -> ShardId {
         shard_of(key, self.shards())
     }
@@ -491,10 +506,6 @@ impl Gateway for Router {
             shards: self.shards(),
             ..self.0.info.clone()
         }
-    }
-
-    async fn is_member(&self, address: SocketAddr) -> bool {
-        self.0.event_loop.links.is_member(address).await
     }
 
     async fn reload(&self) -> Result<(), String> {

@@ -178,6 +178,22 @@ impl Gateway for Fake {
     async fn agent(&self, _: AgentRequest) -> AgentReply {
         unimplemented!("there is no agent")
     }
+    async fn operate(&self, _: curia_query::operator::Operation) -> Result<Bytes, Failure> {
+        Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
+    }
+
+    async fn join(&self, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn leave(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn peer_set(&self) -> wire::PeerSet {
+        wire::PeerSet::default()
+    }
+
     fn shard_of(&self, _: &[u8]) -> ShardId {
         ShardId(0)
     }

@@ -38,7 +38,7 @@ pub(crate) async fn join<G: Gateway>(mut call: Call<'_, G>, address: &str) -> Ou
     let gateway = &call.context.gateway;
     let belongs = match look_up(&call.context.info, &gateway.status(), address) {
         Found::Member => true,
-        Found::Beside(address) => gateway.is_member(address).await,
+        Found::Beside(address) => gateway.join(&address.to_string()).await.is_ok(),
         Found::Nobody => false,
     };
     match belongs {
