@@ -220,9 +220,6 @@ pub mod server {
     }
 
     pub mod repair {
-        pub use curia_server::startup::repair::{
-            RepairContext as Ward, RepairTransport as Reach, repair,
-        };
         pub use curia_shard::repair::{
             REFUSAL, adopt_image, damaged,
             responder::{RepairResponder as Aid, Verified},

@@ -21,6 +21,7 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     let signals = Signals {
         stop: taken.reader().map_err(cannot)?,
         reload: taken.hangups().map_err(cannot)?,
+        was_interrupted: Box::new(move || taken.was_interrupted()),
     };
     curia_cli::logging::logger::start(&config, log_file)?;
     for warning in &config.warnings {

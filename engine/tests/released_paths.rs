@@ -148,7 +148,7 @@ fn every_released_path_resolves() {
         engine::server::nearest {nearest}
         engine::server::processors {given, placement, worth}
         engine::server::reload {InForce, Reload, Source}
-        engine::server::repair {Aid, REFUSAL, Reach, Verified, Ward, adopt_image, damaged, repair}
+        engine::server::repair {Aid, REFUSAL, Verified, adopt_image, damaged}
         engine::server::repair::patient {Letter, Patient, Question}
         engine::server::watches {WatchDefinition, Watches}
         engine::shard {Answered, CHANGES_BYTES_MAX, CHANGES_LOOKED_AT_MAX, Changes, CompactionBounds,

@@ -23,8 +23,9 @@ const MODULE_ORDER: [(&str, &str); 3] = [
 ];
 
 /// Crates that name no runtime, socket, thread, clock or random source.
-const SANS_IO: [&str; 9] = [
+const SANS_IO: [&str; 10] = [
     "shard",
+    "membership",
     "consensus",
     "snapshot",
     "wal",

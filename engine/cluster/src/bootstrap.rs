@@ -6,13 +6,14 @@
 //!
 //! 1. A server that knows of a server with Raft state neither forms a cluster nor promises to join one
 //!    for as long as it runs, because the other may be restarting. It adopts that cluster if it is listed
-//!    there at its own address, and otherwise reports that it is not in the peer set. Empty servers tell
+//!    there at its own address, and otherwise asks to join it. Empty servers tell
 //!    each other about clusters. A server promises only after it has tried all its join addresses, and
 //!    proposes only after it has also tried every server that the others have heard from. One attempt is
 //!    enough, so a dead address blocks nothing. A host name for which no name server answers does block,
 //!    because its server may be anywhere.
-//! 2. The proposer is the server with the lowest Raft id among exactly `expect` empty servers that agree
-//!    on `expect` and the number of shards, no two of which share an address, name or data directory.
+//! 2. The proposer is the server with the lowest Raft id among at least `expect` empty servers that agree
+//!    on `expect` and the number of shards, no two of which share an address, name or data directory. It
+//!    proposes them all, up to the limit of voters. A server without `expect` takes over that of another.
 //!    Servers of another datacenter are ignored, whatever they report.
 //! 3. Every other member must itself promise to join, while the proposer keeps the connection open. A
 //!    server promises to one proposal at a time.
@@ -35,7 +36,10 @@
 
 use std::collections::BTreeMap;
 
-use wire::{Bootstrap, BootstrapAnswer, ClusterId, Hello, Member, ServerId, limits::MEMBERS_MAX};
+use wire::{
+    Bootstrap, BootstrapAnswer, ClusterId, Hello, Member, ServerId,
+    limits::{MEMBERS_MAX, VOTERS_MAX},
+};
 
 /// An answer of another server is good for so long, ns.
 pub const SEEN_NS_MAX: u64 = 3_000_000_000;
@@ -45,7 +49,7 @@ pub const SEEN_NS_MAX: u64 = 3_000_000_000;
 pub struct Own {
     /// How it will be listed.
     pub member: Member,
-    /// How many servers to form a cluster of; 0: it waits to be added.
+    /// How many servers to form a cluster of; 0: it joins an existing cluster.
     pub expect: u16,
     /// Shards of a cluster it would form.
     pub shards: u16,
@@ -146,7 +150,7 @@ impl Seen {
             return step;
         }
         if own.expect == 0 {
-            return Step::Wait("waiting to be added to a cluster (neither -bootstrap nor -bootstrap-expect was given)".to_owned());
+            return Step::Wait("waiting to be added to a cluster: use -retry-join or `curia join`, or start the first server with -bootstrap".to_owned());
         }
         if let Some(conflict) = conflict(own, &fresh) {
             return Step::Conflict(conflict);
@@ -174,12 +178,8 @@ impl Seen {
                 "found {found} of {expect} servers expected{uncounted}"
             ));
         }
-        if found > expect {
-            return Step::Wait(format!(
-                "found {found} servers but -bootstrap-expect={expect}: too many; stop the extra servers, or raise it on all"
-            ));
-        }
         members.sort_by_key(|member| member.raft_id);
+        members.truncate(VOTERS_MAX);
         if members[0].raft_id != own.member.raft_id {
             return Step::Wait(format!(
                 "waiting for {} to propose the cluster",
@@ -362,7 +362,7 @@ impl Promise {
             ));
         }
         let (servers, shards) = (proposal.members.len(), proposal.shards);
-        if usize::from(own.expect) != servers {
+        if own.expect == 0 || servers < usize::from(own.expect) {
             return refuse(format!(
                 "the proposal lists {servers} servers, but {name} expects {}",
                 own.expect

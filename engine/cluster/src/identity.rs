@@ -225,6 +225,22 @@ impl DataDir {
         Ok(())
     }
 
+    /// Gives this server a new Raft id and new logs, so that it can join as a new member. Nothing is written
+    /// until [`Self::save`].
+    #[doc(hidden)]
+    pub fn renew(&mut self) -> Result<(), IdentityError> {
+        let old = &self.identity;
+        let logs = old.logs.len() as u16;
+        self.identity = new_identity(&self.path, Some(old.node_id()), &old.datacenter, logs)?;
+        Ok(())
+    }
+
+    /// Writes the identity, durably.
+    #[doc(hidden)]
+    pub fn save(&self) -> Result<(), IdentityError> {
+        write_identity(&self.path, &self.identity)
+    }
+
     /// The directory.
     pub fn path(&self) -> &Path {
         &self.path

@@ -1,9 +1,10 @@
 //! Data directory identity and cluster bootstrap rules.
 //!
 //! [`identity`] records which server and cluster a data directory belongs to. [`bootstrap`] decides when
-//! empty servers form one cluster.
+//! empty servers form one cluster. [`departure`] records that a server has left its cluster.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod bootstrap;
+pub mod departure;
 pub mod identity;

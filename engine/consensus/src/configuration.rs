@@ -1,12 +1,11 @@
 //! The Raft configuration: the peer set and each member's Raft id.
 //!
 //! The replicated configuration maps Raft ids (one per incarnation of a data directory) to node ids,
-//! names and addresses. Checkpoints and snapshots store it as the bytes of a [`wire::Bootstrap`] table,
-//! so bootstrap and persistence share one format.
+//! names and addresses. It is the part of a stored [`wire::PeerSet`] that a [`wire::Bootstrap`] table holds.
 
 use bytes::Bytes;
 use raft::eraftpb::ConfState;
-use wire::{Bootstrap, ClusterId, Member, ServerId, WireError};
+use wire::{Bootstrap, ClusterId, Member, PeerSet, ServerId, WireError};
 
 /// The peer set of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +29,23 @@ impl Configuration {
             cluster_id,
             shards,
             members,
+        }
+    }
+
+    /// The members of a peer set.
+    #[doc(hidden)]
+    pub fn of(peers: &PeerSet) -> Self {
+        Self::new(peers.cluster_id, peers.shards, peers.members.clone())
+    }
+
+    /// The peer set of a cluster that was bootstrapped with this configuration.
+    #[doc(hidden)]
+    pub fn initial_peer_set(&self) -> PeerSet {
+        PeerSet {
+            cluster_id: self.cluster_id,
+            shards: self.shards,
+            members: self.members.clone(),
+            ..PeerSet::default()
         }
     }
 

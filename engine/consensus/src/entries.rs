@@ -227,6 +227,17 @@ impl EntryStore {
         self.image_wanted.set(false);
     }
 
+    /// Sets the configuration that raft-rs starts with, and that snapshots are offered with.
+    pub(crate) fn set_conf_state(&mut self, conf_state: ConfState) {
+        self.initial.conf_state = conf_state.clone();
+        self.image_conf = conf_state;
+    }
+
+    /// The entries after `applied`, which are always in memory.
+    pub(crate) fn unapplied(&self, applied: Index) -> impl Iterator<Item = &Entry> {
+        self.cache.iter().filter(move |it| it.index > applied.0)
+    }
+
     /// The last entry of the newest snapshot; zeros where there is none.
     pub fn image_entry(&self) -> (Index, Term) {
         let image = self.image.as_ref();

@@ -24,7 +24,7 @@ pub struct QuorumClock {
 }
 
 impl QuorumClock {
-    /// Clears all stamps: at each change of term or role, and before a leadership transfer.
+    /// Clears all stamps: at each change of term or role.
     pub fn reset(&mut self) {
         self.echoed.clear();
     }

@@ -26,11 +26,6 @@ impl LogThrottle {
         }
     }
 
-    /// One for each of `names`.
-    pub fn for_each(names: &[String], pause: Duration) -> Vec<Self> {
-        names.iter().map(|_| Self::new(pause)).collect()
-    }
-
     /// It happened `now`. Whether it is to be said, and if so, how often it was not since the last time.
     pub fn speak(&self, now: Instant) -> Option<u64> {
         let said_at = self.said_at.get();

@@ -3,11 +3,12 @@
 //! The first executor owns the ports, finds the cluster and distributes HTTP connections. Every executor
 //! serves connections, and an executor with a log runs the shards on that log.
 
+mod lifecycle;
+
 use std::{
     cell::{Cell, RefCell},
     io::Read,
-    os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd},
-    path::PathBuf,
+    os::fd::{AsRawFd, OwnedFd},
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -15,12 +16,13 @@ use std::{
 
 use bytes::Bytes;
 use curia_agent::{anti_entropy::AntiEntropy, service::Agent, sync::OwnNode};
-use curia_cluster::{bootstrap::Own, identity::DataDir};
+use curia_cluster::{bootstrap::Own, departure::Departure, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, changes::InForce};
 use curia_consensus::Configuration;
 use curia_gateway::{ServerInfo, metrics::Counted};
 use curia_http::HttpService;
 use curia_io::{Interest, Readiness};
+use curia_membership::Profile;
 use curia_registry::{configured::Configured, events::UserEvent};
 use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
@@ -31,9 +33,9 @@ use curia_runtime::{
 use curia_shard::{CompactionBounds, Event};
 use curia_state::records::ConfigEntry;
 use futures_lite::FutureExt;
-use glommio::{io::BufferedFile, timer::sleep};
+use glommio::timer::sleep;
 use socket2::Socket;
-use wire::{ClusterId, FrameKind, Hello, Member, ShardId, limits};
+use wire::{FrameKind, Hello, Member, PeerSet, ShardId, limits};
 
 use crate::{
     driver::{event_loop, event_loop::EventLoop, status::StatusCache},
@@ -47,16 +49,16 @@ use crate::{
     },
     signals::Signals,
     startup::{
-        bootstrap::{BootstrapState, find_cluster},
-        host,
-        recover::{ExecutorSpec, Opened, create_logs, image_config, tick},
-        repair::RepairTransport,
+        bootstrap::BootstrapState,
+        discovery, host,
+        recover::{ExecutorSpec, Opened, RepairTransport, image_config, profile, tick},
         systemd,
     },
     transport::{
         connection_limit::{ClientTicket, Clients, TooMany},
         cross_core::{ChannelEnds, CoreChannels, CoreMessage, Inbound},
-        peers::{Introduce, LinkEvent, PeerPool},
+        greeter::Greeter,
+        peers::{LinkEvent, PeerPool},
     },
 };
 
@@ -71,18 +73,6 @@ const WAITERS_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Between two looks at whether the server is to stop.
 const STOP_LOOK: Duration = Duration::from_millis(20);
-
-impl ExecutorSpec {
-    /// Number of logs.
-    pub fn logs(&self) -> u16 {
-        self.identity.logs.len() as u16
-    }
-
-    /// Folder of the snapshots.
-    pub fn images_path(&self) -> PathBuf {
-        self.path.join("images")
-    }
-}
 
 /// Where a server listens.
 pub struct Listeners {
@@ -107,9 +97,11 @@ pub struct Executor {
     event_loop: Rc<EventLoop>,
     router: Router,
     service: HttpService<Router>,
-    introduce: Introduce,
-    /// The cluster, once there is one.
-    cluster: Rc<RefCell<Option<Configuration>>>,
+    greeter: Greeter,
+    /// What this server knows while it has no cluster; only the first executor uses it.
+    bootstrap_state: Rc<BootstrapState>,
+    /// On the other executors: the system shard's peer set, once the first executor says to serve.
+    cluster: RefCell<Option<PeerSet>>,
     /// The config entries that the configuration in force names.
     entries: Rc<RefCell<Vec<ConfigEntry>>>,
     /// Blocking queries of other executors, by requester and request id.
@@ -130,19 +122,11 @@ impl Executor {
     ) -> Result<(Rc<Self>, Vec<Inbound>), String> {
         let ring = reactor::start(ends.bell()).map_err(|error| host::io_uring_error(&error))?;
         let (core_channels, inbound) = CoreChannels::connect(ends).await;
-        let cluster: Rc<RefCell<Option<Configuration>>> = Rc::default();
-        let introduce = introduction(
-            &config,
-            &place,
-            core_channels.index(),
-            status_cache.clone(),
-            Rc::clone(&cluster),
-        );
-        let links = PeerPool::new(
-            place.identity.server_id(),
-            config.server_bind.ip(),
-            introduce.clone(),
-        );
+        let greeter = greeter(&config, &place, core_channels.index(), status_cache.clone());
+        let links = PeerPool::new(greeter.clone());
+        // A server that rejoins after it has left must not become a founder of another cluster.
+        let may_inherit = !config.raft.membership.read_replica && !Departure::exists(&place.path);
+        let bootstrap_state = BootstrapState::new(own(&config, &place), may_inherit);
         let event_loop = EventLoop::new(ring, links, status_cache.clone());
         let info = server_info(&config, &place);
         let calls = AgentRpc::new(Rc::clone(&core_channels));
@@ -172,23 +156,16 @@ impl Executor {
             event_loop,
             router,
             service,
-            introduce,
-            cluster,
+            greeter,
+            bootstrap_state,
+            cluster: RefCell::default(),
             waiting: Cancels::default(),
             stopping: Rc::default(),
             failed: Rc::default(),
         };
         let executor = Rc::new(executor);
-        let weak = Rc::downgrade(&executor);
-        executor.router.on_reload(Box::new(move || {
-            let executor = weak.upgrade();
-            Box::pin(async move {
-                match executor {
-                    Some(executor) => executor.read_configuration_again().await,
-                    None => Err("this server is stopping".to_owned()),
-                }
-            })
-        }));
+        let control = lifecycle::WeakExecutor(Rc::downgrade(&executor));
+        executor.router.set_control(Box::new(control));
         Ok((executor, inbound))
     }
 
@@ -205,10 +182,9 @@ impl Executor {
             .detach();
         self.start_agent();
         self.read_parcels(inbound);
-        let bootstrap_state = BootstrapState::new(self.own());
         let port = RpcListener::new(
-            Phase::Forming(bootstrap_state.clone()),
-            self.introduce.clone(),
+            Phase::Forming(self.bootstrap_state.clone()),
+            self.greeter.clone(),
         );
         for server in listeners.server {
             let server_port = Rc::clone(&port);
@@ -227,13 +203,11 @@ impl Executor {
             let serve = Rc::clone(&self).hand_round();
             glommio::spawn_local(accept_clients(listener, serve, refuse)).detach();
         }
-        glommio::spawn_local(Rc::clone(&self).stop_on(signals.stop)).detach();
+        glommio::spawn_local(Rc::clone(&self).stop_on(signals.stop, signals.was_interrupted))
+            .detach();
         let _reloading = glommio::spawn_local(Rc::clone(&self).reload_on(signals.reload));
         let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
-        let result = self
-            .join_and_serve(data, &bootstrap_state, &port)
-            .or(self.stopped())
-            .await;
+        let result = self.join_and_serve(data, &port).or(self.stopped()).await;
         port.enter(Phase::Stopping);
         if let Some(agent) = self.calls.agent() {
             agent.after_sync().await;
@@ -279,12 +253,17 @@ impl Executor {
                 }
                 sleep(CLUSTER_LOOK).await;
             }
-            let configuration = self.cluster.borrow().clone().unwrap_or_default();
+            let system = self.cluster.borrow().clone().unwrap_or_default();
             if self.core_channels.index() >= self.place.logs() {
                 return self.serve_connections_only().await;
             }
-            let opened = Opened::recover(&self.config, &self.place, self.core_channels.index())?;
-            self.serve_shards(opened, &configuration, true, None).await
+            let opened = Opened::recover(
+                &self.config,
+                &self.place,
+                self.core_channels.index(),
+                &system,
+            )?;
+            self.serve_shards(opened, &system, true, None).await
         };
         if let Err(why) = serving.or(self.stopped()).await {
             self.core_channels.send(0, CoreMessage::Fatal(why)).await;
@@ -305,20 +284,31 @@ impl Executor {
     async fn join_and_serve(
         self: &Rc<Self>,
         mut data: DataDir,
-        bootstrap_state: &Rc<BootstrapState>,
         port: &Rc<RpcListener>,
     ) -> Result<(), String> {
-        let restarted = self.place.identity.cluster_id.is_some();
-        if !restarted && !self.join(&mut data, bootstrap_state).await? {
-            return Ok(());
-        }
-        let opened = Opened::recover(&self.config, &self.place, 0)?;
-        let configuration = opened.configuration()?;
-        *self.cluster.borrow_mut() = Some(configuration.clone());
+        let joined = self.place.joined()?;
+        let restarted = joined.is_some();
+        let joined = match joined {
+            Some(joined) => joined,
+            None => match self.join(&mut data).await? {
+                Some(joined) => joined,
+                None => return Ok(()),
+            },
+        };
+        let opened = Opened::recover(&self.config, &self.place, 0, &joined)?;
+        let system = opened.peers.clone();
+        (self.place.directory).with(|directory| directory.learn(ShardId(0), &system));
+        discovery::refuse_copy(&self.greeter, &system)
+            .await
+            .map_err(|why| format!("-data-dir: {}: {why}", self.place.path.display()))?;
         self.core_channels
-            .send_all(|| CoreMessage::Serve(Box::new(configuration.clone())))
+            .send_all(|| CoreMessage::Serve(Box::new(system.clone())))
             .await;
-        self.serve_shards(opened, &configuration, restarted, Some(port))
+        let event_loop = Rc::clone(&self.event_loop);
+        let has_leader = move || event_loop.leader(ShardId(0)).server.is_some();
+        let search = discovery::find_members(self.config.clone(), self.greeter.clone(), has_leader);
+        let _searching = glommio::spawn_local(search);
+        self.serve_shards(opened, &system, restarted, Some(port))
             .await
     }
 
@@ -326,12 +316,12 @@ impl Executor {
     async fn serve_shards(
         self: &Rc<Self>,
         opened: Opened,
-        configuration: &Configuration,
+        system: &PeerSet,
         restarted: bool,
         port: Option<&Rc<RpcListener>>,
     ) -> Result<(), String> {
-        self.router.set_shards(configuration.shards);
-        self.event_loop.links.set_members(&configuration.members);
+        self.router.set_shards(system.shards);
+        self.event_loop.follow_directory();
         let down = Rc::clone(&self.event_loop);
         self.event_loop
             .links
@@ -349,7 +339,7 @@ impl Executor {
             open_port: &open_port,
         };
         let (core, devices) = opened
-            .into_core(&self.config, &self.place, configuration, restarted, &reach)
+            .into_core(&self.config, &self.place, system, restarted, &reach)
             .await?;
         if let Some(port) = port {
             port.enter(Phase::Serving(Serving {
@@ -366,7 +356,7 @@ impl Executor {
             log::info!(
                 target: "agent.server",
                 "serving: cluster={} servers={} quorum={} shards={}",
-                configuration.cluster_id, configuration.members.len(), configuration.quorum(), configuration.shards
+                system.cluster_id, system.members.len(), Configuration::of(system).quorum(), system.shards
             );
         }
         event_loop::run(
@@ -409,52 +399,6 @@ impl Executor {
         }
     }
 
-    /// Finds or forms a cluster and makes it durable. False when told to stop before there was one.
-    async fn join(
-        &self,
-        data: &mut DataDir,
-        bootstrap_state: &Rc<BootstrapState>,
-    ) -> Result<bool, String> {
-        let refuse = |why: Option<String>| {
-            for to in 1..self.core_channels.count() {
-                // An executor that is behind learns it with the next round.
-                let _ = self
-                    .core_channels
-                    .try_send(to, CoreMessage::Refuse(why.clone()));
-            }
-            self.event_loop.refuse(why);
-        };
-        let found = find_cluster(
-            &self.config,
-            bootstrap_state,
-            &self.introduce,
-            &self.stopping,
-            refuse,
-        );
-        // Nothing is promised or durable before it is found, so it may be let go of anywhere.
-        let told_to_stop = async {
-            while !self.stopping.get() {
-                sleep(STOP_LOOK).await;
-            }
-            None
-        };
-        let Some(formed) = found.or(told_to_stop).await else {
-            return Ok(false);
-        };
-        refuse(None);
-        let table = &formed.bootstrap;
-        let configuration =
-            Configuration::new(table.cluster_id, table.shards, table.members.clone());
-        // The logs first: a directory that names a cluster always has them.
-        create_logs(&self.config, &self.place, &configuration)?;
-        data.join_cluster(configuration.cluster_id, &configuration.encode())
-            .map_err(|error| error.to_string())?;
-        *self.cluster.borrow_mut() = Some(configuration);
-        log::info!(target: "agent.server", "cluster formed: cluster={} servers={}", table.cluster_id, table.members.len());
-        formed.announce().await;
-        Ok(true)
-    }
-
     /// Ends when a stopping server has waited long enough, or another executor has failed.
     async fn stopped(&self) -> Result<(), String> {
         while !self.stopping.get() {
@@ -475,19 +419,6 @@ impl Executor {
             leader.here || leader.server.is_some()
         };
         systemd::report_ready(has_leader, || self.stopping.get()).await;
-    }
-
-    async fn stop_on(self: Rc<Self>, stop: OwnedFd) {
-        // SAFETY: the descriptor is an open eventfd, and its ownership passes to the file.
-        let file = unsafe { BufferedFile::from_raw_fd(stop.into_raw_fd()) };
-        if let Err(error) = file.read_at(0, 8).await {
-            // No signal can be waited for any more: stopping is the safe answer.
-            log::error!(target: "agent", "cannot wait for signals, so stopping: {error}");
-        }
-        log::info!(target: "agent", "Gracefully shutting down agent...");
-        systemd::report_stopping();
-        self.reload.stopping();
-        self.stop();
     }
 
     /// Reads the configuration again at every SIGHUP.
@@ -548,6 +479,10 @@ impl Executor {
         if self.core_channels.index() >= self.place.logs() {
             return;
         }
+        self.event_loop.post(Event::Profile(Box::new(Profile {
+            meta: in_force.config.node_meta.clone(),
+            ..profile(&self.config)
+        })));
         let images = image_config(&in_force.config, self.place.identity.server_id());
         self.event_loop.post(Event::Compaction(CompactionBounds {
             threshold_entries: images.threshold_entries,
@@ -574,7 +509,7 @@ impl Executor {
         }
     }
 
-    fn take(&self, core_message: CoreMessage) {
+    fn take(self: &Rc<Self>, core_message: CoreMessage) {
         match core_message {
             CoreMessage::Http(fd, ticket) => self.serve_http(fd.into(), ticket),
             CoreMessage::Configure(in_force) => self.configure(&in_force),
@@ -601,9 +536,13 @@ impl Executor {
                 }
             }
             CoreMessage::Event(event) => self.event_loop.post(*event),
-            CoreMessage::Serve(configuration) => {
-                self.router.set_shards(configuration.shards);
-                *self.cluster.borrow_mut() = Some(*configuration);
+            CoreMessage::Serve(system) => {
+                self.router.set_shards(system.shards);
+                *self.cluster.borrow_mut() = Some(*system);
+            }
+            CoreMessage::Seed(name) => self.bootstrap_state.add_seed(name),
+            CoreMessage::Left => {
+                glommio::spawn_local(Rc::clone(self).stop_after_leave()).detach();
             }
             CoreMessage::Agent(core_message) => self.calls.take(core_message),
             CoreMessage::Refuse(why) => self.event_loop.refuse(why),
@@ -673,10 +612,6 @@ impl Executor {
             self.config.server_bind, self.core_channels.count(), self.place.path.display(),
         );
     }
-
-    fn own(&self) -> Own {
-        own(&self.config, &self.place)
-    }
 }
 
 fn own(config: &AgentConfig, place: &ExecutorSpec) -> Own {
@@ -700,42 +635,34 @@ fn own(config: &AgentConfig, place: &ExecutorSpec) -> Own {
 }
 
 /// What this server says of itself at the start of every connection.
-fn introduction(
+fn greeter(
     config: &AgentConfig,
     place: &ExecutorSpec,
     lane: u16,
     status_cache: StatusCache,
-    cluster: Rc<RefCell<Option<Configuration>>>,
-) -> Introduce {
+) -> Greeter {
     let own = own(config, place);
-    let lanes = place.logs();
-    let http = config
-        .http_address()
-        .map(|address| address.to_string())
-        .unwrap_or_default();
-    Rc::new(move || {
-        let cluster = cluster.borrow();
-        Hello {
-            protocol: limits::PROTOCOL_VERSION,
-            node_id: own.member.node_id,
-            raft_id: own.member.raft_id,
-            name: own.member.name.clone(),
-            address: own.member.address.clone(),
-            http_address: http.clone(),
-            datacenter: own.datacenter.clone(),
-            cluster_id: cluster
-                .as_ref()
-                .map_or(ClusterId::default(), |c| c.cluster_id),
-            lane,
-            lanes,
-            shards: cluster.as_ref().map_or(0, |c| c.shards),
-            expect: own.expect,
-            has_state: cluster.is_some(),
+    let hello = Hello {
+        protocol: limits::PROTOCOL_VERSION,
+        node_id: own.member.node_id,
+        raft_id: own.member.raft_id,
+        name: own.member.name,
+        address: own.member.address,
+        http_address: (config.http_address()).map_or(String::new(), |address| address.to_string()),
+        datacenter: own.datacenter,
+        lane,
+        lanes: place.logs(),
+        expect: own.expect,
+        ..Hello::default()
+    };
+    Greeter {
+        directory: place.directory.clone(),
+        bind: config.server_bind.ip(),
+        hello: Rc::new(move || Hello {
             leader: status_cache.status(ShardId(0)).leader,
-            members: cluster.as_ref().map_or(Vec::new(), |c| c.members.clone()),
-            ..Hello::default()
-        }
-    })
+            ..hello.clone()
+        }),
+    }
 }
 
 fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {

@@ -11,4 +11,6 @@ pub struct Signals {
     pub stop: StopSignal,
     /// Has it read its configuration again. Reading 8 bytes takes what came; never blocks.
     pub reload: OwnedFd,
+    /// Whether the stop signal was SIGINT, and not SIGTERM.
+    pub was_interrupted: Box<dyn Fn() -> bool>,
 }

@@ -19,13 +19,15 @@ use std::{
     time::Duration,
 };
 
-use curia_cluster::identity::{DataDir, Identity};
-use curia_config::{AgentConfig, DataDir as WhereData, HttpAddress, changes::Source};
-use curia_consensus::Configuration;
+use curia_cluster::{departure::Departure, identity::DataDir};
+use curia_config::{
+    AgentConfig, BootstrapMode, DataDir as WhereData, HttpAddress, changes::Source,
+};
 use curia_http::{
     UnixSocketFile, bind_after_others, bind_after_predecessor, listen_after_predecessor,
 };
 use curia_io::{private, random::random_u64};
+use curia_membership::Directory;
 use curia_registry::tokens::Tokens;
 use curia_runtime::{affinity, startup_watchdog::StartupWatchdog};
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
@@ -38,9 +40,13 @@ use crate::{
     signals::Signals,
     startup::{
         host,
+        outage::apply_peers_file,
         recover::{ExecutorSpec, in_dir},
     },
-    transport::cross_core::{ChannelEnds, mesh},
+    transport::{
+        cross_core::{ChannelEnds, mesh},
+        greeter::SharedDirectory,
+    },
     watch_handlers::Watches,
 };
 
@@ -66,12 +72,11 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         (WhereData::Temporary, None) => unreachable!("a temporary directory was made"),
     };
     let wanted_logs = config.shards.unwrap_or(1).min(config.executors);
-    let data = DataDir::open(&path, config.node_id, &config.datacenter, wanted_logs)
+    let mut data = DataDir::open(&path, config.node_id, &config.datacenter, wanted_logs)
         .map_err(|error| format!("-data-dir: {error}"))?;
     data.hold_until_exit()
         .map_err(|error| format!("-data-dir: {}: {error}", path.display()))?;
-    refuse_data_of_another(data.identity(), &config)
-        .map_err(|why| format!("-data-dir: {}: {why}", path.display()))?;
+    prepare_rejoin(&mut data, &mut config).map_err(|why| format!("-data-dir: {why}"))?;
     if temporary.is_none() {
         host::check_file_system(&path);
     }
@@ -87,8 +92,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let watches = Watches::start(&config, descriptors)
         .map_err(|error| format!("watches: cannot start a thread: {error}"))?;
     let reload = Reload::new(as_read, source, watches.clone());
-    let autopilot = config.autopilot.clone();
-    let status_cache = StatusCache::new(config.acl.enabled, config.executors, autopilot);
+    let status_cache = StatusCache::new(config.acl.enabled, config.executors);
     let mut ends = mesh(config.executors)
         .map_err(|error| format!("cannot make an eventfd: {error}"))?
         .into_iter();
@@ -103,7 +107,9 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         )
         .map_err(|error| format!("-data-dir: {}: {error}", data.path().display()))?,
         buckets: Arc::default(),
+        directory: SharedDirectory::new(Directory::new(data.identity().server_id(), random_u64())),
     };
+    apply_peers_file(&config, &place)?;
     let workers = ends
         .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends))
         .collect::<Result<Vec<_>, String>>()?;
@@ -171,7 +177,7 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
 
 /// The server port also answers at the gossip port, for servers that join by it, but only if that port
 /// was configured. The default gossip port is left to a Consul agent that this machine may run, and a
-/// server that joins by it finds this one anyway (`startup::bootstrap`). A port in use does not fail the
+/// server that joins by it finds this one anyway (`startup::discovery`). A port in use does not fail the
 /// start.
 fn listen_for_gossip(config: &AgentConfig) -> Option<TcpListener> {
     let address = SocketAddr::new(config.server_bind.ip(), config.gossip_port?);
@@ -204,26 +210,17 @@ fn only_what_is_built(config: &AgentConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// The others know a server by the address that it formed the cluster with. Started elsewhere with
-/// its data, a server would vote and acknowledge in the name of one that others look for in vain.
-fn refuse_data_of_another(identity: &Identity, config: &AgentConfig) -> Result<(), String> {
-    let Some(bytes) = identity.bootstrap() else {
+/// Prepares a server that has left its cluster to join it again as a new member, if it is meant to.
+fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), String> {
+    let departure = Departure::read(data.path(), data.identity())?;
+    let rejoins = |it: &Departure| it.rejoin || config.raft.membership.rejoin_after_leave;
+    let Some(departure) = departure.filter(rejoins) else {
         return Ok(());
     };
-    let formed = Configuration::decode(&bytes).map_err(|error| error.to_string())?;
-    let Some(member) = formed.member(identity.server_id()) else {
-        return Err("its cluster does not list the server that it belongs to".to_owned());
-    };
-    let own = config.server_advertise.to_string();
-    // A sole server is looked for by nobody: it may move.
-    if member.address == own || formed.members.len() == 1 {
-        return Ok(());
-    }
-    Err(format!(
-        "it belongs to server {} at {}, and this one is {} at {own}; start it at that address \
-         (-bind, -advertise, -server-port), or choose another -data-dir",
-        member.name, member.address, config.node_name
-    ))
+    log::info!(target: "agent.server", "this server has left its cluster, and joins it again as a new member");
+    config.bootstrap = BootstrapMode::None;
+    config.retry_join.extend(departure.peers);
+    data.renew().map_err(|error| error.to_string())
 }
 
 type Worker = JoinHandle<()>;

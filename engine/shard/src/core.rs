@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use curia_consensus::TickFeeder;
+use curia_membership::Disk;
 use curia_wal::{Log, LogStats, Progress, Space};
 use wire::ShardId;
 
@@ -25,7 +26,8 @@ pub struct CoreConfig {
     pub election_ticks: u64,
 }
 
-/// A leader whose log has been full for this long steps down, ns. A snapshot that frees space takes less.
+/// A leader whose log has been full for this long steps down, ns, if no peer has reported space to hand over to.
+/// A snapshot that frees space takes less.
 pub const FULL_PATIENCE_NS: u64 = 10_000_000_000;
 
 /// One executor's shards and their log.
@@ -37,6 +39,8 @@ pub struct Core {
     now_ns: u64,
     /// When the log became full, and how long that is tolerated, ns.
     full: Option<(u64, u64)>,
+    /// Sum and number of the durable writes' durations since the last reports, ns.
+    writes: (u64, u64),
     stopping: bool,
 }
 
@@ -56,6 +60,7 @@ impl Core {
             feeder,
             now_ns,
             full: None,
+            writes: (0, 0),
             stopping: false,
         }
     }
@@ -69,12 +74,32 @@ impl Core {
         for event in events.drain(..) {
             self.take(now_ns, event, effects);
         }
-        let full = self.is_full();
+        let full = self.full();
+        self.describe_disk(now_ns, full.is_some());
         for member in self.members.values_mut() {
-            member.propose(now_ns, full, effects);
+            member.propose(now_ns, full.as_deref(), effects);
             member.advance(now_ns, &mut self.log, effects);
         }
         self.log.take_ops(now_ns, &mut effects.log);
+    }
+
+    /// Gives the shards the state of the disk for their reports, which they all send in the same turn.
+    fn describe_disk(&mut self, now_ns: u64, full: bool) {
+        if !self.members.values().any(Shard::report_is_due) {
+            return;
+        }
+        let (sum_ns, count) = std::mem::take(&mut self.writes);
+        let pending_ns = self
+            .log
+            .oldest_write_ns()
+            .map_or(0, |issued| now_ns - issued);
+        let write_us = sum_ns
+            .checked_div(count)
+            .unwrap_or(pending_ns)
+            .div_ceil(1000);
+        for member in self.members.values_mut() {
+            member.set_disk(Disk { write_us, full });
+        }
     }
 
     fn tick(&mut self, now_ns: u64, effects: &mut Effects) {
@@ -177,6 +202,25 @@ impl Core {
                     member.serve_entries(now_ns, from, &fetch, &mut self.log, effects);
                 }
             }
+            Event::Report {
+                from,
+                shard,
+                report,
+            } => {
+                if let Some(member) = self.members.get_mut(&shard) {
+                    member.take_report(from, *report, effects);
+                }
+            }
+            Event::PeerSets(known) => {
+                for member in self.members.values_mut() {
+                    member.set_peer_sets(known.clone());
+                }
+            }
+            Event::Profile(profile) => {
+                for member in self.members.values_mut() {
+                    member.set_profile(*profile.clone());
+                }
+            }
             // Only a shard under repair asks for entries, and that one is not served yet.
             Event::EntriesChunk { .. } | Event::Wake => {}
             Event::Compaction(bounds) => {
@@ -207,9 +251,13 @@ impl Core {
     }
 
     fn log_done(&mut self, now_ns: u64, done: curia_io::LogDone, effects: &mut Effects) {
+        let issued_ns = self.log.oldest_write_ns().unwrap_or(now_ns);
         match self.log.done(now_ns, done) {
             // Each member looks at the durable LSN when it drains.
-            Ok(Progress::Durable(_) | Progress::Nothing) => {}
+            Ok(Progress::Durable(_)) => {
+                self.writes = (self.writes.0 + (now_ns - issued_ns), self.writes.1 + 1);
+            }
+            Ok(Progress::Nothing) => {}
             Ok(Progress::Read(token)) => {
                 for member in self.members.values_mut() {
                     if member.entries_read(token, &mut self.log, effects) {

@@ -1,15 +1,17 @@
 //! The inputs (events) and outputs (effects) of an executor's sans-io core.
 
 use bytes::Bytes;
-use curia_consensus::{Configuration, Outgoing};
+use curia_consensus::Outgoing;
 use curia_fault::mutant;
 use curia_fsm::TxnOutcome;
 use curia_io::{FileDone, FileOp, LogDone, LogOp};
-use curia_query::Document;
+use curia_membership::{PeerSets, Profile, Report};
+use curia_query::{Document, operator::Operation};
 use curia_state::{KvKeys, KvList, KvRow};
 use wire::{
-    ClusterStatus, EntriesChunk, EntriesFetch, Failure, FailureKind, ImageChunk, ImageFetch, Index,
-    Lsn, Query, RaftEnvelope, ServerId, ShardId, Term,
+    ClusterStatus, EntriesChunk, EntriesFetch, FLAG_REPORT, Failure, FailureKind, Frame, FrameKind,
+    ImageChunk, ImageFetch, Index, Lsn, PeerSet, PeerSetStatus, Query, RaftEnvelope, RequestId,
+    ServerId, ShardId, Term, WireError,
 };
 
 use crate::history::Changes;
@@ -25,6 +27,8 @@ pub enum Request {
     Write(Bytes),
     /// A read.
     Read(Query),
+    /// An operation on the peer set. It is answered like a write, or with a document.
+    Operator(Box<Operation>),
 }
 
 /// An input of the core.
@@ -101,7 +105,22 @@ pub enum Event {
         shard: ShardId,
         /// The entries.
         chunk: EntriesChunk,
+        /// The sender's peer set; `None` from the first release.
+        peers: Option<Box<PeerSetStatus>>,
     },
+    /// A peer sent its status report.
+    Report {
+        /// The sender.
+        from: ServerId,
+        /// The shard.
+        shard: ShardId,
+        /// The report.
+        report: Box<Report>,
+    },
+    /// The server's [`Directory`](curia_membership::Directory) has changed, and now holds these peer sets.
+    PeerSets(PeerSets),
+    /// This server's profile has changed.
+    Profile(Box<Profile>),
     /// Sets new compaction limits.
     Compaction(CompactionBounds),
     /// Time may have passed. Every turn reads the clock; this event only triggers a turn.
@@ -222,8 +241,8 @@ pub enum Notice {
         /// Whether this server is now the leader.
         leads: bool,
     },
-    /// The peer set changed.
-    Configuration(Configuration),
+    /// The shard has this peer set, at its start or after a change. It belongs into the server's directory.
+    PeerSet(ShardId, Box<PeerSet>),
     /// A warning for the operator's log.
     Warn(String),
     /// An informational line for the operator's log.
@@ -239,7 +258,7 @@ pub struct Effects {
     pub files: Vec<FileOp>,
     /// Raft messages, by peer and shard in order.
     pub raft: Vec<(ServerId, ShardId, RaftEnvelope)>,
-    /// Snapshot and repair traffic.
+    /// Messages other than Raft's.
     pub transfers: Vec<(ServerId, ShardId, Transfer)>,
     /// Answers.
     pub answers: Vec<Answered>,
@@ -259,21 +278,101 @@ pub struct Effects {
 pub struct Trace {
     /// Proposed requests, with their log index and term.
     pub proposed: Vec<(ShardId, Ticket, Index, Term)>,
-    /// Entries that were applied, in order.
+    /// Entries that were applied, in order. The data is empty for a change of the peer set.
     pub applied: Vec<(ShardId, Index, Term, Bytes)>,
+    /// Changes of the peer set among the applied entries.
+    pub changes: Vec<(ShardId, Index, PeerSet)>,
     /// States that were replaced by a snapshot as of this index.
     pub installed: Vec<(ShardId, Index)>,
 }
 
-/// Snapshot and repair messages.
+/// A message between servers other than Raft's: about snapshots, repair or status.
 #[derive(Debug)]
 pub enum Transfer {
     /// Asks for a piece of a snapshot.
     ImageFetch(ImageFetch),
     /// A piece of a snapshot.
     ImageChunk(ImageChunk, Bytes),
-    /// Lost entries.
-    EntriesChunk(EntriesChunk),
+    /// Asks for lost entries.
+    EntriesFetch(EntriesFetch),
+    /// Lost entries, and the sender's peer set.
+    EntriesChunk(EntriesChunk, Option<Box<PeerSetStatus>>),
+    /// A status report.
+    Report(Box<Report>),
+}
+
+impl Transfer {
+    /// The frame that carries this message.
+    pub fn into_frame(self, shard: ShardId) -> Frame {
+        let (kind, flags, (payload, blob)) = match self {
+            Self::ImageFetch(fetch) => (FrameKind::ImageFetch, 0, (fetch.encode(), Bytes::new())),
+            Self::ImageChunk(chunk, bytes) => (FrameKind::ImageChunk, 0, (chunk.encode(), bytes)),
+            Self::EntriesFetch(fetch) => {
+                (FrameKind::EntriesFetch, 0, (fetch.encode(), Bytes::new()))
+            }
+            Self::EntriesChunk(chunk, peers) => (
+                FrameKind::EntriesChunk,
+                0,
+                chunk.encode_with(peers.as_deref()),
+            ),
+            Self::Report(report) => (
+                FrameKind::Event,
+                FLAG_REPORT,
+                (report.encode(), Bytes::new()),
+            ),
+        };
+        Frame {
+            kind,
+            shard,
+            request: RequestId(0),
+            flags,
+            payload,
+            blob,
+        }
+    }
+
+    /// Decodes a frame; `None` if it carries no such message.
+    pub fn from_frame(frame: &Frame) -> Result<Option<Self>, WireError> {
+        let Frame { payload, blob, .. } = frame;
+        Ok(Some(match frame.kind {
+            FrameKind::ImageFetch => Self::ImageFetch(ImageFetch::decode(payload)?),
+            FrameKind::ImageChunk => Self::ImageChunk(ImageChunk::decode(payload)?, blob.clone()),
+            FrameKind::EntriesFetch => Self::EntriesFetch(EntriesFetch::decode(payload)?),
+            FrameKind::EntriesChunk => Self::EntriesChunk(
+                EntriesChunk::decode(payload, blob)?,
+                EntriesChunk::decode_peers(payload)?.map(Box::new),
+            ),
+            FrameKind::Event if frame.flags & FLAG_REPORT != 0 => {
+                Self::Report(Box::new(Report::decode(payload)?))
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// The event that this message is for its receiver.
+    pub fn into_event(self, from: ServerId, shard: ShardId) -> Event {
+        match self {
+            Self::ImageFetch(fetch) => Event::ImageFetch { from, shard, fetch },
+            Self::ImageChunk(chunk, bytes) => Event::ImageChunk {
+                from,
+                shard,
+                chunk,
+                bytes,
+            },
+            Self::EntriesFetch(fetch) => Event::EntriesFetch { from, shard, fetch },
+            Self::EntriesChunk(chunk, peers) => Event::EntriesChunk {
+                from,
+                shard,
+                chunk,
+                peers,
+            },
+            Self::Report(report) => Event::Report {
+                from,
+                shard,
+                report,
+            },
+        }
+    }
 }
 
 impl Effects {
@@ -294,6 +393,15 @@ impl Effects {
         self.answers.push(Answered {
             ticket,
             result: Err(failure),
+            lease_until_ns: None,
+        });
+    }
+
+    /// Answers an operation on the peer set with its JSON result.
+    pub fn document(&mut self, ticket: Ticket, index: Index, json: Bytes) {
+        self.answers.push(Answered {
+            ticket,
+            result: Ok(Reply::Document { index, json }),
             lease_until_ns: None,
         });
     }

@@ -26,6 +26,7 @@ pub mod repair;
 mod repair_source;
 mod shard;
 mod snapshots;
+pub mod startup;
 #[cfg(test)]
 mod tests;
 

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use curia_consensus::{Configuration, EntryStore, Replica, ReplicaConfig};
+use curia_consensus::{EntryStore, Replica, ReplicaConfig};
 use curia_fault::mutant;
 use curia_fsm::{Fsm, FsmError, Outcome};
 use curia_io::Disk;
@@ -18,12 +17,14 @@ use curia_snapshot::{
 };
 use curia_state::schema::Change;
 use curia_wal::{Checkpoint, HardState, Log, LogError, Recovered, RecoveredShard};
-use raft::eraftpb::HardState as RaftHardState;
-use wire::{ClusterId, Index, ServerId, ShardId, Term};
+use raft::eraftpb::{ConfState, HardState as RaftHardState};
+use wire::{ClusterId, Index, PeerSet, ServerId, ShardId, Term};
 
 use crate::{
     history::History,
-    shard::{ENTRY_LOG_OVERHEAD_BYTES, Shard, raft_entry},
+    shard::{
+        ENTRY_LOG_OVERHEAD_BYTES, Membership, Shard, commands, descriptor, peer_sets, raft_entry,
+    },
     snapshots::{SnapshotConfig, Snapshots},
 };
 
@@ -88,23 +89,25 @@ impl OpenError {
 /// Everything opened for one executor.
 pub type OpenedShard = BTreeMap<ShardId, Shard>;
 
-/// Puts the first checkpoint of each shard into a fresh log; the caller makes it durable.
-pub fn bootstrap_log(log: &mut Log, shards: &[ShardId], configuration: &Configuration) {
-    for shard in shards {
-        log.put_checkpoint(
-            *shard,
-            Checkpoint {
-                hard_state: HardState {
-                    term: FIRST_TERM,
-                    vote: 0,
-                    commit: FIRST_INDEX,
-                },
-                snapshot_index: FIRST_INDEX,
-                snapshot_term: FIRST_TERM,
-                configuration: configuration.encode(),
-            },
-        );
-    }
+/// Puts a shard's first checkpoint into a fresh log; the caller makes it durable. A server that joins later
+/// starts with the peer set that admitted it, and the earlier changes in the log have no effect on it.
+pub fn bootstrap_log(log: &mut Log, shard: ShardId, peers: &PeerSet) {
+    let checkpoint = Checkpoint {
+        hard_state: HardState {
+            term: FIRST_TERM,
+            vote: 0,
+            commit: FIRST_INDEX,
+        },
+        snapshot_index: FIRST_INDEX,
+        snapshot_term: FIRST_TERM,
+        configuration: peers.encode(),
+    };
+    log.put_checkpoint(shard, checkpoint);
+}
+
+/// The peer set in a shard's checkpoint; `None` if damage has destroyed it.
+pub(crate) fn stored_peer_set(log: &Log, shard: ShardId) -> Option<PeerSet> {
+    PeerSet::decode(&log.recovered(shard)?.checkpoint.configuration).ok()
 }
 
 /// What every shard of a server is opened with.
@@ -135,6 +138,8 @@ pub struct ShardSettings {
     pub images: SnapshotConfig,
     /// Bytes of changes that each shard remembers for watches; 0 for none.
     pub history_bytes_max: usize,
+    /// This server's part in the peer set.
+    pub membership: curia_membership::Settings,
 }
 
 /// Opens the shards of one executor. A lost snapshot is noticed before any other one is removed.
@@ -180,11 +185,11 @@ fn open_shard(
     now_ns: u64,
 ) -> Result<Shard, OpenError> {
     let checkpoint = &found.checkpoint;
-    let configuration = Configuration::decode(&checkpoint.configuration)
+    let mut peers = PeerSet::decode(&checkpoint.configuration)
         .map_err(|error| OpenError::Configuration { shard, error })?;
     let mut store = EntryStore::new(
         raft_hard_state(&checkpoint.hard_state, found),
-        configuration.conf_state(),
+        ConfState::default(),
         checkpoint.snapshot_index,
         checkpoint.snapshot_term,
         settings.cache_bytes_max,
@@ -201,17 +206,11 @@ fn open_shard(
         &mut fsm,
         &mut history,
         &mut store,
+        &mut peers,
     )?;
     let applied = fsm.applied().0;
     if let Some((name, _)) = kept.last() {
-        store.offer_image(
-            curia_consensus::SnapshotDescriptor {
-                index: name.index,
-                term: name.term,
-                configuration: checkpoint.configuration.clone(),
-            },
-            configuration.conf_state(),
-        );
+        store.offer_image(descriptor(*name), ConfState::default());
     }
     let config = ReplicaConfig {
         id: settings.id,
@@ -223,11 +222,18 @@ fn open_shard(
         uncommitted_bytes_max: settings.uncommitted_bytes_max,
         restarted: settings.restarted,
     };
-    let replica = Replica::new(config, configuration, store, applied, now_ns);
+    let replica = Replica::with_peer_set(config, peers, store, applied, now_ns);
+    let election_ns = settings.election_ticks as u64 * settings.tick_ns;
+    let membership = Membership::new(
+        &replica,
+        settings.membership.clone(),
+        election_ns,
+        settings.seed,
+    );
     let mut images = Snapshots::new(shard, settings.cluster_id, settings.images.clone(), kept);
     // What was replayed counts towards the next snapshot, or a server that restarts often never makes one.
     images.count_applied(applied.0 - checkpoint.snapshot_index.0, replayed_bytes);
-    Ok(Shard::new(shard, replica, fsm, history, images))
+    Ok(Shard::new(shard, replica, fsm, history, images, membership))
 }
 
 fn load_image(shard: ShardId, found: &RecoveredShard, disk: &dyn Disk) -> Result<Fsm, OpenError> {
@@ -255,6 +261,7 @@ fn load_image(shard: ShardId, found: &RecoveredShard, disk: &dyn Disk) -> Result
 
 /// Replays the log after the snapshot: all entries into the entry store, and those known to be committed into
 /// the state machine, whose changes go into the history. Returns the bytes replayed.
+#[allow(clippy::too_many_arguments)]
 fn replay(
     shard: ShardId,
     log: &Log,
@@ -263,6 +270,7 @@ fn replay(
     fsm: &mut Fsm,
     history: &mut History,
     store: &mut EntryStore,
+    peers: &mut PeerSet,
 ) -> Result<u64, OpenError> {
     let mut bytes = 0;
     let commit = found.checkpoint.hard_state.commit;
@@ -282,16 +290,20 @@ fn replay(
         if mutant!(UncommittedDroppedAtStart) {
             entries.truncate(committed);
         }
-        let run: Vec<(Index, Term, &Bytes)> = entries[..committed]
-            .iter()
-            .map(|entry| (entry.index, entry.term, &entry.data))
-            .collect();
+        let entries: Vec<_> = entries.into_iter().map(raft_entry).collect();
+        let run = commands(&entries[..committed]);
+        for (_, next) in peer_sets(&entries[..committed])
+            .map_err(|error| OpenError::Configuration { shard, error })?
+        {
+            if next.is_newer_than(peers) {
+                *peers = next;
+            }
+        }
         if !run.is_empty() {
             outcomes.clear();
             let mut changed = |index, changes: &[Change]| history.record(index, changes);
             fsm.apply_run_watched(&run, &mut outcomes, Some(&mut changed))?;
         }
-        let entries: Vec<_> = entries.into_iter().map(raft_entry).collect();
         store.append(&entries);
         store.shrink_cache(fsm.applied().0.0);
         next = Index(last.0 + 1);

@@ -15,7 +15,10 @@
 
 use std::collections::BTreeMap;
 
-use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
+use curia_fsm::{
+    catalog::{DeregisterRequest, RegisterRequest},
+    records::RecordOp,
+};
 use curia_state::{
     Tables,
     index::{Arg, Key},
@@ -42,7 +45,7 @@ const SERVICE: &str = "consul";
 /// What a leader knows of a server.
 #[derive(Clone, Copy, Debug)]
 pub struct Contact<'m> {
-    /// The server.
+    /// The server. `voter` is false only for a read replica, as in the meta of Consul's service.
     pub member: &'m Member,
     /// Whether the server is the leader itself.
     pub own: bool,
@@ -181,6 +184,23 @@ impl Reconciler {
             ..RegisterRequest::default()
         }))
     }
+}
+
+/// The commands that deregister the nodes of these servers, which have left the peer set. That also ends their
+/// sessions. A node that is no longer a server's is left alone.
+pub(crate) fn deregistrations<'m>(
+    gone: impl Iterator<Item = &'m Member>,
+    tables: &Tables,
+) -> Vec<RecordOp> {
+    let nodes = gone.filter_map(|member| node_of(member, tables));
+    let nodes = nodes.filter(|node| held_service(tables, &node.node).is_some());
+    let deregister = |node: Node| {
+        RecordOp::Deregister(DeregisterRequest {
+            node: node.node,
+            ..DeregisterRequest::default()
+        })
+    };
+    nodes.map(deregister).collect()
 }
 
 /// Finds a server's node by id, because it may have been renamed.

@@ -17,14 +17,16 @@ use curia_fault::buggify;
 use curia_snapshot::names::SnapshotName;
 use curia_wal::Log;
 use raft::{GetEntriesContext, Storage, eraftpb::Entry};
-use wire::{EntriesChunk, EntriesFetch, Index, ServerId, ShardId, Term, WireEntry, limits};
+use wire::{
+    EntriesChunk, EntriesFetch, Index, PeerSetStatus, ServerId, ShardId, Term, WireEntry, limits,
+};
 
 use crate::event::{Effects, Notice, Transfer};
 
 /// One shard's answers to damaged peers that wait for a disk read.
 #[derive(Debug, Default)]
 pub struct Repairs {
-    reading: Vec<(u64, ServerId, EntriesChunk)>,
+    reading: Vec<(u64, ServerId, EntriesChunk, PeerSetStatus)>,
 }
 
 impl Repairs {
@@ -49,6 +51,10 @@ impl Repairs {
             round: fetch.round,
             ..EntriesChunk::default()
         };
+        let peers = PeerSetStatus {
+            committed: replica.peer_set().clone(),
+            changing: replica.is_changing(),
+        };
         let last = match provable(fetch, replica) {
             Ok(last) => last,
             Err(refusal) => {
@@ -58,17 +64,13 @@ impl Repairs {
                 if let Some(image) = image {
                     (chunk.image_index, chunk.image_term) = (image.index, image.term);
                 }
-                effects
-                    .transfers
-                    .push((from, shard, Transfer::EntriesChunk(chunk)));
+                effects.transfers.push((from, shard, answer(chunk, peers)));
                 return;
             }
         };
         if fetch.first > last {
             // Also if this server only believes that it leads, and the requester is ahead of it.
-            effects
-                .transfers
-                .push((from, shard, Transfer::EntriesChunk(chunk)));
+            effects.transfers.push((from, shard, answer(chunk, peers)));
             return;
         }
         let bytes_max = buggify!(RepairSingly, 1, limits::APPEND_BYTES_MAX as u64);
@@ -80,9 +82,7 @@ impl Repairs {
         );
         if let Ok(entries) = cached {
             chunk.entries = entries.iter().map(wire_entry).collect();
-            effects
-                .transfers
-                .push((from, shard, Transfer::EntriesChunk(chunk)));
+            effects.transfers.push((from, shard, answer(chunk, peers)));
         } else {
             match log.start_read(
                 shard,
@@ -91,13 +91,11 @@ impl Repairs {
                 bytes_max as usize,
                 &mut effects.log,
             ) {
-                Ok(token) => self.reading.push((token, from, chunk)),
+                Ok(token) => self.reading.push((token, from, chunk, peers)),
                 Err(error) => {
                     chunk.refused = true;
                     chunk.reason = error.to_string();
-                    effects
-                        .transfers
-                        .push((from, shard, Transfer::EntriesChunk(chunk)));
+                    effects.transfers.push((from, shard, answer(chunk, peers)));
                 }
             }
         }
@@ -115,7 +113,7 @@ impl Repairs {
         let Some(at) = self.reading.iter().position(|(mine, ..)| *mine == token) else {
             return false;
         };
-        let (_, to, mut chunk) = self.reading.swap_remove(at);
+        let (_, to, mut chunk, peers) = self.reading.swap_remove(at);
         match log.finish_read(token) {
             Ok(entries) => {
                 chunk.entries = entries.into_iter().map(travelling).collect();
@@ -130,11 +128,13 @@ impl Repairs {
                 chunk.reason = error.to_string();
             }
         }
-        effects
-            .transfers
-            .push((to, shard, Transfer::EntriesChunk(chunk)));
+        effects.transfers.push((to, shard, answer(chunk, peers)));
         true
     }
+}
+
+fn answer(chunk: EntriesChunk, peers: PeerSetStatus) -> Transfer {
+    Transfer::EntriesChunk(chunk, Some(Box::new(peers)))
 }
 
 /// Why no entries may be served.

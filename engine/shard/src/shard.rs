@@ -1,19 +1,24 @@
 //! One shard on one server: its replica, its state machine and its pending requests.
 
+mod compaction;
+mod membership;
+mod operations;
+mod transfer;
+
 use arrayvec::ArrayVec;
 use bytes::Bytes;
-use curia_consensus::{Configuration, Output, ProposeError, Replica, RoleChange, WantedEntries};
+pub(crate) use compaction::descriptor;
+use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
-use curia_fsm::{Fsm, Outcome, Watch, records::RecordOp};
-use curia_io::FileDone;
+use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, Watch};
 use curia_query::RecordQuery;
-use curia_snapshot::names::SnapshotName;
 use curia_state::schema::Change;
-use curia_wal::{Checkpoint, HardState, Log, LogError};
+use curia_wal::{Log, LogError};
+pub(crate) use membership::Membership;
 use raft::eraftpb::{Entry, EntryType, MessageType};
 use wire::{
-    Command, EntriesFetch, Failure, FailureKind, Index, Lsn, Query, QueryBody, RaftEnvelope,
-    ServerId, ShardId, Term, Wait,
+    Command, EntriesFetch, Failure, FailureKind, Index, PeerSet, PeerSetChange, Query, QueryBody,
+    RaftEnvelope, ReadMode, ServerId, ShardId, Term, Wait, WireError,
 };
 
 use crate::{
@@ -24,9 +29,9 @@ use crate::{
     leader_tasks::LeaderTasks,
     proposals::{Applied, Proposals},
     reads::{Asked, ReadContext, Reads, not_leader},
-    reconcile::{Contact, Reconciler},
+    reconcile::Reconciler,
     repair_source::Repairs,
-    snapshots::{Loaded, SnapshotEvent, Snapshots},
+    snapshots::Snapshots,
 };
 
 /// One shard of this server.
@@ -51,6 +56,7 @@ pub struct Shard {
     releases: bool,
     duties: LeaderTasks,
     reconciler: Reconciler,
+    membership: Membership,
     /// Reads of old entries under way for lagging followers, by log token.
     fetching: Vec<(u64, WantedEntries)>,
 }
@@ -60,12 +66,13 @@ pub const ENTRY_READS_IN_FLIGHT_MAX: usize = 8;
 
 impl Shard {
     /// A shard as it was opened.
-    pub fn new(
+    pub(crate) fn new(
         shard: ShardId,
         replica: Replica,
         fsm: Fsm,
         history: History,
         images: Snapshots,
+        membership: Membership,
     ) -> Self {
         Self {
             shard,
@@ -87,6 +94,7 @@ impl Shard {
             releases: false,
             duties: LeaderTasks::default(),
             reconciler: Reconciler::default(),
+            membership,
             fetching: Vec::new(),
         }
     }
@@ -126,6 +134,7 @@ impl Shard {
         for _ in 0..ticks {
             self.replica.tick(disk_stalled);
         }
+        self.membership.count_ticks(ticks);
     }
 
     /// The executor has nothing to do: see [`Replica::tell_commit`].
@@ -142,9 +151,18 @@ impl Shard {
         log_full: Option<String>,
         effects: &mut Effects,
     ) {
+        let Some(request) = self.hold_during_transfer(ticket, request) else {
+            return;
+        };
         match request {
+            Request::Operator(_) if self.stopping => effects.fail(ticket, stopping()),
+            Request::Operator(operation) => self.operate(now_ns, ticket, *operation, effects),
             Request::Read(query) if self.stopping && query.waits() => {
                 effects.fail(ticket, stopping());
+            }
+            // A new member's state says nothing until it has caught up with its own admission.
+            Request::Read(query) if query.mode == ReadMode::Stale && self.is_catching_up() => {
+                effects.fail(ticket, not_leader(&self.replica));
             }
             Request::Read(query) => {
                 if let Some(why) = unreadable_question(&query) {
@@ -166,10 +184,24 @@ impl Shard {
                 );
             }
             Request::Write(command) => {
+                if let Some(failure) = self.above_level(&command) {
+                    return effects.fail(ticket, failure);
+                }
                 self.commands.push(command);
                 self.askers.push(Some(ticket));
             }
         }
+    }
+
+    /// The refusal of a command that needs a higher feature level than the cluster has.
+    fn above_level(&self, command: &[u8]) -> Option<Failure> {
+        let level = Some(self.fsm.feature_level()).filter(|level| *level < FEATURE_LEVEL)?;
+        let (needed, feature) = curia_fsm::level::required(command).filter(|it| it.0 > level)?;
+        let why = format!(
+            "{feature} needs feature level {needed}, and the cluster is at level {level}; upgrade and start all \
+             servers, or remove those that are gone"
+        );
+        Some(Failure::new(FailureKind::Refused, why))
     }
 
     /// Drops reads whose callers have stopped waiting.
@@ -178,6 +210,7 @@ impl Shard {
             self.watches.take(*ticket);
         }
         self.reads.cancel(tickets);
+        self.cancel_held(tickets);
     }
 
     /// Handles Raft messages. With `log_full`, appended entries are dropped, which the leader treats as loss.
@@ -189,14 +222,18 @@ impl Shard {
         log_full: bool,
         effects: &mut Effects,
     ) {
+        self.membership.roster.heard(from);
         for mut envelope in messages {
             if envelope.message.get_msg_type() == MessageType::MsgHeartbeatResponse {
                 self.digests.hear(from, &mut envelope.message);
             }
             if log_full && envelope.message.get_msg_type() == MessageType::MsgAppend {
-                // Accept only the empty entry that begins a leader's term: reads wait until it is committed.
+                // Accept only the empty entry that begins a leader's term, for which reads wait, and changes of
+                // the peer set, by which a full server is replaced.
                 let entries = &mut envelope.message.entries;
-                let empty = entries.iter().take_while(|entry| entry.data.is_empty());
+                let empty = entries
+                    .iter()
+                    .take_while(|entry| command_in(entry).is_empty());
                 let taken = empty.count();
                 if taken == 0 && !entries.is_empty() {
                     continue;
@@ -224,8 +261,11 @@ impl Shard {
     /// Proposes everything gathered in this turn as one batch. With `log_full`, leader tasks are skipped: the
     /// remaining space is reserved for terms, votes and compaction, and an idle cluster would use it up at
     /// one entry per second.
-    pub fn propose(&mut self, now_ns: u64, log_full: bool, effects: &mut Effects) {
-        if !log_full {
+    pub fn propose(&mut self, now_ns: u64, log_full: Option<&str>, effects: &mut Effects) {
+        self.end_transfer(now_ns, log_full, effects);
+        // First, so that a new cluster raises its feature level by its first command.
+        self.tend_membership(now_ns, log_full.is_some(), effects);
+        if log_full.is_none() {
             self.do_duties(now_ns);
         }
         if self.commands.is_empty() {
@@ -247,13 +287,7 @@ impl Shard {
             Err(why) => {
                 self.commands.clear();
                 self.duties.refused(now_ns);
-                let refusal = match why {
-                    ProposeError::NotLeader => not_leader(&self.replica),
-                    ProposeError::Transferring => busy("leadership transfer in progress"),
-                    ProposeError::Backlog => {
-                        busy("too many writes are proposed and not yet committed")
-                    }
-                };
+                let refusal = self.refusal(why);
                 for asker in self.askers.drain(..).flatten() {
                     effects.fail(asker, refusal.clone());
                 }
@@ -261,10 +295,17 @@ impl Shard {
         }
     }
 
+    fn refusal(&self, why: ProposeError) -> Failure {
+        match why {
+            ProposeError::NotLeader | ProposeError::Transferring => not_leader(&self.replica),
+            ProposeError::Backlog => busy("too many writes are proposed and not yet committed"),
+        }
+    }
+
     /// Queues the commands of due leader tasks. A new leader first applies everything that its predecessor
     /// committed.
     fn do_duties(&mut self, now_ns: u64) {
-        if self.stopping || !self.replica.is_leader() || !self.replica.reads_ready() {
+        if !self.does_duties() {
             return;
         }
         let applied = self.replica.applied_index().0;
@@ -276,35 +317,17 @@ impl Shard {
         self.commands.extend(due);
     }
 
-    /// The catalog updates for the peer set, if a check is due.
-    fn look_at_servers(&mut self, now_ns: u64) -> Vec<Bytes> {
-        if !self.reconciler.is_due(now_ns) {
-            return Vec::new();
-        }
-        let replica = &self.replica;
-        let contacts = replica
-            .configuration()
-            .members
-            .iter()
-            .map(|member| Contact {
-                member,
-                own: member.raft_id == replica.id(),
-                echoed_ns: replica.echoed_ns(member.raft_id),
-            });
-        let last_heard = replica.last_heard();
-        let tables = self.fsm.store().tables();
-        let ops = self.reconciler.look(now_ns, last_heard, contacts, tables);
-        ops.iter().map(RecordOp::encode).collect()
+    fn does_duties(&self) -> bool {
+        self.replica.reads_ready() && !self.stopping && !self.is_transferring()
     }
 
     /// When the next leader task is due, ns.
     pub fn next_duty_ns(&self) -> Option<u64> {
-        let leads = self.replica.is_leader() && self.replica.reads_ready();
         let next = self.duties.next_ns();
         next.into_iter()
             .chain(self.reconciler.next_ns())
             .min()
-            .filter(|_| leads && !self.stopping)
+            .filter(|_| self.does_duties())
     }
 
     /// Adds the majority's digest to a batch that is proposed anyway (reliability promise 6).
@@ -328,10 +351,13 @@ impl Shard {
             self.replica.drain(now_ns, log, &mut output);
             self.perform(now_ns, &mut output, log, effects);
             self.output = output;
+            self.advance_transfer(now_ns);
             if !self.replica.has_ready() || effects.fatal.is_some() {
                 break;
             }
         }
+        self.announce_peer_set(effects);
+        effects.again |= self.membership_is_due(now_ns);
         self.answer_reads(now_ns, effects);
         if let Some(index) = self.digests.undecided(&self.fsm) {
             effects.notices.push(Notice::Warn(format!(
@@ -385,6 +411,7 @@ impl Shard {
                 false => self.duties.role_changed(),
             }
             self.reconciler.role_changed();
+            self.membership.role_changed(now_ns, &self.replica);
             if !leads {
                 self.tickets.deposed(effects);
                 for ticket in self.watches.take_unless_stale() {
@@ -417,26 +444,23 @@ impl Shard {
 
     /// Applies a committed run in one state transaction, then answers its writers.
     fn apply(&mut self, now_ns: u64, committed: &[Entry], effects: &mut Effects) {
-        let mut run: Vec<(Index, Term, &[u8])> = committed
-            .iter()
-            .map(|entry| (Index(entry.index), Term(entry.term), entry.data.as_ref()))
-            .collect();
+        let mut run = commands(committed);
         if mutant!(ApplyOutOfOrder)
             && let [.., last, next] = &mut run[..]
         {
             std::mem::swap(&mut last.2, &mut next.2);
         }
-        if committed
-            .iter()
-            .any(|entry| entry.get_entry_type() != EntryType::EntryNormal)
-        {
-            effects.fatal = Some(
-                "the log holds a configuration change, which this build does not know; \
-                 run a newer version of curia"
-                    .to_owned(),
-            );
-            return;
-        }
+        let peer_sets = match peer_sets(committed) {
+            Ok(peer_sets) => peer_sets,
+            Err(error) => {
+                effects.fatal = Some(format!(
+                    "shard {}: the log holds a change of the peer set that this build cannot read ({error}); \
+                     run a newer version of curia",
+                    self.shard
+                ));
+                return;
+            }
+        };
         self.outcomes.clear();
         let (watches, history) = (&mut self.watches, &mut self.history);
         let somebody_waits = !watches.is_empty();
@@ -463,8 +487,15 @@ impl Shard {
         if let Some(trace) = &mut effects.trace {
             trace.applied.extend(committed.iter().map(|entry| {
                 let (index, term) = (Index(entry.index), Term(entry.term));
-                (self.shard, index, term, entry.data.clone())
+                (
+                    self.shard,
+                    index,
+                    term,
+                    entry.data.slice_ref(command_in(entry)),
+                )
             }));
+            let changes = peer_sets.iter().cloned();
+            (trace.changes).extend(changes.map(|(index, peers)| (self.shard, index, peers)));
         }
         let mut bytes = 0;
         for ((index, term, data), outcome) in run.iter().zip(self.outcomes.drain(..)) {
@@ -476,146 +507,10 @@ impl Shard {
         if let Some(last) = committed.last() {
             self.replica.applied(Index(last.index));
         }
+        for (_, peers) in &peer_sets {
+            self.replica.adopt(peers);
+        }
         self.duties.observe(now_ns, self.fsm.store().tables());
-    }
-
-    /// Raft accepted a received snapshot: replace the state in one step and put the checkpoint into
-    /// the same batch that raft's answer waits for.
-    fn install(&mut self, log: &mut Log, effects: &mut Effects) {
-        let Some(Loaded {
-            fsm,
-            meta,
-            name,
-            bytes,
-        }) = self.images.take_loaded(effects)
-        else {
-            effects.fatal = Some(format!(
-                "shard {}: raft accepted a snapshot that was not loaded",
-                self.shard
-            ));
-            return;
-        };
-        let configuration = match Configuration::decode(&meta.configuration) {
-            Ok(configuration) => configuration,
-            Err(error) => {
-                effects.fatal = Some(format!(
-                    "shard {}: snapshot {}: {error}",
-                    self.shard,
-                    name.file_name()
-                ));
-                return;
-            }
-        };
-        let encoded = meta.configuration.clone();
-        let checkpoint = self.checkpoint(log, name.index, name.term, encoded);
-        log.put_checkpoint(self.shard, checkpoint);
-        if !mutant!(InstallAckedEarly) {
-            self.replica.also_requires(log.open_lsn());
-        }
-        self.fsm.replace(fsm);
-        if let Some(trace) = &mut effects.trace {
-            trace.installed.push((self.shard, name.index));
-        }
-        self.history.replaced(name.index);
-        self.watches.wake_all();
-        self.duties.role_changed();
-        self.replica.set_configuration(configuration.clone());
-        self.replica.applied(name.index);
-        self.images.keep(name, bytes, log.open_lsn());
-        // As a leader, this server will need the snapshot for followers that lack the earlier entries.
-        let image = curia_consensus::SnapshotDescriptor {
-            index: name.index,
-            term: name.term,
-            configuration: meta.configuration,
-        };
-        let conf_state = configuration.conf_state();
-        self.replica.store_mut().offer_image(image, conf_state);
-        effects.notices.push(Notice::Configuration(configuration));
-        effects.notices.push(Notice::Info(format!(
-            "shard {}: installed the leader's snapshot at index {}",
-            self.shard, name.index
-        )));
-    }
-
-    /// Builds a checkpoint with the commit index that `log` knows: Raft's own may cover entries that arrived
-    /// in this turn and are not in the log yet.
-    fn checkpoint(&self, log: &Log, index: Index, term: Term, configuration: Bytes) -> Checkpoint {
-        let state = self.replica.hard_state();
-        let known = log.hard_state(self.shard).commit.max(index);
-        Checkpoint {
-            hard_state: HardState {
-                commit: state.commit.min(known),
-                ..state
-            },
-            snapshot_index: index,
-            snapshot_term: term,
-            configuration,
-        }
-    }
-
-    /// Begins a snapshot if one is due, removes old snapshots and ends idle transfers. `durable` is the log's
-    /// durable LSN.
-    pub fn tend_images(&mut self, now_ns: u64, pinned: bool, durable: Lsn, effects: &mut Effects) {
-        self.images.expire(now_ns, effects);
-        self.images.release(durable, effects);
-        for server in self.images.take_idle(now_ns) {
-            let needed = |image: SnapshotName| self.replica.matched(server) < image.index;
-            if self.replica.is_leader() && self.images.newest().is_some_and(needed) {
-                self.images.gave_up();
-            }
-            self.replica.report_image(server, false);
-        }
-        let wanted = self.replica.store().take_image_wanted();
-        if self.images.is_due(now_ns, wanted, pinned) {
-            let configuration = self.replica.configuration().encode();
-            let mut view = self.fsm.view();
-            if mutant!(ImageAheadOfItself) {
-                view.index = self.replica.last_index();
-            }
-            self.images.begin(view, configuration, effects);
-        }
-    }
-
-    /// A background file operation of this shard ended.
-    pub fn file_done(&mut self, now_ns: u64, done: FileDone, log: &mut Log, effects: &mut Effects) {
-        match self.images.file_done(now_ns, done, effects) {
-            SnapshotEvent::Nothing => {}
-            SnapshotEvent::Written(name, bytes) => {
-                let configuration = self.replica.configuration();
-                let (conf_state, encoded) = (configuration.conf_state(), configuration.encode());
-                let checkpoint = self.checkpoint(log, name.index, name.term, encoded.clone());
-                log.put_checkpoint(self.shard, checkpoint);
-                self.images.keep(name, bytes, log.open_lsn());
-                let image = curia_consensus::SnapshotDescriptor {
-                    index: name.index,
-                    term: name.term,
-                    configuration: encoded,
-                };
-                self.replica.store_mut().offer_image(image, conf_state);
-            }
-            SnapshotEvent::Received(boxed) => {
-                let (from, message) = *boxed;
-                self.replica.step(now_ns, from, message);
-                if !self.replica.has_pending_image() {
-                    self.images.drop_loaded(effects);
-                }
-            }
-        }
-    }
-
-    /// Records that the log has freed the entries before `first`.
-    pub fn compacted(&mut self, first: Index) {
-        self.replica.store_mut().compact(first);
-    }
-
-    /// The last entry of the snapshot that is being written.
-    pub fn written_image(&self) -> Option<Index> {
-        self.images.written()
-    }
-
-    /// Snapshots of this shard.
-    pub fn images(&mut self) -> &mut Snapshots {
-        &mut self.images
     }
 
     /// Starts the disk reads that lagging followers wait for.
@@ -679,6 +574,7 @@ impl Shard {
         log: &mut Log,
         effects: &mut Effects,
     ) {
+        self.membership.roster.heard(from);
         let store = self.replica.store();
         let image = self.images.newest().filter(|image| {
             // Only the snapshot can satisfy the request.
@@ -705,11 +601,13 @@ impl Shard {
     /// A peer's connection broke.
     pub fn peer_down(&mut self, server: ServerId) {
         self.replica.report_unreachable(server);
+        self.membership.roster.disconnected(server);
     }
 
     /// Fails all pending requests: the server is stopping.
     pub fn shut_down(&mut self, effects: &mut Effects) {
         self.stopping = true;
+        self.abandon_operations(&stopping(), effects);
         self.tickets.deposed(effects);
         self.reads.refuse_all(&stopping(), effects);
         for ticket in self.watches.take_all() {
@@ -720,6 +618,34 @@ impl Shard {
         }
         self.commands.clear();
     }
+}
+
+/// The command in an entry; empty for a change of the peer set, which the state machine skips.
+fn command_in(entry: &Entry) -> &[u8] {
+    match entry.get_entry_type() {
+        EntryType::EntryNormal => &entry.data,
+        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => &[],
+    }
+}
+
+/// Entries as the state machine takes them.
+pub(crate) fn commands(entries: &[Entry]) -> Vec<(Index, Term, &[u8])> {
+    let command = |entry| {
+        (
+            Index(Entry::get_index(entry)),
+            Term(entry.term),
+            command_in(entry),
+        )
+    };
+    entries.iter().map(command).collect()
+}
+
+/// The peer sets that these entries make, with their indexes.
+pub(crate) fn peer_sets(entries: &[Entry]) -> Result<Vec<(Index, PeerSet)>, WireError> {
+    let changes = entries.iter();
+    let changes = changes.filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
+    let decode = |entry: &Entry| Ok((Index(entry.index), PeerSetChange::decode(&entry.data)?.next));
+    changes.map(decode).collect()
 }
 
 /// Why this build cannot answer a record query.

@@ -48,7 +48,7 @@ impl Frames {
             Parcel::Transfer(Transfer::ImageChunk(sent, _)) => {
                 same(sent, ImageChunk::decode(&sent.encode()))
             }
-            Parcel::Transfer(Transfer::EntriesChunk(sent)) => {
+            Parcel::Transfer(Transfer::EntriesChunk(sent, _)) => {
                 let (payload, blob) = sent.encode();
                 same(sent, EntriesChunk::decode(&payload, &blob))
             }

@@ -80,7 +80,7 @@ impl World {
         let shard_repair = ShardRepair::new(
             shards[0],
             raft_id(at),
-            &configuration(&self.plan),
+            &configuration(&self.plan).initial_peer_set(),
             &mut log,
             self.nemesis.draw.next(),
             lost_image.is_some(),
@@ -202,7 +202,7 @@ impl World {
             return Ok(());
         };
         let letter = match parcel {
-            Parcel::Transfer(Transfer::EntriesChunk(chunk)) => PeerResponse::Entries(chunk),
+            Parcel::Transfer(Transfer::EntriesChunk(chunk, _)) => PeerResponse::Entries(chunk),
             Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => {
                 PeerResponse::Image(chunk, bytes)
             }
@@ -279,7 +279,7 @@ impl World {
         ward.shard_repair = ShardRepair::new(
             *next,
             raft_id(at),
-            &configuration,
+            &configuration.initial_peer_set(),
             &mut ward.log,
             round,
             false,

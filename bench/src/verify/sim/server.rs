@@ -159,7 +159,9 @@ impl Server {
         let log_disk = MemDisk::new();
         let mut log = Log::create(&log_disk, log_config(plan), identity(at))
             .expect("an empty disk takes a log");
-        bootstrap_log(&mut log, &shards(plan), &configuration(plan));
+        for shard in shards(plan) {
+ bootstrap_log(&mut log, shard, &configuration(plan).initial_peer_set());
+ }
         log.flush_blocking(&log_disk, 0).expect("nothing fails yet");
         Self {
             log_disk,
@@ -235,6 +237,17 @@ impl Server {
             },
             trailing_entries_max: limits.trailing_entries_max,
             history_bytes_max: limits.history_bytes_max,
+            membership: curia_membership::Settings {
+                profile: curia_membership::Profile {
+                    name: format!("s{at}"),
+                    address: address(at),
+                    feature_level: curia_fsm::FEATURE_LEVEL,
+                    ..Default::default()
+                },
+                failed_after_ns: 2000 * MS,
+                reconnect_timeout_ns: u64::MAX,
+                ..Default::default()
+            },
         };
         let clock_ns = self.clock_ns(now_ns);
         let opened = open_shards(

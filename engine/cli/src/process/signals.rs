@@ -68,6 +68,11 @@ impl SignalFd {
         self.hangups.try_clone()
     }
 
+    /// Whether the last signal that ends a server was SIGINT.
+    pub fn was_interrupted(&self) -> bool {
+        self.last() == Some(libc::SIGINT)
+    }
+
     /// The last signal that ends a server: `libc::SIGINT` or `SIGTERM`; `None` before the first.
     pub fn last(&self) -> Option<i32> {
         Some(self.last.load(Ordering::Acquire)).filter(|signal| *signal != 0)

@@ -4,7 +4,9 @@
 //! go into the log batch and which messages wait for them, seeded election timeouts, the lease, and the
 //! period after a start in which the server grants no vote.
 
+mod peers;
 mod ready;
+mod transfer;
 
 use std::collections::VecDeque;
 
@@ -15,7 +17,7 @@ use raft::{
     Config, RawNode, StateRole,
     eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, MessageType},
 };
-use wire::{Index, Lsn, RaftEnvelope, ServerId, ShardId, Term, limits};
+use wire::{Index, Lsn, PeerSet, RaftEnvelope, ServerId, ShardId, Term, limits};
 
 use crate::{
     Configuration, ElectionTimer, EntryStore, LEASE_TICK_NS_MAX, QuorumClock, WantedEntries,
@@ -100,7 +102,15 @@ struct Unpersisted {
 pub struct Replica {
     config: ReplicaConfig,
     configuration: Configuration,
+    peers: PeerSet,
+    /// `peers` has changed since it was last put into the log's checkpoint.
+    peers_unsaved: bool,
+    /// Index and term of the newest change of the peer set that was seen; it may have been truncated since.
+    last_change: (u64, u64),
     voters: Vec<u64>,
+    may_campaign: bool,
+    /// The term in which this leader told a follower to campaign. It has no lease in that term.
+    handed_over: u64,
     node: RawNode<EntryStore>,
     timer: ElectionTimer,
     /// For each message in `node.raft.msgs`, the stamp it echoes.
@@ -145,6 +155,30 @@ impl Replica {
         applied: Index,
         now_ns: u64,
     ) -> Self {
+        let peers = configuration.initial_peer_set();
+        Self::with_peer_set(config, peers, store, applied, now_ns)
+    }
+
+    /// [`Self::new`] with a versioned peer set, which must include every change up to `applied`.
+    #[doc(hidden)]
+    pub fn with_peer_set(
+        config: ReplicaConfig,
+        mut peers: PeerSet,
+        mut store: EntryStore,
+        applied: Index,
+        now_ns: u64,
+    ) -> Self {
+        let mut last_change = (0, 0);
+        for entry in store.unapplied(applied) {
+            if let Some(change) = peers::change_in(entry, &peers) {
+                last_change = (entry.index, entry.term);
+                if change.previous.is_newer_than(&peers) {
+                    peers = change.previous;
+                }
+            }
+        }
+        let configuration = Configuration::of(&peers);
+        store.set_conf_state(configuration.conf_state());
         let raft_config = Config {
             id: config.id.0,
             election_tick: config.election_ticks,
@@ -181,7 +215,11 @@ impl Replica {
             .voters()
             .map(|member| member.raft_id.0)
             .collect();
-        let sole = voters == [config.id.0];
+        // A voter that became the only one may still be bound by the lease of the leader before it. That
+        // leader had its vote.
+        let owes_no_lease = peers.index.0 == 0 || node.raft.vote == config.id.0;
+        let may_campaign = !peers.is_recovering() || peers.members.len() == 1;
+        let sole = voters == [config.id.0] && owes_no_lease && may_campaign;
         let mut replica = Self {
             silent_until_ns: if config.restarted && !sole && !mutant!(VoteInSilence) {
                 now_ns + election_ns
@@ -190,7 +228,12 @@ impl Replica {
             },
             config,
             configuration,
+            peers,
+            peers_unsaved: false,
+            last_change,
             voters,
+            may_campaign,
+            handed_over: 0,
             node,
             timer,
             echoes: Vec::new(),
@@ -262,6 +305,9 @@ impl Replica {
                 let term = self.node.raft.term;
                 self.node.raft.become_follower(term, raft::INVALID_ID);
             }
+        } else if !self.is_leader() && !self.can_campaign() {
+            // The time still counts: it ends raft-rs's refusal to vote while it knows a leader.
+            self.node.raft.election_elapsed += 1;
         } else if self.installed.is_none() {
             // Until the checkpoint of a snapshot is durable raft-rs does not know that it was applied,
             // and would stop the server if it campaigned: entries before the snapshot are not there.
@@ -272,8 +318,21 @@ impl Replica {
             if !self.is_leader() && self.node.raft.election_elapsed <= elapsed {
                 self.campaigns += 1;
             }
+            // A non-voter never campaigns, and would report a dead leader for ever.
+            let raft = &mut self.node.raft;
+            if !raft.promotable() && raft.election_elapsed >= 2 * self.config.election_ticks {
+                raft.become_follower(raft.term, raft::INVALID_ID);
+            }
         }
         self.after_input(0);
+    }
+
+    /// Whether a campaign may begin. A sole voter wins within the same call, and raft-rs aborts unless its
+    /// log is durable by then.
+    fn can_campaign(&self) -> bool {
+        let log = &self.node.raft.raft_log;
+        let alone = self.voters == [self.config.id.0];
+        self.may_campaign && (!alone || log.persisted == log.last_index())
     }
 
     /// Whether this leader's commit index has advanced since it was last broadcast.
@@ -307,8 +366,16 @@ impl Replica {
             kind,
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
         );
-        if vote && now_ns < self.silent_until_ns {
+        if vote && !self.may_vote_for(now_ns, &message) {
             return;
+        }
+        if kind == MessageType::MsgTimeoutNow && !self.can_take_over() {
+            return;
+        }
+        if kind == MessageType::MsgSnapshot {
+            // The snapshot may be older than this server's membership, and raft-rs would refuse it.
+            let metadata = message.mut_snapshot().mut_metadata();
+            metadata.set_conf_state(self.configuration.conf_state());
         }
         if !self.is_plausible(&message) {
             return;
@@ -338,8 +405,10 @@ impl Replica {
             kind,
             MessageType::MsgHeartbeatResponse | MessageType::MsgAppendResponse
         );
+        let changes = self.changes_in(&message);
         // An error means that the message is of no use to raft, not that something is wrong.
         let _ = self.node.step(message);
+        self.note_changes(changes);
         let current = term == self.node.raft.term;
         if current && self.node.raft.leader_id == from.0 {
             let election_ns = self.config.election_ticks as u64 * self.config.tick_ns;
@@ -373,6 +442,13 @@ impl Replica {
         }
     }
 
+    /// Whether a vote request is considered. A transfer passes the silence: its leader has given up the lease.
+    fn may_vote_for(&self, now_ns: u64, request: &Message) -> bool {
+        let is_transfer = request.context == raft::CAMPAIGN_TRANSFER;
+        self.peers.member(ServerId(request.from)).is_some()
+            && (now_ns >= self.silent_until_ns || is_transfer)
+    }
+
     /// Whether raft-rs may see a message: false for invalid ones that it would abort on or trust.
     fn is_plausible(&self, message: &Message) -> bool {
         let last = self.last_index().0;
@@ -398,9 +474,6 @@ impl Replica {
     ) -> Result<std::ops::Range<u64>, ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
-        }
-        if self.node.raft.lead_transferee.is_some() {
-            return Err(ProposeError::Transferring);
         }
         if buggify!(BacklogFull) {
             return Err(ProposeError::Backlog);
@@ -434,7 +507,7 @@ impl Replica {
 
     /// Whether a drain would find anything.
     pub fn has_ready(&self) -> bool {
-        self.node.has_ready()
+        self.node.has_ready() || self.peers_unsaved
     }
 
     /// Records that the state machine has applied up to `index`. For an installed snapshot, raft-rs is
@@ -447,15 +520,6 @@ impl Replica {
         self.node.advance_apply_to(index.0);
         self.node.mut_store().shrink_cache(index.0);
         self.after_input(0);
-    }
-
-    /// Sets the configuration (from a snapshot, or from a committed change).
-    pub fn set_configuration(&mut self, configuration: Configuration) {
-        self.voters = configuration
-            .voters()
-            .map(|member| member.raft_id.0)
-            .collect();
-        self.configuration = configuration;
     }
 
     /// Reports a broken connection, so that raft-rs probes `peer` instead of pipelining appends.
@@ -500,10 +564,11 @@ impl Replica {
     }
 
     /// The end of the lease, on the caller's clock: until then a read may be answered from the applied state.
-    /// `None` when this server is not the leader, has no recent confirmation from a quorum, is transferring
-    /// leadership, or has not yet applied an entry of its own term.
+    /// `None` when this server is not the leader, has no recent confirmation from a quorum, has begun a
+    /// leadership transfer in this term, or has not yet applied an entry of its own term.
     pub fn lease_until_ns(&self, now_ns: u64) -> Option<u64> {
-        if !self.reads_ready() || self.node.raft.lead_transferee.is_some() {
+        let handed_over = self.handed_over == self.node.raft.term && !mutant!(LeaseKeptInTransfer);
+        if !self.reads_ready() || handed_over {
             return None;
         }
         let until = self.quorum_stamp_ns(now_ns)?
@@ -645,6 +710,11 @@ impl Replica {
     /// committed meanwhile. Only an append reports that commit index, so without writes this stays true.
     pub fn is_behind(&self) -> bool {
         !self.is_leader() && self.applied_index() < self.missed
+    }
+
+    /// Length of a tick, ns.
+    pub fn tick_ns(&self) -> u64 {
+        self.config.tick_ns
     }
 
     /// This server's raft id.

@@ -18,6 +18,7 @@ impl Replica {
     /// Takes everything raft-rs has ready: bytes into the open batch of `log`, messages and
     /// committed entries into `out`.
     pub fn drain(&mut self, now_ns: u64, log: &mut Log, out: &mut Output) {
+        self.save_peer_set(log);
         loop {
             // A `Ready` with nothing to persist counts as persisted together with those before it.
             self.on_durable(match mutant!(LeaderCountsUnflushed) {
@@ -107,8 +108,12 @@ impl Replica {
                 continue;
             }
             for message in split_append(message) {
-                out.send
-                    .push(self.outgoing(now_ns, message, echo, self.hard_state_lsn));
+                let outgoing = self.outgoing(now_ns, message, echo, self.hard_state_lsn);
+                // A sole voter leads before its new term is durable.
+                match outgoing.requires <= log.durable_lsn() {
+                    true => out.send.push(outgoing),
+                    false => self.held.push(outgoing),
+                }
             }
         }
         for message in ready.take_persisted_messages() {

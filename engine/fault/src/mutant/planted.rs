@@ -98,6 +98,12 @@ mutants! {
     ConsistentUnderLease: "no stale read", "A consistent read is answered under the lease.";
     ReadBeforeOwnTerm: "no stale read", "A new leader answers before it has applied an entry of its own term.";
     FollowerAnswersDefault: "no stale read", "A follower answers reads of mode default.";
+    // Membership.
+    ChangesOverlap: "never two quorums", "A leader proposes a change of the peer set before the previous one is committed.";
+    ChangeUsedUncommitted: "never two quorums", "A server treats a change of the peer set as committed as soon as it receives it.";
+    OldVotersCounted: "no stale read", "The lease is counted among the voters that the server started with.";
+    LeaseKeptInTransfer: "no stale read", "A leader keeps its lease after it has told a follower to campaign.";
+    RepairAsksOldVoters: "a repair restores what was acknowledged", "A server under repair asks the voters of its own peer set only.";
     // Snapshots.
     ImageNamedEarly: "a snapshot is complete before use", "The checkpoint is written before the snapshot has its name.";
     ImageNotFlushed: "a snapshot is complete before use", "A snapshot gets its name without a flush.";

@@ -23,13 +23,16 @@ use flatbuffers::FlatBufferBuilder;
 use futures_channel::oneshot;
 use futures_lite::{FutureExt, future::yield_now};
 use glommio::timer::sleep;
-use wire::{
-    Failure, FailureKind, Frame, FrameKind, RaftEnvelope, RequestId, ServerId, ShardId,
-    encode_raft_frame,
-};
+use wire::{Failure, FailureKind, RaftEnvelope, ServerId, ShardId, encode_raft_frame};
 
 use super::{mailbox::Mailbox, status::StatusCache};
-use crate::{reply::native::NativeResponder, transport::peers::PeerPool};
+use crate::{
+    reply::native::NativeResponder,
+    transport::{
+        greeter::{REMOVED, SharedDirectory},
+        peers::PeerPool,
+    },
+};
 
 /// Who waits for an answer.
 pub enum Responder {
@@ -56,7 +59,17 @@ pub struct EventLoop {
     pub status_cache: StatusCache,
     /// Followers may not know yet what is committed.
     untold: Cell<bool>,
+    /// The generation of the directory that the links and the core have been told of.
+    directory_generation: Cell<u64>,
+    /// Counts the changes of `leaders`.
+    leader_changes: Cell<u64>,
+    leader_waiters: RefCell<Vec<Waker>>,
+    /// This server has handed leadership over and is about to stop: native clients are sent to the new leader.
+    pub draining: Cell<bool>,
 }
+
+/// Most tasks that a change of leader wakes at once. Further ones find out after their next pause.
+const LEADER_WAITERS_MAX: usize = 4096;
 
 /// Who leads a shard, as this executor knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,6 +94,10 @@ impl EventLoop {
             links,
             status_cache,
             untold: Cell::new(false),
+            directory_generation: Cell::new(0),
+            leader_changes: Cell::new(0),
+            leader_waiters: RefCell::default(),
+            draining: Cell::new(false),
         })
     }
 
@@ -150,6 +167,51 @@ impl EventLoop {
             .unwrap_or_default()
     }
 
+    /// Whether the core has begun to take requests.
+    pub fn is_running(&self) -> bool {
+        !self.leaders.borrow().is_empty()
+    }
+
+    /// A number that rises whenever a shard of this executor changes its leader.
+    pub fn leader_changes(&self) -> u64 {
+        self.leader_changes.get()
+    }
+
+    /// Waits until [`Self::leader_changes`] is no longer `seen`. The caller must also have a timeout.
+    pub async fn leader_changed(&self, seen: u64) {
+        poll_fn(|cx| {
+            if self.leader_changes.get() != seen {
+                return Poll::Ready(());
+            }
+            let mut waiters = self.leader_waiters.borrow_mut();
+            if waiters.len() < LEADER_WAITERS_MAX {
+                waiters.push(cx.waker().clone());
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// The process's directory of peers.
+    pub fn directory(&self) -> &SharedDirectory {
+        &self.links.greeter().directory
+    }
+
+    /// Tells the links and the core of the directory's changes, if there are any.
+    pub fn follow_directory(&self) {
+        let generation = self.directory().generation();
+        if self.directory_generation.replace(generation) != generation {
+            let (peers, sets) = self.directory().with(|it| (it.peers(), it.sets().clone()));
+            self.links.set_peers(peers);
+            self.post(Event::PeerSets(sets));
+        }
+    }
+
+    /// Lets the next [`Self::follow_directory`] tell everything again.
+    pub fn forget_directory(&self) {
+        self.directory_generation.set(0);
+    }
+
     /// Serve nothing, for this reason; `None`: serve again.
     pub fn refuse(&self, why: Option<String>) {
         *self.refusal.borrow_mut() = why;
@@ -157,7 +219,10 @@ impl EventLoop {
 
     /// Why this server serves nothing.
     pub fn refusal(&self) -> Option<String> {
-        self.refusal.borrow().clone()
+        match self.directory().is_removed() {
+            true => Some(REMOVED.to_owned()),
+            false => self.refusal.borrow().clone(),
+        }
     }
 
     /// Waits until something has happened, and takes what belongs into one turn. True if more waits already:
@@ -287,6 +352,18 @@ impl EventLoop {
                 changed = true;
             }
         }
+        if changed {
+            self.leader_changes.set(self.leader_changes.get() + 1);
+            self.leader_waiters.take().into_iter().for_each(Waker::wake);
+        }
+        changed |= !effects.notices.is_empty();
+        self.take_notices(effects);
+        self.status_cache.note_acl(core);
+        self.status_cache.update(core, changed);
+    }
+
+    /// Logs the notices of a turn, and passes its peer sets to the directory.
+    pub(crate) fn take_notices(&self, effects: &mut Effects) {
         for notice in effects.notices.drain(..) {
             match notice {
                 Notice::Leader { shard, leads: true } => {
@@ -298,16 +375,25 @@ impl EventLoop {
                 } => {
                     log::info!(target: "agent.server.raft", "cluster leadership lost: shard={shard}");
                 }
-                Notice::Configuration(configuration) => {
-                    self.links.set_members(&configuration.members)
+                Notice::PeerSet(shard, peers) => {
+                    self.directory().with(|it| it.learn(shard, &peers))
                 }
                 Notice::Warn(text) => log::warn!(target: "agent.server", "{text}"),
                 Notice::Info(text) => log::info!(target: "agent.server", "{text}"),
             }
-            changed = true;
         }
-        self.status_cache.note_acl(core);
-        self.status_cache.update(core, changed);
+        self.follow_directory();
+    }
+
+    /// Sends the messages other than Raft's, and everything that has gathered.
+    pub(crate) fn send_transfers(&self, effects: &mut Effects) {
+        for (to, shard, transfer) in effects.transfers.drain(..) {
+            if !matches!(transfer, Transfer::Report(_)) || !self.links.is_first_release(to) {
+                self.links
+                    .send(to, |out| transfer.into_frame(shard).encode(out));
+            }
+        }
+        self.links.flush();
     }
 }
 
@@ -326,12 +412,7 @@ impl Performer {
         devices: &mut impl Devices,
     ) {
         self.send_raft(event_loop, effects);
-        for (to, shard, transfer) in effects.transfers.drain(..) {
-            event_loop
-                .links
-                .send(to, |out| transfer_frame(shard, transfer).encode(out));
-        }
-        event_loop.links.flush();
+        event_loop.send_transfers(effects);
         devices.submit(&mut effects.log, &mut effects.files);
         self.answer(event_loop, effects);
         if std::mem::take(&mut effects.again) {
@@ -376,24 +457,5 @@ impl Performer {
         for outbox in natives {
             outbox.flush();
         }
-    }
-}
-
-pub(crate) fn transfer_frame(shard: ShardId, transfer: Transfer) -> Frame {
-    let (kind, payload, blob) = match transfer {
-        Transfer::ImageFetch(fetch) => (FrameKind::ImageFetch, fetch.encode(), bytes::Bytes::new()),
-        Transfer::ImageChunk(chunk, bytes) => (FrameKind::ImageChunk, chunk.encode(), bytes),
-        Transfer::EntriesChunk(chunk) => {
-            let (payload, blob) = chunk.encode();
-            (FrameKind::EntriesChunk, payload, blob)
-        }
-    };
-    Frame {
-        kind,
-        shard,
-        request: RequestId(0),
-        flags: 0,
-        payload,
-        blob,
     }
 }

@@ -8,18 +8,16 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
 };
 
-use curia_config::AutopilotOptions;
 use curia_fsm::{
     acl::decisions_index,
-    autopilot, sessions, usage,
+    sessions, usage,
     usage::{BILLABLE_INSTANCES, CONFIG_KINDS, CONNECT_KINDS, SERVICE_NAMES},
 };
 use curia_gateway::metrics::{Meter, Meters};
-use curia_http::health_seen;
 use curia_shard::{Core, Shard, status};
 use wire::{ClusterStatus, ShardId};
 
@@ -33,8 +31,8 @@ pub struct StatusCache {
     acl_index: Option<Arc<AtomicU64>>,
     /// [`Replica::is_behind`](curia_consensus::Replica::is_behind) of the system shard.
     is_behind: Arc<AtomicBool>,
-    /// What autopilot's configuration begins as.
-    autopilot: AutopilotOptions,
+    /// The system shard's feature level; 0 before its first turn.
+    feature_level: Arc<AtomicU32>,
     meter: Meter,
     executor: u16,
     updated_ns: Cell<u64>,
@@ -58,7 +56,7 @@ impl StatusCache {
             shared: Arc::clone(&self.shared),
             acl_index: self.acl_index.clone(),
             is_behind: Arc::clone(&self.is_behind),
-            autopilot: self.autopilot.clone(),
+            feature_level: Arc::clone(&self.feature_level),
             meter: self.meter.meters().of(executor),
             executor,
             updated_ns: Cell::new(0),
@@ -67,10 +65,9 @@ impl StatusCache {
     }
 
     /// A status cache for a server with ACLs on or off.
-    pub fn new(acl: bool, executors: u16, autopilot: AutopilotOptions) -> Self {
+    pub fn new(acl: bool, executors: u16) -> Self {
         Self {
             acl_index: acl.then(Arc::default),
-            autopilot,
             meter: Meters::new(executors).of(0),
             ..Self::default()
         }
@@ -99,6 +96,11 @@ impl StatusCache {
         self.is_behind.load(Ordering::Acquire)
     }
 
+    /// The system shard's feature level, as far as this server has applied its log.
+    pub fn feature_level(&self) -> u32 {
+        self.feature_level.load(Ordering::Acquire).max(1)
+    }
+
     /// Copies what changed; `at_once` for a change of leader or peer set.
     pub fn update(&self, core: &Core, at_once: bool) {
         let now_ns = curia_runtime::clock::boottime_ns();
@@ -111,6 +113,8 @@ impl StatusCache {
             if shard.0 == 0 {
                 let is_behind = member.replica().is_behind();
                 self.is_behind.store(is_behind, Ordering::Release);
+                self.feature_level
+                    .store(member.fsm().feature_level(), Ordering::Release);
             }
         }
         if !at_once && now_ns < self.updated_ns.get() + UPDATE_NS_MIN {
@@ -154,6 +158,7 @@ impl StatusCache {
                         "curia.state.kv_entries",
                         member.fsm().store().kv_len() as f64,
                     ),
+                    ("curia.raft.feature_level", f64::from(self.feature_level())),
                     ("curia.requests.waiting", member.waiting() as f64),
                 ];
                 metrics.extend(gauges);
@@ -162,7 +167,7 @@ impl StatusCache {
                 let pulses = self.pulses.borrow();
                 let committed = pulses.get(shard).map_or(0, RaftMetrics::committed);
                 metrics.insert("consul.raft.commitNumLogs", committed as f64);
-                self.note_health(member, &status, metrics);
+                Self::note_health(member, metrics);
             }
             shared.status.insert(*shard, status);
         }
@@ -201,12 +206,7 @@ impl StatusCache {
     }
 
     /// What only the leader knows. Alerts hang on it, so others say nothing rather than something else.
-    fn note_health(
-        &self,
-        member: &Shard,
-        status: &ClusterStatus,
-        metrics: &mut BTreeMap<&'static str, f64>,
-    ) {
+    fn note_health(member: &Shard, metrics: &mut BTreeMap<&'static str, f64>) {
         let (healthy, tolerance) = (
             "consul.autopilot.healthy",
             "consul.autopilot.failure_tolerance",
@@ -215,12 +215,11 @@ impl StatusCache {
         let leads = member.replica().is_leader();
         let timed = if leads { sessions::with_ttl(tables) } else { 0 };
         metrics.insert("consul.session_ttl.active", timed as f64);
-        if !leads {
+        let Some((is_healthy, may_fail)) = member.health() else {
             metrics.remove(healthy);
             metrics.remove(tolerance);
             return;
-        }
-        let (is_healthy, may_fail) = health_seen(status, autopilot::get(tables), &self.autopilot);
+        };
         metrics.insert(healthy, f64::from(u8::from(is_healthy)));
         metrics.insert(tolerance, may_fail as f64);
     }

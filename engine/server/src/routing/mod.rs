@@ -1,5 +1,6 @@
 //! Routes a request to its shard, its executor or the leader.
 
 pub mod agent_rpc;
+pub(crate) mod operations;
 mod placement;
 pub(crate) mod router;

@@ -26,6 +26,7 @@ impl Placement {
         }
         let wanted = match request {
             Request::Write(command) => self.of_command(command)?,
+            Request::Operator(_) => ShardId(0),
             // Each shard has a status.
             Request::Read(query) if query.body == QueryBody::Status => return Ok(()),
             Request::Read(query) => self.of_query(query)?,

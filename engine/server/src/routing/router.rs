@@ -19,18 +19,20 @@ use curia_gateway::{
     flow_control::{ReplyStream, Window, may_be_long},
     metrics::{Counted, Meter},
 };
+use curia_query::operator::Operation;
 use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},
 };
 use curia_shard::{Event, Reply, Request};
+use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
-    ClusterStatus, Failure, FailureKind, FrameKind, Index, Query, ReadMode, Reply as WireReply,
-    ReplyBody, ShardId, TxnResult, shard_of,
+    ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, ReadMode,
+    Reply as WireReply, ReplyBody, ShardId, TxnResult, shard_of,
 };
 
-use super::{agent_rpc::AgentRpc, placement::Placement};
+use super::{agent_rpc::AgentRpc, operations::operation, placement::Placement};
 use crate::{
     driver::event_loop::EventLoop,
     reply::{
@@ -40,19 +42,22 @@ use crate::{
         },
         rows::Rows,
     },
-    transport::cross_core::{CoreChannels, CoreMessage},
+    transport::{
+        cross_core::{CoreChannels, CoreMessage},
+        peers::PeerPool,
+    },
 };
 
-/// First and longest pause between two looks for a leader.
+/// First and longest pause between two attempts. A change of leader ends it early.
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The way into the cluster for the tasks of one executor.
 #[derive(Clone)]
-pub struct Router(Rc<Inner>);
+pub struct Router(pub(super) Rc<Inner>);
 
-struct Inner {
-    event_loop: Rc<EventLoop>,
+pub(super) struct Inner {
+    pub(super) event_loop: Rc<EventLoop>,
     core_channels: Rc<CoreChannels>,
     calls: Rc<AgentRpc>,
     /// 0 until the cluster is known. Where a key belongs is a guess until then, and nothing is
@@ -62,11 +67,21 @@ struct Inner {
     logs: u16,
     hold: Duration,
     info: ServerInfo,
-    reload: OnceCell<ReloadServer>,
+    control: OnceCell<Box<dyn Control>>,
 }
 
-/// What has the whole server read its configuration again.
-pub type ReloadServer = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), String>>>>>;
+/// The result of a [`Control`] request.
+pub type Pending<E> = Pin<Box<dyn Future<Output = Result<(), E>>>>;
+
+/// Requests that concern the server process as a whole; see the methods of [`Gateway`].
+pub trait Control {
+    /// [`Gateway::reload`].
+    fn reload(&self) -> Pending<String>;
+    /// [`Gateway::join`].
+    fn join(&self, address: String) -> Pending<String>;
+    /// [`Gateway::leave`].
+    fn leave(&self) -> Pending<Failure>;
+}
 
 /// Another executor that asked.
 struct LaneSink {
@@ -115,7 +130,7 @@ impl Router {
             logs,
             hold,
             info,
-            reload: OnceCell::new(),
+            control: OnceCell::new(),
         }))
     }
 
@@ -127,9 +142,30 @@ impl Router {
         }
     }
 
-    /// Says what [`Gateway::reload`] does. The first word counts.
-    pub fn on_reload(&self, reload: ReloadServer) {
-        let _ = self.0.reload.set(reload);
+    /// Sets what carries out the requests to the process. It is called once, before any request.
+    pub fn set_control(&self, control: Box<dyn Control>) {
+        assert!(self.0.control.set(control).is_ok(), "it is set once");
+    }
+
+    fn control(&self) -> &dyn Control {
+        &**self.0.control.get().expect("it is set before any request")
+    }
+
+    /// The connections to the other servers.
+    pub(crate) fn links(&self) -> &PeerPool {
+        &self.0.event_loop.links
+    }
+
+    /// Whether native clients are served. The failure sends them to another server.
+    pub fn accepts_clients(&self) -> Result<(), Failure> {
+        if self.0.event_loop.draining.get() {
+            return Err(Failure {
+                leader: self.status().leader,
+                ..Failure::new(FailureKind::NotLeader, "this server is shutting down")
+            });
+        }
+        let refusal = self.0.event_loop.refusal();
+        refusal.map_or(Ok(()), |why| Err(Failure::new(FailureKind::NotMember, why)))
     }
 
     /// How many shards the cluster turned out to have.
@@ -195,7 +231,7 @@ impl Router {
     }
 
     /// Asks the executor that a shard lives on. It holds for a leader there.
-    fn across(
+    pub(super) fn across(
         &self,
         kind: FrameKind,
         shard: ShardId,
@@ -219,7 +255,10 @@ impl Router {
     ) -> impl Future<Output = ()> + use<> {
         let request = match kind {
             FrameKind::Propose => Ok(Request::Write(payload)),
-            _ => Query::decode(&payload).map(Request::Read),
+            FrameKind::Event => operation(&payload),
+            _ => Query::decode(&payload)
+                .map(Request::Read)
+                .map_err(|error| Failure::new(FailureKind::Invalid, error.to_string())),
         };
         let core_channels = Rc::clone(&self.0.core_channels);
         let window = match &request {
@@ -238,8 +277,7 @@ impl Router {
         async move {
             match request {
                 Ok(request) => router.relay(shard, request, &sink).await,
-                Err(error) => {
-                    let failure = Failure::new(FailureKind::Invalid, error.to_string());
+                Err(failure) => {
                     sink.reply(plain(Index(0), ReplyBody::Failed(failure)))
                         .await;
                 }
@@ -248,7 +286,7 @@ impl Router {
     }
 
     /// Tries until it is settled or the hold time is over.
-    async fn hold<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T, Failure>
+    pub(super) async fn hold<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Attempt<T>>,
     {
@@ -298,13 +336,15 @@ impl Router {
             if let Some(why) = self.0.event_loop.refusal() {
                 return Err(Failure::new(FailureKind::NotMember, why));
             }
+            let leader_changes = self.0.event_loop.leader_changes();
             if let Attempt::Settled(result) = attempt().await {
                 return result;
             }
             if Instant::now() + pause > deadline.get() {
                 return Err(Failure::new(FailureKind::NoLeader, "No cluster leader"));
             }
-            sleep(pause).await;
+            let changed = self.0.event_loop.leader_changed(leader_changes);
+            changed.or(sleep(pause)).await;
             pause = (pause * 2).min(HOLD_PAUSE_MAX);
         }
     }
@@ -413,6 +453,11 @@ impl Router {
                 })
                 .await;
             }
+            Request::Operator(operation) => {
+                let body = self.carry_operation(shard, &operation).await;
+                let body = body.map_or_else(ReplyBody::Failed, ReplyBody::Document);
+                sink.reply(plain(Index(0), body)).await;
+            }
             Request::Read(query) => match self.hold_read(shard, query).await {
                 Ok(answer) => relay_answer(answer, sink).await,
                 Err(failure) => {
@@ -469,20 +514,21 @@ impl Gateway for Router {
         self.0.calls.ask(request).await
     }
 
-    async fn operate(&self, _: curia_query::operator::Operation) -> Result<Bytes, Failure> {
-        Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
+    async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
+        self.carry_operation(ShardId(0), &operation).await
     }
 
-    async fn join(&self, _: &str) -> Result<(), String> {
-        Ok(())
+    async fn join(&self, address: &str) -> Result<(), String> {
+        self.control().join(address.to_owned()).await
     }
 
     async fn leave(&self) -> Result<(), Failure> {
-        Ok(())
+        self.control().leave().await
     }
 
-    fn peer_set(&self) -> wire::PeerSet {
-        wire::PeerSet::default()
+    fn peer_set(&self) -> PeerSet {
+        let directory = self.0.event_loop.directory();
+        directory.with(|it| it.system().cloned().unwrap_or_default())
     }
 
     fn shard_of(&self, key: &[u8]) -> ShardId {
@@ -509,10 +555,7 @@ impl Gateway for Router {
     }
 
     async fn reload(&self) -> Result<(), String> {
-        match self.0.reload.get() {
-            Some(reload) => reload().await,
-            None => Err("this server is not ready to read its configuration again".to_owned()),
-        }
+        self.control().reload().await
     }
 
     fn meter(&self) -> Meter {

@@ -45,6 +45,7 @@ pub fn at_once(
 ) -> Option<Result<(), Failure>> {
     let known = || acl_resolver.known(router.acl_index(), secret);
     match request {
+        Request::Operator(_) => unreachable!("only servers send operations"),
         Request::Write(command) => match Command::decode(command) {
             Ok(Command::Kv(kv)) => {
                 Some(known()?.and_then(|principal| auth::must_change(&principal, kv.verb, kv.key)))
@@ -83,6 +84,7 @@ impl NativeAuthorizer {
     /// Answers a request to its end.
     pub async fn answer(&self, shard: ShardId, request: Request, sink: &impl ReplySink) {
         let answered = match request {
+            Request::Operator(_) => unreachable!("only servers send operations"),
             Request::Write(command) => self.write(shard, command).await,
             Request::Read(query) => self.read(shard, query, sink).await,
         };

@@ -32,7 +32,7 @@ use crate::{
         forwarded::{over_bounds, plain},
         native::{NativeResponder, OutboxSink},
     },
-    routing::router::Router,
+    routing::{operations::operation, router::Router},
 };
 
 /// Who sends a connection's requests.
@@ -153,12 +153,16 @@ impl Dispatcher {
                 }
                 Ok(Request::Read(query))
             }
+            FrameKind::Event if matches!(self.sender, Sender::Peer(_)) => operation(&frame.payload),
             other => Err(invalid(wire::WireError::Kind(other as u8))),
         }
     }
 
     fn admit(&self, serving: &Serving, frame: &Frame) -> Result<(), Failure> {
         let router = &serving.router;
+        if let Sender::Client(_) = self.sender {
+            router.accepts_clients()?;
+        }
         let mut permit = serving
             .admission
             .enter(frame.payload.len())

@@ -10,23 +10,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_gateway::flow_control::Windows;
+use curia_gateway::{Gateway, flow_control::Windows};
+use curia_membership::Greeting;
+use curia_query::operator::Operation;
 use curia_runtime::{
     cancellation::Cancels,
-    dial::frame,
     fd_limit,
     log_throttle::{LogThrottle, left_out},
     stream::Stream,
     write_buffer::Outbox,
 };
-use curia_shard::Event;
+use curia_shard::{Event, Transfer};
 use futures_lite::{AsyncReadExt, FutureExt, future::yield_now};
 use glommio::timer::sleep;
 use socket2::{Socket, TcpKeepalive};
 use wire::{
-    Bootstrap, BootstrapAnswer, Credit, EntriesChunk, EntriesFetch, Failure, FailureKind, Frame,
-    FrameDecoder, FrameKind, Hello, ImageChunk, ImageFetch, Member, Role, ServerId,
-    decode_raft_frame, limits,
+    Bootstrap, BootstrapAnswer, Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder,
+    FrameKind, Hello, Index, Member, ReplyBody, Role, ServerId, decode_raft_frame, limits,
 };
 
 use super::{
@@ -34,8 +34,10 @@ use super::{
     slots::{CLIENTS_MAX, STRANGERS_MAX, Slot, Slots},
 };
 use crate::{
-    reply::forwarded::over_bounds, routing::router::Router, rpc::dispatch::Serving,
-    transport::peers::Introduce,
+    reply::forwarded::{over_bounds, plain},
+    routing::router::Router,
+    rpc::dispatch::Serving,
+    transport::{greeter::Greeter, peers::REMOVAL_GRACE},
 };
 
 /// How long a new connection may take to introduce itself, and a probe to propose something.
@@ -73,10 +75,10 @@ pub enum Phase {
 
 /// Decides on proposals to bootstrap a cluster.
 pub trait BootstrapHandler {
-    /// The servers that it has heard from.
-    fn known(&self) -> Vec<Member>;
-    /// Another empty server introduced itself.
-    fn seen(&self, hello: &Hello);
+    /// Adds what this server knows of other empty servers to its greeting.
+    fn amend(&self, own: &mut Greeting);
+    /// Another server introduced itself.
+    fn seen(&self, theirs: &Greeting);
     /// Whether this server joins the proposed cluster. The promise holds until `released`.
     fn propose(&self, proposal: &Bootstrap) -> BootstrapAnswer;
     /// The cluster was formed as promised.
@@ -88,7 +90,7 @@ pub trait BootstrapHandler {
 /// The server port of one executor.
 pub struct RpcListener {
     phase: RefCell<Phase>,
-    introduce: Introduce,
+    greeter: Greeter,
     places: Rc<Slots<Rc<Outbox>>>,
     refusals: LogThrottle,
 }
@@ -111,10 +113,10 @@ enum End {
 
 impl RpcListener {
     /// A port in its first phase.
-    pub fn new(phase: Phase, introduce: Introduce) -> Rc<Self> {
+    pub fn new(phase: Phase, greeter: Greeter) -> Rc<Self> {
         Rc::new(Self {
             phase: RefCell::new(phase),
-            introduce,
+            greeter,
             places: Slots::new(),
             refusals: LogThrottle::new(REFUSALS_PAUSE),
         })
@@ -187,16 +189,10 @@ impl RpcListener {
                 first.kind
             )));
         }
-        let hello = Hello::decode(&first.payload)?;
-        let mut answer = (self.introduce)();
-        answer.role = hello.role;
-        if hello.role == Role::Probe
-            && !answer.has_state
-            && let Phase::Forming(bootstrap_state) = self.phase()
-        {
-            answer.members = bootstrap_state.known();
-        }
-        push(&outbox, &frame(FrameKind::Hello, answer.encode()));
+        let theirs = Greeting::decode(&first)?;
+        let hello = &theirs.hello;
+        let (answer, admitted) = self.answer(&theirs).await;
+        push(&outbox, &answer.frame());
         outbox.flush();
         if hello.protocol != limits::PROTOCOL_VERSION {
             return Err(End::Refused(format!(
@@ -215,20 +211,16 @@ impl RpcListener {
         };
         let result = match hello.role {
             Role::Probe => {
-                self.probe(&hello, &mut stream, &mut decoder, &outbox, &mut place)
+                self.probe(&mut stream, &mut decoder, &outbox, &mut place)
                     .await
             }
-            Role::Peer => {
-                self.peer(
-                    &hello,
-                    &answer,
-                    &mut stream,
-                    &mut decoder,
-                    &dispatcher,
-                    &mut place,
-                )
-                .await
-            }
+            Role::Peer => match admitted {
+                Ok(()) => {
+                    self.peer(hello, &mut stream, &mut decoder, &dispatcher, &mut place)
+                        .await
+                }
+                Err(end) => Err(end),
+            },
             Role::Client => {
                 self.client(&mut stream, &mut decoder, &dispatcher, &mut place)
                     .await
@@ -239,17 +231,59 @@ impl RpcListener {
         result
     }
 
+    /// Learns from a greeting. Returns the answer, and whether the other side is a peer.
+    async fn answer(&self, theirs: &Greeting) -> (Greeting, Result<(), End>) {
+        let hello = &theirs.hello;
+        let admitted = match hello.role != Role::Client && hello.has_state {
+            true => self.greeter.admit(theirs).await,
+            false => Err(format!("server {} has no cluster", hello.name)),
+        };
+        let mut own = self.greeter.greeting(hello.role);
+        match (hello.role, &mut own.details) {
+            (Role::Client, details) => *details = None,
+            (Role::Peer, Some(details)) => details.refusal = admitted.clone().err(),
+            _ => {}
+        }
+        if own.hello.has_state {
+            let is_outdated = hello.role == Role::Probe
+                && hello.raft_id.0 != 0
+                && !hello.has_state
+                && theirs.details.is_none();
+            let is_listed = own
+                .hello
+                .members
+                .iter()
+                .any(|it| it.raft_id == hello.raft_id);
+            if is_outdated && !is_listed && self.refusals.speak(Instant::now()).is_some() {
+                log::warn!(
+                    target: "agent.server.rpc",
+                    "server {} at {} cannot join: its build knows feature level 1 only; upgrade it",
+                    hello.name, hello.address
+                );
+            }
+            return (own, admitted.map_err(End::Refused));
+        }
+        if let Phase::Forming(bootstrap_state) = self.phase() {
+            // A cluster that dials a member's address may find an unrelated server there.
+            let is_this_node = |member: &Member| {
+                member.node_id == own.hello.node_id || member.name == own.hello.name
+            };
+            let is_wanted = hello.role == Role::Peer && hello.members.iter().any(is_this_node);
+            if hello.role == Role::Probe || is_wanted {
+                bootstrap_state.amend(&mut own);
+                bootstrap_state.seen(theirs);
+            }
+        }
+        (own, admitted.map_err(End::Forming))
+    }
+
     async fn probe(
         &self,
-        hello: &Hello,
         stream: &mut Stream,
         decoder: &mut FrameDecoder,
         outbox: &Rc<Outbox>,
         place: &mut Slot<Rc<Outbox>>,
     ) -> Result<(), End> {
-        if let Phase::Forming(bootstrap_state) = self.phase() {
-            bootstrap_state.seen(hello);
-        }
         let mut promised = None;
         let result = self
             .judge_proposals(stream, decoder, outbox, place, &mut promised)
@@ -260,7 +294,7 @@ impl RpcListener {
         result
     }
 
-    /// Answers proposals until the connection ends. What is left in `promised` was not decided.
+    /// Answers proposals and requests to join until the connection ends. What is left in `promised` was not decided.
     async fn judge_proposals(
         &self,
         stream: &mut Stream,
@@ -286,7 +320,7 @@ impl RpcListener {
             match (frame.kind, phase) {
                 // It may have a cluster and not serve yet.
                 (FrameKind::BootstrapPropose, Phase::Forming(bootstrap_state))
-                    if !(self.introduce)().has_state =>
+                    if self.greeter.directory.with(|it| it.system().is_none()) =>
                 {
                     let proposal = Bootstrap::decode(&frame.payload)?;
                     let answer = bootstrap_state.propose(&proposal);
@@ -302,7 +336,7 @@ impl RpcListener {
                     outbox.flush();
                 }
                 (FrameKind::BootstrapPropose, _) => {
-                    let reason = format!("{} already has a cluster", (self.introduce)().name);
+                    let reason = format!("{} already has a cluster", (self.greeter.hello)().name);
                     let answer = BootstrapAnswer {
                         accepted: false,
                         reason,
@@ -327,6 +361,12 @@ impl RpcListener {
                     }
                 }
                 (FrameKind::BootstrapCommit, _) => {}
+                (FrameKind::Event, phase) if frame.flags & FLAG_OPERATION != 0 => {
+                    let reply = plain(Index(0), join(&phase, &frame).await);
+                    // A full buffer ends the connection, and the server asks again.
+                    let _ = outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
+                    outbox.flush();
+                }
                 (other, _) => return Err(unexpected(other, "probe")),
             }
         }
@@ -335,51 +375,37 @@ impl RpcListener {
     async fn peer(
         &self,
         hello: &Hello,
-        own: &Hello,
         stream: &mut Stream,
         decoder: &mut FrameDecoder,
         dispatcher: &Dispatcher,
         place: &mut Slot<Rc<Outbox>>,
     ) -> Result<(), End> {
-        if own.cluster_id.is_nil() {
-            let (name, cluster) = (&hello.name, hello.cluster_id);
-            let why =
-                format!("server {name} is in cluster {cluster}; this server has no cluster yet");
-            return Err(End::Forming(why));
-        }
-        if hello.cluster_id != own.cluster_id {
-            return Err(End::Refused(format!(
-                "server {} at {} is of cluster {}, this one of {}",
-                hello.name, hello.address, hello.cluster_id, own.cluster_id
-            )));
-        }
-        if hello.raft_id == own.raft_id {
-            let (name, address) = (&hello.name, &hello.address);
-            return Err(End::Refused(format!(
-                "server {name} at {address} has this server's own raft id {}; was its data directory copied?",
-                own.raft_id
-            )));
-        }
-        if !own
-            .members
-            .iter()
-            .any(|member| member.raft_id == hello.raft_id)
-        {
-            return Err(End::Refused(format!(
-                "server {} at {} (raft id {}) is not in the peer set; was its data directory wiped?",
-                hello.name, hello.address, hello.raft_id
-            )));
-        }
         if let Some(oldest) = place.peer(hello.raft_id) {
             oldest.close();
         }
+        if let Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) = self.phase() {
+            router.links().redial(hello.raft_id);
+        }
+        let directory = &self.greeter.directory;
+        let (mut generation, mut dismissed) = (0, None::<Instant>);
         while let Some(frame) = next(stream, decoder).await? {
+            if generation != directory.generation() {
+                generation = directory.generation();
+                let is_peer =
+                    directory.with(|it| it.address_of(hello.raft_id) == Some(&hello.address));
+                dismissed = dismissed.or((!is_peer).then(Instant::now));
+            }
+            // The server was removed, or runs elsewhere now. It learns that when it dials again.
+            if dismissed.is_some_and(|at| at.elapsed() > REMOVAL_GRACE) {
+                break;
+            }
             if frame.kind == FrameKind::Credit {
                 let credit = Credit::decode(&frame.payload)?;
                 dispatcher.credit(frame.request, credit.pieces as usize);
                 continue;
             }
-            let is_request = matches!(frame.kind, FrameKind::Propose | FrameKind::Query);
+            let is_request = matches!(frame.kind, FrameKind::Propose | FrameKind::Query)
+                || frame.kind == FrameKind::Event && frame.flags & FLAG_OPERATION != 0;
             match self.phase() {
                 Phase::Serving(serving) if is_request => {
                     dispatcher.take(&serving, &frame).map_err(End::Refused)?;
@@ -390,6 +416,7 @@ impl RpcListener {
                         Failure::new(FailureKind::NotMember, not_serving(&phase)),
                     );
                 }
+                _ if dismissed.is_some() => {}
                 Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) => {
                     peer_frame(&router, hello.raft_id, frame)?;
                 }
@@ -477,34 +504,28 @@ fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> 
                 },
             );
         }
-        FrameKind::ImageFetch => {
-            let fetch = ImageFetch::decode(&frame.payload)?;
-            router.to_shard(shard, Event::ImageFetch { from, shard, fetch });
-        }
-        FrameKind::ImageChunk => {
-            let chunk = ImageChunk::decode(&frame.payload)?;
-            router.to_shard(
-                shard,
-                Event::ImageChunk {
-                    from,
-                    shard,
-                    chunk,
-                    bytes: frame.blob,
-                },
-            );
-        }
-        FrameKind::EntriesFetch => {
-            let fetch = EntriesFetch::decode(&frame.payload)?;
-            router.to_shard(shard, Event::EntriesFetch { from, shard, fetch });
-        }
-        FrameKind::EntriesChunk => {
-            let chunk = EntriesChunk::decode(&frame.payload, &frame.blob)?;
-            router.to_shard(shard, Event::EntriesChunk { from, shard, chunk });
-        }
-        FrameKind::Event => router.user_event(&frame.blob),
-        other => return Err(unexpected(other, "peer")),
+        kind => match Transfer::from_frame(&frame)? {
+            Some(transfer) => router.to_shard(shard, transfer.into_event(from, shard)),
+            None if kind == FrameKind::Event => router.user_event(&frame.blob),
+            None => return Err(unexpected(kind, "peer")),
+        },
     }
     Ok(())
+}
+
+/// The answer to an empty server's request to join, which is the only operation that a probe may send.
+async fn join(phase: &Phase, frame: &Frame) -> ReplyBody {
+    let result = match (phase, Operation::decode(&frame.payload)) {
+        (Phase::Serving(serving), Ok(join @ Operation::Join(_))) => {
+            serving.router.operate(join).await
+        }
+        (Phase::Serving(_), _) => Err(Failure::new(
+            FailureKind::Invalid,
+            "a probe may only ask to join",
+        )),
+        (phase, _) => Err(Failure::new(FailureKind::NotMember, not_serving(phase))),
+    };
+    result.map_or_else(ReplyBody::Failed, ReplyBody::Document)
 }
 
 /// Lets a connection end soon after the machine at its other end is gone. (While something that was sent

@@ -1,4 +1,4 @@
-//! Discovers other servers and bootstraps a cluster with them.
+//! Discovers other servers, and bootstraps a cluster with them or joins theirs.
 //!
 //! Every `-retry-join` address is probed repeatedly, and a probe also makes its sender known. Each answer
 //! lists the servers that the other has seen, and those are probed too, so it is enough that all servers
@@ -6,16 +6,17 @@
 
 use std::{
     cell::{Cell, RefCell},
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     rc::Rc,
     time::{Duration, Instant},
 };
 
 use curia_cluster::{
-    bootstrap::{Own, Promise, Seen, Step, proposer},
+    bootstrap::{Own, Promise, SEEN_NS_MAX, Seen, Step, proposer},
     identity::random_uuid,
 };
-use curia_config::{AgentConfig, GOSSIP_PORT, SERVER_PORT};
+use curia_config::AgentConfig;
+use curia_membership::Greeting;
 use curia_runtime::{
     clock::boottime_ns,
     dial::{DIAL_TIMEOUT, DialError, exchange, frame},
@@ -23,18 +24,21 @@ use curia_runtime::{
     stream::Stream,
 };
 use glommio::timer::sleep;
-use wire::{Bootstrap, BootstrapAnswer, FrameKind, Hello, Member};
+use wire::{Bootstrap, BootstrapAnswer, FrameKind, Hello, Member, PeerSet, Role};
 
-use super::retry_join::{Seed, look_up, seeds};
+use super::{
+    discovery::{ask_to_join, probe},
+    retry_join::{Seed, look_up, seed, seeds},
+};
 use crate::{
     rpc::listener::BootstrapHandler,
-    transport::peers::{Introduce, probe},
+    transport::greeter::{Greeted, Greeter},
 };
 
 /// Between two rounds of probing.
 const ROUND: Duration = Duration::from_millis(100);
-/// Between two rounds once a cluster was found that does not list this server.
-const ROUND_UNLISTED: Duration = Duration::from_secs(2);
+/// Between two rounds once a cluster was found that has not admitted this server.
+const ROUND_UNLISTED: Duration = Duration::from_millis(500);
 /// The same state is said again after so many rounds.
 const SAY_AGAIN_ROUNDS: u32 = 100;
 /// Between two lines of log about proposals that this server has refused.
@@ -43,6 +47,16 @@ const REFUSALS_PAUSE: Duration = Duration::from_secs(10);
 /// What this server knows while it has no cluster.
 pub struct BootstrapState {
     own: Own,
+    /// Whether it may take over another server's `-bootstrap-expect`. A read replica may not.
+    may_inherit: bool,
+    /// The `-bootstrap-expect` that it has taken over, and when it last heard of it, ns.
+    inherited: Cell<(u16, u64)>,
+    /// The addresses of `curia join`, which are probed like those of `-retry-join`.
+    added_seeds: RefCell<Vec<String>>,
+    /// The address of a member that has just been heard from, and that knows a leader.
+    contact: Cell<Option<SocketAddr>>,
+    /// The peer sets of a cluster that has admitted this server to all its shards.
+    admitted: RefCell<Option<Vec<PeerSet>>>,
     seen: RefCell<Seen>,
     /// Whether it has asked all whom it was told to join. One of them may have a cluster.
     asked_all: Cell<bool>,
@@ -53,15 +67,45 @@ pub struct BootstrapState {
 
 impl BootstrapState {
     /// The bootstrap state of this server.
-    pub fn new(own: Own) -> Rc<Self> {
+    pub fn new(own: Own, may_inherit: bool) -> Rc<Self> {
         Rc::new(Self {
             own,
+            may_inherit,
+            inherited: Cell::default(),
+            added_seeds: RefCell::default(),
+            contact: Cell::default(),
+            admitted: RefCell::default(),
             seen: RefCell::default(),
             asked_all: Cell::new(false),
             promise: RefCell::default(),
             decided: RefCell::default(),
             refusals: LogThrottle::new(REFUSALS_PAUSE),
         })
+    }
+
+    /// Probes this `host:port` too from now on.
+    pub fn add_seed(&self, name: String) {
+        self.added_seeds.borrow_mut().push(name);
+    }
+
+    /// This server, with the `-bootstrap-expect` that it has or has taken over.
+    fn own(&self) -> Own {
+        let (inherited, heard_ns) = self.inherited.get();
+        let is_current = inherited != 0 && boottime_ns() < heard_ns + SEEN_NS_MAX;
+        Own {
+            expect: if is_current {
+                inherited
+            } else {
+                self.own.expect
+            },
+            ..self.own.clone()
+        }
+    }
+
+    fn greeting(&self, greeter: &Greeter) -> Greeting {
+        let mut own = greeter.greeting(Role::Probe);
+        self.amend(&mut own);
+        own
     }
 
     /// Why this server may promise itself to nobody now.
@@ -72,17 +116,52 @@ impl BootstrapState {
                 "{name} has not yet probed all its -retry-join addresses"
             ));
         }
-        self.seen.borrow().forbids(&self.own, boottime_ns())
+        self.seen.borrow().forbids(&self.own(), boottime_ns())
     }
 }
 
 impl BootstrapHandler for BootstrapState {
-    fn known(&self) -> Vec<Member> {
-        self.seen.borrow().known(boottime_ns())
+    fn amend(&self, own: &mut Greeting) {
+        own.hello.members = self.seen.borrow().known(boottime_ns());
+        own.hello.expect = self.own().expect;
+        if let Some(details) = &mut own.details {
+            details.expect_inherited = self.own.expect == 0;
+        }
     }
 
-    fn seen(&self, hello: &Hello) {
-        self.seen.borrow_mut().note(&self.own, hello, boottime_ns());
+    fn seen(&self, theirs: &Greeting) {
+        let (hello, now_ns) = (&theirs.hello, boottime_ns());
+        self.seen.borrow_mut().note(&self.own, hello, now_ns);
+        if hello.datacenter != self.own.datacenter {
+            return;
+        }
+        // Only from the server that has the flag, or a changed number would circle among the others.
+        let is_inherited = theirs
+            .details
+            .as_ref()
+            .is_some_and(|it| it.expect_inherited);
+        if self.may_inherit && self.own.expect == 0 && hello.expect > 1 && !is_inherited {
+            self.inherited.set((hello.expect, now_ns));
+        }
+        if hello.has_state && !hello.leader.is_empty() {
+            self.contact.set(hello.address.parse().ok());
+        }
+        let own = self.own.member.raft_id;
+        let is_listed = hello.has_state && hello.members.iter().any(|it| it.raft_id == own);
+        let peer_sets = match &theirs.details {
+            Some(_) => theirs.admits(own),
+            // The first release has one peer set for all shards, which never changes.
+            None => is_listed.then(|| {
+                initial_peer_sets(Bootstrap {
+                    cluster_id: hello.cluster_id,
+                    shards: hello.shards,
+                    members: hello.members.clone(),
+                })
+            }),
+        };
+        if peer_sets.is_some() {
+            self.admitted.replace(peer_sets);
+        }
     }
 
     fn propose(&self, proposal: &Bootstrap) -> BootstrapAnswer {
@@ -91,7 +170,7 @@ impl BootstrapHandler for BootstrapState {
                 accepted: false,
                 reason,
             },
-            None => self.promise.borrow_mut().judge(&self.own, proposal),
+            None => self.promise.borrow_mut().judge(&self.own(), proposal),
         };
         if !answer.accepted
             && let Some(others) = self.refusals.speak(Instant::now())
@@ -118,73 +197,79 @@ impl BootstrapHandler for BootstrapState {
     }
 }
 
+fn initial_peer_sets(bootstrap: Bootstrap) -> Vec<PeerSet> {
+    let shards = usize::from(bootstrap.shards);
+    vec![PeerSet::from(bootstrap); shards]
+}
+
 /// A cluster to be part of, and whom to tell once that is durable.
 pub struct Formed {
-    /// The cluster.
-    pub bootstrap: Bootstrap,
-    /// Connections to members that have promised.
-    pub promised: Vec<Stream>,
+    /// The peer set of each shard.
+    pub peer_sets: Vec<PeerSet>,
+    /// This server's own proposal, and the connections to the members that have promised.
+    proposed: Option<(Bootstrap, Vec<Stream>)>,
 }
 
 impl Formed {
     /// Tells the members: to be called once this server has made the cluster durable.
     pub async fn announce(self) {
+        let Some((bootstrap, promised)) = self.proposed else {
+            return;
+        };
         let mut out = bytes::BytesMut::new();
-        frame(FrameKind::BootstrapCommit, self.bootstrap.encode()).encode(&mut out);
-        for mut stream in self.promised {
-            // Who misses it finds this server by probing.
+        frame(FrameKind::BootstrapCommit, bootstrap.encode()).encode(&mut out);
+        for mut stream in promised {
+            // A member that misses it finds this server by probing.
             let _ = futures_lite::AsyncWriteExt::write_all(&mut stream, &out).await;
         }
     }
 }
 
-/// Probes until there is a cluster; `None` when told to stop before. `not_listed` is told the reason while
-/// another cluster exists.
+/// Probes until there is a cluster. `not_listed` is told the reason while a cluster exists that has not admitted
+/// this server.
 pub async fn find_cluster(
     config: &AgentConfig,
     bootstrap_state: &Rc<BootstrapState>,
-    introduce: &Introduce,
-    stopping: &Cell<bool>,
+    greeter: &Greeter,
     not_listed: impl Fn(Option<String>),
-) -> Option<Formed> {
+) -> Formed {
     let mut said = String::new();
     let mut rounds = 0u32;
-    let seeds = seeds(config);
-    // Every word of this server to another names whom it has seen: only the last one counts there.
-    let (own, seen) = (introduce.clone(), Rc::clone(bootstrap_state));
-    let introduce: Introduce = Rc::new(move || Hello {
-        members: seen.known(),
-        ..own()
-    });
-    while !stopping.get() {
-        let (asked, unknown) = probe_all(config, bootstrap_state, &introduce, &seeds).await;
+    let mut seeds = seeds(config);
+    let joined = |peer_sets| Formed {
+        peer_sets,
+        proposed: None,
+    };
+    loop {
+        for name in bootstrap_state.added_seeds.take() {
+            if seeds.iter().all(|seed| seed.name != name) {
+                seeds.push(seed(&name, config.retry_interval));
+            }
+        }
+        let (asked, unknown) = probe_all(config, bootstrap_state, greeter, &seeds).await;
         if unknown.is_none() {
             bootstrap_state.asked_all.set(true);
         }
-        if let Some(bootstrap) = bootstrap_state.decided.borrow_mut().take() {
-            return Some(Formed {
-                bootstrap,
-                promised: Vec::new(),
-            });
+        if let Some(bootstrap) = bootstrap_state.decided.take() {
+            return joined(initial_peer_sets(bootstrap));
         }
-        let step =
-            bootstrap_state
-                .seen
-                .borrow()
-                .decide(&bootstrap_state.own, &asked, boottime_ns());
-        let step = unless_unknown(step, unknown);
+        let own = bootstrap_state.own();
+        let step = bootstrap_state
+            .seen
+            .borrow()
+            .decide(&own, &asked, boottime_ns());
         let (mut pause, mut level) = (ROUND, log::Level::Info);
-        let state = match step {
-            Step::Adopt(bootstrap)
-                if bootstrap_state
-                    .promise
-                    .borrow()
-                    .allows(bootstrap.cluster_id) =>
+        let state = match unless_unknown(step, unknown) {
+            Step::Adopt(Bootstrap { cluster_id, .. })
+                if bootstrap_state.promise.borrow().allows(cluster_id) =>
             {
-                return Some(Formed {
-                    bootstrap,
-                    promised: Vec::new(),
-                });
+                let admitted = bootstrap_state.admitted.take();
+                match admitted
+                    .filter(|sets| sets.first().is_some_and(|it| it.cluster_id == cluster_id))
+                {
+                    Some(peer_sets) => return joined(peer_sets),
+                    None => format!("cluster {cluster_id} is adding this server to its shards"),
+                }
             }
             Step::Adopt(Bootstrap { cluster_id, .. }) => format!(
                 "cluster {cluster_id} lists this server, which has promised itself to another proposal"
@@ -196,20 +281,24 @@ pub async fn find_cluster(
             }
             Step::Wait(why) => why,
             Step::NotListed { server, cluster_id } => {
-                let why = format!(
-                    "this server is not in the peer set of cluster {cluster_id} (found at {server}); it serves nothing until it is added, or restarted after that cluster is gone for good"
+                let unlisted = format!(
+                    "this server is not in the peer set of cluster {cluster_id} (found at {server})"
                 );
-                not_listed(Some(why.clone()));
-                pause = ROUND_UNLISTED;
-                why
-            }
-            Step::Propose(members) => {
-                let bind = config.server_bind.ip();
-                match propose(bind, bootstrap_state, &introduce, members).await {
-                    Ok(formed) => return Some(formed),
-                    Err(why) => why,
+                match request_admission(bootstrap_state, greeter).await {
+                    Ok(()) => format!("joining cluster {cluster_id}"),
+                    Err(why) => {
+                        (pause, level) = (ROUND_UNLISTED, log::Level::Warn);
+                        let why =
+                            format!("{unlisted}, and serves nothing until it is added: {why}");
+                        not_listed(Some(why.clone()));
+                        why
+                    }
                 }
             }
+            Step::Propose(members) => match propose(bootstrap_state, greeter, members).await {
+                Ok(formed) => return formed,
+                Err(why) => why,
+            },
         };
         rounds += 1;
         if state != said || rounds.is_multiple_of(SAY_AGAIN_ROUNDS) {
@@ -218,7 +307,21 @@ pub async fn find_cluster(
         }
         sleep(pause).await;
     }
-    None
+}
+
+/// Asks the member that was heard from last to have this server added.
+async fn request_admission(
+    bootstrap_state: &BootstrapState,
+    greeter: &Greeter,
+) -> Result<(), String> {
+    let contact = bootstrap_state.contact.take().ok_or(
+        "none of its servers knows a leader; if that cluster is gone for good, restart this server",
+    )?;
+    let greeted = greeter
+        .greet(contact, &bootstrap_state.greeting(greeter))
+        .await;
+    let greeted = greeted.map_err(|error| format!("{contact}: {error}"))?;
+    ask_to_join(greeter, greeted).await
 }
 
 /// Nothing is proposed before each seed was looked up once: the one whose name server is slow may have a
@@ -241,23 +344,18 @@ fn unless_unknown(step: Step, unknown: Option<&str>) -> Step {
 async fn probe_all<'s>(
     config: &AgentConfig,
     bootstrap_state: &Rc<BootstrapState>,
-    introduce: &Introduce,
+    greeter: &Greeter,
     seeds: &'s [Rc<Seed>],
 ) -> (Vec<String>, Option<&'s str>) {
     let own = config.server_advertise;
     let ask = |address: SocketAddr| {
-        let (bootstrap_state, introduce) = (Rc::clone(bootstrap_state), introduce.clone());
-        let bind = config.server_bind;
+        let (bootstrap_state, greeter) = (Rc::clone(bootstrap_state), greeter.clone());
+        let own_port = config.server_bind.port();
         glommio::spawn_local(async move {
-            let mut found = probe(address, bind.ip(), &introduce).await;
-            // One that is silent has taken all the time that a round may take.
-            let is_over = matches!(found, Ok(_) | Err(DialError::Timeout));
-            if !is_over && let Some(usual) = usual_door(address, bind.port()) {
-                found = probe(usual, bind.ip(), &introduce).await;
-            }
-            let (hello, ..) = found?;
-            bootstrap_state.seen(&hello);
-            Ok::<Hello, DialError>(hello)
+            let own = bootstrap_state.greeting(&greeter);
+            let theirs = probe(&greeter, address, own_port, &own).await?.theirs;
+            bootstrap_state.seen(&theirs);
+            Ok::<Hello, DialError>(theirs.hello)
         })
     };
     let mut asked = vec![own.to_string()];
@@ -311,18 +409,9 @@ async fn probe_all<'s>(
     (asked, unknown)
 }
 
-/// Where else to ask for a server that was named by Consul's usual port for gossip. It listens there
-/// only if it was told to (`ports.serf_lan`); otherwise its port for servers is the usual one, too. `own`
-/// is this server's: one that is at 8301 itself means others like it.
-fn usual_door(address: SocketAddr, own: u16) -> Option<SocketAddr> {
-    let is_gossip = address.port() == GOSSIP_PORT && own != GOSSIP_PORT;
-    is_gossip.then(|| SocketAddr::new(address.ip(), SERVER_PORT))
-}
-
 async fn propose(
-    bind: IpAddr,
     bootstrap_state: &Rc<BootstrapState>,
-    introduce: &Introduce,
+    greeter: &Greeter,
     members: Vec<Member>,
 ) -> Result<Formed, String> {
     let bootstrap = Bootstrap {
@@ -331,12 +420,12 @@ async fn propose(
         members,
     };
     bootstrap_state.promise.borrow_mut().give(&bootstrap)?;
-    let mut result = collect_promises(bind, bootstrap_state, introduce, &bootstrap).await;
+    let mut result = collect_promises(bootstrap_state, greeter, &bootstrap).await;
     // From here on nothing waits until the cluster is durable: this is the last look.
     if let Some(why) = bootstrap_state
         .seen
         .borrow()
-        .forbids(&bootstrap_state.own, boottime_ns())
+        .forbids(&bootstrap_state.own(), boottime_ns())
     {
         result = Err(why);
     }
@@ -344,15 +433,14 @@ async fn propose(
         bootstrap_state.promise.borrow_mut().release(&bootstrap);
     }
     result.map(|promised| Formed {
-        bootstrap,
-        promised,
+        peer_sets: initial_peer_sets(bootstrap.clone()),
+        proposed: Some((bootstrap, promised)),
     })
 }
 
 async fn collect_promises(
-    bind: IpAddr,
     bootstrap_state: &Rc<BootstrapState>,
-    introduce: &Introduce,
+    greeter: &Greeter,
     bootstrap: &Bootstrap,
 ) -> Result<Vec<Stream>, String> {
     let mut promised = Vec::new();
@@ -367,10 +455,16 @@ async fn collect_promises(
             .address
             .parse()
             .map_err(|_| failed("its address is not ip:port".to_owned()))?;
-        let (hello, mut stream, mut decoder) = probe(address, bind, introduce)
-            .await
-            .map_err(|error| failed(error.to_string()))?;
-        bootstrap_state.seen(&hello);
+        let greeted = greeter
+            .greet(address, &bootstrap_state.greeting(greeter))
+            .await;
+        let Greeted {
+            theirs,
+            mut stream,
+            mut decoder,
+        } = greeted.map_err(|error| failed(error.to_string()))?;
+        bootstrap_state.seen(&theirs);
+        let hello = theirs.hello;
         // It was wiped, or another one is there now: nobody promises for somebody else.
         if hello.raft_id != member.raft_id {
             return Err(failed(format!(
@@ -396,16 +490,20 @@ async fn collect_promises(
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
+    use curia_membership::{Details, Directory};
     use curia_runtime::{
         accept::{Acceptor, accept},
         dial::exchange_hello,
     };
     use glommio::{LocalExecutorBuilder, Placement};
     use socket2::Socket;
-    use wire::{FrameDecoder, Role, ServerId, Uuid, limits};
+    use wire::{FrameDecoder, ServerId, Uuid, limits};
 
     use super::*;
-    use crate::rpc::listener::{Phase, RpcListener};
+    use crate::{
+        rpc::listener::{Phase, RpcListener},
+        transport::greeter::SharedDirectory,
+    };
 
     fn member(id: u64) -> Member {
         Member {
@@ -418,12 +516,23 @@ mod tests {
 
     /// That of the second of three servers, before it has asked anyone.
     fn new_desk() -> Rc<BootstrapState> {
-        BootstrapState::new(Own {
-            member: member(2),
-            expect: 3,
-            shards: 1,
-            datacenter: "dc1".to_owned(),
-        })
+        BootstrapState::new(
+            Own {
+                member: member(2),
+                expect: 3,
+                shards: 1,
+                datacenter: "dc1".to_owned(),
+            },
+            true,
+        )
+    }
+
+    fn greeter(hello: fn() -> Hello) -> Greeter {
+        Greeter {
+            directory: SharedDirectory::new(Directory::default()),
+            bind: [127, 0, 0, 1].into(),
+            hello: Rc::new(hello),
+        }
     }
 
     fn bootstrap_state() -> Rc<BootstrapState> {
@@ -449,7 +558,7 @@ mod tests {
             let far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let near = Socket::from(listener.accept().unwrap().0);
             let seen = near.try_clone().unwrap();
-            let port = RpcListener::new(Phase::Forming(bootstrap_state()), Rc::new(Hello::default));
+            let port = RpcListener::new(Phase::Forming(bootstrap_state()), greeter(Hello::default));
             glommio::spawn_local(port.serve(near)).detach();
 
             let mut far = Stream::new(far.into()).unwrap();
@@ -489,21 +598,20 @@ mod tests {
                 name: "s3".to_owned(),
                 ..Hello::default()
             };
-            let port = RpcListener::new(Phase::Forming(bootstrap_state()), Rc::new(again));
+            let port = RpcListener::new(Phase::Forming(bootstrap_state()), greeter(again));
             let serving = accept(Acceptor::new(listener).unwrap(), move |socket| {
                 glommio::spawn_local(Rc::clone(&port).serve(socket)).detach();
             });
             glommio::spawn_local(serving).detach();
 
-            let introduce: Introduce = Rc::new(|| Hello {
+            let greeter = greeter(|| Hello {
                 protocol: limits::PROTOCOL_VERSION,
                 ..Hello::default()
             });
             let mut proposal = proposal();
             proposal.members.remove(0);
             proposal.members[1].address = address.to_string();
-            let promised =
-                collect_promises(address.ip(), &bootstrap_state(), &introduce, &proposal).await;
+            let promised = collect_promises(&bootstrap_state(), &greeter, &proposal).await;
             let Err(why) = promised else {
                 panic!("it is not the third server");
             };
@@ -548,28 +656,48 @@ mod tests {
         let (bootstrap_state, proposal) = (bootstrap_state(), proposal());
         assert!(bootstrap_state.propose(&proposal).accepted);
         bootstrap_state.released(&proposal);
-        bootstrap_state.seen(&Hello {
+        let hello = Hello {
             raft_id: ServerId(4),
             datacenter: "dc1".to_owned(),
             cluster_id: Uuid([9; 16]),
             has_state: true,
             ..Hello::default()
+        };
+        bootstrap_state.seen(&Greeting {
+            hello,
+            details: None,
         });
         let answer = bootstrap_state.propose(&proposal);
         assert!(!answer.accepted && answer.reason.contains("knows of cluster"));
     }
 
-    /// Consul's way to run several servers on one machine leaves the first at its default ports, and
-    /// gives the others ports of their own. They name the first by port 8301, where nothing listens.
+    /// `-bootstrap-expect` on one server is enough, and a read replica does not count.
     #[test]
-    fn a_server_at_its_usual_ports_is_found_by_the_one_for_gossip() {
-        let door = |address: &str, own| {
-            let door = usual_door(address.parse().unwrap(), own);
-            door.map(|door| door.to_string())
+    fn a_server_without_expect_takes_over_that_of_another() {
+        let greeting = |expect_inherited| Greeting {
+            hello: Hello {
+                raft_id: ServerId(1),
+                datacenter: "dc1".to_owned(),
+                expect: 3,
+                ..Hello::default()
+            },
+            details: Some(Details {
+                expect_inherited,
+                ..Details::default()
+            }),
         };
-        assert_eq!(door("10.0.0.1:8301", 28300).unwrap(), "10.0.0.1:8300");
-        assert_eq!(door("[::1]:8301", 8300).unwrap(), "[::1]:8300");
-        assert_eq!(door("10.0.0.1:8300", 28300), None);
-        assert_eq!(door("10.0.0.1:8301", 8301), None);
+        for (may_inherit, is_inherited, expect) in
+            [(true, false, 3), (true, true, 0), (false, false, 0)]
+        {
+            let state = BootstrapState::new(
+                Own {
+                    expect: 0,
+                    ..new_desk().own()
+                },
+                may_inherit,
+            );
+            state.seen(&greeting(is_inherited));
+            assert_eq!(state.own().expect, expect);
+        }
     }
 }

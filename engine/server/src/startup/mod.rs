@@ -1,8 +1,9 @@
 //! What precedes serving: cluster bootstrap, recovery and repair.
 
 pub(crate) mod bootstrap;
+pub(crate) mod discovery;
 pub(crate) mod host;
+pub(crate) mod outage;
 pub(crate) mod recover;
-pub mod repair;
 mod retry_join;
 pub(crate) mod systemd;

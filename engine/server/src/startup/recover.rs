@@ -1,7 +1,7 @@
 //! Recovers an executor's log from the data directory and opens its shards.
 
 use std::{
-    collections::BTreeSet,
+    cell::Cell,
     io,
     path::{Path, PathBuf},
     rc::Rc,
@@ -9,23 +9,29 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use curia_cluster::identity::{Identity, log_path};
 use curia_config::AgentConfig;
-use curia_consensus::{Configuration, LEASE_TICK_NS_MAX};
+use curia_consensus::LEASE_TICK_NS_MAX;
 use curia_gateway::rate_limit::Buckets;
 use curia_io::{BackgroundLane, Dir, LogRing, RingOptions, private, random::random_u64};
+use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
 use curia_runtime::clock::boottime_ns;
 use curia_shard::{
-    Core, CoreConfig, ShardSettings, SnapshotConfig, bootstrap_log, open_shards,
-    repair::{adopt_image, damaged},
+    Core, CoreConfig, Effects, Event, OpenedShard, ShardSettings, SnapshotConfig, bootstrap_log,
+    repair::REFUSAL,
+    startup::{self, Disks, Progress, Startup},
 };
+use curia_state::records::catalog::SILENCE_NS_MAX;
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
-use wire::{ServerId, ShardId};
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use wire::{PeerSet, ServerId, ShardId};
 
-use super::repair::{RepairContext, RepairTransport, repair};
-use crate::driver::devices::RealDevices;
+use crate::{
+    driver::{devices::RealDevices, event_loop::EventLoop},
+    transport::greeter::SharedDirectory,
+};
 
 /// Length of a raft tick with multiplier 1, the longest that a lease is counted in.
 const TICK: Duration = Duration::from_nanos(LEASE_TICK_NS_MAX);
@@ -37,6 +43,9 @@ const ELECTION_TICKS: usize = 10;
 const ENTRY_CACHE_BYTES: usize = 16 << 20;
 /// Payload proposed and not yet committed, bytes per shard.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
+
+/// A repair request is repeated when no answer was useful for this long.
+const REPAIR_ROUND: Duration = Duration::from_millis(200);
 
 /// Length of a raft tick under this configuration.
 pub fn tick(config: &AgentConfig) -> Duration {
@@ -51,7 +60,7 @@ pub fn shards_of(index: u16, logs: u16, shards: u16) -> Vec<ShardId> {
         .collect()
 }
 
-fn log_config(config: &AgentConfig) -> LogConfig {
+pub(super) fn log_config(config: &AgentConfig) -> LogConfig {
     LogConfig {
         segment_bytes: config.log.segment_bytes,
         ..LogConfig::default()
@@ -69,7 +78,7 @@ pub(crate) fn image_config(config: &AgentConfig, id: ServerId) -> SnapshotConfig
     }
 }
 
-fn log_identity(place: &ExecutorSpec, index: u16) -> LogIdentity {
+pub(super) fn log_identity(place: &ExecutorSpec, index: u16) -> LogIdentity {
     let name = &place.identity.logs[usize::from(index)];
     LogIdentity {
         log_id: name.id,
@@ -77,16 +86,28 @@ fn log_identity(place: &ExecutorSpec, index: u16) -> LogIdentity {
     }
 }
 
-/// Makes the logs of a server that joins its first cluster, with each shard's first checkpoint.
+/// What this server reports of itself.
+pub(crate) fn profile(config: &AgentConfig) -> Profile {
+    Profile {
+        name: config.node_name.clone(),
+        address: config.server_advertise.to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        feature_level: curia_fsm::FEATURE_LEVEL,
+        read_replica: config.raft.membership.read_replica,
+        meta: config.node_meta.clone(),
+    }
+}
+
+/// Makes the logs of a server that joins a cluster, with the peer set of each shard in its first checkpoint.
 /// What a start that was cut short left there is removed: the directory names no cluster yet.
 pub fn create_logs(
     config: &AgentConfig,
     place: &ExecutorSpec,
-    configuration: &Configuration,
+    peer_sets: &[PeerSet],
 ) -> Result<(), String> {
     private::create_dir(&place.images_path()).map_err(in_dir(&place.path))?;
     for index in 0..place.logs() {
-        create_log(config, place, index, configuration)?;
+        create_log(config, place, index, peer_sets)?;
     }
     std::fs::File::open(&place.path)
         .and_then(|dir| dir.sync_all())
@@ -97,7 +118,7 @@ fn create_log(
     config: &AgentConfig,
     place: &ExecutorSpec,
     index: u16,
-    configuration: &Configuration,
+    peer_sets: &[PeerSet],
 ) -> Result<(), String> {
     let path = log_path(&place.path, index);
     let io = in_dir(&path);
@@ -110,125 +131,82 @@ fn create_log(
     let disk = Dir::open(&path).map_err(in_dir(&path))?;
     let mut log = Log::create(&disk, log_config(config), log_identity(place, index))
         .map_err(in_dir(&path))?;
-    let shards = shards_of(index, place.logs(), configuration.shards);
-    bootstrap_log(&mut log, &shards, configuration);
+    for shard in shards_of(index, place.logs(), peer_sets.len() as u16) {
+        bootstrap_log(&mut log, shard, &peer_sets[usize::from(shard.0)]);
+    }
     log.flush_blocking(&disk, boottime_ns())
         .map_err(in_dir(&path))
 }
 
-/// A sole server may have moved, or have been given another name, since its log was written. Nobody but
-/// itself could say so: it would show itself at its old address, and its agent at the new one, in turns.
-fn at_its_address(encoded: &Bytes, config: &AgentConfig, id: ServerId) -> Option<Configuration> {
-    let mut configuration = Configuration::decode(encoded).ok()?;
-    if let [member] = &mut configuration.members[..]
-        && member.raft_id == id
-    {
-        member.address = config.server_advertise.to_string();
-        member.name.clone_from(&config.node_name);
-    }
-    Some(configuration)
-}
-
-/// [`at_its_address`] for all shards of a log.
-fn settle(recovered: &mut Recovered, config: &AgentConfig, id: ServerId) {
-    for found in recovered.shards.values_mut() {
-        let known = &mut found.checkpoint.configuration;
-        if let Some(configuration) = at_its_address(known, config, id)
-            && configuration.members.len() == 1
-        {
-            *known = configuration.encode();
-        }
-    }
+/// What an executor uses to reach its peers while it repairs its log.
+pub struct RepairTransport<'a> {
+    /// The event loop of the log's executor: its peer connections and its mailbox.
+    pub event_loop: &'a Rc<EventLoop>,
+    /// Whether the server is to stop.
+    pub stopping: &'a Cell<bool>,
+    /// Starts accepting messages from peers. Called before the first request is sent.
+    pub open_port: &'a dyn Fn(),
 }
 
 /// A recovered log, not yet served from.
 pub struct Opened {
     index: u16,
-    log: Log,
-    recovered: Recovered,
+    found: (Log, Recovered),
     disk: Dir,
     path: PathBuf,
-    /// The peer set that the cluster was formed with.
-    bootstrap: Option<Configuration>,
-    /// No other server could give back what is missing.
-    lone: bool,
+    /// The newest peer set in the log, or the one that stands in for it.
+    pub peers: PeerSet,
 }
 
 impl Opened {
-    /// Recovers the log of executor `index`.
-    pub fn recover(config: &AgentConfig, place: &ExecutorSpec, index: u16) -> Result<Self, String> {
+    /// Recovers the log of executor `index`. `known` stands in for a peer set that the log has lost.
+    pub fn recover(
+        config: &AgentConfig,
+        place: &ExecutorSpec,
+        index: u16,
+        known: &PeerSet,
+    ) -> Result<Self, String> {
         let path = log_path(&place.path, index);
         let began = Instant::now();
         let disk = Dir::open(&path).map_err(in_dir(&path))?;
-        let bootstrap = place
-            .identity
-            .bootstrap()
-            .and_then(|bytes| at_its_address(&bytes, config, place.identity.server_id()));
-        let lone = bootstrap
-            .as_ref()
-            .is_none_or(|configuration| configuration.members.len() == 1);
-        let (log, mut recovered) =
-            Log::recover(&disk, log_config(config), log_identity(place, index), lone)
-                .map_err(in_dir(&path))?;
-        settle(&mut recovered, config, place.identity.server_id());
+        let found = startup::recover(&disk, log_config(config), log_identity(place, index), known)
+            .map_err(in_dir(&path))?;
+        let report = &found.1.report;
         log::info!(
             target: "agent.server.log",
             "log recovered: batches={} entries={} bytes={} segments={} took_ms={}",
-            recovered.report.batches, recovered.report.entries, recovered.report.bytes_read,
-            recovered.report.segments, began.elapsed().as_millis()
+            report.batches, report.entries, report.bytes_read, report.segments, began.elapsed().as_millis()
         );
-        for place in &recovered.report.corrupt {
+        for place in &report.corrupt {
             log::error!(target: "agent.server.log", "corrupt record: {place}");
         }
         Ok(Self {
             index,
-            log,
-            recovered,
+            peers: startup::newest_peer_set(&found.1, known),
+            found,
             disk,
             path,
-            bootstrap,
-            lone,
-        })
-    }
-
-    /// The peer set as the log has it.
-    pub fn configuration(&self) -> Result<Configuration, String> {
-        let missing = || {
-            format!(
-                "{}: the log holds no shard: the data directory is incomplete",
-                self.path.display()
-            )
-        };
-        let shards = self.recovered.shards.values();
-        let mut known = shards.map(|found| &found.checkpoint.configuration);
-        // Where the records that held it are lost, the cluster's first one serves for the repair.
-        let Some(encoded) = known.find(|encoded| !encoded.is_empty()) else {
-            return self.bootstrap.clone().ok_or_else(missing);
-        };
-        Configuration::decode(encoded).map_err(|error| {
-            format!(
-                "{}: its configuration cannot be read: {error}",
-                self.path.display()
-            )
         })
     }
 
     /// Repairs the log and snapshots if they are damaged, opens the shards, and starts the devices.
     pub async fn into_core(
-        mut self,
+        self,
         config: &AgentConfig,
         place: &ExecutorSpec,
-        configuration: &Configuration,
+        system: &PeerSet,
         restarted: bool,
         reach: &RepairTransport<'_>,
     ) -> Result<(Core, RealDevices), String> {
         let id = place.identity.server_id();
         let images_path = place.images_path();
         let images = Dir::open(&images_path).map_err(in_dir(&images_path))?;
+        let tick_ns = tick(config).as_nanos() as u64;
+        let reconnect_timeout = config.raft.membership.reconnect_timeout;
         let settings = ShardSettings {
             id,
-            cluster_id: configuration.cluster_id,
-            tick_ns: tick(config).as_nanos() as u64,
+            cluster_id: system.cluster_id,
+            tick_ns,
             heartbeat_ticks: HEARTBEAT_TICKS,
             election_ticks: ELECTION_TICKS,
             seed: random_u64(),
@@ -238,59 +216,24 @@ impl Opened {
             trailing_entries_max: config.raft.trailing_logs,
             images: image_config(config, id),
             history_bytes_max: config.watch_history_bytes,
+            membership: Settings {
+                profile: profile(config),
+                autopilot: config.autopilot.config(),
+                failed_after_ns: SILENCE_NS_MAX,
+                reconnect_timeout_ns: reconnect_timeout.as_nanos().try_into().unwrap_or(u64::MAX),
+            },
         };
-        let repair_context = RepairContext {
-            own: id,
-            configuration,
-            log_disk: &self.disk,
-            image_disk: &images,
-            reach,
+        let shards = shards_of(self.index, place.logs(), system.shards);
+        let mut startup = Startup::new(settings, shards, system.clone(), self.found);
+        let disks = Disks {
+            log: &self.disk,
+            images: &images,
         };
-        let shards = shards_of(self.index, place.logs(), configuration.shards);
-        if !self.lone {
-            let damaged = damaged(&self.recovered, &shards);
-            repair(
-                &damaged,
-                None,
-                &mut self.log,
-                &mut self.recovered,
-                &repair_context,
-            )
-            .await?;
-        }
-        let mut replaced = BTreeSet::new();
-        let (began, mut members) = loop {
-            let began = Instant::now();
-            let error = match open_shards(
-                &settings,
-                &shards,
-                &self.log,
-                &self.recovered,
-                &self.disk,
-                &images,
-                boottime_ns(),
-            ) {
-                Ok(members) => break (began, members),
-                Err(error) => error,
-            };
-            // One that cannot be read a second time is on a disk that nobody should trust.
-            let lost = error.lost_image().filter(|shard| replaced.insert(*shard));
-            let refused = in_dir(&place.path)(&error);
-            let Some(shard) = lost else {
-                return Err(refused);
-            };
-            log::error!(target: "agent.server.log", "{refused}");
-            let (log, recovered) = (&mut self.log, &mut self.recovered);
-            if adopt_image(shard, configuration.cluster_id, log, recovered, &images)? {
-                settle(recovered, config, id);
-                log.flush_blocking(&self.disk, boottime_ns())
-                    .map_err(in_dir(&self.path))?;
-            } else if self.lone {
-                return Err(refused);
-            } else {
-                repair(&[shard], Some(shard), log, recovered, &repair_context).await?;
-            }
-        };
+        let began = Instant::now();
+        let mut members = open(&mut startup, disks, reach)
+            .await
+            .map_err(in_dir(&place.path))?;
+        let mut log = startup.into_log();
         if let Some(system) = members.get_mut(&ShardId(0)) {
             system.keep_servers(&config.datacenter);
         }
@@ -304,19 +247,72 @@ impl Opened {
         for warning in ring.warnings() {
             log::warn!(target: "agent.server.log", "{warning}");
         }
-        self.log.give_buffers(buffers);
+        log.give_buffers(buffers);
         let lane = BackgroundLane::start(&self.path, &images_path).map_err(in_dir(&self.path))?;
         let devices = RealDevices::start(reach.event_loop, ring, lane, config.log.completion)
             .map_err(in_dir(&self.path))?;
         let core_config = CoreConfig {
-            tick_ns: settings.tick_ns,
+            tick_ns,
             election_ticks: ELECTION_TICKS as u64,
         };
-        Ok((
-            Core::new(core_config, self.log, members, boottime_ns()),
-            devices,
-        ))
+        Ok((Core::new(core_config, log, members, boottime_ns()), devices))
     }
+}
+
+/// Drives a startup until its shards are open. During a repair, clients are refused with the reason.
+async fn open(
+    startup: &mut Startup,
+    disks: Disks<'_>,
+    reach: &RepairTransport<'_>,
+) -> Result<OpenedShard, String> {
+    let event_loop = reach.event_loop;
+    let (mut effects, mut events, mut kept) = (Effects::default(), Vec::new(), Vec::new());
+    let opened = loop {
+        match startup.advance(boottime_ns(), disks, &mut effects)? {
+            Progress::Opened(opened) => break opened,
+            Progress::Repaired(_) => continue,
+            Progress::Waiting if reach.stopping.get() => {
+                return Err("stopped while the log was being repaired".to_owned());
+            }
+            Progress::Waiting => {}
+        }
+        event_loop.refuse(Some(REFUSAL.to_owned()));
+        (reach.open_port)();
+        let answered = async {
+            let mut useful = false;
+            while !useful {
+                event_loop.take_notices(&mut effects);
+                event_loop.send_transfers(&mut effects);
+                event_loop.gathered(&mut events).await;
+                for event in events.drain(..) {
+                    match event {
+                        // Each request is answered exactly once, and the operator sends the others once.
+                        Event::Request { .. }
+                        | Event::Cancel { .. }
+                        | Event::Compaction(_)
+                        | Event::Profile(_)
+                        | Event::Shutdown => kept.push(event),
+                        event => {
+                            useful |= startup.take(boottime_ns(), event, disks, &mut effects)?
+                        }
+                    }
+                }
+            }
+            Ok::<bool, String>(true)
+        };
+        let silence = async {
+            sleep(REPAIR_ROUND).await;
+            Ok(false)
+        };
+        if !answered.or(silence).await? {
+            startup.round_over(disks)?;
+        }
+    };
+    event_loop.send_transfers(&mut effects);
+    event_loop.refuse(None);
+    event_loop.forget_directory();
+    kept.into_iter().for_each(|event| event_loop.post(event));
+    Ok(opened)
 }
 
 /// Where a server's data lies, and whose it is.
@@ -330,6 +326,31 @@ pub struct ExecutorSpec {
     pub tokens: Arc<Tokens>,
     /// How many requests the server may still answer.
     pub buckets: Arc<Buckets>,
+    /// The server's peers.
+    pub directory: SharedDirectory,
+}
+
+impl ExecutorSpec {
+    /// Number of logs.
+    pub fn logs(&self) -> u16 {
+        self.identity.logs.len() as u16
+    }
+
+    /// Folder of the snapshots.
+    pub fn images_path(&self) -> PathBuf {
+        self.path.join("images")
+    }
+
+    /// The peer set that the server had joined with before this start, if any.
+    pub fn joined(&self) -> Result<Option<PeerSet>, String> {
+        let joined = self
+            .identity
+            .bootstrap()
+            .map(|bytes| PeerSet::decode(&bytes));
+        joined
+            .transpose()
+            .map_err(in_dir(&self.path.join("identity.json")))
+    }
 }
 
 /// Puts the path before an error.

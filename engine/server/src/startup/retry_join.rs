@@ -91,12 +91,16 @@ impl Seed {
     }
 }
 
+/// The seed for a `host:port`. Its problems are logged once in `interval`.
+pub fn seed(name: &str, interval: Duration) -> Rc<Seed> {
+    Seed::new(name, LogThrottle::new(interval), resolve)
+}
+
 /// The servers that the configuration names.
 pub fn seeds(config: &AgentConfig) -> Vec<Rc<Seed>> {
-    let complaints = LogThrottle::for_each(&config.retry_join, config.retry_interval);
-    let names = config.retry_join.iter().zip(complaints);
+    let names = config.retry_join.iter();
     names
-        .map(|(name, complaints)| Seed::new(name, complaints, resolve))
+        .map(|name| seed(name, config.retry_interval))
         .collect()
 }
 

@@ -16,7 +16,6 @@ use std::{
 use ahash::AHashMap;
 use bytes::Bytes;
 use curia_config::changes::InForce;
-use curia_consensus::Configuration;
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream, Windows};
 use curia_registry::request::{AgentReply, AgentRequest};
 use curia_runtime::reactor::Bell;
@@ -27,7 +26,7 @@ use glommio::{
         ConnectedReceiver, ConnectedSender, SharedReceiver, SharedSender, new_bounded,
     },
 };
-use wire::{FrameKind, Reply, ShardId};
+use wire::{FrameKind, PeerSet, Reply, ShardId};
 
 use super::connection_limit::ClientTicket;
 
@@ -47,7 +46,7 @@ pub enum CoreMessage {
         from: u16,
         /// Its id for the request.
         id: u64,
-        /// Propose or Query.
+        /// Propose or Query, or Event for an operation on the peer set.
         kind: FrameKind,
         /// The shard.
         shard: ShardId,
@@ -75,7 +74,11 @@ pub enum CoreMessage {
     /// Something for a shard there.
     Event(Box<Event>),
     /// There is a cluster now: open your shards.
-    Serve(Box<Configuration>),
+    Serve(Box<PeerSet>),
+    /// For the first executor: probe this `host:port` too, until there is a cluster.
+    Seed(String),
+    /// For the first executor: this server has left its cluster, and stops.
+    Left,
     /// For the agent, or from it.
     Agent(AgentMessage),
     /// This server serves nothing, for this reason; or serves again.

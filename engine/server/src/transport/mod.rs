@@ -2,4 +2,5 @@
 
 pub(crate) mod connection_limit;
 pub mod cross_core;
+pub(crate) mod greeter;
 pub(crate) mod peers;

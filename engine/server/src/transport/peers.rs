@@ -8,25 +8,25 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     rc::Rc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use ahash::AHashMap;
 use bytes::{Bytes, BytesMut};
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
 use curia_runtime::{
-    dial::{DialError, dial, exchange_hello},
-    stream::Stream,
-    write_buffer::Outbox,
+    log_throttle::LogThrottle, notify::Signal, stream::Stream, write_buffer::Outbox,
 };
-use futures_lite::AsyncReadExt;
+use futures_lite::{AsyncReadExt, FutureExt};
 use glommio::timer::sleep;
 use wire::{
-    Credit, FLAG_NO_FORWARD, Frame, FrameDecoder, FrameKind, Hello, Member, Reply, RequestId, Role,
-    ServerId, ShardId, limits,
+    Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameDecoder, FrameKind, Reply, RequestId,
+    Role, ServerId, ShardId, limits,
 };
+
+use super::greeter::{Greeted, Greeter};
 
 /// Bytes waiting for a peer that does not read, beyond which messages to it are dropped.
 const LINK_BYTES_MAX: usize = 32 << 20;
@@ -38,25 +38,13 @@ const FORWARDS_IN_FLIGHT_MAX: usize = 16_384;
 /// Forwarded blocking queries that wait at the other end of one connection, in addition to these.
 const FORWARDS_WAITING_MAX: usize = 131_072;
 
-/// What every dialled connection introduces itself with.
-pub type Introduce = Rc<dyn Fn() -> Hello>;
-
-/// Asks who is at an address, as a server that looks for others does.
-///
-/// # Errors
-/// When nobody answers there, or no server.
-pub async fn probe(
-    address: SocketAddr,
-    bind: IpAddr,
-    introduce: &Introduce,
-) -> Result<(Hello, Stream, FrameDecoder), DialError> {
-    let (_, mut stream) = dial(address, Some(bind)).await?;
-    let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
-    let mut hello = introduce();
-    hello.role = Role::Probe;
-    let theirs = exchange_hello(&mut stream, &mut decoder, &hello).await?;
-    Ok((theirs, stream, decoder))
-}
+/// How long connections to a removed server stay open, so that requests under way are answered.
+pub const REMOVAL_GRACE: Duration = Duration::from_secs(1);
+/// How long a former leader has to answer the writes that were forwarded to it. After a transfer it refuses them
+/// at once, and they can be repeated.
+const FORMER_LEADER_GRACE: Duration = Duration::from_millis(250);
+/// Between two log lines about the same failing connection.
+const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
 
 /// There is no connection to that server, or it takes no more: nothing was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,12 +98,15 @@ struct Link {
     waiting: Rc<Cell<usize>>,
     next_request: Cell<u64>,
     retired: Cell<bool>,
+    /// Whether the connected server is of the first release, which takes no reports or operations.
+    is_first_release: Cell<bool>,
+    /// Ends the wait before the next attempt to connect.
+    redial: Signal,
+    complaints: LogThrottle,
 }
 
 struct Inner {
-    own: ServerId,
-    bind: IpAddr,
-    introduce: Introduce,
+    greeter: Greeter,
     links: RefCell<BTreeMap<ServerId, Rc<Link>>>,
     notify: RefCell<Option<Notify>>,
 }
@@ -125,12 +116,10 @@ struct Inner {
 pub struct PeerPool(Rc<Inner>);
 
 impl PeerPool {
-    /// An empty pool. Connections are dialled from `bind`.
-    pub fn new(own: ServerId, bind: IpAddr, introduce: Introduce) -> Self {
+    /// An empty pool.
+    pub fn new(greeter: Greeter) -> Self {
         Self(Rc::new(Inner {
-            own,
-            bind,
-            introduce,
+            greeter,
             links: RefCell::default(),
             notify: RefCell::default(),
         }))
@@ -141,28 +130,49 @@ impl PeerPool {
         *self.0.notify.borrow_mut() = Some(notify);
     }
 
-    /// The peer set: dials who is new, lets go of who left.
-    pub fn set_members(&self, members: &[Member]) {
+    /// The greeter of these connections.
+    pub fn greeter(&self) -> &Greeter {
+        &self.0.greeter
+    }
+
+    /// Dials the servers that are new or have moved, and lets go of those that are missing.
+    pub fn set_peers(&self, peers: BTreeMap<ServerId, String>) {
         let mut links = self.0.links.borrow_mut();
-        links.retain(|id, link| {
-            let stays = members.iter().any(|member| member.raft_id == *id);
-            if !stays {
-                link.retired.set(true);
-                link.disconnect();
+        for (id, link) in links.iter().filter(|(id, _)| !peers.contains_key(id)) {
+            if !link.retired.replace(true) {
+                glommio::spawn_local(retire(Rc::clone(&self.0), *id, Rc::clone(link))).detach();
             }
-            stays
-        });
-        for member in members.iter().filter(|member| member.raft_id != self.0.own) {
-            match links.get(&member.raft_id) {
-                Some(link) => *link.address.borrow_mut() = member.address.clone(),
+        }
+        for (id, address) in peers {
+            match links.get(&id).filter(|link| !link.retired.get()) {
+                Some(link) if *link.address.borrow() == address => {}
+                Some(link) => {
+                    link.address.replace(address);
+                    link.disconnect();
+                    link.redial.ring();
+                }
                 None => {
-                    let link = Rc::new(Link::new(member.address.clone()));
-                    links.insert(member.raft_id, Rc::clone(&link));
-                    let inner = Rc::clone(&self.0);
-                    glommio::spawn_local(keep(inner, member.raft_id, link)).detach();
+                    let link = Rc::new(Link::new(address));
+                    links.insert(id, Rc::clone(&link));
+                    glommio::spawn_local(keep(Rc::clone(&self.0), id, link)).detach();
                 }
             }
         }
+    }
+
+    /// Dials `server` at once if it is not connected: it has just shown that it is up.
+    pub fn redial(&self, server: ServerId) {
+        if let Some(link) = self.0.links.borrow().get(&server)
+            && link.outbox.borrow().is_none()
+        {
+            link.redial.ring();
+        }
+    }
+
+    /// Whether `server` is known to run the first release.
+    pub fn is_first_release(&self, server: ServerId) -> bool {
+        let links = self.0.links.borrow();
+        (links.get(&server)).is_some_and(|link| link.is_first_release.get())
     }
 
     /// Appends a frame for a server; dropped when it cannot be reached or does not read.
@@ -174,14 +184,6 @@ impl PeerPool {
             // A full write buffer drops the frame, as a network does; raft sends again.
             let _ = outbox.push(write);
         }
-    }
-
-    /// Whether a server of the own cluster answers at an address, which need not be the one that the peer set
-    /// has.
-    pub async fn is_member(&self, address: SocketAddr) -> bool {
-        let own = (self.0.introduce)().cluster_id;
-        let found = probe(address, self.0.bind, &self.0.introduce).await;
-        !own.is_nil() && found.is_ok_and(|(hello, ..)| hello.cluster_id == own)
     }
 
     /// Sends a frame to all servers that can be reached now.
@@ -208,6 +210,7 @@ impl PeerPool {
 
     /// Forwards a request; the answer comes in one or more pieces, and breaks off without a last
     /// one when the connection does. `waits`: it is a blocking query, of which there is a bound.
+    /// An operation on the peer set has the kind `Event`.
     pub fn forward(
         &self,
         to: ServerId,
@@ -231,7 +234,10 @@ impl PeerPool {
             kind,
             shard,
             request: RequestId(request),
-            flags: FLAG_NO_FORWARD,
+            flags: match kind {
+                FrameKind::Event => FLAG_NO_FORWARD | FLAG_OPERATION,
+                _ => FLAG_NO_FORWARD,
+            },
             payload,
             blob: Bytes::new(),
         };
@@ -256,12 +262,22 @@ impl PeerPool {
         };
         let asked = link.asked.borrow();
         let of_shard = asked.iter().filter(|(_, asked)| asked.shard == shard);
-        let abandoned: Vec<u64> = of_shard.map(|(request, _)| *request).collect();
+        let (reads, writes): (Vec<_>, Vec<_>) = of_shard
+            .map(|(request, asked)| (*request, asked.kind))
+            .partition(|(_, kind)| *kind == FrameKind::Query);
         drop(asked);
-        for request in abandoned {
-            // It may be making a long answer, and wait for credit.
-            Rc::clone(&link).credit(request, 0);
-        }
+        let abandon = move |requests: Vec<(u64, FrameKind)>| {
+            for (request, _) in requests {
+                // It may be making a long answer, and wait for credit.
+                Rc::clone(&link).credit(request, 0);
+            }
+        };
+        abandon(reads);
+        let later = async move {
+            sleep(FORMER_LEADER_GRACE).await;
+            abandon(writes);
+        };
+        glommio::spawn_local(later).detach();
     }
 }
 
@@ -274,6 +290,9 @@ impl Link {
             waiting: Rc::default(),
             next_request: Cell::new(0),
             retired: Cell::new(false),
+            is_first_release: Cell::new(false),
+            redial: Signal::default(),
+            complaints: LogThrottle::new(COMPLAINTS_PAUSE),
         }
     }
 
@@ -361,9 +380,17 @@ async fn keep(inner: Rc<Inner>, server: ServerId, link: Rc<Link>) {
                 notify(LinkEvent::Down(server));
             }
         }
-        sleep(wait).await;
+        sleep(wait).or(link.redial.rung()).await;
         wait = (wait * 2).min(REDIAL_MAX);
     }
+}
+
+/// Closes the connection to a removed server after [`REMOVAL_GRACE`].
+async fn retire(inner: Rc<Inner>, server: ServerId, link: Rc<Link>) {
+    sleep(REMOVAL_GRACE).await;
+    link.disconnect();
+    let mut links = inner.links.borrow_mut();
+    links.retain(|id, other| *id != server || !Rc::ptr_eq(other, &link));
 }
 
 async fn connect(
@@ -372,29 +399,43 @@ async fn connect(
     link: &Link,
 ) -> Result<(Stream, FrameDecoder), ()> {
     let address: SocketAddr = link.address.borrow().parse().map_err(|_| ())?;
-    let (socket, mut stream) = dial(address, Some(inner.bind)).await.map_err(|_| ())?;
-    let mut hello = (inner.introduce)();
-    hello.role = Role::Peer;
-    let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
-    let theirs = exchange_hello(&mut stream, &mut decoder, &hello)
-        .await
-        .map_err(|_| ())?;
-    if theirs.raft_id == server && theirs.cluster_id.is_nil() {
-        // It is about to learn of the cluster it was formed with.
+    let own = inner.greeter.greeting(Role::Peer);
+    let greeted = inner.greeter.greet(address, &own).await.map_err(|_| ())?;
+    let Greeted {
+        theirs,
+        stream,
+        decoder,
+    } = greeted;
+    if !theirs.hello.has_state {
+        // It is about to learn of its cluster, or was wiped and is about to join again.
         return Err(());
     }
-    if theirs.raft_id != server || theirs.cluster_id != hello.cluster_id {
-        log::warn!(
-            target: "agent.server.rpc",
-            "{address} is not the server that the peer set says it is: raft id {} (expected {server}), cluster {}; \
-             was its data directory wiped?",
-            theirs.raft_id, theirs.cluster_id
-        );
-        return Err(());
+    let admitted = inner.greeter.admit(&theirs).await;
+    let refusal = theirs.details.as_ref().and_then(|it| it.refusal.as_ref());
+    let complaint = match (admitted, refusal) {
+        _ if theirs.hello.cluster_id != own.hello.cluster_id => format!(
+            "server {} at {address}, the address of a member, belongs to another cluster ({}); if it was wiped and \
+             started with -bootstrap, stop it, wipe it again and start it with -retry-join",
+            theirs.hello.name, theirs.hello.cluster_id
+        ),
+        // Members have swapped addresses, or one has taken over that of a wiped server.
+        (Ok(()), _) if theirs.hello.raft_id != server => return Err(()),
+        (Ok(()), None) => {
+            let outbox = Outbox::new(stream.socket(), LINK_BYTES_MAX).map_err(|_| ())?;
+            *link.outbox.borrow_mut() = Some(outbox);
+            link.is_first_release.set(theirs.details.is_none());
+            return Ok((stream, decoder));
+        }
+        _ if theirs.hello.raft_id == own.hello.raft_id || inner.greeter.directory.is_removed() => {
+            return Err(());
+        }
+        (Ok(()), Some(why)) => format!("server {} refuses this server: {why}", theirs.hello.name),
+        (Err(why), _) => why,
+    };
+    if link.complaints.speak(Instant::now()).is_some() {
+        log::error!(target: "agent.server.rpc", "{complaint}");
     }
-    let outbox = Outbox::new(&socket, LINK_BYTES_MAX).map_err(|_| ())?;
-    *link.outbox.borrow_mut() = Some(outbox);
-    Ok((stream, decoder))
+    Err(())
 }
 
 async fn read_replies(

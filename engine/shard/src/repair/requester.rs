@@ -21,7 +21,10 @@
 //! interrupted repair resumes, and a shard never counts as intact before it has everything that the
 //! leader had: it cannot vote without the entries that it has acknowledged.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use bytes::Bytes;
 use curia_consensus::Configuration;
@@ -30,7 +33,8 @@ use curia_io::Disk;
 use curia_snapshot::names::SnapshotName;
 use curia_wal::{Checkpoint, Entry, Gap, HardState, Log};
 use wire::{
-    ClusterId, EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, Index, ServerId, ShardId, Term,
+    EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, Index, PeerSet, PeerSetStatus, ServerId,
+    ShardId, Term,
 };
 
 use super::{
@@ -38,7 +42,7 @@ use super::{
     snapshot::{Progress, Pull},
     votes::{Heard, Voters},
 };
-use crate::{FIRST_INDEX, FIRST_TERM};
+use crate::{FIRST_INDEX, FIRST_TERM, open::stored_peer_set};
 
 /// Rounds without a snapshot piece before a pull is abandoned; also the rounds between a failure and the next
 /// attempt.
@@ -47,7 +51,7 @@ const SILENT_ROUNDS_MAX: u32 = 25;
 /// A repair request to peers.
 #[derive(Debug)]
 pub enum RepairRequest {
-    /// Requests entries from every other voter.
+    /// Requests entries from every other member.
     Entries(EntriesFetch),
     /// Requests a snapshot piece from the given server.
     Image(ServerId, ImageFetch),
@@ -66,7 +70,10 @@ pub enum PeerResponse {
 pub struct ShardRepair {
     shard: ShardId,
     own: ServerId,
-    cluster: ClusterId,
+    /// The newest peer set that this server or any peer knows.
+    peers: PeerSet,
+    /// The peers whose last answer named an older peer set or a pending change.
+    unsettled: BTreeSet<ServerId>,
     /// The other voters' answers.
     voters: Voters,
     /// The snapshot that precedes the log is lost.
@@ -92,11 +99,12 @@ pub struct ShardRepair {
 
 impl ShardRepair {
     /// Starts the repair of a shard. The caller must flush the log before sending any request. `first_round`
-    /// is random; `lacks_image` means that the snapshot that precedes the log is lost.
+    /// is random; `lacks_image` means that the snapshot that precedes the log is lost. `joined` is the peer set that
+    /// this server started with, for a log that has lost its own.
     pub fn new(
         shard: ShardId,
         own: ServerId,
-        configuration: &Configuration,
+        joined: &PeerSet,
         log: &mut Log,
         first_round: u64,
         lacks_image: bool,
@@ -105,7 +113,15 @@ impl ShardRepair {
             // Every record of the shard is lost, including its vote.
             log.doubt_hard_state(shard);
         }
-        restore_beginning(shard, configuration, log);
+        let peers = stored_peer_set(log, shard).unwrap_or_else(|| PeerSet {
+            // `joined` is the system shard's, and its index means nothing in another shard.
+            index: if shard.0 == 0 { joined.index } else { Index(0) },
+            ..joined.clone()
+        });
+        restore_beginning(shard, &peers, log);
+        if stored_peer_set(log, shard).is_none() {
+            log.put_configuration(shard, peers.encode());
+        }
         // Nothing proves what the end of the log held: a leader's entries will take its place.
         if log.gaps(shard).iter().any(|gap| gap.next.is_none()) && !log.hard_state_in_doubt(shard) {
             log.doubt_hard_state(shard);
@@ -113,8 +129,9 @@ impl ShardRepair {
         let mut shard_repair = Self {
             shard,
             own,
-            cluster: configuration.cluster_id,
-            voters: Voters::new(own, configuration, first_round),
+            voters: Voters::new(own, &Configuration::of(&peers), first_round),
+            peers,
+            unsettled: BTreeSet::new(),
             lacks_image,
             tail_first: Index(0),
             leader: None,
@@ -138,6 +155,34 @@ impl ShardRepair {
     /// The leader whose log replaces this log's tail, and its term.
     pub fn leader(&self) -> Option<(ServerId, Term)> {
         self.leader
+    }
+
+    /// The peer set whose members are asked.
+    pub fn peers(&self) -> &PeerSet {
+        &self.peers
+    }
+
+    /// Takes a committed peer set. Returns whether it is newer: then all its voters are asked anew.
+    pub fn learn(&mut self, log: &mut Log, peers: &PeerSet) -> bool {
+        let is_newer = peers.is_newer_than(&self.peers) && !mutant!(RepairAsksOldVoters);
+        if is_newer {
+            let round = self.voters.round().wrapping_add(1);
+            self.voters = Voters::new(self.own, &Configuration::of(peers), round);
+            self.peers = peers.clone();
+            log.put_configuration(self.shard, peers.encode());
+        }
+        is_newer
+    }
+
+    /// Takes the peer set that came with an answer, before [`Self::take`] takes the answer. Returns as
+    /// [`Self::learn`].
+    pub fn take_peers(&mut self, log: &mut Log, from: ServerId, theirs: &PeerSetStatus) -> bool {
+        let is_unsettled = theirs.changing || self.peers.is_newer_than(&theirs.committed);
+        match is_unsettled {
+            true => self.unsettled.insert(from),
+            false => self.unsettled.remove(&from),
+        };
+        self.learn(log, &theirs.committed)
     }
 
     /// The repair status, for the operator.
@@ -230,7 +275,7 @@ impl ShardRepair {
                 "the missing entries are in a peer's snapshot; fetching it: shard={} index={} from={from}",
                 self.shard, name.index
             );
-            self.pull = Some(Pull::begin(from, name, self.cluster, images)?);
+            self.pull = Some(Pull::begin(from, name, self.peers.cluster_id, images)?);
             self.silent_rounds = 0;
         }
         Ok(())
@@ -244,8 +289,12 @@ impl ShardRepair {
             .voters
             .hear(from, chunk.round, chunk.term, chunk.in_doubt)
         {
+            // A non-voter has no say on terms, but its entries and snapshots are as good as any.
+            Heard::Void
+                if chunk.round == self.voters.round() && self.peers.member(from).is_some() => {}
             Heard::Void => return false,
             Heard::AskAnew => return true,
+            Heard::Counts if self.unsettled.contains(&from) => self.voters.withdraw(from),
             Heard::Counts => {}
         }
         let gap = closed_gap(log, self.shard);
@@ -381,6 +430,9 @@ impl ShardRepair {
                 self.pull = None;
                 self.lacks_image &= meta.index < lost_image(log, self.shard);
                 snapshot::install(self.shard, log, meta)?;
+                if let Some(peers) = stored_peer_set(log, self.shard) {
+                    self.learn(log, &peers);
+                }
                 self.begin_anew(log);
             }
             // The next request brings another offer.
@@ -429,7 +481,7 @@ impl ShardRepair {
 
 /// Restores the shard's initial checkpoint if the log's first batch was lost. It holds the configuration, in
 /// an implicit entry that no peer can send.
-fn restore_beginning(shard: ShardId, configuration: &Configuration, log: &mut Log) {
+fn restore_beginning(shard: ShardId, peers: &PeerSet, log: &mut Log) {
     if log.first_index(shard) > FIRST_INDEX {
         return;
     }
@@ -442,7 +494,7 @@ fn restore_beginning(shard: ShardId, configuration: &Configuration, log: &mut Lo
         },
         snapshot_index: FIRST_INDEX,
         snapshot_term: FIRST_TERM,
-        configuration: configuration.encode(),
+        configuration: peers.encode(),
     };
     log.put_checkpoint(shard, checkpoint);
 }

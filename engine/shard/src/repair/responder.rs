@@ -16,9 +16,11 @@ use curia_fault::{buggify, mutant};
 use curia_io::Disk;
 use curia_snapshot::{names::SnapshotName, stored, stored::StoredError};
 use curia_wal::Log;
-use wire::{EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, ShardId, WireEntry, limits};
+use wire::{
+    EntriesChunk, EntriesFetch, ImageChunk, ImageFetch, PeerSetStatus, ShardId, WireEntry, limits,
+};
 
-use crate::{Transfer, same_entries, travelling};
+use crate::{Transfer, open::stored_peer_set, same_entries, travelling};
 
 /// The remaining data of a server under repair. The log's contents must be durable.
 pub struct RepairResponder<'a> {
@@ -47,17 +49,24 @@ impl RepairResponder<'_> {
             entries: self.read(shard, fetch).unwrap_or_default(),
             ..EntriesChunk::default()
         };
+        // A log with gaps cannot tell whether it holds a change. The leader that the requester follows can.
+        let peers = stored_peer_set(log, shard).map(|committed| {
+            Box::new(PeerSetStatus {
+                committed,
+                changing: false,
+            })
+        });
         if let Some(last) = chunk.entries.last() {
             // A server is at least at the term of its entries, also where the record of that is lost.
             chunk.term = chunk.term.max(last.term);
-            return Transfer::EntriesChunk(chunk);
+            return Transfer::EntriesChunk(chunk, peers);
         }
         chunk.refused = true;
         chunk.reason = "this server is under repair itself".to_owned();
         if let Some(image) = self.image(shard, fetch) {
             (chunk.image_index, chunk.image_term) = (image.index, image.term);
         }
-        Transfer::EntriesChunk(chunk)
+        Transfer::EntriesChunk(chunk, peers)
     }
 
     /// The newest intact snapshot that holds what is requested.

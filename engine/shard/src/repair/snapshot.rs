@@ -17,7 +17,9 @@ use curia_snapshot::{
     stored::StoredError,
 };
 use curia_wal::{Checkpoint, HardState, Log};
-use wire::{ClusterId, ImageChunk, ImageFetch, Index, ServerId, ShardId, limits};
+use wire::{ClusterId, ImageChunk, ImageFetch, Index, PeerSet, ServerId, ShardId, limits};
+
+use crate::open::stored_peer_set;
 
 /// A snapshot that is being pulled.
 pub(crate) struct Pull {
@@ -169,11 +171,15 @@ pub(crate) fn install(shard: ShardId, log: &mut Log, meta: SnapshotMeta) -> Resu
             commit: state.commit.max(meta.index),
             ..state
         };
+        // The log's peer set may be newer than the snapshot's, or of a later epoch.
+        let theirs = PeerSet::decode(&meta.configuration);
+        let own = stored_peer_set(log, shard);
+        let own = own.filter(|own| !theirs.is_ok_and(|theirs| theirs.is_newer_than(own)));
         let checkpoint = Checkpoint {
             hard_state,
             snapshot_index: meta.index,
             snapshot_term: meta.term,
-            configuration: meta.configuration,
+            configuration: own.map_or(meta.configuration, |own| own.encode()),
         };
         let behind = Index(meta.index.0 + 1);
         let mut ends_of_gaps = log.gaps(shard).into_iter().filter_map(|gap| gap.next);

@@ -146,7 +146,7 @@ impl World {
         for node in 0..servers {
             let disk = &world.nodes[node].log_disk;
             let mut log = Log::create(disk, log_config(), identity(node)).unwrap();
-            bootstrap_log(&mut log, &[SHARD], &world.configuration);
+            bootstrap_log(&mut log, SHARD, &world.configuration.initial_peer_set());
             log.flush_blocking(disk, 0).unwrap();
             drop(log);
             world.start(node, false);
@@ -190,6 +190,17 @@ impl World {
             },
             trailing_entries_max: 100,
             history_bytes_max: self.history_bytes,
+            membership: curia_membership::Settings {
+                profile: curia_membership::Profile {
+                    name: format!("s{at}"),
+                    address: format!("10.0.0.{at}:8300"),
+                    feature_level: curia_fsm::FEATURE_LEVEL,
+                    ..Default::default()
+                },
+                failed_after_ns: 2000 * MS,
+                reconnect_timeout_ns: u64::MAX,
+                ..Default::default()
+            },
         };
         let members = open_shards(
             &settings,
@@ -257,18 +268,7 @@ impl World {
                     shard: SHARD,
                     messages: vec![envelope],
                 },
-                Parcel::Transfer(Transfer::ImageFetch(fetch)) => Event::ImageFetch {
-                    from,
-                    shard: SHARD,
-                    fetch,
-                },
-                Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => Event::ImageChunk {
-                    from,
-                    shard: SHARD,
-                    chunk,
-                    bytes,
-                },
-                Parcel::Transfer(Transfer::EntriesChunk(_)) => continue,
+                Parcel::Transfer(transfer) => transfer.into_event(from, SHARD),
             };
             self.nodes[to].events.push(event);
         }
@@ -312,7 +312,7 @@ impl World {
                     let first = *self.leaders.entry(term).or_insert(at);
                     assert_eq!(first, at, "SEED={}: two leaders in term {term}", self.seed);
                 }
-                Notice::Configuration(_) => self.nodes[at].installs += 1,
+                Notice::Info(line) if line.contains("installed") => self.nodes[at].installs += 1,
                 _ => {}
             }
         }

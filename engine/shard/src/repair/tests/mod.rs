@@ -67,7 +67,7 @@ impl Server {
     fn with(terms: &[u64], commit: u64) -> (Self, Log) {
         let server = Self::default();
         let mut log = Log::create(&server.log_disk, log_config(), IDENTITY).unwrap();
-        bootstrap_log(&mut log, &[SHARD], &configuration());
+        bootstrap_log(&mut log, SHARD, &configuration().initial_peer_set());
         server.flush(&mut log);
         for (term, at) in terms.iter().zip(2..) {
             let state = HardState {
@@ -127,8 +127,14 @@ impl Server {
 
     /// Repairs the log with the help of these peers. It is killed after as many answers.
     fn repair(&self, mut log: Log, peers: &[(ServerId, &Peer)], killed_after: usize) -> Log {
-        let mut shard_repair =
-            ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+        let mut shard_repair = ShardRepair::new(
+            SHARD,
+            OWN,
+            &configuration().initial_peer_set(),
+            &mut log,
+            ROUND,
+            false,
+        );
         self.flush(&mut log);
         let mut answers = 0;
         for _round in 0..200 {
@@ -147,8 +153,14 @@ impl Server {
                 if answers == killed_after {
                     let whole = shard_repair.is_whole(&log);
                     log = self.restart();
-                    shard_repair =
-                        ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+                    shard_repair = ShardRepair::new(
+                        SHARD,
+                        OWN,
+                        &configuration().initial_peer_set(),
+                        &mut log,
+                        ROUND,
+                        false,
+                    );
                     self.flush(&mut log);
                     assert_eq!(
                         shard_repair.is_whole(&log),
@@ -338,7 +350,14 @@ fn follower(term: u64) -> PeerResponse {
 fn in_doubt() -> (Server, Log, ShardRepair) {
     let (server, mut log) = Server::with(&[], 1);
     log.doubt_hard_state(SHARD);
-    let shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        false,
+    );
     (server, log, shard_repair)
 }
 
@@ -476,7 +495,14 @@ fn a_lost_tail_of_known_length_is_taken_to_its_end() {
 fn a_second_answer_for_a_gap_cuts_nothing_off() {
     let terms = [1, 1, 2, 2, 2];
     let (server, mut log) = Server::damaged(&terms, 3, 4);
-    let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let mut shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        false,
+    );
     let RepairRequest::Entries(fetch) = shard_repair.question(&log) else {
         panic!("no image is on offer");
     };
@@ -516,7 +542,14 @@ fn a_gap_in_a_history_that_was_given_up_is_replaced_by_the_leaders_log() {
 #[test]
 fn only_a_leader_of_the_newest_term_can_say_that_a_history_was_given_up() {
     let (server, mut log) = Server::damaged(&[1, 1, 2, 2, 2], 3, 5);
-    let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let mut shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        false,
+    );
     let mut refuse = |from, term, leader| {
         let refusal = EntriesChunk {
             term: Term(term),
@@ -609,7 +642,14 @@ fn a_lost_tail_is_an_image_and_the_leaders_log_behind_it() {
     });
     // With the snapshot and without the leader's log, it is not intact.
     let (server, mut log) = damaged();
-    let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let mut shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        false,
+    );
     let refusal = leader.entries(&EntriesFetch {
         first: Index(3),
         round: ROUND,
@@ -635,8 +675,14 @@ fn an_image_that_is_damaged_or_of_another_cluster_is_not_installed() {
     let peer = Peer::leader(2, &all).compacted(6);
     let garble = |change: fn(&mut ImageChunk, &mut Vec<u8>)| {
         let (server, mut log) = Server::damaged(&all[..4], 4, 3);
-        let mut shard_repair =
-            ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+        let mut shard_repair = ShardRepair::new(
+            SHARD,
+            OWN,
+            &configuration().initial_peer_set(),
+            &mut log,
+            ROUND,
+            false,
+        );
         let gap = match shard_repair.question(&log) {
             RepairRequest::Entries(fetch) => peer.entries(&fetch),
             RepairRequest::Image(..) => panic!("nobody offered one"),
@@ -700,7 +746,14 @@ fn a_lost_image_is_replaced_by_a_peers_that_reaches_as_far() {
     let short = Peer::leader(2, &all).compacted(3);
     let long = Peer::follower(2, &all).compacted(6);
     let (server, mut log) = with_an_image();
-    let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, true);
+    let mut shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        true,
+    );
     let RepairRequest::Entries(fetch) = shard_repair.question(&log) else {
         panic!("nobody has offered one yet")
     };
@@ -763,7 +816,7 @@ fn a_shard_of_which_every_record_is_lost_comes_back() {
     let lost = || {
         let server = Server::default();
         let mut log = Log::create(&server.log_disk, log_config(), IDENTITY).unwrap();
-        bootstrap_log(&mut log, &[OTHER], &configuration());
+        bootstrap_log(&mut log, OTHER, &configuration().initial_peer_set());
         server.flush(&mut log);
         (server, log)
     };
@@ -784,7 +837,14 @@ fn a_shard_of_which_every_record_is_lost_comes_back() {
 fn an_image_that_contradicts_what_is_committed_stops_the_server() {
     let peer = Peer::leader(5, &[1, 1, 3, 3, 5]).compacted(5);
     let (server, mut log) = Server::damaged(&[1, 1, 2, 2, 2], 6, 3);
-    let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let mut shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        false,
+    );
     let RepairRequest::Entries(fetch) = shard_repair.question(&log) else {
         panic!("entries are wanted first")
     };
@@ -822,7 +882,14 @@ fn a_log_that_lost_its_very_beginning_is_made_whole() {
     }
     let (server, mut log) = Server::damaged(&[1, 1, 2, 2], 4, 1);
     assert_eq!(log.gaps(SHARD)[0].first, Index(1), "the beginning is lost");
-    let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let mut shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        false,
+    );
     server.flush(&mut log);
     let peer = Young(Peer::leader(2, &[1, 1, 2, 2]));
     for from in [A, B, A, B, A, B] {

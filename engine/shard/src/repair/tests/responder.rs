@@ -19,16 +19,23 @@ impl Server {
             RepairRequest::Image(_, fetch) => aid.piece(SHARD, &fetch),
         };
         match answer {
-            Transfer::EntriesChunk(chunk) => PeerResponse::Entries(chunk),
+            Transfer::EntriesChunk(chunk, _) => PeerResponse::Entries(chunk),
             Transfer::ImageChunk(chunk, bytes) => PeerResponse::Image(chunk, bytes),
-            Transfer::ImageFetch(_) => panic!("a question for an answer"),
+            _ => panic!("a question for an answer"),
         }
     }
 }
 
 /// What a damaged server holds after it has asked another damaged one, and nobody else.
 fn helped((server, mut log): (Server, Log), (helper, left): &(Server, Log)) -> (u64, Vec<u64>) {
-    let mut shard_repair = ShardRepair::new(SHARD, OWN, &configuration(), &mut log, ROUND, false);
+    let mut shard_repair = ShardRepair::new(
+        SHARD,
+        OWN,
+        &configuration().initial_peer_set(),
+        &mut log,
+        ROUND,
+        false,
+    );
     for _ in 0..10 {
         if shard_repair.is_whole(&log) {
             break;

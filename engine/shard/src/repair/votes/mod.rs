@@ -41,6 +41,11 @@
 //! entry and voted later: if it was damaged in between, it took the log of a leader of `t` or later,
 //! which holds the entry, by induction over time. *No committed entry is lost.*
 //!
+//! **A peer set that changes.** The voters are those of the newest peer set that any answer names; a newer one
+//! starts a new round. A sure answer counts only if it names that very set and no pending change. A leader that
+//! was elected in a later set would have left a change in the logs of a quorum of this one. A candidate that was
+//! removed is not asked, and no server that knows this set takes its messages.
+//!
 //! **Limits.** A voter that is permanently gone may have been elected with this server's vote, or be
 //! about to be, without any other server knowing: the server waits for it, or for an operator. If no
 //! quorum is sure of its term, all servers wait, since nothing is proven then.
@@ -114,6 +119,11 @@ impl Voters {
         self.sure.clear();
         self.round = self.round.wrapping_add(1);
         Heard::AskAnew
+    }
+
+    /// Withdraws the answer of a voter whose peer set is behind, or is being changed.
+    pub fn withdraw(&mut self, from: ServerId) {
+        self.sure.remove(&from);
     }
 
     /// Whether a leader of `term` may be followed, by the rule in the module documentation.

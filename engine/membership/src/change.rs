@@ -1,0 +1,146 @@
+//! The single steps by which a peer set changes.
+
+use wire::{Departed, Member, PeerSet, ServerId, limits::DEPARTED_MAX};
+
+/// One change of a peer set. It adds or removes at most one voter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Adds a server as a non-voter.
+    Add(Member),
+    /// Makes a non-voter a voter.
+    Promote {
+        /// The non-voter.
+        id: ServerId,
+        /// The voter that it replaces, which a later change removes or demotes.
+        supersedes: Option<ServerId>,
+    },
+    /// Makes a voter a non-voter.
+    Demote(ServerId),
+    /// Removes a member.
+    Remove(ServerId),
+    /// Sets a member's name and address.
+    Update {
+        /// The member.
+        id: ServerId,
+        /// Its node name.
+        name: String,
+        /// Its server address.
+        address: String,
+    },
+    /// Keeps a superseded voter after all.
+    Keep(ServerId),
+    /// Hides a removed server from the list of members.
+    Prune(ServerId),
+    /// Changes nothing. It ends an outage recovery.
+    Confirm,
+}
+
+/// What a leader does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Proposes a change of the peer set.
+    Change(Change),
+    /// Transfers leadership to this voter.
+    Transfer(ServerId),
+    /// Proposes this feature level.
+    RaiseLevel(u32),
+}
+
+impl Change {
+    /// The member whose vote this change may give or take.
+    pub(crate) fn subject(&self) -> Option<ServerId> {
+        match self {
+            Self::Promote { id, .. } | Self::Demote(id) | Self::Remove(id) => Some(*id),
+            Self::Add(_) | Self::Update { .. } | Self::Keep(_) | Self::Prune(_) | Self::Confirm => {
+                None
+            }
+        }
+    }
+
+    /// The peer set after this change, still with the index of `peers`.
+    pub fn apply(&self, peers: &PeerSet) -> PeerSet {
+        let mut next = peers.clone();
+        let mut edit = |id: &ServerId, edit: &dyn Fn(&mut Member)| {
+            let members = next.members.iter_mut();
+            members.filter(|it| it.raft_id == *id).for_each(edit);
+        };
+        match self {
+            Self::Add(member) => {
+                next.departed
+                    .retain(|it| it.member.raft_id != member.raft_id);
+                next.members.push(Member {
+                    voter: false,
+                    ..member.clone()
+                });
+            }
+            Self::Promote { id, supersedes } => {
+                edit(id, &|member| member.voter = true);
+                next.superseded.extend(supersedes);
+            }
+            Self::Demote(id) => edit(id, &|member| member.voter = false),
+            Self::Remove(id) => {
+                next.members.retain(|member| member.raft_id != *id);
+                peers
+                    .member(*id)
+                    .into_iter()
+                    .for_each(|member| depart(&mut next, member));
+            }
+            Self::Update { id, name, address } => edit(id, &|member| {
+                member.name.clone_from(name);
+                member.address.clone_from(address);
+            }),
+            Self::Keep(id) => next.superseded.retain(|other| other != id),
+            Self::Prune(id) => {
+                for departed in &mut next.departed {
+                    departed.pruned |= departed.member.raft_id == *id;
+                }
+            }
+            Self::Confirm => {}
+        }
+        let superseded = std::mem::take(&mut next.superseded).into_iter();
+        next.superseded = superseded.filter(|id| next.is_voter(*id)).collect();
+        next
+    }
+}
+
+/// Records a removed server, and forgets the oldest one beyond [`DEPARTED_MAX`].
+pub(crate) fn depart(peers: &mut PeerSet, member: &Member) {
+    if peers.departed.len() == DEPARTED_MAX {
+        peers.departed.remove(0);
+    }
+    peers.departed.push(Departed {
+        member: member.clone(),
+        pruned: false,
+    });
+}
+
+/// A log line about a server.
+pub(crate) fn event_line(event: &str, member: &Member) -> String {
+    let Member { name, address, .. } = member;
+    format!(
+        "server {event}: name={name} address={address} raft_id={}",
+        member.raft_id
+    )
+}
+
+/// One log line for each difference between two peer sets.
+pub fn describe_changes(old: &PeerSet, new: &PeerSet) -> Vec<String> {
+    let mut lines = Vec::new();
+    for member in &new.members {
+        let before = old.member(member.raft_id);
+        if before.is_none() {
+            lines.push(event_line("added", member));
+        }
+        if before.is_some_and(|it| (&it.name, &it.address) != (&member.name, &member.address)) {
+            lines.push(event_line("updated", member));
+        }
+        if member.voter != old.is_voter(member.raft_id) {
+            let event = if member.voter { "promoted" } else { "demoted" };
+            lines.push(event_line(event, member));
+        }
+    }
+    let removed = old.members.iter();
+    let removed = removed.filter(|member| new.member(member.raft_id).is_none());
+    lines.extend(removed.map(|member| event_line("removed", member)));
+    lines
+}

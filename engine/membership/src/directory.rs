@@ -1,0 +1,205 @@
+//! Decides which servers are this server's peers, and at which addresses they are reached.
+//!
+//! The directory holds the newest committed peer set of each shard that the server knows of, from its own
+//! replicas or from any peer's greeting. A server that missed changes therefore accepts a leader that it has
+//! never heard of, and a removed server learns that it is out.
+//!
+//! Addresses in a peer set are hints. A member that greets from another address is reached there, but only
+//! after its old address has stopped answering as that member: two processes with one raft id, started on
+//! copies of a data directory, could lose acknowledged writes.
+
+use std::collections::BTreeMap;
+
+use wire::{Hello, Member, PeerSet, ServerId, ShardId};
+
+use crate::{Details, Greeting};
+
+/// The known peer set of each shard, by shard number.
+pub type PeerSets = Vec<Option<PeerSet>>;
+
+/// The decision on a greeting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The sender is a peer.
+    Accept,
+    /// The sender is not, for this reason.
+    Refuse(String),
+    /// The sender is a member that was known at this other address. Ask who answers there, and call
+    /// [`Directory::verified`].
+    Verify(String),
+}
+
+/// One server's knowledge of its peers.
+#[derive(Clone, Debug, Default)]
+pub struct Directory {
+    own: ServerId,
+    process: u64,
+    sets: PeerSets,
+    hints: BTreeMap<ServerId, String>,
+    generation: u64,
+}
+
+impl Directory {
+    /// The directory of a server that knows no cluster yet. `process` is drawn at each start.
+    pub fn new(own: ServerId, process: u64) -> Self {
+        Self {
+            own,
+            process,
+            ..Self::default()
+        }
+    }
+
+    /// A number that rises with every change.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The known peer sets.
+    pub fn sets(&self) -> &PeerSets {
+        &self.sets
+    }
+
+    /// The system shard's peer set; `None` without a cluster.
+    pub fn system(&self) -> Option<&PeerSet> {
+        self.sets.first()?.as_ref()
+    }
+
+    /// Takes a committed peer set if it is news. The first one must be the system shard's.
+    pub fn learn(&mut self, shard: ShardId, peers: &PeerSet) {
+        let at = usize::from(shard.0);
+        let is_related = self.system().map_or(at == 0, |system| {
+            (system.cluster_id, system.epoch) == (peers.cluster_id, peers.epoch)
+        });
+        if !is_related {
+            return;
+        }
+        if self.sets.is_empty() {
+            self.sets = vec![None; usize::from(peers.shards)];
+        }
+        if let Some(known) = self.sets.get_mut(at)
+            && known.as_ref().is_none_or(|it| peers.is_newer_than(it))
+        {
+            *known = Some(peers.clone());
+            self.generation += 1;
+        }
+    }
+
+    /// The members of all shards, the system shard's first. A server appears once per shard.
+    fn members(&self) -> impl Iterator<Item = &Member> {
+        self.sets.iter().flatten().flat_map(|set| &set.members)
+    }
+
+    /// Where a member of any shard is reached.
+    pub fn address_of(&self, id: ServerId) -> Option<&str> {
+        let member = self.members().find(|member| member.raft_id == id)?;
+        Some(self.hints.get(&id).unwrap_or(&member.address))
+    }
+
+    /// Whether any shard still lists this server.
+    pub fn is_listed(&self) -> bool {
+        self.address_of(self.own).is_some()
+    }
+
+    /// The servers to keep connections to, with their addresses.
+    pub fn peers(&self) -> BTreeMap<ServerId, String> {
+        let others = self.members().map(|member| member.raft_id);
+        let others = others.filter(|id| *id != self.own && self.is_listed());
+        let addressed = others.filter_map(|id| Some((id, self.address_of(id)?.to_owned())));
+        addressed.collect()
+    }
+
+    /// Whether this server was removed from the system shard's peer set.
+    pub fn is_removed(&self) -> bool {
+        self.system()
+            .is_some_and(|system| system.member(self.own).is_none())
+    }
+
+    /// Completes this server's Hello with what it knows of its cluster.
+    pub fn greeting(&self, mut hello: Hello) -> Greeting {
+        if let Some(system) = self.system() {
+            let reached = |member: &Member| Member {
+                address: (self.hints.get(&member.raft_id))
+                    .unwrap_or(&member.address)
+                    .clone(),
+                ..member.clone()
+            };
+            hello.members = system.members.iter().map(reached).collect();
+            (hello.cluster_id, hello.shards) = (system.cluster_id, system.shards);
+            hello.has_state = true;
+        }
+        let encoded = |set: &Option<PeerSet>| set.as_ref().map(PeerSet::encode).unwrap_or_default();
+        let details = Details {
+            process: self.process,
+            feature_level: curia_fsm::FEATURE_LEVEL,
+            peer_sets: (self.sets.iter())
+                .map(|set| encoded(set).to_vec().into())
+                .collect(),
+            ..Details::default()
+        };
+        Greeting {
+            hello,
+            details: Some(details),
+        }
+    }
+
+    /// Learns from another server's greeting, and decides whether that server is a peer.
+    pub fn hear(&mut self, greeting: &Greeting) -> Admission {
+        let hello = &greeting.hello;
+        let who = format!("server {} at {}", hello.name, hello.address);
+        let Some(system) = self.system() else {
+            return Admission::Refuse("this server has no cluster yet".to_owned());
+        };
+        if hello.cluster_id != system.cluster_id {
+            return Admission::Refuse(format!(
+                "{who} is of cluster {}, this one of {}",
+                hello.cluster_id, system.cluster_id
+            ));
+        }
+        let sets = greeting.details.as_ref().map(Details::peer_sets);
+        let sets = sets.unwrap_or_default();
+        let epoch = sets.iter().flatten().next().map_or(0, |set| set.epoch);
+        if epoch != system.epoch {
+            return Admission::Refuse(format!(
+                "{who} is in recovery epoch {epoch:x}, its peer in {:x}: only one of them was recovered with \
+                 this raft/peers.json; stop the server that was left out, delete its data directory and let \
+                 it join again",
+                system.epoch
+            ));
+        }
+        for (shard, set) in (0..).map(ShardId).zip(&sets) {
+            set.iter().for_each(|set| self.learn(shard, set));
+        }
+        if hello.raft_id == self.own {
+            return Admission::Refuse(format!(
+                "{who} has this server's own raft id {}; was its data directory copied?",
+                self.own
+            ));
+        }
+        match self.address_of(hello.raft_id) {
+            None => Admission::Refuse(format!(
+                "{who} (raft id {}) is not in the peer set: it was removed",
+                hello.raft_id
+            )),
+            Some(known) if known == hello.address => Admission::Accept,
+            Some(known) => Admission::Verify(known.to_owned()),
+        }
+    }
+
+    /// Completes an [`Admission::Verify`]. `found` is the greeting of the server at the old address, if any.
+    pub fn verified(&mut self, moved: &Greeting, found: Option<&Greeting>) -> Result<(), String> {
+        let hello = &moved.hello;
+        if let Some(found) = found
+            && found.hello.raft_id == hello.raft_id
+            && found.process() != moved.process()
+        {
+            return Err(format!(
+                "server {} at {} has the raft id of server {} at {}, which is running: its data directory \
+                 is a copy; stop it and delete the copy",
+                hello.name, hello.address, found.hello.name, found.hello.address
+            ));
+        }
+        self.hints.insert(hello.raft_id, hello.address.clone());
+        self.generation += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! Decides when a leader gives way because its disk is full or slow.
+//!
+//! A leader applies an entry only after its own disk has it, so its disk limits the whole cluster, while a
+//! follower's does not. It gives way only if the other voters form a quorum without the problem. When all disks
+//! are slow, leadership therefore stays where it is.
+
+use wire::ServerId;
+
+use crate::{Server, View};
+
+/// A disk is slow if its writes take at least this many times as long as those of another.
+pub const SLOW_RATIO_MIN: u64 = 4;
+/// They must also take at least this much longer, µs: smaller differences are scheduling noise.
+pub const SLOW_US_MIN: u64 = 2000;
+/// Consecutive checks that must find the disk slow; there is one per report interval.
+pub const SLOW_CHECKS_MIN: u32 = 12;
+/// Most doublings of [`SLOW_CHECKS_MIN`]. Each handover doubles it, which damps any oscillation.
+const DOUBLINGS_MAX: u32 = 5;
+/// Checks as the leader with a normal disk after which the doublings are forgotten.
+const CALM_CHECKS: u32 = 240;
+
+/// Watches the leader's disk.
+#[derive(Debug, Default)]
+pub struct DiskWatch {
+    slow_checks: u32,
+    calm_checks: u32,
+    doublings: u32,
+}
+
+impl DiskWatch {
+    /// One check. Returns the voter to hand over to, and the reason for the log.
+    pub fn check(&mut self, view: &View) -> Option<(ServerId, String)> {
+        let own = view.servers.iter().find(|it| it.member.leader)?.disk;
+        if own.full {
+            let to = successor(view, |it| it.reporting)?;
+            return Some((to.id(), "this server's disk is full".to_owned()));
+        }
+        let is_faster = |it: &Server| {
+            let theirs = it.disk.write_us;
+            theirs != 0 && own.write_us >= (theirs * SLOW_RATIO_MIN).max(theirs + SLOW_US_MIN)
+        };
+        let Some(to) = successor(view, |it| it.reporting && is_faster(it)) else {
+            // A throttled disk works in bursts, so one good check does not erase the others.
+            self.slow_checks = self.slow_checks.saturating_sub(2);
+            self.calm_checks = self.calm_checks.saturating_add(1);
+            if self.calm_checks >= CALM_CHECKS {
+                self.doublings = 0;
+            }
+            return None;
+        };
+        self.slow_checks += 1;
+        if self.slow_checks < SLOW_CHECKS_MIN << self.doublings {
+            return None;
+        }
+        *self = Self {
+            doublings: (self.doublings + 1).min(DOUBLINGS_MAX),
+            ..Self::default()
+        };
+        let why = format!(
+            "this server's disk takes {} µs per write, and that of {} takes {} µs",
+            own.write_us, to.member.name, to.disk.write_us
+        );
+        Some((to.id(), why))
+    }
+}
+
+/// The most up-to-date of the other voters that are `better`, if those form a quorum.
+fn successor(view: &View, better: impl Fn(&Server) -> bool) -> Option<&Server> {
+    let others = view.voters().filter(|it| !it.member.leader);
+    let better: Vec<&Server> = others.filter(|it| it.can_append() && better(it)).collect();
+    let best = better.iter().max_by_key(|it| it.last_index);
+    best.copied().filter(|_| better.len() >= view.quorum())
+}

@@ -1,0 +1,31 @@
+//! The sans-io rules for peer set changes, autopilot and peer admission.
+//!
+//! Servers send each other [`Report`]s. A [`Roster`] keeps them, and gives the leader a [`View`] of the
+//! cluster. Pure functions turn a view into the next single [`Step`]: [`autopilot`] by itself,
+//! [`operations`] for an operator, [`handover`] when the leader should give way. The [`Directory`] decides
+//! which connections are those of peers, and [`recovery`] forces a peer set after an outage.
+//!
+//! Invariant: a change adds or removes at most one voter, and leaves a quorum of live voters.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+pub mod autopilot;
+mod change;
+mod directory;
+pub mod handover;
+mod messages;
+pub mod operations;
+pub mod recovery;
+mod roster;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use change::{Change, Step, describe_changes};
+pub use directory::{Admission, Directory, PeerSets};
+pub use messages::{Details, Disk, Greeting, Profile, Report};
+pub use roster::{Progress, Roster, Settings};
+pub use view::{Server, View};
+
+/// The feature level from which the peer set may change.
+pub const MEMBERSHIP_LEVEL: u32 = 2;

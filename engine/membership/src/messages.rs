@@ -1,0 +1,180 @@
+//! The messages in which servers describe themselves to each other.
+//!
+//! They are MessagePack with field names, and unknown fields are ignored. The first release neither sends nor
+//! receives them: it ignores the blob of a Hello frame, and a server that sent none gets no reports.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use curia_query::operator::Candidate;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_bytes::ByteBuf;
+use wire::{Frame, FrameKind, Hello, PeerSet, RequestId, ShardId, WireError};
+
+use crate::PeerSets;
+
+/// The facts about a server that change only with its configuration or its build.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Profile {
+    /// Its node name.
+    pub name: String,
+    /// Its advertised server address, `ip:port`.
+    pub address: String,
+    /// Its version of curia.
+    pub version: String,
+    /// The highest feature level that its build knows.
+    pub feature_level: u32,
+    /// Whether it must never vote.
+    pub read_replica: bool,
+    /// Its `node_meta`.
+    pub meta: BTreeMap<String, String>,
+}
+
+/// The state of the disk that holds a shard's log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disk {
+    /// Mean duration of the recent durable writes, µs; 0 if there were none.
+    pub write_us: u64,
+    /// Whether the log accepts no entries for lack of space.
+    pub full: bool,
+}
+
+/// What each replica of a shard sends to all others at intervals.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Identifies the sender's current profile.
+    pub stamp: u64,
+    /// The stamp of the receiver's profile that the sender holds.
+    pub stamp_held: u64,
+    /// The sender's profile, if the receiver is not known to hold it.
+    pub profile: Option<Profile>,
+    /// The epoch of the sender's peer set.
+    pub epoch: u64,
+    /// The index of the sender's peer set.
+    pub peers_index: u64,
+    /// The sender's encoded peer set, if the receiver's is older.
+    pub peers: Option<ByteBuf>,
+    /// Term and index of the sender's last entry.
+    pub last: (u64, u64),
+    /// The sender's disk.
+    pub disk: Disk,
+    /// Whether the sender is shutting down.
+    pub stopping: bool,
+}
+
+impl Report {
+    /// Encodes the report.
+    pub fn encode(&self) -> Bytes {
+        pack(self)
+    }
+
+    /// Decodes a report.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        unpack("report", bytes)
+    }
+
+    /// The peer set in the report, if it has a valid one.
+    pub fn peer_set(&self) -> Option<PeerSet> {
+        decode_peer_set(self.peers.as_ref()?)
+    }
+}
+
+/// What a server adds to its Hello for other servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Details {
+    /// Drawn at each start. It tells apart two processes that run on copies of one data directory.
+    pub process: u64,
+    /// The highest feature level that the sender's build knows.
+    pub feature_level: u32,
+    /// Whether the Hello's `expect` was taken over from another server.
+    pub expect_inherited: bool,
+    /// The newest encoded peer set that the sender knows of each shard; empty where it knows none.
+    pub peer_sets: Vec<ByteBuf>,
+    /// In an answer: why the connection is refused.
+    pub refusal: Option<String>,
+}
+
+impl Details {
+    /// The decoded peer sets.
+    pub fn peer_sets(&self) -> PeerSets {
+        self.peer_sets.iter().map(decode_peer_set).collect()
+    }
+}
+
+/// The first frame of a connection between servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Greeting {
+    /// The frame's payload.
+    pub hello: Hello,
+    /// The frame's blob; `None` from a client or a server of the first release.
+    pub details: Option<Details>,
+}
+
+impl Greeting {
+    /// Decodes a Hello frame.
+    pub fn decode(frame: &Frame) -> Result<Self, WireError> {
+        let hello = Hello::decode(&frame.payload)?;
+        let has_details = hello.role != wire::Role::Client && !frame.blob.is_empty();
+        let details = has_details.then(|| unpack("hello", &frame.blob));
+        Ok(Self {
+            hello,
+            details: details.transpose()?,
+        })
+    }
+
+    /// The Hello frame.
+    pub fn frame(&self) -> Frame {
+        Frame {
+            kind: FrameKind::Hello,
+            shard: ShardId(0),
+            request: RequestId(0),
+            flags: 0,
+            payload: self.hello.encode(),
+            blob: self.details.as_ref().map(pack).unwrap_or_default(),
+        }
+    }
+
+    /// The sender's process number; 0 if it has sent none.
+    pub fn process(&self) -> u64 {
+        self.details.as_ref().map_or(0, |details| details.process)
+    }
+
+    /// The sender as a server that asks to join.
+    pub fn candidate(&self) -> Candidate {
+        Candidate {
+            raft_id: self.hello.raft_id.0,
+            node_id: self.hello.node_id.0,
+            name: self.hello.name.clone(),
+            address: self.hello.address.clone(),
+            feature_level: self.details.as_ref().map_or(1, |it| it.feature_level),
+        }
+    }
+
+    /// The peer sets with which the server without data `own` may start, once those of all shards list it.
+    pub fn admits(&self, own: wire::ServerId) -> Option<Vec<PeerSet>> {
+        let sets = self.details.as_ref()?.peer_sets();
+        let sets: Vec<PeerSet> = sets.into_iter().collect::<Option<_>>()?;
+        let complete = sets.len() == usize::from(sets.first()?.shards);
+        (complete && sets.iter().all(|set| set.member(own).is_some())).then_some(sets)
+    }
+}
+
+fn decode_peer_set(bytes: &ByteBuf) -> Option<PeerSet> {
+    PeerSet::decode(&Bytes::copy_from_slice(bytes)).ok()
+}
+
+fn pack(message: &impl Serialize) -> Bytes {
+    let packed = rmp_serde::to_vec_named(message);
+    packed.expect("a message is plain data").into()
+}
+
+fn unpack<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, WireError> {
+    rmp_serde::from_slice(bytes).map_err(|error| WireError::Malformed {
+        what,
+        why: error.to_string(),
+    })
+}

@@ -1,0 +1,151 @@
+//! Outage recovery: the peer set that `raft/peers.json` forces, and the first election after it.
+//!
+//! A recovered set begins a new *epoch*. Servers of different epochs exchange no Raft messages, and changes
+//! logged in an earlier epoch have no effect. The epoch consists of a count and a hash of the listed servers, so
+//! servers that were given different files never mistake each other for peers.
+
+use serde::{Deserialize, Serialize};
+use wire::{Index, Member, PeerSet, ServerId, Uuid, limits};
+use xxhash_rust::xxh64::xxh64;
+
+use crate::{Roster, change::depart};
+
+/// Path of the file below the data directory.
+pub const PEERS_FILE: &str = "raft/peers.json";
+
+/// One entry of the file, in Consul's format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Listed {
+    /// The server's node id.
+    #[serde(alias = "ID")]
+    pub id: String,
+    /// Its server address, `ip:port`.
+    #[serde(alias = "Address")]
+    pub address: String,
+    /// Whether it has no vote.
+    #[serde(default)]
+    pub non_voter: bool,
+}
+
+/// Parses the file.
+pub fn parse(json: &[u8]) -> Result<Vec<Listed>, String> {
+    serde_json::from_slice(json).map_err(|error| {
+        format!(
+            r#"{error}; expected [{{"id": "NODE-ID", "address": "IP:PORT", "non_voter": false}}, …]"#
+        )
+    })
+}
+
+/// The peer set that `listed` forces on the server `own`, whose newest peer set is `current`.
+pub fn recovered(current: &PeerSet, own: ServerId, listed: &[Listed]) -> Result<PeerSet, String> {
+    let mut members: Vec<Member> = Vec::new();
+    for entry in listed {
+        let member = look_up(current, own, entry)?;
+        let is_twin = |it: &&Member| it.raft_id == member.raft_id || it.address == member.address;
+        if let Some(twin) = members.iter().find(is_twin) {
+            return Err(format!(
+                "the id or address of server {} is listed twice",
+                twin.name
+            ));
+        }
+        members.push(member);
+    }
+    members.sort_by_key(|member| member.raft_id);
+    let voters = members.iter().filter(|member| member.voter).count();
+    if !(1..=limits::VOTERS_MAX).contains(&voters) {
+        let max = limits::VOTERS_MAX;
+        return Err(format!("{voters} voters are listed; list 1 to {max}"));
+    }
+    if members.iter().all(|member| member.raft_id != own) {
+        return Err("this server is not listed; list it, or do not start it".to_owned());
+    }
+    let mut next = PeerSet {
+        epoch: next_epoch(current, &members),
+        members,
+        index: Index(0),
+        follows: Index(0),
+        superseded: Vec::new(),
+        ..current.clone()
+    };
+    for member in &current.members {
+        if next.member(member.raft_id).is_none() {
+            depart(&mut next, member);
+        }
+    }
+    let departed = std::mem::take(&mut next.departed).into_iter();
+    next.departed = departed
+        .filter(|it| next.member(it.member.raft_id).is_none())
+        .collect();
+    Ok(next)
+}
+
+fn look_up(current: &PeerSet, own: ServerId, entry: &Listed) -> Result<Member, String> {
+    // A failed recovery may have listed too few servers, so its left-out servers can be listed again.
+    let departed = current.departed.iter().map(|it| &it.member);
+    let known = departed
+        .filter(|_| current.is_recovering())
+        .chain(&current.members);
+    let node_id = Uuid::parse(&entry.id);
+    let found = known.filter(|member| Some(member.node_id) == node_id);
+    let Some(member) = found.max_by_key(|member| member.raft_id == own) else {
+        let known = current.members.iter();
+        let known: Vec<String> = known
+            .map(|member| format!("{} ({})", member.node_id, member.name))
+            .collect();
+        return Err(format!(
+            "id {:?} is not in this server's peer set, which has {}; a new server joins after the recovery",
+            entry.id,
+            known.join(", ")
+        ));
+    };
+    let address: core::net::SocketAddr = (entry.address.parse())
+        .map_err(|_| format!("address {:?} is not IP:PORT", entry.address))?;
+    Ok(Member {
+        address: address.to_string(),
+        voter: !entry.non_voter,
+        ..member.clone()
+    })
+}
+
+/// The count stays the same until a leader has confirmed a recovery, so that an interrupted one can be repeated.
+fn next_epoch(current: &PeerSet, members: &[Member]) -> u64 {
+    let count = (current.epoch >> 32) + u64::from(!current.is_recovering());
+    let mut listed = Vec::new();
+    for member in members {
+        listed.extend(member.raft_id.0.to_le_bytes());
+        listed.push(u8::from(member.voter));
+    }
+    count << 32 | xxh64(&listed, 0) >> 32
+}
+
+/// Whether `own` may campaign in a recovered set that no leader has confirmed. A quorum of the listed servers may
+/// lack committed entries that another listed server has, so only the most complete log of all may win. `last` is
+/// the term and index of the last entry. The error says what the server waits for.
+pub fn may_campaign(
+    peers: &PeerSet,
+    own: ServerId,
+    last: (u64, u64),
+    roster: &Roster,
+) -> Result<(), String> {
+    let others = peers.members.iter().filter(|it| it.raft_id != own);
+    let reported = others.map(|member| (roster.last_entry(member.raft_id), member));
+    if let Some((_, member)) = reported.clone().find(|(theirs, _)| theirs.is_none()) {
+        return Err(format!(
+            "waiting for server {} at {}, which {PEERS_FILE} lists; start it with the same file",
+            member.name, member.address
+        ));
+    }
+    let ahead = reported.filter(|(theirs, _)| *theirs > Some(last));
+    match ahead.max_by_key(|(theirs, member)| (*theirs, member.voter)) {
+        None => Ok(()),
+        Some((_, member)) if member.voter => Err(format!(
+            "waiting for server {} to lead, which has the most complete log",
+            member.name
+        )),
+        Some((_, member)) => Err(format!(
+            "the non-voter {} has the most complete log; recover again, with it as a voter or without it",
+            member.name
+        )),
+    }
+}

@@ -1,0 +1,309 @@
+//! One replica's record of the other members: their reports, their silence and their health.
+//!
+//! Silence is counted in ticks, so a pause of this server is not held against the others.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use curia_state::records::AutopilotConfig;
+use wire::{Member, PeerSet, ServerId};
+
+use crate::{Disk, MEMBERSHIP_LEVEL, Profile, Report, Server, View, change::event_line};
+
+/// The configuration of a server's part in the peer set.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// This server.
+    pub profile: Profile,
+    /// Autopilot's configuration while the state holds none.
+    pub autopilot: AutopilotConfig,
+    /// Silence after which a server counts as failed, ns.
+    pub failed_after_ns: u64,
+    /// Silence after which autopilot removes a server, ns.
+    pub reconnect_timeout_ns: u64,
+}
+
+/// What Raft on the leader knows of a member.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Progress {
+    /// Time since its last response, ns; `None` if it has not responded in this term.
+    pub silent_ns: Option<u64>,
+    /// The last entry that it is known to have.
+    pub matched: u64,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    profile: Option<Arc<Profile>>,
+    profile_stamp: u64,
+    /// Its last report, without profile and peer set.
+    report: Option<Report>,
+    report_age_ns: u64,
+    /// Time since any message from it.
+    silent_ns: u64,
+    /// The connection to it broke after its last message.
+    disconnected: bool,
+    logged_failed: bool,
+    /// On the leader: since when it has been healthy, short lapses aside.
+    healthy_since_ns: Option<u64>,
+    /// On the leader: since when it has been unhealthy.
+    unhealthy_since_ns: Option<u64>,
+}
+
+/// The members as one replica knows them.
+#[derive(Debug)]
+pub struct Roster {
+    own: ServerId,
+    settings: Settings,
+    profile: Arc<Profile>,
+    stamp: u64,
+    /// Two election timeouts: the time that a live server needs at most to respond.
+    patience_ns: u64,
+    peers: BTreeMap<ServerId, Peer>,
+    elected_ns: u64,
+    /// The leader's last index at the two latest checks, older first. Followers are compared with the older:
+    /// under load, more than `max_trailing_logs` entries are in flight at any moment.
+    checked_indexes: [u64; 2],
+    /// This server's disk.
+    pub disk: Disk,
+    /// Whether this server is shutting down.
+    pub stopping: bool,
+}
+
+impl Roster {
+    /// An empty roster. `seed` is drawn at each start.
+    pub fn new(own: ServerId, settings: Settings, election_ns: u64, seed: u64) -> Self {
+        Self {
+            own,
+            profile: Arc::new(settings.profile.clone()),
+            settings,
+            stamp: seed | 1,
+            patience_ns: 2 * election_ns,
+            peers: BTreeMap::new(),
+            elected_ns: 0,
+            checked_indexes: [0; 2],
+            disk: Disk::default(),
+            stopping: false,
+        }
+    }
+
+    /// Autopilot's configuration while the state holds none.
+    pub fn default_config(&self) -> &AutopilotConfig {
+        &self.settings.autopilot
+    }
+
+    /// Replaces this server's profile.
+    pub fn set_profile(&mut self, profile: Profile) {
+        self.profile = Arc::new(profile);
+        self.stamp = self.stamp.wrapping_add(2);
+    }
+
+    /// A member's last reported profile.
+    pub fn profile(&self, id: ServerId) -> Option<&Arc<Profile>> {
+        match id == self.own {
+            true => Some(&self.profile),
+            false => self.peers.get(&id)?.profile.as_ref(),
+        }
+    }
+
+    /// Term and index of a member's last entry, as it last reported them.
+    pub fn last_entry(&self, id: ServerId) -> Option<(u64, u64)> {
+        Some(self.peers.get(&id)?.report.as_ref()?.last)
+    }
+
+    /// Follows a new peer set.
+    pub fn set_members(&mut self, peers: &PeerSet) {
+        self.peers.retain(|id, _| peers.member(*id).is_some());
+        for member in peers.members.iter().filter(|it| it.raft_id != self.own) {
+            self.peers.entry(member.raft_id).or_default();
+        }
+    }
+
+    /// Records a message from `from`.
+    pub fn heard(&mut self, from: ServerId) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            (peer.silent_ns, peer.disconnected) = (0, false);
+        }
+    }
+
+    /// Records that the connection to `server` broke.
+    pub fn disconnected(&mut self, server: ServerId) {
+        if let Some(peer) = self.peers.get_mut(&server) {
+            peer.disconnected = true;
+        }
+    }
+
+    /// Whether `server` has disconnected, or has announced that it stops.
+    pub fn is_gone(&self, server: ServerId) -> bool {
+        let stops = |peer: &Peer| peer.report.as_ref().is_some_and(|it| it.stopping);
+        (self.peers.get(&server)).is_none_or(|peer| peer.disconnected || stops(peer))
+    }
+
+    /// Stores a member's report. Returns true if it brought a new profile, and deserves an immediate answer.
+    pub fn take(&mut self, from: ServerId, mut report: Report) -> bool {
+        self.heard(from);
+        let Some(peer) = self.peers.get_mut(&from) else {
+            return false;
+        };
+        let profile = report.profile.take().filter(is_valid);
+        let is_new = profile.is_some() && report.stamp != peer.profile_stamp;
+        if is_new {
+            (peer.profile, peer.profile_stamp) = (profile.map(Arc::new), report.stamp);
+        }
+        report.peers = None;
+        (peer.report, peer.report_age_ns) = (Some(report), 0);
+        is_new
+    }
+
+    /// This server's report for `to`. `last` is the term and index of its last entry.
+    pub fn report(&self, to: ServerId, peers: &PeerSet, last: (u64, u64)) -> Report {
+        let peer = self.peers.get(&to);
+        let theirs = peer.and_then(|peer| peer.report.as_ref());
+        let has_profile = theirs.is_some_and(|report| report.stamp_held == self.stamp);
+        let has_peers = theirs.map_or(0, |report| report.peers_index) >= peers.index.0;
+        Report {
+            stamp: self.stamp,
+            stamp_held: peer.map_or(0, |peer| peer.profile_stamp),
+            profile: (!has_profile).then(|| Profile::clone(&self.profile)),
+            epoch: peers.epoch,
+            peers_index: peers.index.0,
+            peers: (!has_peers).then(|| peers.encode().to_vec().into()),
+            last,
+            disk: self.disk,
+            stopping: self.stopping,
+        }
+    }
+
+    /// Counts `passed_ns` of silence. Returns a log line for each server that has failed or returned.
+    pub fn count_silence(&mut self, passed_ns: u64, peers: &PeerSet, level: u32) -> Vec<String> {
+        let mut lines = Vec::new();
+        for member in &peers.members {
+            let Some(peer) = self.peers.get_mut(&member.raft_id) else {
+                continue;
+            };
+            peer.silent_ns += passed_ns;
+            peer.report_age_ns += passed_ns;
+            // Followers of the first release send nothing to each other.
+            let is_expected = level >= MEMBERSHIP_LEVEL || peer.report.is_some();
+            let failed = is_expected && peer.silent_ns >= self.settings.failed_after_ns;
+            if std::mem::replace(&mut peer.logged_failed, failed) != failed {
+                let event = if failed { "failed" } else { "returned" };
+                lines.push(event_line(event, member));
+            }
+        }
+        lines
+    }
+
+    /// Starts the health history anew, for a new leader whose log ends at `last_index`.
+    pub fn elected(&mut self, now_ns: u64, last_index: u64) {
+        (self.elected_ns, self.checked_indexes) = (now_ns, [last_index; 2]);
+        for peer in self.peers.values_mut() {
+            (peer.healthy_since_ns, peer.unhealthy_since_ns) = (None, None);
+        }
+    }
+
+    /// Adds the leader's periodic view to the health history.
+    pub fn record_health(&mut self, now_ns: u64, view: &View, last_index: u64) {
+        self.checked_indexes = [self.checked_indexes[1], last_index];
+        for server in &view.servers {
+            let Some(peer) = self.peers.get_mut(&server.id()) else {
+                continue;
+            };
+            if server.healthy {
+                peer.unhealthy_since_ns = None;
+                peer.healthy_since_ns.get_or_insert(now_ns);
+            } else if now_ns >= *peer.unhealthy_since_ns.get_or_insert(now_ns) + self.patience_ns {
+                peer.healthy_since_ns = None;
+            }
+        }
+    }
+
+    /// The leader's view now. `progress` gives Raft's knowledge of a member.
+    pub fn view(
+        &self,
+        now_ns: u64,
+        peers: &PeerSet,
+        config: &AutopilotConfig,
+        progress: impl Fn(ServerId) -> Progress,
+    ) -> View {
+        let server = |member: &Member| {
+            let progress = progress(member.raft_id);
+            match self.peers.get(&member.raft_id) {
+                Some(peer) => self.follower(now_ns, member, peer, progress, config),
+                None => self.leader(now_ns, member, progress),
+            }
+        };
+        View {
+            peers: peers.clone(),
+            servers: peers.members.iter().map(server).collect(),
+            config: config.clone(),
+            ..View::default()
+        }
+    }
+
+    fn leader(&self, now_ns: u64, member: &Member, progress: Progress) -> Server {
+        Server {
+            member: Member {
+                leader: true,
+                ..member.clone()
+            },
+            profile: Some(Arc::clone(&self.profile)),
+            reporting: true,
+            alive: true,
+            healthy: true,
+            stable: true,
+            stable_ns: now_ns - self.elected_ns,
+            last_contact_ns: Some(0),
+            last_index: progress.matched,
+            disk: self.disk,
+            stopping: self.stopping,
+            ..Server::default()
+        }
+    }
+
+    fn follower(
+        &self,
+        now_ns: u64,
+        member: &Member,
+        peer: &Peer,
+        progress: Progress,
+        config: &AutopilotConfig,
+    ) -> Server {
+        let unanswered_ns = progress.silent_ns.unwrap_or(now_ns - self.elected_ns);
+        let silent = unanswered_ns >= self.patience_ns;
+        let responded_within = |limit_ns| progress.silent_ns.is_some_and(|ns| ns <= limit_ns);
+        let healthy = responded_within(config.last_contact_threshold)
+            && progress.matched != 0
+            && progress.matched.saturating_add(config.max_trailing_logs) >= self.checked_indexes[0];
+        let since_ns = match healthy {
+            true => peer.healthy_since_ns,
+            false => peer.unhealthy_since_ns,
+        };
+        let stable_ns = since_ns.map_or(0, |since_ns| now_ns - since_ns);
+        // What this server counted before it led may have been its own isolation.
+        let failed = silent && peer.silent_ns.min(unanswered_ns) >= self.settings.failed_after_ns;
+        let reporting = peer.report.is_some() && peer.report_age_ns < 2 * self.patience_ns;
+        let report = peer.report.as_ref().filter(|_| reporting);
+        Server {
+            member: member.clone(),
+            profile: peer.profile.clone(),
+            reporting: report.is_some_and(|report| report.stamp == peer.profile_stamp),
+            alive: progress.silent_ns.is_some() && !silent && !peer.disconnected,
+            silent,
+            failed,
+            expired: failed && peer.silent_ns >= self.settings.reconnect_timeout_ns,
+            healthy,
+            stable: healthy && stable_ns >= config.server_stabilization_time,
+            stable_ns,
+            last_contact_ns: progress.silent_ns,
+            last_index: progress.matched,
+            disk: report.map(|report| report.disk).unwrap_or_default(),
+            stopping: report.is_some_and(|report| report.stopping),
+        }
+    }
+}
+
+/// Whether a profile's name and address fit into a peer set.
+fn is_valid(profile: &Profile) -> bool {
+    (1..=wire::limits::NAME_BYTES_MAX).contains(&profile.name.len())
+        && (1..=wire::limits::ADDRESS_BYTES_MAX).contains(&profile.address.len())
+}

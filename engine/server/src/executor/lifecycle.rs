@@ -1,0 +1,275 @@
+//! A server's way into and out of its cluster: joining, leaving, and handing over before it stops.
+
+use std::{
+    os::fd::{FromRawFd, IntoRawFd, OwnedFd},
+    rc::{Rc, Weak},
+    time::{Duration, Instant},
+};
+
+use curia_cluster::{departure::Departure, identity::DataDir};
+use curia_gateway::Gateway;
+use curia_query::operator::{Operation, Selector};
+use futures_lite::FutureExt;
+use glommio::{io::BufferedFile, timer::sleep};
+use wire::{Failure, FailureKind, PeerSet, ShardId};
+
+use super::{Executor, STOP_LOOK};
+use crate::{
+    routing::router::{Control, Pending},
+    startup::{
+        bootstrap::find_cluster,
+        discovery::{ask_to_join, contact, with_port},
+        recover::create_logs,
+        systemd,
+    },
+    transport::{cross_core::CoreMessage, greeter::REMOVED},
+};
+
+/// How long a stopping server waits for its shards to hand over leadership, at most.
+const HANDOVER_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a server that has handed over or left keeps running, so that requests under way are answered and
+/// native clients move on.
+const DRAIN: Duration = Duration::from_millis(250);
+/// How long a leaving server waits until all shards have removed it, at most.
+const LEAVE_PATIENCE: Duration = Duration::from_secs(10);
+
+const STOPPING: &str = "this server is stopping";
+
+/// The router's handle on its executor.
+pub(super) struct WeakExecutor(pub(super) Weak<Executor>);
+
+impl Control for WeakExecutor {
+    fn reload(&self) -> Pending<String> {
+        let executor = self.0.upgrade();
+        Box::pin(async { executor.ok_or(STOPPING)?.read_configuration_again().await })
+    }
+
+    fn join(&self, address: String) -> Pending<String> {
+        let executor = self.0.upgrade();
+        Box::pin(async move { executor.ok_or(STOPPING)?.join_server(&address).await })
+    }
+
+    fn leave(&self) -> Pending<Failure> {
+        let executor = self.0.upgrade();
+        // A task of its own: a client that disconnects must not leave the server removed and running.
+        let (answer, answered) = futures_channel::oneshot::channel();
+        let leave = async move {
+            let executor = executor?;
+            let result = executor.leave(false).await;
+            if result.is_ok() {
+                executor.tell_first(CoreMessage::Left).await;
+            }
+            answer.send(result).ok()
+        };
+        glommio::spawn_local(leave).detach();
+        let stopping = |_| Err(Failure::new(FailureKind::ShuttingDown, STOPPING));
+        Box::pin(async move { answered.await.unwrap_or_else(stopping) })
+    }
+}
+
+impl Executor {
+    /// Finds or forms a cluster and makes that durable. Returns the system shard's peer set, or `None` if the
+    /// server was told to stop before.
+    pub(super) async fn join(&self, data: &mut DataDir) -> Result<Option<PeerSet>, String> {
+        let refuse = |why: Option<String>| {
+            for to in 1..self.core_channels.count() {
+                // An executor that is behind learns it with the next round.
+                let _ = (self.core_channels).try_send(to, CoreMessage::Refuse(why.clone()));
+            }
+            self.event_loop.refuse(why);
+        };
+        let found = async {
+            Some(find_cluster(&self.config, &self.bootstrap_state, &self.greeter, refuse).await)
+        };
+        // Nothing is promised or durable before it is found, so the search may be dropped at any point.
+        let told_to_stop = async {
+            while !self.stopping.get() {
+                sleep(STOP_LOOK).await;
+            }
+            None
+        };
+        let Some(formed) = found.or(told_to_stop).await else {
+            return Ok(None);
+        };
+        refuse(None);
+        let system = formed.peer_sets[0].clone();
+        // A directory that names a cluster always has its logs. A server that rejoins still names its old one.
+        if Departure::exists(data.path()) {
+            data.save().map_err(|error| error.to_string())?;
+        }
+        create_logs(&self.config, &self.place, &formed.peer_sets)?;
+        data.join_cluster(system.cluster_id, &system.encode())
+            .map_err(|error| error.to_string())?;
+        Departure::remove(data.path())?;
+        for (shard, peers) in (0..).map(ShardId).zip(&formed.peer_sets) {
+            self.place.directory.with(|it| it.learn(shard, peers));
+        }
+        let event = if system.index.0 == 0 {
+            "formed"
+        } else {
+            "joined"
+        };
+        log::info!(target: "agent.server", "cluster {event}: cluster={} servers={}", system.cluster_id, system.members.len());
+        formed.announce().await;
+        Ok(Some(system))
+    }
+
+    /// Carries out `curia join`.
+    async fn join_server(self: &Rc<Self>, address: &str) -> Result<(), String> {
+        if self.place.directory.is_removed() {
+            return Err(REMOVED.to_owned());
+        }
+        let name = with_port(address);
+        let greeted = contact(&self.config, &self.greeter, &name).await?;
+        let (theirs, own) = (&greeted.theirs, &self.config.datacenter);
+        let hello = &theirs.hello;
+        if hello.datacenter != *own {
+            return Err(format!(
+                "server {} is in datacenter {}, and this one in {own}",
+                hello.name, hello.datacenter
+            ));
+        }
+        let has_cluster = self.place.directory.with(|it| it.system().is_some());
+        match (has_cluster, hello.has_state) {
+            _ if hello.raft_id == self.place.identity.server_id() => Ok(()),
+            (true, true) if hello.cluster_id != self.router.peer_set().cluster_id => Err(format!(
+                "server {} belongs to another cluster, and two clusters cannot be merged; stop one of the two \
+                 servers, delete its data directory and start it without -bootstrap",
+                hello.name
+            )),
+            (true, true) => self.greeter.admit(theirs).await,
+            // The probe has told it of this cluster. Adding it here lets the caller see a refusal.
+            (true, false) => {
+                let added = self
+                    .router
+                    .operate(Operation::Join(theirs.candidate()))
+                    .await;
+                added.map(drop).map_err(|failure| failure.message)
+            }
+            (false, is_member) => {
+                self.tell_first(CoreMessage::Seed(name)).await;
+                match is_member {
+                    true => ask_to_join(&self.greeter, greeted).await,
+                    false => Ok(()),
+                }
+            }
+        }
+    }
+
+    async fn tell_first(self: &Rc<Self>, message: CoreMessage) {
+        if self.core_channels.index() == 0 {
+            self.take(message);
+        } else {
+            self.core_channels.send(0, message).await;
+        }
+    }
+
+    /// Removes this server from the peer set. `rejoin`: its next start joins again.
+    async fn leave(&self, rejoin: bool) -> Result<(), Failure> {
+        let (directory, own) = (&self.place.directory, self.place.identity.server_id());
+        let peers = self.router.peer_set();
+        // The only member has nothing to leave, and keeps its data for its next start.
+        if peers.members.len() <= 1 || directory.is_removed() {
+            return Ok(());
+        }
+        let deadline = Instant::now() + LEAVE_PATIENCE;
+        let remove = Operation::Remove(Selector::RaftId(own.0));
+        while let Err(failure) = self.router.operate(remove.clone()).await {
+            if directory.is_removed() {
+                break;
+            }
+            if failure.kind != FailureKind::OutcomeUnknown || Instant::now() > deadline {
+                return Err(failure);
+            }
+        }
+        // Another shard may need this server's vote to commit its removal.
+        while directory.with(|it| it.is_listed()) && Instant::now() < deadline {
+            sleep(STOP_LOOK).await;
+        }
+        let others = peers.members.into_iter().filter(|it| it.raft_id != own);
+        let departure = Departure {
+            raft_id: own.0,
+            rejoin,
+            peers: others.map(|member| member.address).collect(),
+        };
+        if let Err(why) = departure.write(&self.place.path) {
+            log::warn!(target: "agent.server", "{why}; this server cannot rejoin by itself");
+        }
+        log::info!(target: "agent.server", "this server has left the cluster");
+        Ok(())
+    }
+
+    /// Stops the server after `curia leave`, once the answer has had time to go out.
+    pub(super) async fn stop_after_leave(self: Rc<Self>) {
+        self.announce_stop();
+        sleep(DRAIN).await;
+        self.stop();
+    }
+
+    fn announce_stop(&self) {
+        log::info!(target: "agent", "Gracefully shutting down agent...");
+        systemd::report_stopping();
+        self.reload.stopping();
+    }
+
+    /// Waits for a stop signal, and then leaves or hands over before the server stops.
+    pub(super) async fn stop_on(
+        self: Rc<Self>,
+        stop: OwnedFd,
+        was_interrupted: Box<dyn Fn() -> bool>,
+    ) {
+        // SAFETY: the descriptor is an open eventfd, and its ownership passes to the file.
+        let file = unsafe { BufferedFile::from_raw_fd(stop.into_raw_fd()) };
+        if let Err(error) = file.read_at(0, 8).await {
+            // No signal can be waited for any more: stopping is the safe answer.
+            log::error!(target: "agent", "cannot wait for signals, so stopping: {error}");
+        }
+        self.announce_stop();
+        let options = &self.config.raft.membership;
+        let leaves = match was_interrupted() {
+            true => options.leave_on_interrupt,
+            false => options.leave_on_terminate,
+        };
+        if leaves {
+            match self.leave(true).await {
+                Ok(()) => sleep(DRAIN).await,
+                Err(failure) => {
+                    log::warn!(target: "agent", "stopping as a member: {}", failure.message)
+                }
+            }
+        }
+        self.hand_over().or(sleep(HANDOVER_PATIENCE)).await;
+        self.stop();
+    }
+
+    /// Tells the peers that this server stops, and moves the leadership of its shards to them.
+    async fn hand_over(&self) {
+        if !self.event_loop.is_running() {
+            return;
+        }
+        let shards = || (0..self.router.shards()).map(ShardId);
+        let led = || {
+            let statuses = shards().map(|shard| self.event_loop.status_cache.status(shard));
+            let own = self.place.identity.server_id();
+            let leads = |it: &wire::Member| it.leader && it.raft_id == own;
+            statuses
+                .filter(|status| status.members.iter().any(leads))
+                .count()
+        };
+        let led_before = led();
+        let step_down = |shard| {
+            let router = self.router.clone();
+            glommio::spawn_local(async move {
+                router.carry_operation(shard, &Operation::StepDown).await
+            })
+        };
+        for task in shards().map(step_down).collect::<Vec<_>>() {
+            // The shard has logged a failed transfer, and an election follows the stop.
+            let _ = task.await;
+        }
+        if led() < led_before {
+            self.event_loop.draining.set(true);
+            sleep(DRAIN).await;
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Routes an operation on the peer set to the leader.
+
+use bytes::Bytes;
+use curia_query::operator::Operation;
+use curia_shard::{Reply, Request};
+use wire::{Failure, FailureKind, FrameKind, ShardId};
+
+use super::router::Router;
+use crate::reply::forwarded::{Attempt, WriteResult, settle, written};
+
+/// The request in the payload of an operation's frame.
+pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
+    match Operation::decode(payload) {
+        Ok(operation) => Ok(Request::Operator(Box::new(operation))),
+        Err(why) => Err(Failure::new(FailureKind::Invalid, why)),
+    }
+}
+
+impl Router {
+    /// Has the shard's leader carry out an operation, or for `StepDown` this server's own replica.
+    pub(crate) async fn carry_operation(
+        &self,
+        shard: ShardId,
+        operation: &Operation,
+    ) -> Result<Bytes, Failure> {
+        let is_repeatable = !matches!(operation, Operation::Remove(_) | Operation::Transfer(_));
+        self.hold(|| async {
+            match self.try_operation(shard, operation).await {
+                Attempt::Settled(Err(failure))
+                    if is_repeatable && failure.kind == FailureKind::OutcomeUnknown =>
+                {
+                    Attempt::Again
+                }
+                attempt => attempt,
+            }
+        })
+        .await
+    }
+
+    async fn try_operation(&self, shard: ShardId, operation: &Operation) -> Attempt<Bytes> {
+        let event_loop = &self.0.event_loop;
+        let leader = event_loop.leader(shard);
+        let is_local = *operation == Operation::StepDown;
+        let sent = if !self.is_here(shard) {
+            match self.across(FrameKind::Event, shard, operation.encode(), false) {
+                Ok(pieces) => pieces,
+                Err(failure) => return Attempt::Settled(Err(failure)),
+            }
+        } else if is_local && !event_loop.is_running() {
+            return Attempt::Settled(Ok(Bytes::new()));
+        } else if is_local || leader.here {
+            let request = Request::Operator(Box::new(operation.clone()));
+            return match event_loop.call(shard, request).await {
+                Ok(Reply::Document { json, .. }) => Attempt::Settled(Ok(json)),
+                Ok(_) => Attempt::Settled(Ok(Bytes::new())),
+                Err(failure) => settle(failure),
+            };
+        } else {
+            let Some(server) = leader.server else {
+                return Attempt::Again;
+            };
+            if event_loop.links.is_first_release(server) {
+                let why = "the leader runs a release of curia that has a fixed peer set; upgrade all servers first";
+                return Attempt::Settled(Err(Failure::new(FailureKind::Invalid, why)));
+            }
+            let links = &event_loop.links;
+            match links.forward(server, FrameKind::Event, shard, operation.encode(), false) {
+                Ok(pieces) => pieces,
+                Err(_) => return Attempt::Again,
+            }
+        };
+        match written(sent).await {
+            Attempt::Settled(Ok(WriteResult::Document(_, json))) => Attempt::Settled(Ok(json)),
+            Attempt::Settled(result) => Attempt::Settled(result.map(|_| Bytes::new())),
+            Attempt::Again => Attempt::Again,
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Contacts servers outside the peer connections: to join a cluster, and to find members that have moved.
+
+use std::{net::SocketAddr, time::Duration};
+
+use bytes::BytesMut;
+use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
+use curia_membership::Greeting;
+use curia_query::operator::Operation;
+use curia_runtime::dial::{DIAL_TIMEOUT, DialError, frame, next_frame};
+use futures_lite::AsyncWriteExt;
+use glommio::timer::sleep;
+use wire::{FLAG_OPERATION, Frame, FrameKind, PeerSet, Reply, ReplyBody, Role};
+
+use super::retry_join::{look_up, seed, seeds};
+use crate::transport::greeter::{Greeted, Greeter};
+
+/// Between two searches for the other members while there is no leader.
+const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+/// Searches without a leader after which the log names outage recovery, and after which it does so again.
+const SEARCHES_UNTIL_ADVICE: u32 = 20;
+const SEARCHES_BETWEEN_ADVICE: u32 = 120;
+
+/// Probes `address`. A server that is named by Consul's usual gossip port listens there only if it was told to
+/// (`ports.serf_lan`), so the usual server port is tried next.
+pub async fn probe(
+    greeter: &Greeter,
+    address: SocketAddr,
+    own_port: u16,
+    own: &Greeting,
+) -> Result<Greeted, DialError> {
+    let found = greeter.greet(address, own).await;
+    match usual_port(address, own_port) {
+        // A silent address has used up the time of a round.
+        Some(usual) if !matches!(found, Ok(_) | Err(DialError::Timeout)) => {
+            greeter.greet(usual, own).await
+        }
+        _ => found,
+    }
+}
+
+/// A server whose own port is the gossip port means others like it.
+fn usual_port(address: SocketAddr, own_port: u16) -> Option<SocketAddr> {
+    let is_gossip = address.port() == GOSSIP_PORT && own_port != GOSSIP_PORT;
+    is_gossip.then(|| SocketAddr::new(address.ip(), SERVER_PORT))
+}
+
+/// `host[:port]` with a port, the usual server port if it has none.
+pub fn with_port(address: &str) -> String {
+    match address.trim_matches(['[', ']']).parse() {
+        Ok(ip) => SocketAddr::new(ip, SERVER_PORT).to_string(),
+        Err(_) if address.contains(':') => address.to_owned(),
+        Err(_) => format!("{address}:{SERVER_PORT}"),
+    }
+}
+
+/// Probes the addresses of a `host:port` until a server answers.
+pub async fn contact(
+    config: &AgentConfig,
+    greeter: &Greeter,
+    name: &str,
+) -> Result<Greeted, String> {
+    let seed = [seed(name, config.retry_interval)];
+    look_up(&seed, DIAL_TIMEOUT).await;
+    let mut result = Err("the name cannot be resolved".to_owned());
+    let own = greeter.greeting(Role::Probe);
+    for address in seed[0].addresses().unwrap_or_default() {
+        let found = probe(greeter, address, config.server_bind.port(), &own).await;
+        result = found.map_err(|error| format!("no server answers at {address}: {error}"));
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+/// Asks a probed member to have this server added to its cluster.
+pub async fn ask_to_join(greeter: &Greeter, mut member: Greeted) -> Result<(), String> {
+    if member.theirs.details.is_none() {
+        let name = member.theirs.hello.name;
+        return Err(format!(
+            "server {name} runs a release of curia that has a fixed peer set; upgrade all servers first"
+        ));
+    }
+    let join = Operation::Join(greeter.greeting(Role::Probe).candidate());
+    let request = Frame {
+        flags: FLAG_OPERATION,
+        ..frame(FrameKind::Event, join.encode())
+    };
+    let mut out = BytesMut::new();
+    request.encode(&mut out);
+    let exchange = async {
+        member.stream.write_all(&out).await?;
+        let answer = next_frame(&mut member.stream, &mut member.decoder).await?;
+        Ok::<_, DialError>(Reply::decode(&answer.payload)?.body)
+    };
+    match exchange.await {
+        Ok(ReplyBody::Failed(failure)) => Err(failure.message),
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!(
+            "its leader has not admitted this server yet: {error}"
+        )),
+    }
+}
+
+/// Refuses to run on a copy of the data directory of a member that is running at its listed address.
+pub async fn refuse_copy(greeter: &Greeter, peers: &PeerSet) -> Result<(), String> {
+    let own = greeter.greeting(Role::Probe);
+    let listed = peers.member(own.hello.raft_id);
+    // A copy of the only member is a cluster of its own.
+    let Some(listed) =
+        listed.filter(|it| it.address != own.hello.address && peers.members.len() > 1)
+    else {
+        return Ok(());
+    };
+    match greeter.identify(&listed.address).await {
+        Some(found)
+            if found.hello.raft_id == listed.raft_id && found.process() != own.process() =>
+        {
+            Err(format!(
+                "it belongs to server {} at {}, which is running, and this one is {} at {}; stop that server first, \
+             or choose another -data-dir",
+                listed.name, listed.address, own.hello.name, own.hello.address
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// While there is no leader, greets the `-retry-join` addresses and the members that they name. Servers that all
+/// have new addresses find each other this way.
+pub async fn find_members(config: AgentConfig, greeter: Greeter, has_leader: impl Fn() -> bool) {
+    let (seeds, own_port) = (seeds(&config), config.server_bind.port());
+    let meet = |address: SocketAddr| {
+        let greeter = greeter.clone();
+        glommio::spawn_local(async move {
+            let own = greeter.greeting(Role::Probe);
+            let theirs = probe(&greeter, address, own_port, &own).await.ok()?.theirs;
+            greeter.admit(&theirs).await.ok()?;
+            Some(theirs.hello.members)
+        })
+    };
+    let mut searches = 0;
+    while !greeter.directory.is_removed() {
+        sleep(SEARCH_PAUSE).await;
+        if has_leader() {
+            searches = 0;
+            continue;
+        }
+        searches += 1;
+        if searches % SEARCHES_BETWEEN_ADVICE == SEARCHES_UNTIL_ADVICE {
+            advise_recovery(&config);
+        }
+        look_up(&seeds, DIAL_TIMEOUT).await;
+        let addresses = seeds.iter().filter_map(|seed| seed.addresses()).flatten();
+        let others = addresses.filter(|address| *address != config.server_advertise);
+        for met in others.map(meet).collect::<Vec<_>>() {
+            let named = met.await.unwrap_or_default().into_iter();
+            let known = greeter.directory.with(|directory| directory.peers());
+            let moved =
+                named.filter(|it| known.get(&it.raft_id).is_some_and(|old| *old != it.address));
+            for address in moved.filter_map(|member| member.address.parse().ok()) {
+                meet(address).detach();
+            }
+        }
+    }
+}
+
+fn advise_recovery(config: &AgentConfig) {
+    let bootstrap = match config.bootstrap {
+        BootstrapMode::Alone => "; -bootstrap has no effect on a server with data",
+        _ => "",
+    };
+    log::warn!(
+        target: "agent.server",
+        "no cluster leader{bootstrap}. Start a majority of the voters; if they are lost for good, stop this \
+         server and run `curia operator raft recover`"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Consul's way to run several servers on one machine leaves the first at its default ports, and
+    /// gives the others ports of their own. They name the first by port 8301, where nothing listens.
+    #[test]
+    fn a_server_at_its_usual_ports_is_found_by_the_one_for_gossip() {
+        let port = |address: &str, own| {
+            let usual = usual_port(address.parse().unwrap(), own);
+            usual.map(|usual| usual.to_string())
+        };
+        assert_eq!(port("10.0.0.1:8301", 28300).unwrap(), "10.0.0.1:8300");
+        assert_eq!(port("[::1]:8301", 8300).unwrap(), "[::1]:8300");
+        assert_eq!(port("10.0.0.1:8300", 28300), None);
+        assert_eq!(port("10.0.0.1:8301", 8301), None);
+    }
+
+    #[test]
+    fn an_address_without_a_port_gets_the_usual_one() {
+        for (given, full) in [
+            ("10.0.0.1", "10.0.0.1:8300"),
+            ("fd00::2", "[fd00::2]:8300"),
+            ("[fd00::2]", "[fd00::2]:8300"),
+            ("[fd00::2]:1", "[fd00::2]:1"),
+            ("s2", "s2:8300"),
+            ("s2:1", "s2:1"),
+        ] {
+            assert_eq!(with_port(given), full);
+        }
+    }
+}

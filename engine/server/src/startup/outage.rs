@@ -1,0 +1,68 @@
+//! Applies `raft/peers.json` at the start, before the server talks to any other.
+//!
+//! Nothing is changed unless the file and all logs are in order. The file is deleted last, and applying it twice
+//! gives the same peer set, so an interrupted recovery is repeated by the next start.
+
+use std::{fs, io};
+
+use curia_cluster::identity::log_path;
+use curia_config::AgentConfig;
+use curia_io::Dir;
+use curia_membership::recovery::{PEERS_FILE, parse, recovered};
+use curia_runtime::clock::boottime_ns;
+use curia_shard::startup::{force_peer_set, newest_peer_set};
+use curia_wal::Log;
+
+use super::recover::{ExecutorSpec, in_dir, log_config, log_identity};
+
+/// Forces the peer set in the file on all shards, if there is such a file.
+pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<(), String> {
+    let path = place.path.join(PEERS_FILE);
+    let failed = |why: String| format!("recovery failed: {}: {why}", path.display());
+    let json = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        read => read.map_err(|error| failed(error.to_string()))?,
+    };
+    log::info!(target: "agent.server", "found peers.json file, recovering Raft configuration...");
+    let listed = parse(&json).map_err(|why| {
+        format!(
+            "recovery failed to parse peers.json: {}: {why}",
+            path.display()
+        )
+    })?;
+    let no_data = "this server has no data to recover; delete the file, and let the server join";
+    let joined = place.joined()?.ok_or_else(|| failed(no_data.to_owned()))?;
+    let mut logs = Vec::new();
+    for index in 0..place.logs() {
+        let dir = log_path(&place.path, index);
+        let disk = Dir::open(&dir).map_err(in_dir(&dir))?;
+        // A damaged server could be repaired only by a leader, and the first election would wait for it.
+        let found = Log::recover(&disk, log_config(config), log_identity(place, index), true)
+            .map_err(|error| {
+                failed(format!(
+                    "{}: {error}; or recover without this server",
+                    dir.display()
+                ))
+            })?;
+        logs.push((dir, disk, found));
+    }
+    let current = newest_peer_set(&logs[0].2.1, &joined);
+    let peers = recovered(&current, place.identity.server_id(), &listed).map_err(failed)?;
+    // The system shard first: a repetition reads the epoch there.
+    for (dir, disk, (mut log, found)) in logs {
+        force_peer_set(&mut log, &found, &peers);
+        log.flush_blocking(&disk, boottime_ns())
+            .map_err(in_dir(&dir))?;
+    }
+    let folder = path.parent().expect("the file is in a folder");
+    let removed = fs::remove_file(&path).and_then(|()| fs::File::open(folder)?.sync_all());
+    removed.map_err(|error| failed(format!("{error}; delete the file")))?;
+    let names: Vec<&str> = peers.members.iter().map(|it| &*it.name).collect();
+    log::warn!(
+        target: "agent.server",
+        "deleted peers.json file after successful recovery: servers={}; all other servers must stay down until \
+         their data directories are deleted",
+        names.join(",")
+    );
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Exchanges greetings with other servers, and admits them by the process's one [`Directory`].
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    rc::Rc,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use curia_membership::{Admission, Directory, Greeting};
+use curia_runtime::{
+    dial::{DialError, dial, next_frame},
+    stream::Stream,
+};
+use futures_lite::{AsyncWriteExt, FutureExt};
+use glommio::timer::sleep;
+use wire::{FrameDecoder, FrameKind, Hello, Role, limits};
+
+/// The error for the clients of a removed server.
+pub const REMOVED: &str = "this server was removed from the cluster and serves nothing; to add it again, stop it, \
+     delete its data directory and start it with -retry-join";
+
+/// How long a member's old address has to answer before its new one is accepted. The member itself waits twice
+/// as long for the answer to its greeting.
+const OLD_ADDRESS_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The directory of all executors. It is locked for greetings and changes, not for messages.
+#[derive(Clone, Debug)]
+pub struct SharedDirectory(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    directory: Mutex<Directory>,
+    generation: AtomicU64,
+    is_removed: AtomicBool,
+}
+
+impl SharedDirectory {
+    /// Shares a directory.
+    pub fn new(directory: Directory) -> Self {
+        Self(Arc::new(Shared {
+            generation: AtomicU64::new(directory.generation()),
+            is_removed: AtomicBool::new(false),
+            directory: Mutex::new(directory),
+        }))
+    }
+
+    /// Reads or changes the directory.
+    pub fn with<T>(&self, work: impl FnOnce(&mut Directory) -> T) -> T {
+        let shared = &*self.0;
+        let mut directory = shared
+            .directory
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let result = work(&mut directory);
+        shared
+            .generation
+            .store(directory.generation(), Ordering::Release);
+        if directory.is_removed() && !shared.is_removed.swap(true, Ordering::AcqRel) {
+            log::warn!(target: "agent.server", "{REMOVED}");
+        }
+        result
+    }
+
+    /// [`Directory::generation`], without the lock.
+    pub fn generation(&self) -> u64 {
+        self.0.generation.load(Ordering::Acquire)
+    }
+
+    /// [`Directory::is_removed`], without the lock.
+    pub fn is_removed(&self) -> bool {
+        self.0.is_removed.load(Ordering::Acquire)
+    }
+}
+
+/// A connection after its greetings.
+pub struct Greeted {
+    /// The other server's greeting.
+    pub theirs: Greeting,
+    /// The connection.
+    pub stream: Stream,
+    /// Holds what has arrived after the greeting.
+    pub decoder: FrameDecoder,
+}
+
+/// One executor's means to greet other servers.
+#[derive(Clone)]
+pub struct Greeter {
+    /// The process's directory.
+    pub directory: SharedDirectory,
+    /// The address that connections are dialled from.
+    pub bind: IpAddr,
+    /// Makes this server's Hello, without what the directory adds.
+    pub hello: Rc<dyn Fn() -> Hello>,
+}
+
+impl Greeter {
+    /// This server's greeting.
+    pub fn greeting(&self, role: Role) -> Greeting {
+        let hello = Hello {
+            role,
+            ..(self.hello)()
+        };
+        self.directory.with(|directory| directory.greeting(hello))
+    }
+
+    /// Dials `address` and exchanges greetings.
+    ///
+    /// # Errors
+    /// When no server answers there.
+    pub async fn greet(&self, address: SocketAddr, own: &Greeting) -> Result<Greeted, DialError> {
+        let (_, mut stream) = dial(address, Some(self.bind)).await?;
+        let mut out = BytesMut::new();
+        own.frame().encode(&mut out);
+        stream.write_all(&out).await?;
+        let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
+        let answer = next_frame(&mut stream, &mut decoder).await?;
+        if answer.kind != FrameKind::Hello {
+            return Err(DialError::Unexpected(answer.kind));
+        }
+        Ok(Greeted {
+            theirs: Greeting::decode(&answer)?,
+            stream,
+            decoder,
+        })
+    }
+
+    /// The greeting of the server at `address`, if one answers. This server stays anonymous: two servers that have
+    /// both moved would otherwise verify each other in circles.
+    pub async fn identify(&self, address: &str) -> Option<Greeting> {
+        let anonymous = Greeting {
+            hello: Hello {
+                protocol: limits::PROTOCOL_VERSION,
+                role: Role::Probe,
+                ..Hello::default()
+            },
+            details: None,
+        };
+        let greeted = self.greet(address.parse().ok()?, &anonymous).await;
+        Some(greeted.ok()?.theirs)
+    }
+
+    /// Learns from another server's greeting.
+    ///
+    /// # Errors
+    /// Why that server is no peer.
+    pub async fn admit(&self, theirs: &Greeting) -> Result<(), String> {
+        let old_address = match self.directory.with(|directory| directory.hear(theirs)) {
+            Admission::Accept => return Ok(()),
+            Admission::Refuse(why) => return Err(why),
+            Admission::Verify(old_address) => old_address,
+        };
+        let late = async {
+            sleep(OLD_ADDRESS_PATIENCE).await;
+            None
+        };
+        let found = self.identify(&old_address).or(late).await;
+        (self.directory).with(|directory| directory.verified(theirs, found.as_ref()))
+    }
+}

@@ -1,0 +1,156 @@
+//! A shard's use of Raft snapshots: writing them, installing them, and the checkpoints that name them.
+
+use bytes::Bytes;
+use curia_consensus::SnapshotDescriptor;
+use curia_fault::mutant;
+use curia_io::FileDone;
+use curia_snapshot::names::SnapshotName;
+use curia_wal::{Checkpoint, HardState, Log};
+use wire::{Index, Lsn, PeerSet, Term};
+
+use super::Shard;
+use crate::{
+    event::{Effects, Notice},
+    snapshots::{Loaded, SnapshotEvent, Snapshots},
+};
+
+/// What Raft's snapshot message says. The receiver takes the peer set from the snapshot's header.
+pub(crate) fn descriptor(name: SnapshotName) -> SnapshotDescriptor {
+    SnapshotDescriptor {
+        index: name.index,
+        term: name.term,
+        configuration: Bytes::new(),
+    }
+}
+
+impl Shard {
+    /// Raft accepted a received snapshot: replace the state in one step and put the checkpoint into
+    /// the same batch that raft's answer waits for.
+    pub(super) fn install(&mut self, log: &mut Log, effects: &mut Effects) {
+        let Some(Loaded {
+            fsm,
+            meta,
+            name,
+            bytes,
+        }) = self.images.take_loaded(effects)
+        else {
+            effects.fatal = Some(format!(
+                "shard {}: raft accepted a snapshot that was not loaded",
+                self.shard
+            ));
+            return;
+        };
+        let peers = match PeerSet::decode(&meta.configuration) {
+            Ok(peers) => peers,
+            Err(error) => {
+                effects.fatal = Some(format!(
+                    "shard {}: snapshot {}: {error}",
+                    self.shard,
+                    name.file_name()
+                ));
+                return;
+            }
+        };
+        self.replica.adopt(&peers);
+        let checkpoint = self.checkpoint(log, name.index, name.term);
+        log.put_checkpoint(self.shard, checkpoint);
+        if !mutant!(InstallAckedEarly) {
+            self.replica.also_requires(log.open_lsn());
+        }
+        self.fsm.replace(fsm);
+        if let Some(trace) = &mut effects.trace {
+            trace.installed.push((self.shard, name.index));
+        }
+        self.history.replaced(name.index);
+        self.watches.wake_all();
+        self.duties.role_changed();
+        self.replica.applied(name.index);
+        self.images.keep(name, bytes, log.open_lsn());
+        // As a leader, this server will need the snapshot for followers that lack the earlier entries.
+        self.offer(name);
+        effects.notices.push(Notice::Info(format!(
+            "shard {}: installed the leader's snapshot at index {}",
+            self.shard, name.index
+        )));
+    }
+
+    /// Builds a checkpoint with the commit index that `log` knows: Raft's own may cover entries that arrived
+    /// in this turn and are not in the log yet.
+    fn checkpoint(&self, log: &Log, index: Index, term: Term) -> Checkpoint {
+        let state = self.replica.hard_state();
+        let known = log.hard_state(self.shard).commit.max(index);
+        Checkpoint {
+            hard_state: HardState {
+                commit: state.commit.min(known),
+                ..state
+            },
+            snapshot_index: index,
+            snapshot_term: term,
+            configuration: self.replica.peer_set().encode(),
+        }
+    }
+
+    fn offer(&mut self, name: SnapshotName) {
+        let conf_state = self.replica.configuration().conf_state();
+        let store = self.replica.store_mut();
+        store.offer_image(descriptor(name), conf_state);
+    }
+
+    /// Begins a snapshot if one is due, removes old snapshots and ends idle transfers. `durable` is the log's
+    /// durable LSN.
+    pub fn tend_images(&mut self, now_ns: u64, pinned: bool, durable: Lsn, effects: &mut Effects) {
+        self.images.expire(now_ns, effects);
+        self.images.release(durable, effects);
+        for server in self.images.take_idle(now_ns) {
+            let needed = |image: SnapshotName| self.replica.matched(server) < image.index;
+            if self.replica.is_leader() && self.images.newest().is_some_and(needed) {
+                self.images.gave_up();
+            }
+            self.replica.report_image(server, false);
+        }
+        let wanted = self.replica.store().take_image_wanted();
+        if self.images.is_due(now_ns, wanted, pinned) {
+            let configuration = self.replica.peer_set().encode();
+            let mut view = self.fsm.view();
+            if mutant!(ImageAheadOfItself) {
+                view.index = self.replica.last_index();
+            }
+            self.images.begin(view, configuration, effects);
+        }
+    }
+
+    /// A background file operation of this shard ended.
+    pub fn file_done(&mut self, now_ns: u64, done: FileDone, log: &mut Log, effects: &mut Effects) {
+        match self.images.file_done(now_ns, done, effects) {
+            SnapshotEvent::Nothing => {}
+            SnapshotEvent::Written(name, bytes) => {
+                let checkpoint = self.checkpoint(log, name.index, name.term);
+                log.put_checkpoint(self.shard, checkpoint);
+                self.images.keep(name, bytes, log.open_lsn());
+                self.offer(name);
+            }
+            SnapshotEvent::Received(boxed) => {
+                let (from, message) = *boxed;
+                self.replica.step(now_ns, from, message);
+                if !self.replica.has_pending_image() {
+                    self.images.drop_loaded(effects);
+                }
+            }
+        }
+    }
+
+    /// Records that the log has freed the entries before `first`.
+    pub fn compacted(&mut self, first: Index) {
+        self.replica.store_mut().compact(first);
+    }
+
+    /// The last entry of the snapshot that is being written.
+    pub fn written_image(&self) -> Option<Index> {
+        self.images.written()
+    }
+
+    /// Snapshots of this shard.
+    pub fn images(&mut self) -> &mut Snapshots {
+        &mut self.images
+    }
+}

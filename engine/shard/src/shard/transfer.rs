@@ -1,0 +1,181 @@
+//! Hands leadership over without failing a request.
+//!
+//! The leader holds new requests, waits until the proposed ones are answered, and tells its successor to
+//! campaign. Once the new leader is known, the held requests are refused with its address. Nothing was done with
+//! them, so their senders repeat them there.
+
+use bytes::Bytes;
+use wire::{Failure, FailureKind, ReadMode, ServerId, Term};
+
+use super::Shard;
+use crate::event::{Effects, Notice, Request, Ticket};
+
+/// Election timeouts after which a transfer is abandoned. For the first of them, the leader waits for the
+/// answers to proposed writes; after that their outcome may become unknown.
+const TRANSFER_ELECTIONS_MAX: u64 = 3;
+/// Election timeouts after a failed transfer in which the leader begins none by itself: each one holds up writes.
+const PAUSE_ELECTIONS: u64 = 10;
+
+/// A leadership transfer under way.
+pub(super) struct Handover {
+    to: ServerId,
+    term: Term,
+    began_ns: u64,
+    /// When the successor was last told to campaign.
+    told_ns: Option<u64>,
+    /// The operations that wait for the outcome.
+    askers: Vec<Ticket>,
+    held: Vec<(Ticket, Request)>,
+}
+
+impl Handover {
+    /// All requests that wait for this transfer.
+    pub(super) fn tickets(&self) -> impl Iterator<Item = Ticket> {
+        let held = self.held.iter().map(|(ticket, _)| *ticket);
+        self.askers.iter().copied().chain(held)
+    }
+}
+
+impl Shard {
+    /// Whether a leadership transfer is under way.
+    pub fn is_transferring(&self) -> bool {
+        self.membership.handover.is_some()
+    }
+
+    pub(super) fn begin_transfer(
+        &mut self,
+        now_ns: u64,
+        to: ServerId,
+        ticket: Option<Ticket>,
+        effects: &mut Effects,
+    ) {
+        let line = format!(
+            "shard {}: transferring leadership to {}",
+            self.shard,
+            self.name_of(to)
+        );
+        effects.notices.push(Notice::Info(line));
+        self.membership.handover = Some(Handover {
+            to,
+            term: self.replica.term(),
+            began_ns: now_ns,
+            told_ns: None,
+            askers: ticket.into_iter().collect(),
+            held: Vec::new(),
+        });
+    }
+
+    /// Lets `ticket` wait for the transfer under way. Returns false if there is none.
+    pub(super) fn attach_to_transfer(&mut self, ticket: Ticket) -> bool {
+        let handover = self.membership.handover.as_mut();
+        handover.map(|it| it.askers.push(ticket)).is_some()
+    }
+
+    /// Holds a request that must wait for the transfer under way, and returns any other.
+    pub(super) fn hold_during_transfer(
+        &mut self,
+        ticket: Ticket,
+        request: Request,
+    ) -> Option<Request> {
+        let Some(handover) = &mut self.membership.handover else {
+            return Some(request);
+        };
+        let waits = match &request {
+            Request::Write(_) => true,
+            Request::Read(query) => query.mode != ReadMode::Stale && handover.told_ns.is_some(),
+            Request::Operator(_) => false,
+        };
+        if !waits {
+            return Some(request);
+        }
+        handover.held.push((ticket, request));
+        None
+    }
+
+    pub(super) fn cancel_held(&mut self, tickets: &[Ticket]) {
+        if let Some(handover) = &mut self.membership.handover {
+            handover
+                .held
+                .retain(|(ticket, _)| !tickets.contains(ticket));
+        }
+    }
+
+    /// Tells the successor to campaign as soon as that is possible, and again at each tick: it declines while it
+    /// has a change of the peer set to apply.
+    pub(super) fn advance_transfer(&mut self, now_ns: u64) {
+        let Some(handover) = &mut self.membership.handover else {
+            return;
+        };
+        let is_drained =
+            self.tickets.is_empty() || now_ns >= handover.began_ns + self.membership.election_ns;
+        let is_due =
+            (handover.told_ns).is_none_or(|told_ns| now_ns >= told_ns + self.replica.tick_ns());
+        let is_current = self.replica.term() == handover.term;
+        if is_drained && is_due && is_current && self.replica.hand_over(handover.to) {
+            handover.told_ns = Some(now_ns);
+        }
+    }
+
+    /// Whether the transfer under way has produced a leader, or has failed.
+    pub(super) fn transfer_is_over(&self, now_ns: u64) -> bool {
+        self.membership.handover.as_ref().is_some_and(|handover| {
+            let is_same_term = self.replica.term() == handover.term;
+            let is_elected = !is_same_term && self.replica.leader().is_some();
+            let is_gone = is_same_term && self.membership.roster.is_gone(handover.to);
+            let deadline_ns =
+                handover.began_ns + TRANSFER_ELECTIONS_MAX * self.membership.election_ns;
+            is_elected || is_gone || now_ns >= deadline_ns
+        })
+    }
+
+    /// Ends a transfer that is over: answers its operations, and takes the held requests again.
+    pub(super) fn end_transfer(
+        &mut self,
+        now_ns: u64,
+        log_full: Option<&str>,
+        effects: &mut Effects,
+    ) {
+        let is_over = self.transfer_is_over(now_ns);
+        let Some(handover) = self.membership.handover.take_if(|_| is_over) else {
+            return;
+        };
+        let leader = self.replica.leader();
+        let failure = (leader != Some(handover.to)).then(|| {
+            let cause = match leader.filter(|leader| *leader != self.replica.id()) {
+                Some(other) => format!("{} was elected instead", self.name_of(other)),
+                None => "it did not take over in time".to_owned(),
+            };
+            let to = self.name_of(handover.to);
+            let why = format!("leadership transfer to {to} failed: {cause}; try again");
+            effects
+                .notices
+                .push(Notice::Warn(format!("shard {}: {why}", self.shard)));
+            Failure::new(FailureKind::Refused, why)
+        });
+        for ticket in handover.askers {
+            match &failure {
+                None => effects.document(ticket, self.fsm.applied().0, Bytes::new()),
+                Some(failure) => effects.fail(ticket, failure.clone()),
+            }
+        }
+        if let Some(failure) = failure.filter(|_| self.replica.is_leader()) {
+            // A queued removal of this server would start one transfer after the other.
+            self.abandon_operations(&failure, effects);
+            self.membership.pause_until_ns = now_ns + PAUSE_ELECTIONS * self.membership.election_ns;
+        }
+        for (ticket, request) in handover.held {
+            self.request(
+                now_ns,
+                ticket,
+                request,
+                log_full.map(str::to_owned),
+                effects,
+            );
+        }
+    }
+
+    fn name_of(&self, id: ServerId) -> String {
+        let member = self.replica.peer_set().member(id);
+        member.map_or_else(|| id.to_string(), |member| member.name.clone())
+    }
+}

@@ -1,0 +1,318 @@
+//! Takes an executor's log from the disk to open shards: recovery, repair from peers, and replay.
+//!
+//! A shard does not start if it has a gap, may have lost its newest vote, or has lost its snapshot: it neither
+//! votes nor acknowledges until [`repair`](crate::repair) has made it whole. Meanwhile the executor answers only
+//! other servers under repair. The server and the simulator drive this same state machine.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use curia_io::Disk;
+use curia_wal::{Log, LogConfig, LogError, LogIdentity, Recovered};
+use wire::{PeerSet, ShardId};
+
+use crate::{
+    Effects, Event, Notice, OpenedShard, ShardSettings, Transfer, open_shards,
+    repair::{
+        adopt_image, damaged, note_repaired,
+        requester::{PeerResponse, RepairRequest, ShardRepair},
+        responder::{RepairResponder, Verified},
+    },
+};
+
+/// Rounds without a useful answer after which the state of a repair is logged again.
+const LOGGED_EVERY_ROUNDS: u32 = 25;
+
+/// The directories of an executor.
+#[derive(Clone, Copy)]
+pub struct Disks<'a> {
+    /// The log's.
+    pub log: &'a dyn Disk,
+    /// The snapshots'.
+    pub images: &'a dyn Disk,
+}
+
+/// The result of [`Startup::advance`].
+pub enum Progress {
+    /// A shard is under repair. Pass events to [`Startup::take`] until one is useful, or call
+    /// [`Startup::round_over`] after a round without; then advance again.
+    Waiting,
+    /// This shard has been repaired. Advance again.
+    Repaired(ShardId),
+    /// All shards are open.
+    Opened(OpenedShard),
+}
+
+/// Recovers a log. `joined` is the peer set that the server started with.
+///
+/// # Errors
+/// As [`Log::recover`]. Damage is an error only for the sole member of a cluster, which nobody can repair.
+pub fn recover(
+    disk: &dyn Disk,
+    config: LogConfig,
+    identity: LogIdentity,
+    joined: &PeerSet,
+) -> Result<(Log, Recovered), LogError> {
+    Log::recover_unless(disk, config, identity, |found| is_alone(found, joined))
+}
+
+/// The peer set of the first shard in a log that has one, or else `joined`.
+pub fn newest_peer_set(recovered: &Recovered, joined: &PeerSet) -> PeerSet {
+    let mut stored = recovered.shards.values();
+    let stored = stored.find_map(|found| PeerSet::decode(&found.checkpoint.configuration).ok());
+    stored.unwrap_or_else(|| joined.clone())
+}
+
+fn is_alone(recovered: &Recovered, joined: &PeerSet) -> bool {
+    newest_peer_set(recovered, joined).members.len() == 1
+}
+
+/// Replaces the peer set of every shard in a log, for an outage recovery. The caller flushes the log.
+pub fn force_peer_set(log: &mut Log, recovered: &Recovered, peers: &PeerSet) {
+    for shard in recovered.shards.keys() {
+        let mut peers = peers.clone();
+        if shard.0 != 0 {
+            peers.departed.clear();
+        }
+        log.put_configuration(*shard, peers.encode());
+    }
+}
+
+/// A recovered log on its way to open shards.
+pub struct Startup {
+    settings: ShardSettings,
+    shards: Vec<ShardId>,
+    joined: PeerSet,
+    log: Log,
+    recovered: Recovered,
+    /// Damaged shards whose repair has not begun.
+    damaged: VecDeque<ShardId>,
+    repair: Option<(ShardId, ShardRepair)>,
+    /// Shards whose lost snapshot has been replaced once.
+    replaced: BTreeSet<ShardId>,
+    verified: Verified,
+    repairs_begun: u64,
+    silent_rounds: u32,
+}
+
+impl Startup {
+    /// Starts with the result of [`recover`]. `shards` are those that belong into this log.
+    pub fn new(
+        settings: ShardSettings,
+        shards: Vec<ShardId>,
+        joined: PeerSet,
+        (log, recovered): (Log, Recovered),
+    ) -> Self {
+        Self {
+            damaged: damaged(&recovered, &shards).into(),
+            settings,
+            shards,
+            joined,
+            log,
+            recovered,
+            repair: None,
+            replaced: BTreeSet::new(),
+            verified: Verified::new(),
+            repairs_begun: 0,
+            silent_rounds: 0,
+        }
+    }
+
+    /// The log.
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// What the log holds of the shards that are not under repair.
+    pub fn recovered(&self) -> &Recovered {
+        &self.recovered
+    }
+
+    /// The repair under way.
+    pub fn repair(&self) -> Option<(ShardId, &ShardRepair)> {
+        self.repair.as_ref().map(|(shard, repair)| (*shard, repair))
+    }
+
+    /// The log, for the core that runs the opened shards.
+    pub fn into_log(self) -> Log {
+        self.log
+    }
+
+    /// Does the next thing: ends or begins a repair, sends its request, or opens the shards.
+    ///
+    /// # Errors
+    /// Why the server cannot start.
+    pub fn advance(
+        &mut self,
+        now_ns: u64,
+        disks: Disks<'_>,
+        effects: &mut Effects,
+    ) -> Result<Progress, String> {
+        loop {
+            let log = &self.log;
+            if let Some((shard, _)) = self.repair.take_if(|(_, repair)| repair.is_whole(log)) {
+                note_repaired(shard, log, &mut self.recovered);
+                log::info!(target: "agent.server.log", "repaired: shard={shard} last_index={}", log.last_index(shard));
+                return Ok(Progress::Repaired(shard));
+            }
+            if self.repair.is_some() {
+                self.ask(effects);
+                return Ok(Progress::Waiting);
+            }
+            if let Some(shard) = self.damaged.pop_front() {
+                self.begin_repair(shard, false);
+            } else if let Some(opened) = self.open(now_ns, disks)? {
+                return Ok(Progress::Opened(opened));
+            }
+            self.flush(now_ns, disks)?;
+        }
+    }
+
+    /// Opens the shards. `None` if a snapshot is lost: another one was adopted, or its repair has begun.
+    fn open(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<Option<OpenedShard>, String> {
+        let (settings, log, recovered) = (&self.settings, &mut self.log, &mut self.recovered);
+        let error = match open_shards(
+            settings,
+            &self.shards,
+            log,
+            recovered,
+            disks.log,
+            disks.images,
+            now_ns,
+        ) {
+            Ok(opened) => return Ok(Some(opened)),
+            Err(error) => error,
+        };
+        // A replacement that cannot be read either is on a disk that must not be trusted.
+        let lost = error
+            .lost_image()
+            .filter(|shard| self.replaced.insert(*shard));
+        let shard = lost.ok_or_else(|| error.to_string())?;
+        log::error!(target: "agent.server.log", "{error}");
+        if !adopt_image(shard, settings.cluster_id, log, recovered, disks.images)? {
+            if is_alone(recovered, &self.joined) {
+                return Err(error.to_string());
+            }
+            self.begin_repair(shard, true);
+        }
+        Ok(None)
+    }
+
+    fn begin_repair(&mut self, shard: ShardId, lacks_image: bool) {
+        log::error!(
+            target: "agent.server.log",
+            "the {} is damaged; shard {shard} will be repaired from the peers before this server takes part",
+            if lacks_image { "snapshot" } else { "log" }
+        );
+        // The seed is drawn at each start, so no answer to an earlier process or repair matches this round.
+        self.repairs_begun += 1;
+        let round =
+            xxhash_rust::xxh64::xxh64(&self.settings.seed.to_le_bytes(), self.repairs_begun);
+        let (own, log) = (self.settings.id, &mut self.log);
+        let repair = ShardRepair::new(shard, own, &self.joined, log, round, lacks_image);
+        self.repair = Some((shard, repair));
+        self.verified.clear();
+    }
+
+    fn ask(&self, effects: &mut Effects) {
+        let Some((shard, repair)) = self.repair() else {
+            return;
+        };
+        let peers = Box::new(repair.peers().clone());
+        match repair.question(&self.log) {
+            RepairRequest::Entries(fetch) => {
+                let others = peers.members.iter().map(|member| member.raft_id);
+                let others = others.filter(|id| *id != self.settings.id);
+                let requests = others.map(|to| (to, shard, Transfer::EntriesFetch(fetch.clone())));
+                effects.transfers.extend(requests);
+            }
+            RepairRequest::Image(to, fetch) => {
+                effects
+                    .transfers
+                    .push((to, shard, Transfer::ImageFetch(fetch)));
+            }
+        }
+        effects.notices.push(Notice::PeerSet(shard, peers));
+    }
+
+    /// Takes an event during a repair, and returns whether it was useful. Raft messages and all other events that
+    /// do not concern the repair are dropped.
+    ///
+    /// # Errors
+    /// Why the server cannot start.
+    pub fn take(
+        &mut self,
+        now_ns: u64,
+        event: Event,
+        disks: Disks<'_>,
+        effects: &mut Effects,
+    ) -> Result<bool, String> {
+        let Some((repaired, repair)) = &mut self.repair else {
+            return Ok(false);
+        };
+        let (log, repaired) = (&mut self.log, *repaired);
+        let mut responder = RepairResponder {
+            log,
+            log_disk: disks.log,
+            image_disk: disks.images,
+            verified: &mut self.verified,
+        };
+        let useful = match event {
+            Event::EntriesFetch { from, shard, fetch } => {
+                effects
+                    .transfers
+                    .push((from, shard, responder.entries(shard, &fetch)));
+                return Ok(false);
+            }
+            Event::ImageFetch { from, shard, fetch } => {
+                effects
+                    .transfers
+                    .push((from, shard, responder.piece(shard, &fetch)));
+                return Ok(false);
+            }
+            Event::EntriesChunk {
+                from,
+                shard,
+                chunk,
+                peers,
+            } if shard == repaired => {
+                let is_newer = peers.is_some_and(|peers| repair.take_peers(log, from, &peers));
+                is_newer || repair.take(log, disks.images, from, PeerResponse::Entries(chunk))?
+            }
+            Event::ImageChunk {
+                from,
+                shard,
+                chunk,
+                bytes,
+            } if shard == repaired => {
+                repair.take(log, disks.images, from, PeerResponse::Image(chunk, bytes))?
+            }
+            Event::PeerSets(known) => {
+                let known = known.get(usize::from(repaired.0)).and_then(Option::as_ref);
+                known.is_some_and(|peers| repair.learn(log, peers))
+            }
+            _ => return Ok(false),
+        };
+        self.flush(now_ns, disks)?;
+        Ok(useful)
+    }
+
+    /// Ends a round in which no answer was useful.
+    ///
+    /// # Errors
+    /// Why the server cannot start.
+    pub fn round_over(&mut self, disks: Disks<'_>) -> Result<(), String> {
+        let Some((_, repair)) = &mut self.repair else {
+            return Ok(());
+        };
+        self.silent_rounds += 1;
+        if self.silent_rounds.is_multiple_of(LOGGED_EVERY_ROUNDS) {
+            log::warn!(target: "agent.server.log", "still repairing: {}", repair.describe(&self.log));
+        }
+        repair.round_over(disks.images)
+    }
+
+    fn flush(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<(), String> {
+        let flushed = self.log.flush_blocking(disks.log, now_ns);
+        flushed.map_err(|error| error.to_string())
+    }
+}
