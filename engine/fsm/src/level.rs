@@ -38,7 +38,9 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: &RecordCommand<'_>) -> Result<Ou
             "the cluster is at level {feature_level}, and this build knows level {FEATURE_LEVEL}"
         )));
     }
+    let level_before = txn.feature_level();
     txn.raise_feature_level(feature_level);
+    crate::sessions::restart_all(txn, level_before);
     Ok(Outcome::Done { ok: true })
 }
 

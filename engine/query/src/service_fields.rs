@@ -52,6 +52,7 @@ const DEFINITION: &[Field] = &[
     ("OSService", Holds::Text),
     ("OutputMaxSize", Holds::Number),
     ("ScriptArgs", Holds::Texts),
+    ("SessionName", Holds::Text),
     ("Shell", Holds::Text),
     ("TCP", Holds::Text),
     ("TCPUseTLS", Holds::Flag),

@@ -102,6 +102,33 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut check: Check) -> Resul
     Ok(())
 }
 
+/// Changes the status and output of a stored check. The caller invalidates the sessions that are bound to it.
+///
+/// The end of a session cannot be refused. So a check that would exceed the size limit of a record loses its
+/// output, and stays unchanged if that is not enough.
+pub(crate) fn set_status(
+    txn: &mut Txn<'_>,
+    index: Index,
+    held: &Check,
+    status: &str,
+    output: String,
+) {
+    let stored = [output, String::new()].into_iter().any(|output| {
+        let check = Check {
+            status: status.to_owned(),
+            output,
+            modify_index: index.0,
+            ..held.clone()
+        };
+        txn.put_record::<Checks, _>(check).is_ok()
+    });
+    if !stored {
+        return;
+    }
+    txn.touch::<Checks>(index);
+    touch_services(txn, index, held);
+}
+
 /// Raises the indexes of the services that a check affects: its own, or all on the node for a node check.
 fn touch_services(txn: &mut Txn<'_>, index: Index, check: &Check) {
     if check.service_id.is_empty() {
