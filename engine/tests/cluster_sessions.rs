@@ -51,6 +51,27 @@ fn create_through<'h>(mut next: impl FnMut() -> &'h Http, ttl: &str, lock_delay:
     made.json()["ID"].as_str().expect("an id").to_owned()
 }
 
+/// A check that follows the sessions named `job`.
+fn session_check(id: &str) -> serde_json::Value {
+    let definition = json!({"SessionName": "job"});
+    json!({"Node": "client", "CheckID": id, "Name": id, "Type": "session", "Definition": definition})
+}
+
+/// Creates a session that is bound to its own, critical session check. That is refused until the cluster is
+/// at feature level 2.
+fn create_job(http: &Http) -> String {
+    let node = json!({"Node": "client", "Address": "127.0.0.9", "Check": session_check("a")});
+    let done = insist("a check is registered", || {
+        http.put("/v1/catalog/register", node.to_string().as_bytes())
+    });
+    assert!(done.is_true(), "{}", done.text());
+    let body = json!({"Name": "job", "Node": "client", "NodeChecks": ["a"]}).to_string();
+    let made = insist("a session is made", || {
+        http.put("/v1/session/create", body.as_bytes())
+    });
+    made.json()["ID"].as_str().expect("an id").to_owned()
+}
+
 fn exists(http: &Http, id: &str) -> bool {
     let info = insist("a session is looked up", || {
         http.get(&format!("/v1/session/info/{id}"))
@@ -59,14 +80,15 @@ fn exists(http: &Http, id: &str) -> bool {
 }
 
 #[test]
-fn a_lock_outlives_its_leader_and_a_session_its_ttl() {
-    let mut group = Group::formed(3, &[]);
+fn a_lock_outlives_its_leader_and_a_session_two_ttls() {
+    const TWO_TTLS: Duration = Duration::from_secs(6);
+    let mut group = Group::formed(3, &["-set=session_ttl_min=3s"]);
     let leader = group.wait_for_leader();
     let follower = (leader + 1) % 3;
     let http = Http::new(group[follower].http_address(), PATIENCE);
     register_node(&http);
-    let held = create(&http, "", "0s");
-    let dying = create(&http, "10s", "0s");
+    let held = create_job(&http);
+    let dying = create(&http, "3s", "0s");
     for (key, id) in [("held", &held), ("dying", &dying)] {
         let path = format!("/v1/kv/{key}?acquire={id}");
         assert!(insist("a lock", || http.put(&path, b"mine")).is_true());
@@ -79,14 +101,14 @@ fn a_lock_outlives_its_leader_and_a_session_its_ttl() {
     group[leader].kill();
     // Whoever leads now knows the locks, and how long the session has been alone.
     let alive = exists(&http, &dying);
-    assert!(alive || since.elapsed() >= Duration::from_secs(10));
+    assert!(alive || since.elapsed() >= TWO_TTLS);
     let row = insist("the lock is read", || http.get("/v1/kv/held")).json();
     assert_eq!(row[0]["Session"], json!(held));
     wait_for("the session ends", || {
         check(!exists(&http, &dying), || "it lives".into())
     });
     assert!(
-        since.elapsed() >= Duration::from_secs(10),
+        since.elapsed() >= TWO_TTLS,
         "it ended {:?} after its renewal",
         since.elapsed()
     );
@@ -225,4 +247,37 @@ fn a_session_can_be_made_as_soon_as_there_is_a_leader() {
         let info = http.get(&format!("/v1/session/info/{id}")).unwrap().json();
         assert_eq!(info[0]["NodeChecks"], json!(["serfHealth"]));
     }
+}
+
+#[test]
+fn a_session_check_follows_its_session() {
+    let group = Group::formed(1, &[]);
+    group.wait_for_leader();
+    let http = group[0].http();
+    let put = |path: &str, body: serde_json::Value| {
+        let answer = http.put(path, body.to_string().as_bytes()).unwrap();
+        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    };
+    register_node(&http);
+    let id = create_job(&http);
+    put(
+        "/v1/txn",
+        json!([{"Check": {"Verb": "set", "Check": session_check("b")}}]),
+    );
+    let both_are = |status: &str| {
+        let checks = http.get("/v1/health/node/client").unwrap().json();
+        assert_eq!([&checks[0]["Status"], &checks[1]["Status"]], [status; 2]);
+    };
+    put(&format!("/v1/session/destroy/{id}"), json!({}));
+    both_are("critical");
+    let id = create_job(&http);
+    both_are("passing");
+    let archive = http.get("/v1/snapshot").unwrap();
+    let destroy = format!("/v1/session/destroy/{id}");
+    put(&destroy, json!({}));
+    both_are("critical");
+    assert_eq!(http.put("/v1/snapshot", &archive.body).unwrap().status, 200);
+    both_are("passing");
+    put(&destroy, json!({}));
+    both_are("critical");
 }

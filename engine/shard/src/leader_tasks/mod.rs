@@ -14,13 +14,14 @@
 //!
 //! Sessions depend on these invariants: one move is in flight at a time; the clock never counts the same
 //! time twice; it never moves by more than [`TICK_INTERVALS_MAX`] eighths of the shortest TTL at once, so
-//! that after a pause no session expires whose renewals are still in a socket. With a deadline of one and
-//! a half TTLs, a session ends no earlier than one TTL after its last renewal and, apart from time
-//! without a leader, no later than two. The next move does not count for what began since the last one
-//! (`curia_fsm::sessions`), so a session with a short TTL neither suffers from a long move nor makes the
-//! clock lose time for others.
+//! that after a pause no session expires whose renewals are still in a socket.
 //!
-//! **Why no session ends early.** A renewal records the clock's value, which lags behind real time:
+//! **Feature level 2.** A TTL starts at the second move after a renewal (`curia_fsm::sessions`), so these
+//! invariants suffice for no session to end early. While a TTL waits for those moves, they come
+//! [`PENDING_TICKS_PER_TTL`] times per shortest TTL. The wait then adds at most a sixteenth of a TTL, and the
+//! moves' commits, to the 2.1 TTLs that the clock counts. The schedule is the same at both levels.
+//!
+//! **Feature level 1.** A renewal records the clock's value, which lags behind real time:
 //!
 //! ```text
 //!   real time   ├──── counted by move 1 ────┤├──── by move 2 ──┄┄
@@ -46,10 +47,8 @@
 //!   longer than its TTL allows.
 //!
 //! **The cost of slow commits.** Commits of up to three sixteenths of the shortest TTL cost nothing. With
-//! slower commits the clock runs slow: up to a quarter of the TTL it keeps three quarters of its pace, so
-//! that one and a half TTLs elapse within two. Beyond that, all sessions live longer than promised: a
-//! renewal of the shortest session may be in flight with every move, and the log shows only that it came
-//! between two moves. `tests/slow.rs` tests both bounds.
+//! slower commits the clock runs slow for all sessions: up to a quarter of the TTL it keeps three quarters
+//! of its pace. `tests/slow.rs` tests both bounds.
 
 use std::collections::VecDeque;
 
@@ -59,7 +58,7 @@ use curia_fsm::{
     restore::RestoreStep,
     sessions::{
         Tick, delays_are_to_begin, lease_clock_moved, lease_clock_ms, needs_lease_clock,
-        next_end_ms, sessions_are_to_begin, shortest_ttl_ms,
+        next_end_ms, oldest_awaited_index, sessions_are_to_begin, shortest_ttl_ms,
     },
     tombstones::Reap,
 };
@@ -71,11 +70,13 @@ pub const INTERVAL_NS_MAX: u64 = 1_000_000_000;
 pub const INTERVAL_NS_MIN: u64 = 10_000_000;
 /// Moves of the lease clock in the shortest TTL, at least.
 pub const TICKS_PER_TTL: u64 = 8;
+/// Moves of the lease clock in the shortest TTL while a TTL waits to start.
+pub const PENDING_TICKS_PER_TTL: u64 = 32;
 /// Eighths of the shortest TTL that the lease clock may move by at once; what passed beyond them is
 /// not counted.
 pub const TICK_INTERVALS_MAX: u64 = 2;
-/// Eighths of its TTL that the clock may count for a session from before its renewal. The deadline leaves
-/// room for four; the last is for a leader whose clock is fast.
+/// Eighths of its TTL that the clock may count for a session from before its renewal. The deadline of
+/// feature level 1 leaves room for four; the last is for a leader whose clock is fast.
 pub const EARLY_INTERVALS_MAX: u64 = 3;
 /// Delay before a refused move is retried, ns: the cause may persist.
 pub const REFUSED_PAUSE_NS: u64 = 10_000_000;
@@ -99,7 +100,7 @@ pub struct LeaseClock {
     since_ns: u64,
     /// Whether anything waits for the clock.
     needed: bool,
-    /// Whether TTLs were still waiting to start after the last move: a move starts only a limited number.
+    /// Whether the last move left TTLs that were ready to start: a move starts only a limited number.
     hurries: bool,
     /// An eighth of the shortest TTL there was when the clock last moved, ns.
     eighth_ns: u64,
@@ -150,7 +151,7 @@ impl LeaseClock {
             self.counted_ns = counted_ms.saturating_mul(1_000_000);
             self.clock_ms = clock_ms;
             self.eighth_ns = eighth_ns;
-            self.hurries = sessions_are_to_begin(tables);
+            self.hurries = oldest_awaited_index(tables).is_some_and(|index| index <= self.seen);
         } else if !self.needed && self.under_way.is_none() {
             self.since_ns = now_ns;
             self.counted_ns = 0;
@@ -229,7 +230,11 @@ fn eighth_ns(tables: &Tables) -> u64 {
 /// Time from one move of the clock to the next, ns: an interval, or less if something ends or is to
 /// begin before.
 fn wait_ns(tables: &Tables) -> u64 {
-    let interval_ns = eighth_ns(tables).min(INTERVAL_NS_MAX);
+    let interval_ns = match sessions_are_to_begin(tables) {
+        true => eighth_ns(tables) / (PENDING_TICKS_PER_TTL / TICKS_PER_TTL),
+        false => eighth_ns(tables),
+    };
+    let interval_ns = interval_ns.clamp(INTERVAL_NS_MIN, INTERVAL_NS_MAX);
     let left_ms = next_end_ms(tables).map(|end_ms| end_ms.saturating_sub(lease_clock_ms(tables)));
     match left_ms {
         Some(0) => 0,

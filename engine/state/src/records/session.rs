@@ -7,7 +7,7 @@ use curia_fault::mutant;
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::Record;
+use super::{Check, Record};
 use crate::index::Key;
 
 /// A check of a service that a session is bound to. Consul: `structs.ServiceCheck`.
@@ -49,7 +49,8 @@ pub struct Session {
     pub modify_index: u64,
     /// `ttl`, ms; 0 for none.
     pub ttl_ms: u64,
-    /// When the TTL last started, lease clock, ms; [`NOT_BEGUN`] until it first starts.
+    /// One and a half TTLs before the deadline, lease clock, ms. At feature level 1 this is the last renewal;
+    /// at level 2 it is later ([`Session::begin`]). At least [`NOT_BEGUN`] while the TTL waits for a tick.
     pub renewed_at_ms: u64,
 }
 
@@ -57,19 +58,54 @@ pub struct Session {
 /// clock. It cannot start earlier, because the next tick includes time from before it was created.
 pub const NOT_BEGUN: u64 = 1 << 63;
 
+/// The bits of a pending `renewed_at_ms` that hold [`Session::awaited_index`].
+const AWAITED_MASK: u64 = (1 << 56) - 1;
+
 impl Session {
     /// Whether the TTL has started.
     pub fn has_begun(&self) -> bool {
         self.renewed_at_ms < NOT_BEGUN
     }
 
-    /// When the session expires unless renewed, lease clock, ms: one and a half TTLs after the last renewal,
-    /// between the one TTL guaranteed to its holder and the two after which other clients may rely on its
-    /// expiry. [`NOT_BEGUN`] until the TTL starts, `None` without a TTL.
+    /// Stops the TTL until a tick follows one that is not applied yet. `moved` is the index of the last tick.
+    ///
+    /// ```text
+    /// renewed_at_ms   0x80 │ moved + 1, 7 bytes
+    /// ```
+    pub fn await_tick_after(&mut self, moved: u64) {
+        self.renewed_at_ms = NOT_BEGUN | (moved + 1) & AWAITED_MASK;
+    }
+
+    /// For a pending TTL, the lowest index of a tick whose successor starts it. 0 for a session that was
+    /// restored, or created at feature level 1.
+    pub fn awaited_index(&self) -> Option<u64> {
+        (!self.has_begun()).then_some(self.renewed_at_ms & AWAITED_MASK)
+    }
+
+    /// How long the lease clock runs from the start of a TTL to the expiry at feature level 2, ms: Consul's two
+    /// TTLs, 5 % of them for a leader whose clock is fast, and 1 ms for the fraction that a tick carries over.
+    pub fn lifetime_ms(&self) -> u64 {
+        let margin_ms = self.ttl_ms.div_ceil(10) + 1;
+        self.ttl_ms.saturating_mul(2).saturating_add(margin_ms)
+    }
+
+    /// Sets the deadline to [`Self::lifetime_ms`] after `now_ms`. The record holds the difference to level 1,
+    /// because the index of deadlines sees only the record.
+    pub fn begin(&mut self, now_ms: u64) {
+        let level_1_ms = self.ttl_ms.saturating_add(self.ttl_ms / 2);
+        let longer_ms = self.lifetime_ms() - level_1_ms;
+        self.renewed_at_ms = now_ms.saturating_add(longer_ms).min(NOT_BEGUN - 1);
+        if mutant!(SessionEndsEarly) {
+            self.renewed_at_ms = now_ms;
+        }
+    }
+
+    /// When the session expires unless renewed, lease clock, ms; `None` without a TTL. While the TTL is
+    /// pending, [`NOT_BEGUN`] plus [`Self::awaited_index`], so that the longest pending sort first.
     pub fn deadline_ms(&self) -> Option<u64> {
         (self.ttl_ms > 0).then(|| {
-            if !self.has_begun() {
-                return NOT_BEGUN;
+            if let Some(awaited) = self.awaited_index() {
+                return NOT_BEGUN | awaited;
             }
             if mutant!(SessionEndsEarly) {
                 return self.renewed_at_ms + self.ttl_ms / 2;
@@ -79,6 +115,25 @@ impl Session {
                 .saturating_add(self.ttl_ms / 2)
                 .min(NOT_BEGUN - 1)
         })
+    }
+}
+
+impl Check {
+    /// Whether this check's status follows a session (`Type: "session"`).
+    pub fn is_session_check(&self) -> bool {
+        self.kind == "session"
+    }
+
+    /// Whether this is a session check for sessions with this name. As in Consul, a definition without a
+    /// `SessionName` matches sessions without a name.
+    pub fn follows_session(&self, name: &str) -> bool {
+        #[derive(Default, Deserialize)]
+        struct Definition {
+            #[serde(rename = "SessionName", default)]
+            session_name: String,
+        }
+        let definition = || serde_json::from_str::<Definition>(self.definition.as_str());
+        self.is_session_check() && definition().unwrap_or_default().session_name == name
     }
 }
 
@@ -168,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sessions_expire_after_one_and_a_half_ttls() {
+    fn the_deadline_is_one_and_a_half_ttls_after_the_stored_time() {
         let session = Session {
             ttl_ms: 10_000,
             renewed_at_ms: 5,
@@ -187,6 +242,22 @@ mod tests {
             ..last
         };
         assert_eq!(new.deadline_ms(), Some(NOT_BEGUN));
+    }
+
+    #[test]
+    fn a_ttl_that_begins_lasts_two_ttls_and_the_margin() {
+        for (ttl_ms, deadline_ms) in [(10_000, 21_006), (101, 219), (u64::MAX, NOT_BEGUN - 1)] {
+            let mut session = Session {
+                ttl_ms,
+                ..Session::default()
+            };
+            session.await_tick_after(7);
+            assert_eq!(session.awaited_index(), Some(8));
+            assert_eq!(session.deadline_ms(), Some(NOT_BEGUN + 8));
+            session.begin(5);
+            assert_eq!(session.awaited_index(), None);
+            assert_eq!(session.deadline_ms(), Some(deadline_ms));
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub const SESSIONS_NODE: DeclaredIndex<RecordRow<Session>> = DeclaredIndex {
 };
 
 /// `sessions.deadline`: the expiry ([`Session::deadline_ms`]) of a session with a TTL. A prefix query for
-/// [`NOT_BEGUN`] visits those whose TTL has not started; any other visits all, earliest first.
+/// [`NOT_BEGUN`] visits those whose TTL is pending, the oldest first; any other visits all, earliest first.
 pub const SESSIONS_DEADLINE: FunctionalIndex<RecordRow<Session>, u64> = FunctionalIndex {
     name: "deadline",
     attributes: BY_TIME,

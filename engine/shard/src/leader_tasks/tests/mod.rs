@@ -15,11 +15,14 @@ use wire::{Index, Term};
 
 use super::*;
 
+mod cadence;
 mod pipeline;
 mod slow;
 
 const MS: u64 = 1_000_000;
 const TTL_MS: u64 = 2000;
+/// The feature levels. At level `n`, a session lasts at least `n` TTLs.
+const LEVELS: std::ops::RangeInclusive<u32> = 1..=2;
 
 /// A replica: its state, and when it applied what.
 struct Replica {
@@ -36,7 +39,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new() -> Self {
+    fn new(level: u32) -> Self {
         let replicas = (0..3).map(|_| {
             let mut store = Store::new();
             let mut txn = store.begin();
@@ -47,7 +50,7 @@ impl Cluster {
             txn.put::<Nodes>(RecordRow::new(node).unwrap()).unwrap();
             txn.commit();
             Replica {
-                fsm: Fsm::from_parts(store, Index(0), Term(0), 1),
+                fsm: Fsm::from_parts(store, Index(0), Term(0), level),
                 duties: LeaderTasks::default(),
             }
         });
@@ -152,10 +155,10 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
-    /// The promise to the holder: not before one TTL after the last renewal that was answered.
+    /// The promise to the holder: not before one TTL, or two at level 2, after the last renewal that was answered.
     #[test]
-    fn a_session_never_ends_within_its_ttl(steps in prop::collection::vec(step(), 1..40)) {
-        let mut cluster = Cluster::new();
+    fn a_session_never_ends_early(level in LEVELS, steps in prop::collection::vec(step(), 1..60)) {
+        let mut cluster = Cluster::new(level);
         cluster.session(SessionVerb::Create, 5);
         let mut renewed_ns = cluster.now_ns;
         for step in steps {
@@ -176,20 +179,21 @@ proptest! {
             }
             if !cluster.lives() {
                 let lived_ms = (cluster.now_ns - renewed_ns) / MS;
-                prop_assert!(lived_ms >= TTL_MS, "it ended {lived_ms} ms after its renewal");
+                prop_assert!(lived_ms >= u64::from(level) * TTL_MS, "it ended {lived_ms} ms after its renewal");
                 break;
             }
         }
     }
 
-    /// The promise to the others: not after two TTLs, but for the time without a leader, however
-    /// often the leader changes. (Consul begins the whole time anew at each change.)
+    /// The promise to the others: not after two TTLs, or 2.5 at level 2, but for the time without a leader,
+    /// however often the leader changes. (Consul begins the whole time anew at each change.)
     #[test]
-    fn a_session_that_nobody_renews_ends_by_two_ttls(
+    fn a_session_that_nobody_renews_ends_in_time(
+        level in LEVELS,
         changes in prop::collection::vec((1..1500u64, 0..3usize, 0..1500u64), 0..12),
         took_ms in 0..20u64,
     ) {
-        let mut cluster = Cluster::new();
+        let mut cluster = Cluster::new(level);
         cluster.session(SessionVerb::Create, 0);
         let begun_ns = cluster.now_ns;
         let mut without_ns = 0;
@@ -206,17 +210,17 @@ proptest! {
             without_ns += without_ms * MS;
             cluster.elect(at);
         }
-        let left_ms = 2 * TTL_MS;
-        cluster.pass(left_ms, took_ms);
+        let most_ms = if level == 1 { 2 * TTL_MS } else { TTL_MS * 5 / 2 };
+        cluster.pass(most_ms, took_ms);
         prop_assert!(!cluster.lives());
         let lived_ms = (cluster.now_ns - begun_ns - without_ns) / MS;
-        prop_assert!(lived_ms <= 2 * TTL_MS, "it lived {lived_ms} ms under leaders");
+        prop_assert!(lived_ms <= most_ms, "it lived {lived_ms} ms under leaders");
     }
 }
 
 #[test]
 fn nobody_is_told_the_time_who_does_not_ask() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::new(2);
     cluster.commit(Bytes::new(), 0);
     cluster.now_ns += 3600 * 1000 * MS;
     let replica = &mut cluster.replicas[0];
@@ -229,7 +233,7 @@ fn nobody_is_told_the_time_who_does_not_ask() {
 /// interval, or many sessions would take minutes to end.
 #[test]
 fn what_one_tick_leaves_the_next_ends_at_once() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::new(2);
     for number in 0..3 * curia_fsm::sessions::EXPIRED_PER_TICK_MAX {
         let session = Session {
             id: number.to_string(),
@@ -262,7 +266,7 @@ fn what_one_tick_leaves_the_next_ends_at_once() {
 /// after a burst of new sessions the last TTLs would begin many seconds late.
 #[test]
 fn what_one_move_does_not_begin_the_next_begins_at_once() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::new(1);
     for number in 0..2 * curia_fsm::sessions::BEGUN_PER_TICK_MAX + 1 {
         let session = Session {
             id: number.to_string(),
@@ -294,7 +298,7 @@ fn what_one_move_does_not_begin_the_next_begins_at_once() {
 #[test]
 fn intervals_stay_within_their_bounds() {
     let of = |ttl_ms: u64| {
-        let mut cluster = Cluster::new();
+        let mut cluster = Cluster::new(2);
         let session = Session {
             id: "s".into(),
             node: "n".into(),
@@ -317,7 +321,7 @@ fn intervals_stay_within_their_bounds() {
 /// all servers.
 #[test]
 fn pieces_of_a_restore_that_nobody_goes_on_with_are_dropped() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::new(2);
     // Time passes, the leader looks at the state, and this says how many pieces it has then.
     let left_after = |cluster: &mut Cluster, ns: u64| {
         cluster.now_ns += ns;

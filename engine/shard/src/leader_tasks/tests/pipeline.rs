@@ -73,8 +73,8 @@ fn id(at: usize) -> String {
 }
 
 impl Leader {
-    fn new() -> Self {
-        let mut cluster = Cluster::new();
+    fn new(level: u32) -> Self {
+        let mut cluster = Cluster::new(level);
         Self {
             now_ns: MS,
             replica: cluster.replicas.remove(0),
@@ -182,7 +182,7 @@ impl Leader {
             let lived_ms = (self.now_ns - begun_ns) / MS;
             if !lives && life.lost_ns.is_none() {
                 life.lost_ns = Some(self.now_ns);
-                if !life.destroyed && lived_ms < life.ttl_ms {
+                if !life.destroyed && lived_ms < u64::from(fsm.feature_level()) * life.ttl_ms {
                     let ttl_ms = life.ttl_ms;
                     return Err(format!("a TTL of {ttl_ms} ms was over after {lived_ms} ms"));
                 }
@@ -204,8 +204,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_ends_early_whatever_is_on_its_way(steps in prop::collection::vec(step(), 1..80)) {
-        let mut leader = Leader::new();
+    fn nothing_ends_early_whatever_is_on_its_way(
+        level in LEVELS,
+        steps in prop::collection::vec(step(), 1..80),
+    ) {
+        let mut leader = Leader::new(level);
         for step in &steps {
             let done = leader.take(step);
             prop_assert!(done.is_ok(), "{:?}: {done:?}", step);
@@ -227,7 +230,7 @@ fn end_of(leader: &mut Leader) -> u64 {
 /// A lock-delay ends on time, not at the next regular move of the clock.
 #[test]
 fn a_lock_delay_is_hardly_longer_than_it_was_asked_for() {
-    let mut leader = Leader::new();
+    let mut leader = Leader::new(2);
     let all = Step::Apply(usize::MAX);
     for step in [Step::Create(2), all.clone(), Step::Pass(3_000), all.clone()] {
         leader.take(&step).unwrap();
@@ -242,7 +245,12 @@ fn a_lock_delay_is_hardly_longer_than_it_was_asked_for() {
 /// other sessions.
 #[test]
 fn sessions_with_short_ttls_do_not_keep_others_alive() {
-    let mut leader = Leader::new();
+    lives_beside_short_ttls_at_most(1, 2 * TTLS_MS[1]);
+    lives_beside_short_ttls_at_most(2, TTLS_MS[1] * 5 / 2);
+}
+
+fn lives_beside_short_ttls_at_most(level: u32, most_ms: u64) {
+    let mut leader = Leader::new(level);
     let all = Step::Apply(usize::MAX);
     leader.take(&Step::Create(1)).unwrap();
     leader.take(&all).unwrap();
@@ -256,6 +264,6 @@ fn sessions_with_short_ttls_do_not_keep_others_alive() {
             leader.take(&step).unwrap();
         }
         let lived_ms = (leader.now_ns - begun_ns) / MS;
-        assert!(lived_ms <= 2 * TTLS_MS[1], "it lives after {lived_ms} ms");
+        assert!(lived_ms <= most_ms, "it lives after {lived_ms} ms");
     }
 }

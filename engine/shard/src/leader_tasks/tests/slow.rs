@@ -13,7 +13,7 @@ use super::*;
 const TURN_NS: u64 = 5 * MS;
 const TTLS_MS: [u64; 4] = [200, 500, 2_000, 10_000];
 /// Thousandths of a second that a server counts in a second.
-const PACES: [u64; 3] = [900, 1_000, 1_100];
+const PACES: [u64; 4] = [900, 1_000, 1_050, 1_100];
 
 struct Entry {
     bytes: Bytes,
@@ -31,6 +31,8 @@ struct Life {
 }
 
 struct World {
+    /// The feature level at the start of the log.
+    level: u32,
     now_ns: u64,
     log: Vec<Entry>,
     replicas: Vec<Replica>,
@@ -50,11 +52,12 @@ fn id(at: usize) -> String {
 }
 
 impl World {
-    fn new(paces: [u64; 3], took_ms: u64) -> Self {
+    fn new(level: u32, paces: [u64; 3], took_ms: u64) -> Self {
         Self {
+            level,
             now_ns: MS,
             log: Vec::new(),
-            replicas: Cluster::new().replicas,
+            replicas: Cluster::new(level).replicas,
             paces,
             leader: 0,
             foremost: 0,
@@ -170,9 +173,15 @@ impl World {
     fn judge(&mut self, at: usize, renewed: Option<usize>) -> Result<(), String> {
         let tables = self.replicas[at].fsm.store().tables();
         let (counted_ms, passed_ms) = (lease_clock_ms(tables), self.now_ns / MS);
-        if counted_ms > passed_ms * PACES[2] / 1_000 {
+        if counted_ms > passed_ms * PACES[3] / 1_000 {
             return Err(format!("{counted_ms} ms were counted in {passed_ms} ms"));
         }
+        // Two TTLs hold for clocks that are up to 5 % fast, and shrink in proportion beyond.
+        let fastest = self.paces.into_iter().fold(1_050, u64::max);
+        let least_per_mille = match self.replicas[at].fsm.feature_level() {
+            1 => 1_000,
+            _ => 2_000 * 1_050 / fastest,
+        };
         for (who, life) in self.lives.iter_mut().enumerate() {
             let lives = get(tables, &id(who)).is_some();
             if lives && renewed == Some(who) {
@@ -187,7 +196,7 @@ impl World {
             if life.ended_ns.is_none() {
                 life.ended_ns = Some(self.now_ns);
                 let (ttl_ms, lived_ms) = (life.ttl_ms, (self.now_ns - renewed_ns) / MS);
-                if lived_ms < ttl_ms {
+                if lived_ms < ttl_ms * least_per_mille / 1_000 {
                     return Err(format!("a TTL of {ttl_ms} ms was over after {lived_ms} ms"));
                 }
             }
@@ -206,6 +215,8 @@ enum Step {
     Create(usize),
     /// The so manieth of the last sessions is renewed.
     Renew(usize),
+    /// The feature level is raised to 2.
+    Raise,
     Elect {
         at: usize,
         kept: usize,
@@ -223,6 +234,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => prop_oneof![Just(0u64), 0..200u64].prop_map(Step::Lag),
         2 => (0..TTLS_MS.len()).prop_map(Step::Create),
         6 => (0..4usize).prop_map(Step::Renew),
+        1 => Just(Step::Raise),
         1 => elect.prop_map(|(at, kept, without_ms, starts)| Step::Elect {
             at,
             kept,
@@ -239,6 +251,7 @@ fn take(world: &mut World, step: &Step) -> Result<(), String> {
                 world.turn()?;
             }
         }
+        Step::Raise => world.propose(curia_fsm::level::raise(2), None),
         Step::Take(ms) => world.took_ms = ms,
         Step::Lag(ms) => world.behind_ms = ms,
         Step::Create(ttl) => world.create(TTLS_MS[ttl]),
@@ -255,7 +268,7 @@ fn take(world: &mut World, step: &Step) -> Result<(), String> {
         } => {
             world.now_ns += without_ms * MS;
             if starts {
-                world.replicas[at] = Cluster::new().replicas.remove(0);
+                world.replicas[at] = Cluster::new(world.level).replicas.remove(0);
             }
             world.elect(at, kept)?;
         }
@@ -268,21 +281,27 @@ proptest! {
 
     #[test]
     fn no_session_ends_early_whatever_commits_take_and_whoever_leads(
+        level in LEVELS,
+        raises in any::<bool>(),
         paces in prop::array::uniform3(prop::sample::select(PACES.to_vec())),
         steps in prop::collection::vec(step(), 1..80),
     ) {
-        let mut world = World::new(paces, 5);
-        for step in &steps {
+        let mut world = World::new(level, paces, 5);
+        for step in steps.iter().filter(|step| raises || !matches!(step, Step::Raise)) {
             let done = take(&mut world, step);
             prop_assert!(done.is_ok(), "{:?}: {done:?}", step);
         }
     }
 }
 
+fn at_each_level<const N: usize>(values: [u64; N]) -> impl Iterator<Item = (u32, u64)> {
+    LEVELS.flat_map(move |level| values.map(|value| (level, value)))
+}
+
 /// How long a session of 10 s lives that nobody renews, ms, beside one that is renewed all the time.
 /// Another server leads every `term_ms`.
-fn life_beside(ttl_ms: u64, took_ms: u64, pace: u64, term_ms: u64) -> u64 {
-    let mut world = World::new([pace; 3], took_ms);
+fn life_beside(level: u32, ttl_ms: u64, took_ms: u64, pace: u64, term_ms: u64) -> u64 {
+    let mut world = World::new(level, [pace; 3], took_ms);
     world.create(10_000);
     world.create(ttl_ms);
     let turns = |ms: u64| ms * MS / TURN_NS;
@@ -313,10 +332,12 @@ fn life_beside(ttl_ms: u64, took_ms: u64, pace: u64, term_ms: u64) -> u64 {
 fn slow_commits_and_short_ttls_do_not_keep_others_alive() {
     for pace in PACES {
         for (ttl_ms, took_ms) in [(100, 20), (500, 100), (2_000, 400)] {
-            for term_ms in [4_000, 1_000_000] {
-                let lived_ms = life_beside(ttl_ms, took_ms, pace, term_ms);
+            for (level, term_ms) in at_each_level([4_000, 1_000_000]) {
+                // A third more than the clock counts, and at level 2 the moves that start the TTL.
+                let most_ms = if level == 1 { 20_000 } else { 29_000 };
+                let lived_ms = life_beside(level, ttl_ms, took_ms, pace, term_ms);
                 assert!(
-                    (10_000..=20_000).contains(&lived_ms),
+                    lived_ms <= most_ms,
                     "{lived_ms} ms beside {ttl_ms} ms, with commits of {took_ms} ms, at {pace}, {term_ms} ms each"
                 );
             }
@@ -328,10 +349,10 @@ fn slow_commits_and_short_ttls_do_not_keep_others_alive() {
 /// that comes after is committed at once, and clocks are fast.
 #[test]
 fn who_falls_silent_lives_for_a_ttl_though_commits_are_quick_again() {
-    for took_ms in [60, 100, 140] {
+    for (level, took_ms) in at_each_level([60, 100, 140]) {
         for last in 60..100 {
             for changes in [false, true] {
-                let mut world = World::new([PACES[2]; 3], took_ms);
+                let mut world = World::new(level, [PACES[3]; 3], took_ms);
                 world.create(500);
                 let answered = last + took_ms * MS / TURN_NS;
                 let mut turn = 0;
@@ -359,9 +380,9 @@ fn who_falls_silent_lives_for_a_ttl_though_commits_are_quick_again() {
 /// still last its TTL.
 #[test]
 fn who_was_answered_by_a_slow_leader_lives_for_a_ttl_under_the_next() {
-    for behind_ms in [60, 100, 120] {
+    for (level, behind_ms) in at_each_level([60, 100, 120]) {
         for last in 60..100 {
-            let mut world = World::new([PACES[2]; 3], 20);
+            let mut world = World::new(level, [PACES[3]; 3], 20);
             world.behind_ms = behind_ms;
             world.create(500);
             let (mut turn, mut asked) = (0, 0);

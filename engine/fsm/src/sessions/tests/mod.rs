@@ -12,6 +12,8 @@ use wire::{Command, Index, KvCommand, KvVerb, Term, TxnOp, TxnOps, TxnVerb, Uuid
 use super::*;
 use crate::{Fsm, Outcome, records::RecordOp};
 
+mod level_2;
+
 const NODES: [&str; 2] = ["alpha", "Beta"];
 const CHECKS: [&str; 2] = ["serfHealth", "disk"];
 const SESSIONS: [&str; 3] = ["s-one", "s-two", "s-three"];

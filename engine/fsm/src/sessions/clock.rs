@@ -1,0 +1,253 @@
+//! Advances the lease clock, and starts and ends TTLs and lock-delays by it.
+//!
+//! The *lease clock* ([`lease_clock_ms`]) counts milliseconds and is advanced by commands in which the leader
+//! reports elapsed time ([`Tick`]). No record holds a wall-clock time, and a new leader continues from the
+//! last value. A tick includes time from before the commands that were logged while it was in flight:
+//!
+//! ```text
+//!   real time   ├──────── counted by tick 1 ────────┤├──── by tick 2 ────┤
+//!   log                            renewal ▲   tick 1 ▲            tick 2 ▲
+//! ```
+//!
+//! Only one tick is in flight at a time, so tick 2 is the first that was certainly proposed after the renewal
+//! was applied. A TTL is pending from a creation or renewal until that tick, and a lock-delay from the loss of
+//! the lock. No earlier time counts against either.
+//!
+//! At feature level 1, a TTL starts at tick 1 after a creation, and at the clock's last value after a renewal.
+//! The clock then overcounts by up to three eighths of the TTL (`curia_shard::leader_tasks`), and the session
+//! expires after one and a half TTLs.
+
+use curia_state::{
+    Tables, Txn,
+    records::{LockDelay, NOT_BEGUN, RecordRow, Session, SystemMetadata},
+    schema::{
+        LOCK_DELAYS_UNTIL, LockDelays, SESSIONS_DEADLINE, SESSIONS_TTL, Sessions, SystemMetadatas,
+    },
+    tree::Keyed,
+};
+use serde::{Deserialize, Serialize};
+use wire::Index;
+
+use super::{end, found, put, search};
+
+/// The feature level from which a session lasts two TTLs.
+pub(super) const TWO_TTLS_LEVEL: u32 = 2;
+/// Most sessions, and most lock-delays, that expire in one tick. Limits the time that a tick takes.
+pub const EXPIRED_PER_TICK_MAX: usize = 256;
+/// Most TTLs, and most lock-delays, that start in one tick; the rest wait for the next tick.
+pub const BEGUN_PER_TICK_MAX: usize = 4096;
+/// System metadata key of the lease clock.
+const LEASE_CLOCK: &str = "lease-clock-ms";
+
+/// The leader's report of elapsed time, which advances the lease clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct Tick {
+    /// Elapsed time, ms.
+    pub elapsed_ms: u64,
+}
+
+/// The lease clock: the elapsed time that leaders have reported, ms.
+pub fn lease_clock_ms(tables: &Tables) -> u64 {
+    clock_row(tables).map_or(0, |row| row.value.parse().expect("written as a number"))
+}
+
+/// Index of the command that moved the lease clock last; 0 for none.
+pub fn lease_clock_moved(tables: &Tables) -> u64 {
+    clock_row(tables).map_or(0, |row| row.modify_index)
+}
+
+/// The earliest expiry of a session or lock-delay, lease clock, ms. It may be in the past, because a tick
+/// expires only a limited number. `None` if no TTL or lock-delay is running.
+pub fn next_end_ms(tables: &Tables) -> Option<u64> {
+    let mut next = NOT_BEGUN;
+    search(
+        tables
+            .sessions
+            .find_prefix(&SESSIONS_DEADLINE, &0, |session| {
+                next = next.min(session.deadline_ms().unwrap_or(next));
+                false
+            }),
+    );
+    search(
+        tables
+            .lock_delays
+            .find_prefix(&LOCK_DELAYS_UNTIL, &0, |delay| {
+                next = next.min(delay.until_ms);
+                false
+            }),
+    );
+    (next < NOT_BEGUN).then_some(next)
+}
+
+/// Whether any session's TTL has yet to start.
+pub fn sessions_are_to_begin(tables: &Tables) -> bool {
+    oldest_awaited_index(tables).is_some()
+}
+
+/// The lowest [`Session::awaited_index`] of all sessions.
+pub fn oldest_awaited_index(tables: &Tables) -> Option<u64> {
+    let mut oldest = None;
+    let sessions = &tables.sessions;
+    search(
+        sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |session| {
+            oldest = session.awaited_index();
+            false
+        }),
+    );
+    oldest
+}
+
+/// Whether any lock-delay has yet to start.
+pub fn delays_are_to_begin(tables: &Tables) -> bool {
+    let mut any = false;
+    search(
+        tables
+            .lock_delays
+            .find_prefix(&LOCK_DELAYS_UNTIL, &NOT_BEGUN, |_| {
+                any = true;
+                false
+            }),
+    );
+    any
+}
+
+/// Whether anything in the state waits for the lease clock.
+pub fn needs_lease_clock(tables: &Tables) -> bool {
+    shortest_ttl_ms(tables).is_some() || !tables.lock_delays.is_empty()
+}
+
+/// The shortest TTL of all sessions, ms; `None` where none has one.
+pub fn shortest_ttl_ms(tables: &Tables) -> Option<u64> {
+    let mut shortest = None;
+    search(tables.sessions.find_prefix(&SESSIONS_TTL, &[], |session| {
+        shortest = Some(session.ttl_ms);
+        false
+    }));
+    shortest
+}
+
+/// Number of sessions that have a TTL.
+pub fn with_ttl(tables: &Tables) -> usize {
+    tables.sessions.len_of(&SESSIONS_TTL)
+}
+
+fn clock_row(tables: &Tables) -> Option<&RecordRow<SystemMetadata>> {
+    tables.system_metadata.get(LEASE_CLOCK_KEY)
+}
+
+/// The primary key of [`LEASE_CLOCK`].
+const LEASE_CLOCK_KEY: &[u8] = b"lease-clock-ms\0";
+
+/// Restarts a session's TTL, if it has one.
+pub(super) fn restart(txn: &mut Txn<'_>, session: &Session) {
+    if session.ttl_ms == 0 {
+        return;
+    }
+    let mut renewed = session.clone();
+    if txn.feature_level() >= TWO_TTLS_LEVEL {
+        renewed.await_tick_after(lease_clock_moved(txn.tables()));
+    } else if session.has_begun() {
+        renewed.renewed_at_ms = lease_clock_ms(txn.tables());
+    }
+    if renewed.renewed_at_ms != session.renewed_at_ms {
+        put::<Sessions, _>(txn, renewed).expect("only a number changed");
+    }
+}
+
+/// Restarts every TTL if the feature level has just risen from `level_before` to two TTLs, so that no session
+/// keeps a deadline of level 1.
+pub(crate) fn restart_all(txn: &mut Txn<'_>, level_before: u32) {
+    if level_before >= TWO_TTLS_LEVEL || txn.feature_level() < TWO_TTLS_LEVEL {
+        return;
+    }
+    let all = found(|each| search(txn.tables().sessions.find_prefix(&SESSIONS_TTL, &[], each)));
+    for session in all {
+        restart(txn, &session);
+    }
+}
+
+/// Advances the lease clock: invalidates expired sessions, the longest overdue first, removes expired
+/// lock-delays, and starts pending TTLs and lock-delays.
+pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
+    let before = clock_row(txn.tables()).map(|row| SystemMetadata::clone(row));
+    let moved = lease_clock_moved(txn.tables());
+    let now_ms = lease_clock_ms(txn.tables())
+        .saturating_add(tick.elapsed_ms)
+        .min(NOT_BEGUN - 1);
+    let over = first(EXPIRED_PER_TICK_MAX, |each| {
+        let sessions = &txn.tables().sessions;
+        search(sessions.find_prefix(&SESSIONS_DEADLINE, &0, |row| {
+            row.deadline_ms().is_some_and(|at| at <= now_ms) && each(row)
+        }));
+    });
+    for session in over {
+        end(txn, index, &session);
+    }
+    let over = first(EXPIRED_PER_TICK_MAX, |each| {
+        let delays = &txn.tables().lock_delays;
+        search(delays.find_prefix(&LOCK_DELAYS_UNTIL, &0, |row| {
+            row.until_ms <= now_ms && each(row)
+        }));
+    });
+    for delay in over {
+        txn.remove::<LockDelays>(delay.key());
+    }
+    begin(txn, moved, now_ms);
+    let row = SystemMetadata {
+        key: LEASE_CLOCK.to_owned(),
+        value: now_ms.to_string(),
+        create_index: before.map_or(index.0, |row| row.create_index),
+        modify_index: index.0,
+    };
+    put::<SystemMetadatas, _>(txn, row).expect("it is short");
+    true
+}
+
+/// Starts the TTLs and lock-delays that waited for this tick. `moved` is the index of the previous tick.
+fn begin(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
+    let two_ttls = txn.feature_level() >= TWO_TTLS_LEVEL;
+    let new = first(BEGUN_PER_TICK_MAX, |each| {
+        let sessions = &txn.tables().sessions;
+        search(sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |row| {
+            (!two_ttls || row.awaited_index() <= Some(moved)) && each(row)
+        }));
+    });
+    for session in new {
+        let mut begun = Session::clone(&session);
+        match (two_ttls, session.awaited_index()) {
+            (false, _) => begun.renewed_at_ms = now_ms,
+            // Restored, possibly while this tick was in flight.
+            (true, Some(0)) => begun.await_tick_after(moved),
+            (true, _) => begun.begin(now_ms),
+        }
+        put::<Sessions, _>(txn, begun).expect("no longer than it was");
+    }
+    let new = first(BEGUN_PER_TICK_MAX, |each| {
+        let delays = &txn.tables().lock_delays;
+        search(delays.find_prefix(&LOCK_DELAYS_UNTIL, &NOT_BEGUN, |row| {
+            match row.begins_after(moved) {
+                Some(_) => each(row),
+                None => true,
+            }
+        }));
+    });
+    for delay in new {
+        let length_ms = delay.begins_after(moved).expect("it was chosen for that");
+        let begun = LockDelay {
+            key: delay.key.clone(),
+            until_ms: now_ms + length_ms,
+        };
+        put::<LockDelays, _>(txn, begun).expect("no longer than it was");
+    }
+}
+
+/// The first `most` rows that a search finds.
+fn first<R: Clone>(most: usize, search: impl FnOnce(&mut dyn FnMut(&R) -> bool)) -> Vec<R> {
+    let mut rows = Vec::new();
+    search(&mut |row: &R| {
+        rows.push(row.clone());
+        rows.len() < most
+    });
+    rows
+}
