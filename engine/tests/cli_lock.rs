@@ -262,8 +262,8 @@ fn one_that_waits_can_be_stopped() {
     assert_eq!(dev.value("runs/second"), None);
 }
 
-/// The holder is killed so that it can tell nobody: the session ends by its TTL of 15 s, at the
-/// latest after 30 s, and the lock-delay of 15 s keeps the next one out until then. The orphaned
+/// The holder is killed so that it can tell nobody: the session ends after two TTLs of 15 s and
+/// at most 3 s more, and the lock-delay of 15 s keeps the next one out until then. The orphaned
 /// child is ended by the kernel at once.
 #[test]
 fn a_holder_that_is_killed_loses_the_lock_after_ttl_and_lock_delay() {

@@ -201,10 +201,9 @@ fn gotcha_09_a_small_number_as_lock_delay_is_seconds() {
     }
 }
 
-/// Consul's sessions end after two TTLs; ours between one and two, and so do those of whoever
-/// counted on at least one.
+/// As in Consul, a session ends after two TTLs.
 #[test]
-fn gotchas_10_and_11_a_session_outlives_its_ttl_and_a_renewal_moves_no_index() {
+fn gotchas_10_and_11_a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
     let one = One::start();
     let id = one.session(r#"{"TTL":"10s"}"#);
     let list = one.get("/v1/session/list");
@@ -222,7 +221,7 @@ fn gotchas_10_and_11_a_session_outlives_its_ttl_and_a_renewal_moves_no_index() {
     assert_eq!(ended.json(), json!([]));
     let lived = since.elapsed();
     assert!(
-        (Duration::from_secs(10)..Duration::from_secs(21)).contains(&lived),
+        (Duration::from_secs(20)..Duration::from_secs(25)).contains(&lived),
         "it ended {lived:?} after its renewal"
     );
     let gone = one.put(&format!("/v1/session/renew/{id}"), "");

@@ -1,9 +1,9 @@
 //! Creates and renews the session of a lock, and detects its expiry no later than the server.
 //!
-//! The session is renewed every half TTL. The server invalidates it no earlier than one TTL after the
-//! last renewal that it answered, so the client must consider it lost one TTL after the last answered
-//! renewal *was sent*. Consul's library relies on the watch of the lock's key instead, which detects
-//! nothing while the connection hangs.
+//! The session is renewed every half TTL. The server invalidates it no earlier than two TTLs after the last
+//! renewal that it answered, but at feature level 1 after one. So the client considers it lost one TTL after
+//! the last answered renewal *was sent*. Consul's library relies on the watch of the lock's key instead,
+//! which detects nothing while the connection hangs.
 
 use std::{
     sync::{mpsc, mpsc::RecvTimeoutError},
