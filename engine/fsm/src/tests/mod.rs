@@ -2,6 +2,7 @@
 
 mod queries;
 mod replay;
+mod replay_level_2;
 mod txns;
 
 use curia_state::{
