@@ -111,7 +111,7 @@ fn tokens_policies_and_roles() {
 
     run(&["acl", "token", "create"]).fails(
         "Cannot create a token without specifying -policy-name, -policy-id, -role-name, -role-id, \
-         -service-identity, or -node-identity at least once",
+         -service-identity, -node-identity, -templated-policy, or -templated-policy-file at least once",
     );
     let token = run(&["acl", "token", "create", "-description=t", "-role-name=r"]);
     let accessor = field(&token.out, "AccessorID").to_owned();
@@ -180,6 +180,53 @@ fn tokens_policies_and_roles() {
     // first.
     assert!(clone.out.starts_with("AccessorID: "), "{clone:?}");
     assert!(clone.out.contains("Description:      two\n"));
+
+    let service = ["builtin/service", "-var=name:api"];
+    let preview = run(&[
+        &["acl", "templated-policy", "preview", "-name"],
+        &service[..],
+    ]
+    .concat());
+    assert!(preview.out.contains("service \"api\" {"), "{preview:?}");
+    let made = run(&[
+        &["acl", "token", "create", "-templated-policy"],
+        &service[..],
+    ]
+    .concat());
+    let copy = run(&[
+        "acl",
+        "token",
+        "clone",
+        "-id",
+        field(&made.out, "AccessorID"),
+    ]);
+    assert!(
+        copy.out.contains("   builtin/service\n      Name: api\n"),
+        "{copy:?}"
+    );
+    let copy_id = field(&copy.out, "AccessorID");
+    let expanded = run(&["acl", "token", "read", "-expanded", "-id", copy_id]);
+    assert!(expanded.out.contains("api-sidecar-proxy"), "{expanded:?}");
+    let register = |name| {
+        as_who(
+            field(&copy.out, "SecretID"),
+            &["services", "register", name],
+        )
+        .code
+    };
+    assert_eq!(
+        [register("-name=api"), register("-name=db")],
+        [Some(0), Some(1)]
+    );
+    run(&[
+        "acl",
+        "token",
+        "update",
+        "-id",
+        copy_id,
+        "-replace-templated-policy=builtin/dns",
+    ]);
+    assert_eq!(register("-name=api"), Some(1));
 
     run(&["acl", "token", "delete", "-accessor-id", &accessor])
         .says(&format!("Token \"{accessor}\" deleted successfully\n"));

@@ -3,6 +3,7 @@
 //! ```text
 //! text ──hcl──► Node ──rules──► Rules ────┐
 //! service and node identities ──identity──┼──authorizer──► Authorizer ──► may / may not
+//! templated policies ──template──► text   │
 //! built-in policies ──builtin─────────────┘
 //! ```
 //!
@@ -19,6 +20,7 @@ mod authorizer;
 mod builtin;
 mod identity;
 mod rules;
+mod template;
 
 pub use authorizer::{Authorizer, Fallback};
 pub use builtin::{
@@ -27,6 +29,7 @@ pub use builtin::{
 };
 pub use identity::{node_identity, service_identity, valid_identity_name};
 pub use rules::{RULES_BYTES_MAX, Rule, Rules, RulesError, Scope};
+pub use template::Template;
 
 /// How much is granted, or wanted. The order is what enforcing needs: a grant covers every want
 /// that is not greater.

@@ -22,6 +22,7 @@ use curia_gateway::{
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_registry::local::{Item, Origin};
+use curia_state::locality;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
@@ -38,6 +39,8 @@ const FULL_INTERVAL_LEAST: Duration = Duration::from_secs(1);
 /// First and longest pause after something failed.
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_LONGEST: Duration = Duration::from_secs(15);
+/// Between two reads of the feature level while localities are withheld.
+const LEVEL_INTERVAL: Duration = Duration::from_millis(250);
 /// Registrations that are compared without letting others run.
 const COMPARED_AT_ONCE: usize = 256;
 
@@ -54,6 +57,8 @@ pub struct AntiEntropy<G> {
     said: bool,
     /// Whether the catalog has refused something in this step.
     refused: bool,
+    /// Whether a locality was left out because of the feature level.
+    withheld: bool,
 }
 
 fn bearer(origin: Origin, token: &str) -> Bearer<'_> {
@@ -74,6 +79,7 @@ impl<G: Gateway> AntiEntropy<G> {
             full_at_ms: 0,
             said: false,
             refused: false,
+            withheld: false,
         }
     }
 
@@ -116,9 +122,17 @@ impl<G: Gateway> AntiEntropy<G> {
     async fn wait(&mut self) {
         let left = Duration::from_millis(self.full_at_ms.saturating_sub(now_ms()));
         let due = async {
-            sleep(left).await;
+            sleep(if self.withheld {
+                left.min(LEVEL_INTERVAL)
+            } else {
+                left
+            })
+            .await;
         };
         self.agent.changed.rung().or(due).await;
+        if self.withheld && self.gateway.feature_level() >= locality::LEVEL {
+            (self.withheld, self.seen) = (false, None);
+        }
         if self.agent.take_resync() || now_ms() >= self.full_at_ms {
             self.seen = None;
         }
@@ -190,7 +204,10 @@ impl<G: Gateway> AntiEntropy<G> {
 
     /// Tells the catalog. What it refuses is said in the log, and again with the next comparison
     /// of everything; what failed otherwise is found again by it.
-    async fn tell(&mut self, telling: Telling) -> Result<(), Failure> {
+    async fn tell(&mut self, mut telling: Telling) -> Result<(), Failure> {
+        if self.gateway.feature_level() < locality::LEVEL {
+            self.withheld |= telling.remove_localities();
+        }
         let Some(telling) = self.allowed(telling).await? else {
             return Ok(());
         };

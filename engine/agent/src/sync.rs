@@ -24,6 +24,7 @@ use curia_registry::{
     local,
     local::{Item, Local, go_duration},
 };
+use curia_state::locality;
 use curia_state::records::{
     Check, JsonText, Node, Service, ServiceAddress, Weights, catalog::SERF_HEALTH,
 };
@@ -62,6 +63,16 @@ impl Telling {
             }
         }
         op.encode()
+    }
+
+    /// Removes the localities of the node and the service. Returns whether there was one.
+    pub fn remove_localities(&mut self) -> bool {
+        let RecordOp::Register(request) = &mut self.op else {
+            return false;
+        };
+        let of_node = locality::remove(&mut request.node_meta);
+        let service = request.service.as_mut();
+        service.is_some_and(|service| locality::remove(&mut service.meta)) || of_node
     }
 
     /// What is left without `forbidden`, and without checks of a service that the catalog does not have
@@ -524,6 +535,18 @@ mod tests {
     fn read(store: &Store) -> Seen {
         let question = RecordQuery::Agent(AgentQuery::Node { node: "n1".into() });
         Seen::new(NodeRows::decode(&question.answer(store.tables()).unwrap()).unwrap())
+    }
+
+    #[test]
+    fn the_node_is_registered_without_its_locality_at_level_one() {
+        let mut meta = BTreeMap::new();
+        let (region, zone) = ("eu".to_owned(), String::new());
+        locality::set(&mut meta, locality::Locality { region, zone });
+        let mut located = own();
+        located.set_meta(&meta);
+        let mut telling = Seen::default().node_telling(&located).unwrap();
+        assert!(telling.remove_localities() && !telling.remove_localities());
+        assert_eq!(Some(telling), Seen::default().node_telling(&own()));
     }
 
     /// What comes of a command on its way.

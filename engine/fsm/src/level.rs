@@ -4,11 +4,18 @@
 //! every member has reported that its build knows it. The level never falls.
 
 use bytes::Bytes;
-use curia_state::Txn;
+use curia_state::{Txn, locality, records::AclToken};
 use serde::{Deserialize, Serialize};
 use wire::{Command, RecordCommand, RecordKind, WireError};
 
-use crate::{FEATURE_LEVEL, Outcome, records::packed};
+use crate::{
+    FEATURE_LEVEL, Outcome,
+    records::{RecordOp, packed},
+    txn_catalog::MixedOp,
+};
+
+/// The feature level from which tokens and roles are written with templated policies.
+pub const TEMPLATED_POLICIES: u32 = 2;
 
 /// The kind of the command that raises the level. Only a leader proposes it.
 pub(crate) const KIND: RecordKind = RecordKind::SystemMetadata;
@@ -23,6 +30,47 @@ struct Raise {
 pub fn raise(feature_level: u32) -> Bytes {
     let body = &packed(&Raise { feature_level });
     Command::Record(RecordCommand { kind: KIND, body }).encode()
+}
+
+/// The feature level that an encoded command needs, and the name of the feature. `None` for level 1, and for
+/// a command that does not decode. Only the bodies of catalog, token and role writes are decoded.
+pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
+    use RecordKind::{AclBootstrap, AclRoleSet, AclTokenSet, Register};
+
+    let Command::Record(record) = Command::decode(command).ok()? else {
+        return None;
+    };
+    if !matches!(
+        record.kind,
+        Register | RecordKind::Txn | AclBootstrap | AclTokenSet | AclRoleSet
+    ) {
+        return None;
+    }
+    let located = |is_used: bool| is_used.then_some((locality::LEVEL, "Locality"));
+    let templated = |is_used: bool| is_used.then_some((TEMPLATED_POLICIES, "TemplatedPolicies"));
+    let is_templated = |token: &AclToken| !token.templated_policies.is_empty();
+    match RecordOp::decode(&record).ok()? {
+        RecordOp::Register(request) => located(
+            locality::is_in(&request.node_meta)
+                || request
+                    .service
+                    .is_some_and(|service| locality::is_in(&service.meta)),
+        ),
+        RecordOp::Txn(txn) => located(txn.ops.iter().any(|op| match op {
+            MixedOp::Node { node, .. } => locality::is_in(&node.meta),
+            MixedOp::Service { service, .. } => locality::is_in(&service.meta),
+            MixedOp::Kv(_) | MixedOp::Check { .. } => false,
+        })),
+        RecordOp::AclBootstrap(request) => templated(is_templated(&request.token)),
+        RecordOp::AclTokenSet(request) => templated(request.tokens.iter().any(is_templated)),
+        RecordOp::AclRoleSet(request) => templated(
+            request
+                .roles
+                .iter()
+                .any(|role| !role.templated_policies.is_empty()),
+        ),
+        _ => None,
+    }
 }
 
 /// Applies the command. A level that this build does not know is an error, which stops the server.
@@ -46,10 +94,130 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: &RecordCommand<'_>) -> Result<Ou
 
 #[cfg(test)]
 mod tests {
+    use curia_state::{
+        locality::Locality,
+        records::{AclRole, Node, Service, TemplatedPolicy},
+    };
     use wire::{Index, Term};
 
     use super::*;
-    use crate::{Fsm, FsmError, records::check};
+    use crate::{
+        Fsm, FsmError, acl,
+        acl::{RoleSet, TokenSet},
+        catalog::{CatalogVerb, RegisterRequest},
+        records::check,
+        txn_catalog::MixedTxn,
+    };
+
+    const ID: &str = "a0000000-0000-4000-8000-000000000001";
+
+    /// Applies a command to an empty state at this level.
+    fn outcome_at(level: u32, op: &RecordOp) -> (Fsm, Outcome) {
+        let mut fsm = Fsm::new();
+        apply(&mut fsm, level).unwrap();
+        let mut outcomes = Vec::new();
+        fsm.apply_run(&[(Index(2), Term(1), op.encode())], &mut outcomes)
+            .unwrap();
+        (fsm, outcomes.remove(0))
+    }
+
+    #[test]
+    fn a_locality_needs_level_two() {
+        let plain = RegisterRequest {
+            node: "n".into(),
+            address: "10.0.0.1".into(),
+            ..RegisterRequest::default()
+        };
+        assert_eq!(required(&RecordOp::Register(plain.clone()).encode()), None);
+        let mut node = Node {
+            node: "n".into(),
+            ..Node::default()
+        };
+        let (region, zone) = ("eu".to_owned(), String::new());
+        locality::set(&mut node.meta, Locality { region, zone });
+        let service = Service {
+            service: "web".into(),
+            meta: node.meta.clone(),
+            ..Service::default()
+        };
+        let of_node = RegisterRequest {
+            node_meta: node.meta.clone(),
+            ..plain.clone()
+        };
+        let of_service = RegisterRequest {
+            service: Some(service),
+            ..plain
+        };
+        let ops = vec![MixedOp::Node {
+            verb: CatalogVerb::Set,
+            node: Box::new(node),
+        }];
+        for op in [
+            RecordOp::Register(of_node),
+            RecordOp::Register(of_service),
+            RecordOp::Txn(MixedTxn { ops }),
+        ] {
+            assert_eq!(required(&op.encode()), Some((2, "Locality")));
+            let (fsm, outcome) = outcome_at(1, &op);
+            assert!(format!("{outcome:?}").contains("Key contains invalid characters"));
+            assert_eq!(fsm.store().tables().nodes.len(), 0);
+            assert_eq!(outcome_at(2, &op).0.store().tables().nodes.len(), 1);
+        }
+    }
+
+    #[test]
+    fn hashes_cover_templated_policies_from_level_two() {
+        let hashes = |level: u32, names: &[&str]| {
+            let templated = |name: &&str| TemplatedPolicy {
+                template_name: (*name).to_owned(),
+                ..TemplatedPolicy::default()
+            };
+            let templated_policies: Vec<_> = names.iter().map(templated).collect();
+            let token = AclToken {
+                accessor_id: ID.into(),
+                secret_id: "s".into(),
+                templated_policies: templated_policies.clone(),
+                ..AclToken::default()
+            };
+            let role = AclRole {
+                id: ID.into(),
+                name: "r".into(),
+                templated_policies,
+                ..AclRole::default()
+            };
+            let token = RecordOp::AclTokenSet(TokenSet {
+                tokens: vec![token],
+                create: true,
+                ..TokenSet::default()
+            });
+            let role = RecordOp::AclRoleSet(RoleSet {
+                roles: vec![role],
+                create: true,
+            });
+            let needed = (!names.is_empty()).then_some((2, "TemplatedPolicies"));
+            assert_eq!(
+                [required(&token.encode()), required(&role.encode())],
+                [needed; 2]
+            );
+            let (with_token, with_role) = (outcome_at(level, &token).0, outcome_at(level, &role).0);
+            [
+                acl::token(with_token.store().tables(), ID)
+                    .unwrap()
+                    .hash
+                    .clone(),
+                acl::role(with_role.store().tables(), ID)
+                    .unwrap()
+                    .hash
+                    .clone(),
+            ]
+        };
+        assert_eq!(hashes(1, &["a"]), hashes(1, &[]));
+        assert_eq!(hashes(2, &[]), hashes(1, &[]));
+        assert_eq!(hashes(2, &["a", "a"]), hashes(2, &["a"]));
+        for other in [hashes(2, &[]), hashes(2, &["b"])] {
+            assert!(hashes(2, &["a"]).iter().zip(&other).all(|(a, b)| a != b));
+        }
+    }
 
     fn apply(fsm: &mut Fsm, level: u32) -> Result<(), FsmError> {
         let index = Index(fsm.applied().0.0 + 1);

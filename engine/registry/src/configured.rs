@@ -14,6 +14,7 @@ use curia_config::{
     },
     options::OutputOptions,
 };
+use curia_state::locality;
 use serde_json::{Value, json};
 
 use crate::local::{
@@ -183,7 +184,7 @@ pub fn service_json(service: &ServiceText) -> Value {
         .iter()
         .map(|(name, (address, port))| (name.clone(), json!({"Address": address, "Port": port})))
         .collect();
-    json!({
+    let mut document = json!({
         "ID": service.id,
         "Name": service.name,
         "Tags": service.tags,
@@ -191,7 +192,7 @@ pub fn service_json(service: &ServiceText) -> Value {
         "Port": service.port,
         "SocketPath": service.socket_path,
         "TaggedAddresses": addresses,
-        "Meta": service.meta,
+        "Meta": locality::without(&service.meta),
         "Weights": {"Passing": service.weight_passing, "Warning": service.weight_warning},
         "EnableTagOverride": service.enable_tag_override,
         "Kind": service.kind,
@@ -199,7 +200,11 @@ pub fn service_json(service: &ServiceText) -> Value {
         "Connect": service.connect,
         "Checks": service.checks.iter().map(check_json).collect::<Vec<_>>(),
         "Token": service.token.as_ref().map(|token| token.expose()),
-    })
+    });
+    if let Some(locality) = locality::of(&service.meta) {
+        document["Locality"] = json!(locality);
+    }
+    document
 }
 
 fn check_json(check: &CheckText) -> Value {

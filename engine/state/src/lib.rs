@@ -14,6 +14,7 @@
 
 pub mod index;
 mod kv;
+pub mod locality;
 pub mod point;
 pub mod records;
 pub mod row;

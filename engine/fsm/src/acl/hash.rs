@@ -2,10 +2,14 @@
 //!
 //! It is a digest of the fields that clients can change, and lets them detect a change. Consul uses
 //! another algorithm, but a hash is only compared with other hashes of the same object. The hash is
-//! stored in the rows and so enters the state digest: the algorithm must never change.
+//! stored in the rows and so enters the state digest: the algorithm changes only with the feature level.
 
-use curia_state::records::{AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity};
+use curia_state::records::{
+    AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy,
+};
 use xxhash_rust::xxh3::Xxh3;
+
+use crate::level::TEMPLATED_POLICIES;
 
 /// Prefixes each string with its length, so that different objects give different hash input.
 #[derive(Default)]
@@ -35,17 +39,31 @@ impl Hasher {
         }
     }
 
+    /// Adds nothing for an empty list, so an object without templated policies has one hash at every level.
+    fn templated(&mut self, policies: &[TemplatedPolicy], level: u32) {
+        if level < TEMPLATED_POLICIES {
+            return;
+        }
+        for policy in policies {
+            self.text(&policy.template_id);
+            self.text(&policy.template_name);
+            self.text(&policy.template_variables.name);
+            self.texts(policy.datacenters.iter().map(|name| &**name));
+        }
+    }
+
     fn finish(self) -> Vec<u8> {
         self.0.digest128().to_be_bytes().to_vec()
     }
 }
 
-pub(super) fn of_token(token: &AclToken) -> Vec<u8> {
+pub(super) fn of_token(token: &AclToken, level: u32) -> Vec<u8> {
     let mut hasher = Hasher::default();
     hasher.text(&token.description);
     hasher.texts(token.policies.iter().map(|link| &*link.id));
     hasher.texts(token.roles.iter().map(|link| &*link.id));
     hasher.identities(&token.service_identities, &token.node_identities);
+    hasher.templated(&token.templated_policies, level);
     hasher.finish()
 }
 
@@ -58,11 +76,12 @@ pub(super) fn of_policy(policy: &AclPolicy) -> Vec<u8> {
     hasher.finish()
 }
 
-pub(super) fn of_role(role: &AclRole) -> Vec<u8> {
+pub(super) fn of_role(role: &AclRole, level: u32) -> Vec<u8> {
     let mut hasher = Hasher::default();
     hasher.text(&role.name);
     hasher.text(&role.description);
     hasher.texts(role.policies.iter().map(|link| &*link.id));
     hasher.identities(&role.service_identities, &role.node_identities);
+    hasher.templated(&role.templated_policies, level);
     hasher.finish()
 }

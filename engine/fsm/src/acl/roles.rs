@@ -8,6 +8,7 @@ use super::{
     links::{dedup, policy_links},
     role, role_by_name,
 };
+use crate::level::TEMPLATED_POLICIES;
 
 pub(crate) fn set(txn: &mut Txn<'_>, index: Index, request: &RoleSet) -> Done {
     for role in request.roles.iter().cloned() {
@@ -42,7 +43,10 @@ fn set_one(txn: &mut Txn<'_>, index: Index, mut new: AclRole, create: bool) -> R
     new.policies = policy_links(tables, &new.policies)?;
     dedup(&mut new.service_identities);
     dedup(&mut new.node_identities);
-    new.hash = hash::of_role(&new);
+    if txn.feature_level() >= TEMPLATED_POLICIES {
+        dedup(&mut new.templated_policies);
+    }
+    new.hash = hash::of_role(&new, txn.feature_level());
     new.modify_index = index.0;
     txn.put_record::<AclRoles, _>(new)
         .map_err(|error| error.to_string())?;

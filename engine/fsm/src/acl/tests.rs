@@ -322,15 +322,34 @@ fn hashes_are_what_they_were() {
     let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     assert_eq!(
         [
-            hash::of_token(&token),
+            hash::of_token(&token, 1),
             hash::of_policy(&policy),
-            hash::of_role(&role)
+            hash::of_role(&role, 1)
         ]
         .map(hex),
         [
             "e24859f3826a9148555446f6f9e0482d",
             "d4379e5252032f30b4bb59f008b56b08",
             "4305e2852539df312ac03e84da7613a5"
+        ]
+    );
+    let templated_policies = vec![curia_state::records::TemplatedPolicy {
+        template_name: "a".to_owned(),
+        ..Default::default()
+    }];
+    let token = AclToken {
+        templated_policies: templated_policies.clone(),
+        ..AclToken::default()
+    };
+    let role = AclRole {
+        templated_policies,
+        ..role
+    };
+    assert_eq!(
+        [hash::of_token(&token, 2), hash::of_role(&role, 2)].map(hex),
+        [
+            "e9ffca74a05b00866c8e1abfa87bb9a1",
+            "09d55f57d0ec5c2fce171aed57fa30e9"
         ]
     );
 }

@@ -16,6 +16,7 @@ use super::{
     links::{dedup, policy_links, role_links},
     token, token_by_secret,
 };
+use crate::level::TEMPLATED_POLICIES;
 
 pub(crate) fn bootstrap(txn: &mut Txn<'_>, index: Index, request: &Bootstrap) -> Done {
     let before = bootstrapped_index(txn.tables());
@@ -122,7 +123,10 @@ fn put_token(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<(),
     token.roles = role_links(txn.tables(), &token.roles)?;
     dedup(&mut token.service_identities);
     dedup(&mut token.node_identities);
-    token.hash = hash::of_token(&token);
+    if txn.feature_level() >= TEMPLATED_POLICIES {
+        dedup(&mut token.templated_policies);
+    }
+    token.hash = hash::of_token(&token, txn.feature_level());
     token.modify_index = index.0;
     txn.put_record::<AclTokens, _>(token)
         .map_err(|error| error.to_string())?;

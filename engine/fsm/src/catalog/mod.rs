@@ -40,6 +40,8 @@ pub use validate::{
 };
 use wire::{Index, limits};
 
+use crate::FEATURE_LEVEL;
+
 /// Registers a node, optionally with a service and checks. Consul: `structs.RegisterRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
@@ -100,12 +102,12 @@ pub enum CatalogVerb {
 /// Rejects, with Consul's message, a registration that would fail in any state. The API layer calls
 /// this to keep such commands out of the log.
 pub fn check(request: &RegisterRequest) -> Result<(), String> {
-    validate::registration(request).map(drop)
+    validate::registration(request, FEATURE_LEVEL).map(drop)
 }
 
 /// Applies a registration at `index`. On an error (Consul's message) the caller must roll back.
 pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> Result<(), String> {
-    let request = validate::registration(request)?;
+    let request = validate::registration(request, txn.feature_level())?;
     let node = Node {
         id: request.id.clone(),
         node: request.node.clone(),

@@ -177,7 +177,7 @@ pub fn node_op(
             Err(format!("failed to set node {name:?}, index is stale"))
         }
         CatalogVerb::Set | CatalogVerb::Cas => {
-            validate::node(node)?;
+            validate::node(node, txn.feature_level())?;
             ensure(txn, index, node.clone())?;
             Ok(find_node(txn.tables(), node).ok())
         }

@@ -131,7 +131,7 @@ pub fn service_op(
         )),
         CatalogVerb::Set | CatalogVerb::Cas => {
             let mut service = service.clone();
-            validate::service(&mut service)?;
+            validate::service(&mut service, txn.feature_level())?;
             let id = service.id.clone();
             ensure(txn, index, service)?;
             Ok(get(txn.tables(), node, &id).cloned())

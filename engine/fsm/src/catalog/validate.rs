@@ -5,7 +5,10 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use curia_state::records::{Check, Node, Service};
+use curia_state::{
+    locality,
+    records::{Check, Node, Service},
+};
 use wire::Uuid;
 
 use super::{RegisterRequest, same_name};
@@ -24,7 +27,10 @@ pub const CHECK_OUTPUT_BYTES_MAX: usize = 4096;
 pub const CATALOG_NAME_BYTES_MAX: usize = 2048;
 
 /// Validates a registration and returns it with its defaults filled in.
-pub(super) fn registration(request: &RegisterRequest) -> Result<RegisterRequest, String> {
+pub(super) fn registration(
+    request: &RegisterRequest,
+    level: u32,
+) -> Result<RegisterRequest, String> {
     let mut request = request.clone();
     if request.node.is_empty() {
         return Err("Must provide node".to_owned());
@@ -34,10 +40,10 @@ pub(super) fn registration(request: &RegisterRequest) -> Result<RegisterRequest,
     if request.address.is_empty() && !request.skip_node_update {
         return Err("Must provide address if SkipNodeUpdate is not set".to_owned());
     }
-    check_meta("Node", &request.node_meta)?;
+    stored_meta("Node", &request.node_meta, level)?;
     if let Some(given) = &mut request.service {
         given.node.clone_from(&request.node);
-        service(given)?;
+        service(given, level)?;
     }
     request.checks.extend(request.check.take());
     for given in &mut request.checks {
@@ -56,17 +62,17 @@ pub(super) fn registration(request: &RegisterRequest) -> Result<RegisterRequest,
 }
 
 /// Validates the node of a transaction operation.
-pub(super) fn node(node: &Node) -> Result<(), String> {
+pub(super) fn node(node: &Node, level: u32) -> Result<(), String> {
     if node.node.is_empty() {
         return Err("Must provide node".to_owned());
     }
     name("Node name", &node.node)?;
     node_id(&node.id)?;
-    check_meta("Node", &node.meta)
+    stored_meta("Node", &node.meta, level)
 }
 
 /// Validates a service and fills in its defaults.
-pub(super) fn service(service: &mut Service) -> Result<(), String> {
+pub(super) fn service(service: &mut Service, level: u32) -> Result<(), String> {
     if service.service.is_empty() {
         return Err(
             "Must provide service name (Service.Service) when service ID is provided".to_owned(),
@@ -82,7 +88,7 @@ pub(super) fn service(service: &mut Service) -> Result<(), String> {
     if ["0.0.0.0", "::", "[::]"].contains(&&*service.address) {
         return Err("Invalid service address".to_owned());
     }
-    check_meta("Service", &service.meta).map_err(|why| {
+    stored_meta("Service", &service.meta, level).map_err(|why| {
         format!(
             "Invalid Service Meta for node {} and serviceID {}: {why}",
             service.node, service.id
@@ -127,6 +133,14 @@ fn node_id(id: &str) -> Result<(), String> {
         36 if Uuid::parse(id).is_some() => Ok(()),
         36 => Err("Bad node ID: uuid is improperly formatted".to_owned()),
         _ => Err("Bad node ID: uuid string is wrong length".to_owned()),
+    }
+}
+
+/// Validates the metadata of a record, which may hold a locality if the feature level allows it.
+fn stored_meta(of: &str, pairs: &BTreeMap<String, String>, level: u32) -> Result<(), String> {
+    match level >= locality::LEVEL {
+        true => check_meta(of, &locality::without(pairs)),
+        false => check_meta(of, pairs),
     }
 }
 

@@ -20,6 +20,7 @@ use curia_fsm::{
 };
 use curia_query::{AclQuery, RecordQuery};
 use curia_state::records::{Check, Node, Service};
+use curia_state::{locality, locality::Locality};
 use serde::Deserialize;
 use wire::{Failure, FailureKind, ReadMode, TxnError};
 
@@ -200,6 +201,7 @@ struct Held {
     datacenter: String,
     tagged_addresses: Option<BTreeMap<String, String>>,
     meta: Option<BTreeMap<String, String>>,
+    locality: Locality,
 }
 
 /// A row of a transaction's result.
@@ -258,11 +260,13 @@ async fn changes_node<G: Gateway>(gateway: &G, request: &RegisterRequest) -> Res
     if request.skip_node_update {
         return Ok(false);
     }
+    let mut meta = held.meta.unwrap_or_default();
+    locality::set(&mut meta, held.locality);
     Ok(request.id != held.id
         || request.address != held.address
         || request.datacenter != held.datacenter
         || request.tagged_addresses != held.tagged_addresses.unwrap_or_default()
-        || request.node_meta != held.meta.unwrap_or_default())
+        || request.node_meta != meta)
 }
 
 /// Whoever may change the node, or the service that this is or is about.

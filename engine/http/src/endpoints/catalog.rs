@@ -14,7 +14,11 @@ use curia_query::{
     catalog::{About, Instances, Narrow},
     service_fields,
 };
-use curia_state::records::{Check, JsonText, Service, ServiceAddress, Weights};
+use curia_state::{
+    locality,
+    locality::Locality,
+    records::{Check, JsonText, Service, ServiceAddress, Weights},
+};
 use curia_syntax::go_compat::quote;
 use http::Method;
 use serde::{
@@ -186,7 +190,8 @@ fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 
 async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let body = call.json::<RegisterBody>().await?;
-    let mut request = body.request();
+    let level = call.context.gateway.feature_level();
+    let mut request = body.request(level).map_err(HttpError::internal)?;
     datacenter(&call, &mut request.datacenter)?;
     check_registration(&request).map_err(HttpError::internal)?;
     commit(call, RecordOp::Register(request)).await
@@ -286,6 +291,7 @@ pub(crate) struct RegisterBody {
     address: String,
     taggedaddresses: BTreeMap<String, String>,
     nodemeta: BTreeMap<String, String>,
+    locality: Option<LocalityBody>,
     service: Option<ServiceBody>,
     check: Option<CheckBody>,
     checks: Vec<CheckBody>,
@@ -302,6 +308,7 @@ pub(crate) struct ServiceBody {
     address: String,
     taggedaddresses: BTreeMap<String, AddressBody>,
     meta: BTreeMap<String, String>,
+    locality: Option<LocalityBody>,
     port: u32,
     socketpath: String,
     weights: Option<WeightsBody>,
@@ -312,6 +319,30 @@ pub(crate) struct ServiceBody {
     connect: Option<Value>,
     /// What a cas expects.
     modifyindex: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct LocalityBody {
+    region: String,
+    zone: String,
+}
+
+/// The stored form of a client's metadata and locality. Below its feature level the locality is dropped.
+pub(crate) fn stored_meta(
+    of: &str,
+    mut meta: BTreeMap<String, String>,
+    given: Option<LocalityBody>,
+    level: u32,
+) -> Result<BTreeMap<String, String>, String> {
+    if locality::is_in(&meta) {
+        // The reserved keys are invalid, but the state machine would accept them.
+        catalog::check_meta(of, &meta)?;
+    }
+    if let Some(LocalityBody { region, zone }) = given.filter(|_| level >= locality::LEVEL) {
+        locality::set(&mut meta, Locality { region, zone });
+    }
+    Ok(meta)
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -381,19 +412,19 @@ fn text(json: &Option<Value>) -> JsonText {
 }
 
 impl RegisterBody {
-    pub(crate) fn request(self) -> RegisterRequest {
-        RegisterRequest {
+    pub(crate) fn request(self, level: u32) -> Result<RegisterRequest, String> {
+        Ok(RegisterRequest {
             datacenter: self.datacenter,
             id: self.id,
             node: self.node,
             address: self.address,
             tagged_addresses: self.taggedaddresses,
-            node_meta: self.nodemeta,
-            service: self.service.map(ServiceBody::record),
+            node_meta: stored_meta("Node", self.nodemeta, self.locality, level)?,
+            service: self.service.map(|body| body.record(level)).transpose()?,
             check: self.check.map(CheckBody::record),
             checks: self.checks.into_iter().map(CheckBody::record).collect(),
             skip_node_update: self.skipnodeupdate,
-        }
+        })
     }
 }
 
@@ -401,12 +432,12 @@ impl RegisterBody {
 const WEIGHT_MAX: u64 = 65_535;
 
 impl ServiceBody {
-    pub(crate) fn record(self) -> Service {
+    pub(crate) fn record(self, level: u32) -> Result<Service, String> {
         let address = |given: AddressBody| ServiceAddress {
             address: given.address,
             port: given.port.into(),
         };
-        Service {
+        Ok(Service {
             node: String::new(),
             id: self.id,
             service: self.service,
@@ -418,7 +449,7 @@ impl ServiceBody {
                 .into_iter()
                 .map(|(tag, given)| (tag, address(given)))
                 .collect(),
-            meta: self.meta,
+            meta: stored_meta("Service", self.meta, self.locality, level)?,
             port: self.port.into(),
             socket_path: self.socketpath,
             // Go's client always sends some, 0 and 0 where nobody gave any.
@@ -438,7 +469,7 @@ impl ServiceBody {
             connect: text(&self.connect),
             create_index: 0,
             modify_index: self.modifyindex,
-        }
+        })
     }
 }
 
@@ -500,7 +531,7 @@ mod tests {
             "Unknown": 1
         }"#;
         let body = lenient_json::from_slice::<RegisterBody>(text.as_bytes()).expect("fits");
-        let request = body.request();
+        let request = body.request(1).expect("valid");
         assert_eq!((&*request.node, &*request.address), ("n", "1.1.1.1"));
         assert_eq!(request.node_meta["Rack"], "7");
         let service = request.service.expect("given");
@@ -534,12 +565,38 @@ mod tests {
         let text = r#"{"NodeMeta": {"a": null}, "Service": {"Service": "web", "Tags": ["x", null],
             "Meta": {"b": null}, "TaggedAddresses": {"lan": null}, "Proxy": null, "Connect": {}}}"#;
         let body = lenient_json::from_slice::<RegisterBody>(text.as_bytes()).expect("fits");
-        let request = body.request();
+        let request = body.request(1).expect("valid");
         assert_eq!(request.node_meta["a"], "");
         let service = request.service.expect("given");
         assert_eq!((&*service.tags[1], &*service.meta["b"]), ("", ""));
         assert_eq!(service.tagged_addresses["lan"].port, 0);
         assert!(service.proxy.is_empty() && service.connect.is_empty());
+    }
+
+    #[test]
+    fn a_locality_is_kept_from_level_two_and_its_keys_are_refused() {
+        let read = |text: &str, level| {
+            let body = lenient_json::from_slice::<RegisterBody>(text.as_bytes());
+            body.expect("fits").request(level)
+        };
+        let text = r#"{"Locality": {"Region": "eu"}, "Service": {"locality": {"zone": "z"}}}"#;
+        let request = read(text, 2).unwrap();
+        assert_eq!(locality::of(&request.node_meta).unwrap().region, "eu");
+        assert_eq!(
+            locality::of(&request.service.unwrap().meta).unwrap().zone,
+            "z"
+        );
+        assert_eq!(read(text, 1), read(r#"{"Service": {}}"#, 1));
+        for text in [
+            r#"{"NodeMeta": {"curia:region": "eu"}}"#,
+            r#"{"Service": {"Meta": {"curia:zone": "z"}}}"#,
+        ] {
+            assert!(
+                read(text, 2)
+                    .unwrap_err()
+                    .ends_with("Key contains invalid characters")
+            );
+        }
     }
 
     /// The errors for each part are tested in `curia_query::service_fields`.

@@ -7,7 +7,10 @@
 use curia_fsm::acl;
 use curia_state::{
     Tables,
-    records::{AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink, RoleLink, ServiceIdentity},
+    records::{
+        AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink, RoleLink, ServiceIdentity,
+        TemplatedPolicy,
+    },
 };
 use serde::Serialize;
 
@@ -34,6 +37,37 @@ struct ServiceShown<'a> {
 struct NodeShown<'a> {
     node_name: &'a str,
     datacenter: &'a str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TemplatedShown<'a> {
+    #[serde(rename = "TemplateID", skip_serializing_if = "str::is_empty")]
+    template_id: &'a str,
+    template_name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    template_variables: Option<VariablesShown<'a>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    datacenters: &'a [String],
+}
+
+/// Consul writes the names of variables in lower case.
+#[derive(Serialize)]
+struct VariablesShown<'a> {
+    name: &'a str,
+}
+
+fn templated_shown(policies: &[TemplatedPolicy]) -> Vec<TemplatedShown<'_>> {
+    let shown = policies.iter().map(|policy| {
+        let name = &*policy.template_variables.name;
+        TemplatedShown {
+            template_id: &policy.template_id,
+            template_name: &policy.template_name,
+            template_variables: (!name.is_empty()).then_some(VariablesShown { name }),
+            datacenters: &policy.datacenters,
+        }
+    });
+    shown.collect()
 }
 
 fn policies_shown(tables: &Tables, links: &[PolicyLink]) -> Vec<LinkShown> {
@@ -90,6 +124,8 @@ pub(super) struct TokenShown<'a> {
     service_identities: Vec<ServiceShown<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     node_identities: Vec<NodeShown<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    templated_policies: Vec<TemplatedShown<'a>>,
     local: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     auth_method: &'a str,
@@ -115,6 +151,7 @@ impl<'a> TokenShown<'a> {
             roles: roles_shown(tables, &token.roles),
             service_identities: services_shown(&token.service_identities),
             node_identities: nodes_shown(&token.node_identities),
+            templated_policies: templated_shown(&token.templated_policies),
             local: token.local,
             auth_method: &token.auth_method,
             expiration_time: (expires > 0).then(|| rfc3339(expires)),
@@ -175,6 +212,8 @@ pub(super) struct RoleShown<'a> {
     service_identities: Vec<ServiceShown<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     node_identities: Vec<NodeShown<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    templated_policies: Vec<TemplatedShown<'a>>,
     hash: String,
     create_index: u64,
     modify_index: u64,
@@ -189,6 +228,7 @@ impl<'a> RoleShown<'a> {
             policies: policies_shown(tables, &role.policies),
             service_identities: services_shown(&role.service_identities),
             node_identities: nodes_shown(&role.node_identities),
+            templated_policies: templated_shown(&role.templated_policies),
             hash: base64(&role.hash),
             create_index: role.create_index,
             modify_index: role.modify_index,

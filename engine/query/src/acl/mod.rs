@@ -5,20 +5,22 @@
 //! permission.
 //!
 //! [`AclQuery::Resolve`] collects everything that determines a token's permissions at one point in
-//! time: its own policies, those of its roles, and its identities. [`AclQuery::Duties`] serves the
+//! time: its own policies, those of its roles, its identities and its
+//! templated policies. [`AclQuery::Duties`] serves the
 //! leader task: it reports missing built-in objects and expired tokens.
 
 pub(crate) mod json;
 #[cfg(test)]
 mod tests;
 
-use curia_acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY};
+use curia_acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Template};
 use curia_fsm::{acl, acl::has_ended, queries};
 use curia_state::{
     Tables,
     index::{Arg, DeclaredIndex},
     records::{
         AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink, PreparedQuery, ServiceIdentity,
+        TemplatedPolicy,
     },
     schema::{
         ACL_ROLES_POLICIES, ACL_TOKENS_POLICIES, ACL_TOKENS_ROLES, ACL_TOKENS_SERVICE_NAME,
@@ -243,14 +245,12 @@ impl AclQuery {
             } => {
                 let rows = tokens_with(tables, &policy, &role, &service);
                 let is_wanted = move |token: &AclToken| {
-                    let mut services = token.service_identities.iter();
                     let mut roles = token.roles.iter();
                     (policy.is_empty() || has_policy(&token.policies, &policy))
                         && (role.is_empty()
                             || roles.any(|link| link.id.eq_ignore_ascii_case(&role)))
                         && (auth_method.is_empty() || token.auth_method == auth_method)
-                        && (service.is_empty()
-                            || services.any(|known| known.service_name == service))
+                        && (service.is_empty() || has_service(token, &service))
                 };
                 return Made::of(rows, move |tables, token, out| {
                     if is_wanted(token) && !has_ended(token, view.now_ns) {
@@ -308,6 +308,17 @@ fn has_policy(links: &[PolicyLink], id: &str) -> bool {
     links.iter().any(|link| link.id.eq_ignore_ascii_case(id))
 }
 
+fn has_service(token: &AclToken, service: &str) -> bool {
+    let is_for_it = |policy: &TemplatedPolicy| {
+        policy.template_name == "builtin/service" && policy.template_variables.name == service
+    };
+    token
+        .service_identities
+        .iter()
+        .any(|known| known.service_name == service)
+        || token.templated_policies.iter().any(is_for_it)
+}
+
 /// The rows that link to this policy or role, by the index that says so.
 fn linked<D: InSchema>(tables: &Tables, index: &DeclaredIndex<D::Row>, id: Uuid) -> Rows<D> {
     Rows::<D>::under(tables, index, &[Arg::Uuid(&id.0)])
@@ -336,9 +347,16 @@ fn resolve(tables: &Tables, secret: &str, datacenter: &str) -> Option<Resolved> 
         ..Resolved::default()
     };
     let mut policies: Vec<String> = Vec::new();
-    let mut grant = |links: &[PolicyLink], services: &[ServiceIdentity], nodes: &[NodeIdentity]| {
+    let mut grant = |links: &[PolicyLink],
+                     services: &[ServiceIdentity],
+                     nodes: &[NodeIdentity],
+                     templated: &[TemplatedPolicy]| {
         policies.extend(links.iter().map(|link| link.id.clone()));
         let here = |places: &[String]| places.is_empty() || places.iter().any(|p| p == datacenter);
+        let templated = templated.iter().filter(|policy| here(&policy.datacenters));
+        resolved.rules.extend(templated.filter_map(|policy| {
+            Template::rules_of(&policy.template_name, &policy.template_variables.name)
+        }));
         let services = services.iter().filter(|known| here(&known.datacenters));
         let services = services.map(|known| known.service_name.clone());
         resolved.services.extend(services);
@@ -351,6 +369,7 @@ fn resolve(tables: &Tables, secret: &str, datacenter: &str) -> Option<Resolved> 
         &token.policies,
         &token.service_identities,
         &token.node_identities,
+        &token.templated_policies,
     );
     for link in &token.roles {
         if let Some(role) = acl::role(tables, &link.id) {
@@ -358,6 +377,7 @@ fn resolve(tables: &Tables, secret: &str, datacenter: &str) -> Option<Resolved> 
                 &role.policies,
                 &role.service_identities,
                 &role.node_identities,
+                &role.templated_policies,
             );
         }
     }
@@ -368,10 +388,9 @@ fn resolve(tables: &Tables, secret: &str, datacenter: &str) -> Option<Resolved> 
         places.is_empty() || places.iter().any(|place| place == datacenter)
     };
     let found = policies.iter().filter_map(|id| acl::policy(tables, id));
-    resolved.rules = found
-        .filter(here)
-        .map(|policy| policy.rules.clone())
-        .collect();
+    resolved
+        .rules
+        .extend(found.filter(here).map(|policy| policy.rules.clone()));
     Some(resolved)
 }
 

@@ -7,7 +7,10 @@ use curia_fsm::{
     acl::{PolicyDelete, PolicySet, RoleDelete, RoleSet, TokenSet},
     records::RecordOp,
 };
-use curia_state::{records::RoleLink, schema::Change};
+use curia_state::{
+    records::{RoleLink, TemplateVariables},
+    schema::Change,
+};
 use proptest::prelude::*;
 use wire::Term;
 
@@ -206,4 +209,69 @@ fn tokens_and_roles_are_found_by_what_they_link_to() {
     ] {
         assert_eq!(found(AclQuery::Roles { policy }, "ID"), ids(expected));
     }
+}
+
+#[test]
+fn templated_policies_of_a_token_and_its_roles_are_resolved() {
+    let templated = |template: &str, name: &str, datacenters: &[&str]| TemplatedPolicy {
+        template_name: format!("builtin/{template}"),
+        template_variables: TemplateVariables { name: name.into() },
+        datacenters: datacenters.iter().map(|name| (*name).to_owned()).collect(),
+        ..TemplatedPolicy::default()
+    };
+    let roles = vec![AclRole {
+        id: uuid(1),
+        name: "r".into(),
+        templated_policies: vec![templated("dns", "", &["dc1"])],
+        ..AclRole::default()
+    }];
+    let tokens = vec![AclToken {
+        accessor_id: uuid(2),
+        secret_id: "s".into(),
+        roles: vec![RoleLink {
+            id: uuid(1),
+            name: String::new(),
+        }],
+        templated_policies: vec![
+            templated("service", "web", &[]),
+            templated("node", "n", &["dc2"]),
+            templated("node", "x\" {} acl = \"write", &[]),
+            templated("unknown", "", &[]),
+        ],
+        ..AclToken::default()
+    }];
+    let mut fsm = Fsm::new();
+    apply(
+        &mut fsm,
+        &RecordOp::AclRoleSet(RoleSet {
+            roles,
+            create: true,
+        }),
+    );
+    apply(
+        &mut fsm,
+        &RecordOp::AclTokenSet(TokenSet {
+            tokens,
+            create: true,
+            ..TokenSet::default()
+        }),
+    );
+    let expected = [("builtin/service", "web"), ("builtin/dns", "")];
+    assert_eq!(
+        resolve(fsm.store().tables(), "s", "dc1").unwrap().rules,
+        expected.map(|(template, name)| Template::rules_of(template, name).unwrap())
+    );
+    let listed = |service: &str| {
+        let asked = AclQuery::Tokens {
+            policy: String::new(),
+            role: String::new(),
+            auth_method: String::new(),
+            service: service.into(),
+            view: View::default(),
+        };
+        String::from_utf8(answer(&fsm, &asked)).unwrap()
+    };
+    let shown = r#"{"TemplateName":"builtin/service","TemplateVariables":{"name":"web"}}"#;
+    assert!(listed("web").contains(shown));
+    assert_eq!(listed("n"), "[]");
 }

@@ -118,8 +118,8 @@ rows! {
         check: Option<Check>,
         #[serde(skip_serializing)]
         peer_name: String,
-        #[serde(skip_serializing)]
-        locality: Locality,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        locality: Option<Locality>,
         create_index: u64,
         modify_index: u64,
     }
@@ -142,8 +142,8 @@ rows! {
         proxy: Value,
         #[serde(skip_serializing_if = "Value::is_null")]
         connect: Value,
-        #[serde(skip_serializing)]
-        locality: Locality,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        locality: Option<Locality>,
         // Since Consul 1.22.
         #[serde(skip_serializing)]
         ports: Vec<Value>,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use GoType::{Bool, Int, List, Map, Struct, Text, Uint};
 use curia_fsm::catalog::{META_PAIRS_MAX, check_meta};
+use curia_state::locality;
 use curia_state::records::{JsonText, Service};
 use serde_json::Value;
 use wire::Uuid;
@@ -25,7 +26,7 @@ pub(super) fn service_meta(service: &Service) -> BTreeMap<String, String> {
             && !(service.kind == "mesh-gateway" && key == "consul-wan-federation")
     };
     let mut meta = service.meta.clone();
-    meta.retain(|key, _| !is_reserved(key));
+    meta.retain(|key, _| !is_reserved(key) && !locality::is_key(key));
     // Registrations are validated, but restored services are not.
     if check_meta("Service", &meta).is_ok() {
         return meta;

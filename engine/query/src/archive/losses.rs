@@ -15,12 +15,14 @@ pub(super) const NOTED_POLICIES_MAX: usize = 100;
 pub(super) enum Loss {
     UnparsedPolicy,
     TemplatedPolicies(&'static str),
+    InvalidTemplate(&'static str),
     LegacyToken,
     Unsupported(&'static str),
     FromPeer,
     OverLimit(&'static str),
     Dependent(&'static str),
     InvalidCoordinate,
+    Locality(&'static str),
     Field(&'static str),
     Negative(&'static str),
     CheckOutput,
@@ -37,7 +39,11 @@ impl fmt::Display for Loss {
                 "",
             ),
             Self::TemplatedPolicies(kind) => (
-                "templated policies grant nothing in curia; attach ordinary policies to these: ",
+                "templated policies grant nothing on servers that are not upgraded; upgrade them, or attach ordinary policies to these: ",
+                kind,
+            ),
+            Self::InvalidTemplate(kind) => (
+                "templated policies with an unknown template or an invalid name grant nothing; attach ordinary policies to these: ",
                 kind,
             ),
             Self::LegacyToken => ("skipped ACL tokens with rules from before Consul 1.4", ""),
@@ -48,6 +54,10 @@ impl fmt::Display for Loss {
             Self::OverLimit(kind) => ("skipped records that exceed curia's size limits: ", kind),
             Self::Dependent(kind) => ("skipped records that depend on a skipped record: ", kind),
             Self::InvalidCoordinate => ("skipped network coordinates that are invalid", ""),
+            Self::Locality(kind) => (
+                "dropped fields that are kept only once every server is upgraded: Locality of ",
+                kind,
+            ),
             Self::Field(field) => ("dropped fields that curia does not support: ", field),
             Self::Negative(field) => ("restored negative values as 0: ", field),
             Self::CheckOutput => (

@@ -16,15 +16,18 @@ use std::{
     io::{Read, Write},
 };
 
-use curia_acl::Rules;
+use curia_acl::{Rules, Template};
 use curia_fsm::{
     catalog::{DIMENSIONS, cut_output},
+    level::TEMPLATED_POLICIES,
     queries::QUERY_NAME_BYTES_MAX,
     restore::{stage, try_out},
 };
 use curia_state::{
     IndexRow, KvRow,
     index::Key,
+    locality,
+    locality::Locality,
     records::{
         AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry, Coord, Coordinate, NOT_BEGUN,
         Node, Record, RecordRow, RoleLink, ServiceCheck, Session, catalog::SERF_HEALTH,
@@ -89,7 +92,7 @@ impl From<io::Error> for ConvertError {
 
 /// Reads the rows of `state.bin`. The keys are written to `keys`, in the format of
 /// `curia_fsm::restore`. `records_bytes_max` limits the staged size of all other rows, which are held
-/// in memory.
+/// in memory. The rows are those for a cluster at feature level 1.
 ///
 /// # Errors
 /// When a row cannot be stored, and as soon as the records exceed the limit.
@@ -98,10 +101,10 @@ pub fn convert(
     keys: &mut impl Write,
     records_bytes_max: u64,
 ) -> Result<Records, ConvertError> {
-    convert_with_sessions(state, keys, records_bytes_max).map(|(records, _)| records)
+    convert_with_sessions(state, keys, records_bytes_max, 1).map(|(records, _)| records)
 }
 
-/// As [`convert`], and returns the sessions that the restore may end as well.
+/// As [`convert`], for a cluster at `feature_level`. Also returns the sessions that the restore may end.
 ///
 /// # Errors
 /// Those of [`convert`].
@@ -109,10 +112,14 @@ pub fn convert_with_sessions(
     state: impl Read,
     keys: &mut impl Write,
     records_bytes_max: u64,
+    feature_level: u32,
 ) -> Result<(Records, GossipSessions), ConvertError> {
     let mut rows = Rows::new(state);
     let _: consul::Header = rows.value("header")?;
-    let mut found = Found::default();
+    let mut found = Found {
+        feature_level,
+        ..Found::default()
+    };
     while let Some(kind) = rows.next_kind()? {
         let name = consul::kind_name(kind).unwrap_or("unknown");
         let wrong = |why: String| ArchiveError(format!("{name} row of the snapshot: {why}"));
@@ -280,6 +287,7 @@ fn digest<D: TableDef>(names: &[&str]) -> (u16, u128) {
 /// What was read so far.
 #[derive(Default)]
 struct Found {
+    feature_level: u32,
     /// Records as they are staged, by table and primary key.
     records: BTreeMap<(u16, Vec<u8>), Vec<u8>>,
     /// Length of all of them as they are staged.
@@ -413,7 +421,26 @@ impl Found {
         check.map_or(Ok(()), |check| self.check(&node, check))
     }
 
-    fn node(&mut self, given: consul::Register) -> Result<(), String> {
+    /// Stores a locality in the metadata if the feature level allows it. Returns whether one was dropped.
+    fn locate(&self, meta: &mut BTreeMap<String, String>, given: Option<consul::Locality>) -> bool {
+        let consul::Locality { region, zone } = given.unwrap_or_default();
+        locality::set(meta, Locality { region, zone });
+        self.feature_level < locality::LEVEL && locality::remove(meta)
+    }
+
+    /// Counts a token or role whose templated policies will not all take effect.
+    fn count_templated(&mut self, kind: &'static str, given: &[consul::TemplatedPolicy]) {
+        let is_invalid = |policy: &consul::TemplatedPolicy| {
+            Template::rules_of(&policy.template_name, &policy.template_variables.name).is_none()
+        };
+        let is_early = self.feature_level < TEMPLATED_POLICIES && !given.is_empty();
+        self.losses.add_if(is_early, Loss::TemplatedPolicies(kind));
+        self.losses
+            .add_if(given.iter().any(is_invalid), Loss::InvalidTemplate(kind));
+    }
+
+    fn node(&mut self, mut given: consul::Register) -> Result<(), String> {
+        let is_dropped = self.locate(&mut given.node_meta, given.locality.take());
         let name = given.node.clone();
         let node = RecordRow::new(Node {
             id: given.id,
@@ -431,20 +458,18 @@ impl Found {
         }
         // The rows of its services and checks repeat the node.
         let is_new = self.records.len() > records;
-        let has_locality = given.locality != consul::Locality::default();
         self.losses
-            .add_if(is_new && has_locality, Loss::Field("Locality of nodes"));
+            .add_if(is_new && is_dropped, Loss::Locality("nodes"));
         Ok(())
     }
 
-    fn service(&mut self, node: &str, given: consul::Service) -> Result<(), String> {
+    fn service(&mut self, node: &str, mut given: consul::Service) -> Result<(), String> {
         if self.is_skipped::<Nodes>(&[node]) {
             self.losses.add(Loss::Dependent("services"));
             return Ok(());
         }
-        let has_locality = given.locality != consul::Locality::default();
-        self.losses
-            .add_if(has_locality, Loss::Field("Locality of services"));
+        let is_dropped = self.locate(&mut given.meta, given.locality.take());
+        self.losses.add_if(is_dropped, Loss::Locality("services"));
         self.losses
             .add_if(!given.ports.is_empty(), Loss::Field("Ports of services"));
         let id = given.id.clone();
@@ -616,9 +641,7 @@ impl Found {
             self.losses.add(Loss::LegacyToken);
             return Ok(());
         }
-        let is_templated = !given.templated_policies.is_empty();
-        self.losses
-            .add_if(is_templated, Loss::TemplatedPolicies("ACL tokens"));
+        self.count_templated("ACL tokens", &given.templated_policies);
         let ends = given.expiration_time.unwrap_or_default();
         self.record::<AclTokens, _>(AclToken {
             accessor_id: given.accessor_id,
@@ -661,9 +684,7 @@ impl Found {
     }
 
     fn role(&mut self, given: consul::Role) -> Result<(), String> {
-        let is_templated = !given.templated_policies.is_empty();
-        self.losses
-            .add_if(is_templated, Loss::TemplatedPolicies("ACL roles"));
+        self.count_templated("ACL roles", &given.templated_policies);
         self.record::<AclRoles, _>(AclRole {
             id: given.id,
             name: given.name,

@@ -61,7 +61,8 @@ fn rows(fsm: &Fsm) -> Vec<u8> {
 /// Restores rows as a server does, in pieces of so many bytes.
 fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String>, String> {
     let mut keys = Vec::new();
-    let found = convert(state, &mut keys, u64::MAX).map_err(|error| error.to_string())?;
+    let (found, _) = convert_with_sessions(state, &mut keys, u64::MAX, fsm.feature_level())
+        .map_err(|error| error.to_string())?;
     let staged = [found.staged, keys].concat();
     let begun = fsm.applied().0;
     let id = || format!("restore-{begun}");

@@ -8,11 +8,11 @@
 //!
 //! The order is Consul's: a row comes before the rows that depend on it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use curia_fsm::catalog::nodes;
 use curia_state::{
-    Tables,
+    Tables, locality,
     records::{
         AclPolicy, AclRole, AclToken, AutopilotConfig, Check, ConfigEntry, Coordinate, Node,
         NodeIdentity, PolicyLink, PreparedQuery, RoleLink, Service, ServiceIdentity, Session,
@@ -193,11 +193,19 @@ fn register(node: &Node) -> consul::Register {
         node: node.node.clone(),
         address: node.address.clone(),
         tagged_addresses: node.tagged_addresses.clone(),
-        node_meta: node.meta.clone(),
+        node_meta: locality::without(&node.meta).into_owned(),
+        locality: locality_of(&node.meta),
         create_index: node.create_index,
         modify_index: node.modify_index,
         ..consul::Register::default()
     }
+}
+
+fn locality_of(meta: &BTreeMap<String, String>) -> Option<consul::Locality> {
+    locality::of(meta).map(|held| consul::Locality {
+        region: held.region,
+        zone: held.zone,
+    })
 }
 
 fn node_of(tables: &Tables, name: &str) -> consul::Register {
@@ -220,6 +228,7 @@ fn service(held: &Service) -> consul::Service {
         address: held.address.clone(),
         tagged_addresses: held.tagged_addresses.iter().map(address).collect(),
         meta: export::service_meta(held),
+        locality: locality_of(&held.meta),
         port: held.port.into(),
         socket_path: held.socket_path.clone(),
         weights: Some(consul::Weights {

@@ -5,9 +5,13 @@
 //! what the client sent, or Consul's empty form. There is one deviation: a service without a port has
 //! `"Port":0`, where Consul omits the field and breaks strict clients.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
-use curia_state::records::{Check, JsonText, Node, Service, ServiceAddress, Weights};
+use curia_state::{
+    locality,
+    locality::Locality,
+    records::{Check, JsonText, Node, Service, ServiceAddress, Weights},
+};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -23,6 +27,10 @@ const NOTHING: &str = "{}";
 
 fn or_null(pairs: &Pairs) -> Option<&Pairs> {
     Some(pairs).filter(|pairs| !pairs.is_empty())
+}
+
+fn meta_or_null(meta: &Pairs) -> Option<Cow<'_, Pairs>> {
+    Some(locality::without(meta)).filter(|meta| !meta.is_empty())
 }
 
 /// Tags in the result of a transaction.
@@ -45,7 +53,9 @@ pub(crate) struct ShownNode<'s> {
     address: &'s str,
     datacenter: &'s str,
     tagged_addresses: Option<&'s Pairs>,
-    meta: Option<&'s Pairs>,
+    meta: Option<Cow<'s, Pairs>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<Locality>,
     create_index: u64,
     modify_index: u64,
 }
@@ -58,7 +68,8 @@ impl<'s> ShownNode<'s> {
             address: &node.address,
             datacenter: &node.datacenter,
             tagged_addresses: or_null(&node.tagged_addresses),
-            meta: or_null(&node.meta),
+            meta: meta_or_null(&node.meta),
+            locality: locality::of(&node.meta),
             create_index: node.create_index,
             modify_index: node.modify_index,
         }
@@ -75,7 +86,7 @@ pub(super) struct ShownInstance<'s> {
     address: &'s str,
     datacenter: &'s str,
     tagged_addresses: Option<&'s Pairs>,
-    node_meta: Option<&'s Pairs>,
+    node_meta: Option<Cow<'s, Pairs>>,
     service_kind: &'s str,
     #[serde(rename = "ServiceID")]
     service_id: &'s str,
@@ -85,12 +96,14 @@ pub(super) struct ShownInstance<'s> {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     service_tagged_addresses: &'s Addresses,
     service_weights: Weights,
-    service_meta: &'s Pairs,
+    service_meta: Cow<'s, Pairs>,
     service_port: u64,
     service_socket_path: &'s str,
     service_enable_tag_override: bool,
     service_proxy: &'s RawValue,
     service_connect: &'s RawValue,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_locality: Option<Locality>,
     create_index: u64,
     modify_index: u64,
 }
@@ -103,7 +116,7 @@ impl<'s> ShownInstance<'s> {
             address: &node.address,
             datacenter: &node.datacenter,
             tagged_addresses: or_null(&node.tagged_addresses),
-            node_meta: or_null(&node.meta),
+            node_meta: meta_or_null(&node.meta),
             service_kind: &service.kind,
             service_id: &service.id,
             service_name: &service.service,
@@ -111,12 +124,13 @@ impl<'s> ShownInstance<'s> {
             service_address: &service.address,
             service_tagged_addresses: &service.tagged_addresses,
             service_weights: service.weights,
-            service_meta: &service.meta,
+            service_meta: locality::without(&service.meta),
             service_port: service.port,
             service_socket_path: &service.socket_path,
             service_enable_tag_override: service.enable_tag_override,
             service_proxy: json_or(&service.proxy, NO_PROXY),
             service_connect: json_or(&service.connect, NOTHING),
+            service_locality: locality::of(&service.meta),
             create_index: service.create_index,
             modify_index: service.modify_index,
         }
@@ -136,12 +150,14 @@ pub(crate) struct ShownService<'s> {
     address: &'s str,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tagged_addresses: &'s Addresses,
-    meta: Option<&'s Pairs>,
+    meta: Option<Cow<'s, Pairs>>,
     port: u64,
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'s str,
     weights: Weights,
     enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<Locality>,
     proxy: &'s RawValue,
     connect: &'s RawValue,
     /// Of clusters that share services; empty here.
@@ -159,11 +175,12 @@ impl<'s> ShownService<'s> {
             tags: Some(&service.tags),
             address: &service.address,
             tagged_addresses: &service.tagged_addresses,
-            meta: or_null(&service.meta),
+            meta: meta_or_null(&service.meta),
             port: service.port,
             socket_path: &service.socket_path,
             weights: service.weights,
             enable_tag_override: service.enable_tag_override,
+            locality: locality::of(&service.meta),
             proxy: json_or(&service.proxy, NO_PROXY),
             connect: json_or(&service.connect, NOTHING),
             peer_name: "",

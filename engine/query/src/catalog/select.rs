@@ -1,6 +1,7 @@
 //! Filters and sorts the rows of a catalog result.
 
 use curia_fsm::catalog::nodes;
+use curia_state::locality;
 use curia_state::{
     RecordRow, Tables,
     index::Arg,
@@ -69,7 +70,7 @@ impl Narrowed {
             || nodes::get(tables, node).is_some_and(|node| {
                 pairs
                     .iter()
-                    .all(|(key, value)| node.meta.get(key) == Some(value))
+                    .all(|(key, value)| !locality::is_key(key) && node.meta.get(key) == Some(value))
             })
     }
 }

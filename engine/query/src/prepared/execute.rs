@@ -5,6 +5,7 @@
 //! unless a node to be near is known: then the nearest come first, starting with that node itself. The
 //! caller supplies the random seed with the query.
 
+use curia_state::locality;
 use curia_state::{
     Tables,
     records::{Check, Service},
@@ -110,7 +111,8 @@ fn fits(query: &ServiceQuery, service: &Service) -> bool {
         }
     });
     let mut pairs = query.service_meta.iter();
-    has_tags && pairs.all(|(key, value)| service.meta.get(key) == Some(value))
+    has_tags
+        && pairs.all(|(key, value)| !locality::is_key(key) && service.meta.get(key) == Some(value))
 }
 
 /// The node to be near to.

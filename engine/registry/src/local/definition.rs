@@ -50,7 +50,7 @@ pub struct ServiceDefinition {
     pub socket_path: String,
     /// Address and port by name, those that follow from the address included.
     pub tagged_addresses: BTreeMap<String, (String, u16)>,
-    /// At most [`META_PAIRS_MAX`](super::META_PAIRS_MAX) pairs.
+    /// At most [`META_PAIRS_MAX`](super::META_PAIRS_MAX) pairs, and the [locality](curia_state::locality).
     pub meta: BTreeMap<String, String>,
     /// In DNS.
     pub weights: Weights,

@@ -21,6 +21,7 @@
 //! service. If both define the same id, the configuration wins and the file is deleted. A file that belongs
 //! to a service or check that no longer exists is deleted too.
 
+use curia_state::locality;
 use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -307,7 +308,7 @@ fn service_json(service: &ServiceDefinition) -> Value {
         .iter()
         .map(|(name, (address, port))| (name.clone(), json!({"Address": address, "Port": port})))
         .collect();
-    json!({
+    let mut document = json!({
         "Kind": service.kind,
         "ID": service.id,
         "Name": service.name,
@@ -316,13 +317,17 @@ fn service_json(service: &ServiceDefinition) -> Value {
         "Port": service.port,
         "SocketPath": service.socket_path,
         "TaggedAddresses": addresses,
-        "Meta": service.meta,
+        "Meta": locality::without(&service.meta),
         "Weights": {"Passing": service.weights.passing, "Warning": service.weights.warning},
         "EnableTagOverride": service.enable_tag_override,
         "Proxy": service.proxy,
         "Connect": service.connect,
         "Token": service.token,
-    })
+    });
+    if let Some(locality) = locality::of(&service.meta) {
+        document["Locality"] = json!(locality);
+    }
+    document
 }
 
 /// A definition as a client would send it.

@@ -3,8 +3,9 @@
 //! The shapes are Consul's `api.AgentService` and `structs.HealthCheck`, with the fields in Consul's order.
 //! Lists and objects are never null, and fields that Consul omits when empty are omitted.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
+use curia_state::{locality, locality::Locality};
 use curia_syntax::durations::print_duration;
 use serde::Serialize;
 use serde_json::Value;
@@ -40,7 +41,7 @@ pub struct ServiceRow<'a> {
     id: &'a str,
     service: &'a str,
     tags: &'a [String],
-    meta: &'a BTreeMap<String, String>,
+    meta: Cow<'a, BTreeMap<String, String>>,
     port: u16,
     address: &'a str,
     #[serde(skip_serializing_if = "none")]
@@ -56,6 +57,8 @@ pub struct ServiceRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     connect: Option<&'a Value>,
     datacenter: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<Locality>,
 }
 
 impl<'a> ServiceRow<'a> {
@@ -74,7 +77,7 @@ impl<'a> ServiceRow<'a> {
             id: &service.id,
             service: &service.name,
             tags: &service.tags,
-            meta: &service.meta,
+            meta: locality::without(&service.meta),
             port: service.port,
             address: &service.address,
             socket_path: &service.socket_path,
@@ -88,6 +91,7 @@ impl<'a> ServiceRow<'a> {
             proxy: service.proxy.as_ref(),
             connect: service.connect.as_ref(),
             datacenter,
+            locality: locality::of(&service.meta),
         }
     }
 

@@ -110,6 +110,7 @@ impl GrantFlags {
                 .iter()
                 .map(node)
                 .collect::<Result<_, _>>()?,
+            templated_policies: Vec::new(),
         })
     }
 

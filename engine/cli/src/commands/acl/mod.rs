@@ -5,6 +5,8 @@ mod kind;
 mod policy;
 mod role;
 mod show;
+mod template;
+mod template_flags;
 mod token;
 
 use clap::{Args, Subcommand};
@@ -30,6 +32,8 @@ pub(crate) enum AclCommand {
     Policy(policy::PolicyCommand),
     #[command(subcommand)]
     Role(role::RoleCommand),
+    #[command(subcommand)]
+    TemplatedPolicy(template::TemplateCommand),
     SetAgentToken(SetAgentToken),
 }
 
@@ -54,6 +58,7 @@ pub(crate) fn run(command: &AclCommand) -> Result<(), CliError> {
         AclCommand::Token(command) => token::run(command),
         AclCommand::Policy(command) => policy::run(command),
         AclCommand::Role(command) => role::run(command),
+        AclCommand::TemplatedPolicy(command) => template::run(command),
         AclCommand::SetAgentToken(flags) => set_agent_token(flags),
     }
 }

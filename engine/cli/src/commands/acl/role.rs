@@ -8,6 +8,7 @@ use super::{
     kind::{Asked, Description, ROLE, Shown, Which},
     show,
     show::Role,
+    template_flags::{CreateTemplated, UpdateTemplated},
 };
 use crate::error::CliError;
 
@@ -17,7 +18,7 @@ pub(crate) enum RoleCommand {
     List(RoleList),
     Read(RoleRead),
     Create(RoleCreate),
-    Update(RoleUpdate),
+    Update(Box<RoleUpdate>),
     Delete(RoleDelete),
 }
 
@@ -59,6 +60,8 @@ pub(crate) struct RoleCreate {
     #[command(flatten)]
     grants: GrantFlags,
     #[command(flatten)]
+    templated: CreateTemplated,
+    #[command(flatten)]
     shown: Shown,
 }
 
@@ -74,6 +77,8 @@ pub(crate) struct RoleUpdate {
     about: Description,
     #[command(flatten)]
     grants: GrantFlags,
+    #[command(flatten)]
+    templated: UpdateTemplated,
     /// Replaces the role with the given values instead of merging them into it
     #[arg(long)]
     no_merge: bool,
@@ -113,15 +118,19 @@ fn create(flags: &RoleCreate) -> Result<(), CliError> {
     if flags.name.is_empty() {
         return Err(CliError("Missing require '-name' flag".into()));
     }
-    if flags.grants.none() {
+    let templated = flags.templated.policies()?;
+    if flags.grants.none() && templated.is_empty() {
         return Err(CliError(
             "Cannot create a role without specifying -policy-name, -policy-id, \
-             -service-identity, or -node-identity at least once"
+             -service-identity, -node-identity, -templated-policy, or \
+             -templated-policy-file at least once"
                 .into(),
         ));
     }
     let client = flags.shown.client()?;
-    let mut body = serde_json::to_value(flags.grants.grants(&client)?).unwrap_or_default();
+    let mut grants = flags.grants.grants(&client)?;
+    grants.templated_policies = templated;
+    let mut body = serde_json::to_value(grants).unwrap_or_default();
     body["Name"] = json!(flags.name);
     body["Description"] = json!(flags.about.description.as_deref().unwrap_or_default());
     ROLE.create(&client, &body, &flags.shown, show::role)
@@ -144,6 +153,7 @@ fn update(flags: &RoleUpdate) -> Result<(), CliError> {
         role.description.clone_from(description);
     }
     flags.grants.add(&client, &mut role.grants)?;
+    flags.templated.apply(&mut role.grants.templated_policies)?;
     let updated = client
         .put_json(&ROLE.path(&id), &role)
         .map_err(|CliError(why)| CliError(format!("Error updating role {id:?}: {why}")))?;

@@ -71,6 +71,25 @@ pub(super) struct NodeIdentity {
     pub(super) datacenter: String,
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct TemplatedPolicy {
+    pub(super) template_name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) template_variables: Option<Variables>,
+    #[serde(
+        deserialize_with = "null_is_empty",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub(super) datacenters: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Variables {
+    pub(super) name: String,
+}
+
 /// What a token or role may do: by policies, and by being a service or node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -81,6 +100,11 @@ pub(super) struct Grants {
     pub(super) service_identities: Vec<ServiceIdentity>,
     #[serde(deserialize_with = "null_is_empty")]
     pub(super) node_identities: Vec<NodeIdentity>,
+    #[serde(
+        deserialize_with = "null_is_empty",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub(super) templated_policies: Vec<TemplatedPolicy>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -190,16 +214,20 @@ fn links(heading: &str, links: &[Link], indent: &str) -> String {
     out
 }
 
+fn datacenters(names: &[String]) -> String {
+    match names {
+        [] => "all".to_owned(),
+        some => some.join(", "),
+    }
+}
+
 fn identities(grants: &Grants, indent: &str) -> String {
     let mut out = String::new();
     if !grants.service_identities.is_empty() {
         out.push_str(&format!("{indent}Service Identities:\n"));
     }
     for identity in &grants.service_identities {
-        let datacenters = match &identity.datacenters[..] {
-            [] => "all".to_owned(),
-            some => some.join(", "),
-        };
+        let datacenters = datacenters(&identity.datacenters);
         let name = &identity.service_name;
         out.push_str(&format!("{indent}   {name} (Datacenters: {datacenters})\n"));
     }
@@ -209,6 +237,17 @@ fn identities(grants: &Grants, indent: &str) -> String {
     for identity in &grants.node_identities {
         let (name, datacenter) = (&identity.node_name, &identity.datacenter);
         out.push_str(&format!("{indent}   {name} (Datacenter: {datacenter})\n"));
+    }
+    if !grants.templated_policies.is_empty() {
+        out.push_str(&format!("{indent}Templated Policies:\n"));
+    }
+    for policy in &grants.templated_policies {
+        out.push_str(&format!("{indent}   {}\n", policy.template_name));
+        if let Some(Variables { name }) = &policy.template_variables {
+            out.push_str(&format!("{indent}      Name: {name}\n"));
+        }
+        let datacenters = datacenters(&policy.datacenters);
+        out.push_str(&format!("{indent}      Datacenters: {datacenters}\n"));
     }
     out
 }

@@ -10,6 +10,7 @@ use super::{
     kind::{Asked, Description, ROLE, Shown, TOKEN},
     show,
     show::{Shape, Token},
+    template_flags::{CreateTemplated, UpdateTemplated},
 };
 use crate::{
     client::{Client, flags::ClientFlags},
@@ -21,8 +22,8 @@ use crate::{
 pub(crate) enum TokenCommand {
     List(TokenList),
     Read(TokenRead),
-    Create(TokenCreate),
-    Update(TokenUpdate),
+    Create(Box<TokenCreate>),
+    Update(Box<TokenUpdate>),
     Clone(TokenClone),
     Delete(TokenDelete),
 }
@@ -121,6 +122,8 @@ pub(crate) struct TokenCreate {
     #[command(flatten)]
     roles: RoleFlags,
     #[command(flatten)]
+    templated: CreateTemplated,
+    #[command(flatten)]
     shown: Shown,
 }
 
@@ -152,6 +155,8 @@ pub(crate) struct TokenUpdate {
     append_role_name: Vec<String>,
     #[command(flatten)]
     merge: MergeFlags,
+    #[command(flatten)]
+    templated: UpdateTemplated,
     #[command(flatten)]
     shown: Shown,
 }
@@ -241,15 +246,19 @@ fn read(flags: &TokenRead) -> Result<(), CliError> {
 
 fn create(flags: &TokenCreate) -> Result<(), CliError> {
     let RoleFlags { role_id, role_name } = &flags.roles;
-    if flags.grants.none() && role_id.is_empty() && role_name.is_empty() {
+    let templated = flags.templated.policies()?;
+    if flags.grants.none() && templated.is_empty() && role_id.is_empty() && role_name.is_empty() {
         return Err(CliError(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, \
-             -role-id, -service-identity, or -node-identity at least once"
+             -role-id, -service-identity, -node-identity, -templated-policy, or \
+             -templated-policy-file at least once"
                 .into(),
         ));
     }
     let client = flags.shown.client()?;
-    let mut body = serde_json::to_value(flags.grants.grants(&client)?).unwrap_or_default();
+    let mut grants = flags.grants.grants(&client)?;
+    grants.templated_policies = templated;
+    let mut body = serde_json::to_value(grants).unwrap_or_default();
     body["Roles"] = json!(links(&ROLE, &client, role_id, role_name)?);
     body["Description"] = json!(flags.about.description.as_deref().unwrap_or_default());
     body["Local"] = json!(flags.local);
@@ -275,6 +284,7 @@ fn update(flags: &TokenUpdate) -> Result<(), CliError> {
     let grants = &mut token.grants;
     flags.grants.replace(&client, grants, &flags.merge)?;
     flags.append.add(&client, grants)?;
+    flags.templated.apply(&mut grants.templated_policies)?;
     let RoleFlags { role_id, role_name } = &flags.roles;
     let roles = links(&ROLE, &client, role_id, role_name)?;
     if !roles.is_empty() && !flags.merge.merge_roles {

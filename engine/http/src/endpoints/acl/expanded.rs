@@ -2,13 +2,15 @@
 //!
 //! This is Consul's response for diagnosing a denied request. It is meant for people, so the linked objects
 //! are simply looked up one by one, in their current state. The policies implied by service and node
-//! identities are not expanded.
+//! identities are not expanded; templated policies are.
 
+use curia_acl::Template;
 use curia_config::acl::DownPolicy;
 use curia_gateway::Gateway;
 use curia_query::AclQuery;
 use serde_json::{Map, Value};
 
+use super::templates::synthetic_policy;
 use crate::{error::HttpError, handler::call::Call, request::reads::ReadOptions};
 
 /// The token's document with what it links to.
@@ -20,10 +22,12 @@ pub(crate) async fn token<G: Gateway>(
     let asked = asked.at_once();
     let mut token: Map<String, Value> = serde_json::from_slice(token).expect("it was just written");
     let mut policies = linked(&token, "Policies");
+    let mut synthetic = templated(&token);
     let mut roles = Vec::new();
     for id in linked(&token, "Roles") {
         if let Some(role) = ask(call, asked, AclQuery::Role { id }).await? {
             policies.extend(linked(&role, "Policies"));
+            synthetic.extend(templated(&role));
             roles.push(Value::Object(role));
         }
     }
@@ -36,6 +40,11 @@ pub(crate) async fn token<G: Gateway>(
                 .await?
                 .map(Value::Object),
         );
+    }
+    for policy in synthetic {
+        if !expanded.contains(&policy) {
+            expanded.push(policy);
+        }
     }
     let info = &call.context.info;
     let default = call
@@ -71,6 +80,22 @@ fn linked(document: &Map<String, Value>, links: &str) -> Vec<String> {
         .flatten()
         .filter_map(|link| link["ID"].as_str());
     ids.map(str::to_owned).collect()
+}
+
+/// The policies that the templated policies of a token or role stand for.
+fn templated(document: &Map<String, Value>) -> Vec<Value> {
+    let synthetic = |given: &Value| {
+        let template = given["TemplateName"].as_str()?;
+        let variable = given["TemplateVariables"]["name"].as_str();
+        let rules = Template::rules_of(template, variable.unwrap_or_default())?;
+        let mut policy = synthetic_policy(template, &rules);
+        if let Some(datacenters) = given.get("Datacenters") {
+            policy["Datacenters"] = datacenters.clone();
+        }
+        Some(policy)
+    };
+    let all = document.get("TemplatedPolicies").and_then(Value::as_array);
+    all.into_iter().flatten().filter_map(synthetic).collect()
 }
 
 async fn ask<G: Gateway>(

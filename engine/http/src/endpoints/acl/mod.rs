@@ -11,6 +11,7 @@ mod expanded;
 mod expiry;
 mod ids;
 pub(crate) mod request;
+mod templates;
 
 use std::path::Path;
 
@@ -56,7 +57,9 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
             "",
         ) => &[Method::GET],
         ("token" | "policy" | "role", "") => &[Method::PUT],
-        ("token", "self") => &[Method::GET],
+        ("token", "self") | ("templated-policies", "") => &[Method::GET],
+        ("templated-policy", of) if of.starts_with("name") => &[Method::GET],
+        ("templated-policy", of) if of.starts_with("preview") => &[Method::POST],
         ("token", of) if of.ends_with("/clone") => &[Method::PUT],
         ("policy" | "role", of) if of.starts_with("name/") => &[Method::GET],
         ("token" | "policy" | "role", _) => &[Method::GET, Method::PUT, Method::DELETE],
@@ -90,6 +93,9 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
                 "token" | "tokens" => tokens(call, &principal, kind, argument, &method).await,
                 "policy" | "policies" => policies(call, kind, argument, &method).await,
                 "role" | "roles" => roles(call, kind, argument, &method).await,
+                "templated-policy" | "templated-policies" => {
+                    templates::answer(call, argument).await
+                }
                 _ => {
                     call.body().await?;
                     Ok(Reply::json(Content::Whole(Bytes::from_static(b"[]"))))
@@ -346,6 +352,7 @@ async fn set_token<G: Gateway>(
     create: bool,
     now_ns: u64,
 ) -> Outcome<G> {
+    templates::check_level(&call.context.gateway, &token.templated_policies)?;
     if create {
         for id in [&mut token.accessor_id, &mut token.secret_id] {
             if id.is_empty() {
@@ -467,6 +474,7 @@ async fn roles<G: Gateway>(
         Method::PUT => {
             let body = call.body().await?;
             let mut role = request::role(&body)?;
+            templates::check_level(&call.context.gateway, &role.templated_policies)?;
             let create = id.is_empty();
             if !role.id.is_empty() && role.id != id {
                 return Err(HttpError::bad("Role ID in URL and payload do not match"));

@@ -4,9 +4,10 @@
 //! absent, and output-only fields (`Hash`, `CreateIndex`) are ignored. Every error that does not depend on
 //! the state is reported here, before the command is proposed.
 
-use curia_acl::{RESERVED_ID_PREFIX, Rules, builtin_policy, valid_identity_name};
+use curia_acl::{RESERVED_ID_PREFIX, Rules, Template, builtin_policy, valid_identity_name};
 use curia_state::records::{
     AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink, RoleLink, ServiceIdentity,
+    TemplateVariables, TemplatedPolicy,
 };
 use curia_syntax::go_compat::quote;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -46,6 +47,23 @@ struct Node {
     datacenter: String,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Templated {
+    /// Sent back by clients that update what they read; the name decides.
+    #[serde(rename = "templateid")]
+    _template_id: String,
+    templatename: String,
+    templatevariables: Option<Variables>,
+    datacenters: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Variables {
+    name: String,
+}
+
 /// A token's body. Exactly what Consul's has; unknown fields are refused, as Consul does.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -57,7 +75,7 @@ struct TokenBody {
     roles: Vec<Link>,
     serviceidentities: Vec<Service>,
     nodeidentities: Vec<Node>,
-    templatedpolicies: Vec<Value>,
+    templatedpolicies: Vec<Templated>,
     local: bool,
     authmethod: String,
     expirationtime: String,
@@ -97,7 +115,7 @@ struct RoleBody {
     policies: Vec<Link>,
     serviceidentities: Vec<Service>,
     nodeidentities: Vec<Node>,
-    templatedpolicies: Vec<Value>,
+    templatedpolicies: Vec<Templated>,
     hash: Value,
     createindex: Value,
     modifyindex: Value,
@@ -195,7 +213,6 @@ pub(crate) fn token(body: &[u8], create: bool, now_ns: u64) -> Result<AclToken, 
             }
         }
     }
-    no_templates(&wanted.templatedpolicies)?;
     check_links("policy", &wanted.policies)?;
     check_links("role", &wanted.roles)?;
     let ttl = wanted.expirationttl.as_ref();
@@ -222,6 +239,7 @@ pub(crate) fn token(body: &[u8], create: bool, now_ns: u64) -> Result<AclToken, 
             .collect(),
         service_identities: services(wanted.serviceidentities, wanted.local)?,
         node_identities: nodes(wanted.nodeidentities)?,
+        templated_policies: templated(wanted.templatedpolicies, "token")?,
         local: wanted.local,
         auth_method: wanted.authmethod,
         expiration_time,
@@ -269,7 +287,6 @@ pub(crate) fn role(body: &[u8]) -> Result<AclRole, HttpError> {
             "Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
         ));
     }
-    no_templates(&wanted.templatedpolicies)?;
     check_links("policy", &wanted.policies)?;
     Ok(AclRole {
         id: wanted.id.to_lowercase(),
@@ -278,6 +295,7 @@ pub(crate) fn role(body: &[u8]) -> Result<AclRole, HttpError> {
         policies: policy_links(wanted.policies),
         service_identities: services(wanted.serviceidentities, false)?,
         node_identities: nodes(wanted.nodeidentities)?,
+        templated_policies: templated(wanted.templatedpolicies, "role")?,
         ..AclRole::default()
     })
 }
@@ -291,13 +309,45 @@ fn one_tenant(namespace: &str, partition: &str) -> Result<(), HttpError> {
     }
 }
 
-fn no_templates(templates: &[Value]) -> Result<(), HttpError> {
-    match templates.is_empty() {
-        true => Ok(()),
-        false => Err(HttpError::internal(
-            "Templated policies are not supported: use ServiceIdentities or NodeIdentities, or a \
-             policy of its own",
-        )),
+/// The templated policies of a token or role, each with its template's id. Consul words the errors of the
+/// two differently.
+fn templated(given: Vec<Templated>, owner: &str) -> Result<Vec<TemplatedPolicy>, HttpError> {
+    let checked = |policy: Templated| {
+        let (name, quoted) = (&policy.templatename, quote(&policy.templatename));
+        let template = Template::named(name).ok_or_else(|| match (&**name, owner) {
+            ("", _) => {
+                format!("templated policy is missing the template name field on this {owner}")
+            }
+            (_, "role") => {
+                format!("templated policy with an invalid templated name: {name} for this role")
+            }
+            _ => format!("no such ACL templated policy with Name {quoted}"),
+        })?;
+        let variable = policy.templatevariables.map(|variables| variables.name);
+        template
+            .render(variable.as_deref())
+            .map_err(|why| match owner {
+                "role" => format!("encountered role with invalid templated policy: {why}"),
+                _ => format!("validation error for templated policy {quoted}: {why}"),
+            })?;
+        Ok(TemplatedPolicy {
+            template_id: template.id.to_owned(),
+            template_name: policy.templatename,
+            template_variables: TemplateVariables {
+                name: template.variable.and(variable).unwrap_or_default(),
+            },
+            datacenters: policy.datacenters,
+        })
+    };
+    let all: Result<_, String> = given.into_iter().map(checked).collect();
+    all.map_err(HttpError::internal)
+}
+
+/// The variable in the body of a preview; empty if there is none.
+pub(crate) fn template_variable(body: &[u8]) -> Result<String, HttpError> {
+    match body.iter().all(u8::is_ascii_whitespace) {
+        true => Ok(String::new()),
+        false => Ok(parse::<Variables>(body, "Request")?.name),
     }
 }
 
@@ -472,7 +522,15 @@ mod tests {
             ),
             (
                 r#"{"TemplatedPolicies": [{}]}"#,
-                "Templated policies are not supported",
+                "templated policy is missing the template name field on this token",
+            ),
+            (
+                r#"{"TemplatedPolicies": [{"TemplateName": "builtin/x"}]}"#,
+                "no such ACL templated policy with Name \"builtin/x\"",
+            ),
+            (
+                r#"{"TemplatedPolicies": [{"TemplateName": "builtin/node"}]}"#,
+                "validation error for templated policy \"builtin/node\": 1 error occurred",
             ),
             (
                 r#"{"Namespace": "a"}"#,

@@ -199,7 +199,8 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;
     let spool = taken_in(&mut call, &workshop, bytes_max).await?;
     let memory_bytes_max = call.context.limits().restore_memory_bytes_max as u64;
-    let read = workshop.run(move || unpacked(spool, bytes_max as u64, memory_bytes_max));
+    let level = call.context.gateway.feature_level();
+    let read = workshop.run(move || unpacked(spool, bytes_max as u64, memory_bytes_max, level));
     let mut staged = read.await.map_err(not_read)??;
     let id = random_uuid()?;
     log::info!(
@@ -229,10 +230,15 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 
 /// What the log is to be told. Refuses what would end this server while it reads, or all of them later, and again at
 /// each start, for it would be in their logs.
-fn unpacked(spool: Spool, bytes_max: u64, memory_bytes_max: u64) -> Result<Staged, HttpError> {
+fn unpacked(
+    spool: Spool,
+    bytes_max: u64,
+    memory_bytes_max: u64,
+    feature_level: u32,
+) -> Result<Staged, HttpError> {
     let available_bytes = || memory::available_bytes().min(memory_bytes_max);
     let at_first = available_bytes();
-    let staged = spool.unpack(bytes_max, at_first / MEMORY_PER_BYTE);
+    let staged = spool.unpack(bytes_max, at_first / MEMORY_PER_BYTE, feature_level);
     let staged = staged.map_err(|error| match error {
         ConvertError::Archive(error) => HttpError::internal(error.to_string()),
         ConvertError::NoMemory => no_memory(&format!("more than {at_first}"), at_first),

@@ -234,6 +234,7 @@ impl Spool {
         self,
         unpacked_bytes_max: u64,
         records_bytes_max: u64,
+        feature_level: u32,
     ) -> Result<Staged, ConvertError> {
         let packed = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(self.file)?);
         let mut state = Bounded {
@@ -244,7 +245,7 @@ impl Spool {
         let state = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(state.spool.file)?);
         let mut keys = self.place.nameless()?;
         let (Records { staged, notes }, sessions) =
-            convert_with_sessions(state, &mut keys, records_bytes_max)?;
+            convert_with_sessions(state, &mut keys, records_bytes_max, feature_level)?;
         let keys = rewound(keys)?;
         Ok(Staged {
             meta,

@@ -278,15 +278,16 @@ async fn mixed<G: Gateway>(
 ) -> Result<Reply<G::Rows>, HttpError> {
     let (mut ops, mut errors) = (Vec::with_capacity(items.len()), Vec::new());
     let mut reads_only = true;
+    let level = context.gateway.feature_level();
     for (at, item) in items.iter().enumerate() {
         let parsed = match item {
             Item {
                 node: Some(node), ..
-            } => txn_catalog::node(node, &context.info.datacenter)?,
+            } => txn_catalog::node(node, &context.info.datacenter, level)?,
             Item {
                 service: Some(service),
                 ..
-            } => txn_catalog::service(service)?,
+            } => txn_catalog::service(service, level)?,
             Item {
                 check: Some(check), ..
             } => txn_catalog::check(check)?,
@@ -406,15 +407,15 @@ fn check(item: &KvItem<'_>) -> Result<TxnVerb, String> {
 
 /// The command that a body becomes, of a server with the usual limits.
 pub(crate) fn command(body: &[u8]) -> Result<Bytes, String> {
-    use curia_fsm::{records::RecordOp, txn_catalog::MixedTxn};
+    use curia_fsm::{FEATURE_LEVEL, records::RecordOp, txn_catalog::MixedTxn};
 
     let text = |refusal: HttpError| refusal.text.into_owned();
     let items = parse(body, curia_config::http_limits::TXN_OPS_DEFAULT).map_err(text)?;
     let mut ops = Vec::with_capacity(items.len());
     for item in &items {
         let parsed = match (item.node, item.service, item.check, &item.kv) {
-            (Some(node), ..) => txn_catalog::node(node, "dc1"),
-            (_, Some(service), ..) => txn_catalog::service(service),
+            (Some(node), ..) => txn_catalog::node(node, "dc1", FEATURE_LEVEL),
+            (_, Some(service), ..) => txn_catalog::service(service, FEATURE_LEVEL),
             (_, _, Some(check), _) => txn_catalog::check(check),
             (.., kv) => {
                 let item = kv.as_ref().expect("one of the kinds is given");

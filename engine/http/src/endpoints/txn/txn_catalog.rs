@@ -22,7 +22,7 @@ use wire::QueryBody;
 use super::{KvItem, Level, check_length};
 use crate::{
     auth::{AclFilter, Filtered, Principal},
-    endpoints::catalog::{CheckBody, ServiceBody, check_reserved_meta},
+    endpoints::catalog::{CheckBody, LocalityBody, ServiceBody, check_reserved_meta, stored_meta},
     error::HttpError,
     handler::{context::Context, rate_limit},
     request::{lenient_json, params::Freshness, reads, tenant},
@@ -52,6 +52,7 @@ struct NodeBody {
     datacenter: String,
     taggedaddresses: BTreeMap<String, String>,
     meta: BTreeMap<String, String>,
+    locality: Option<LocalityBody>,
     modifyindex: u64,
 }
 
@@ -88,12 +89,12 @@ fn verb(kind: &str, verb: &str) -> Result<CatalogVerb, String> {
     })
 }
 
-pub(crate) fn node(raw: &RawValue, datacenter: &str) -> Result<Parsed, HttpError> {
+pub(crate) fn node(raw: &RawValue, datacenter: &str, level: u32) -> Result<Parsed, HttpError> {
     let NodeItem {
         verb: name,
         node: body,
     } = read(raw)?;
-    let node = Node {
+    let mut node = Node {
         id: body.id,
         node: body.node,
         address: body.address,
@@ -102,7 +103,6 @@ pub(crate) fn node(raw: &RawValue, datacenter: &str) -> Result<Parsed, HttpError
             given => given,
         },
         tagged_addresses: body.taggedaddresses,
-        meta: body.meta,
         modify_index: body.modifyindex,
         ..Node::default()
     };
@@ -111,20 +111,21 @@ pub(crate) fn node(raw: &RawValue, datacenter: &str) -> Result<Parsed, HttpError
         if node.node.is_empty() && verb != CatalogVerb::Get {
             return Err("Must provide node".to_owned());
         }
+        node.meta = stored_meta("Node", body.meta, body.locality, level)?;
         let node = Box::new(node);
         Ok(MixedOp::Node { verb, node })
     }))
 }
 
-pub(crate) fn service(raw: &RawValue) -> Result<Parsed, HttpError> {
+pub(crate) fn service(raw: &RawValue, level: u32) -> Result<Parsed, HttpError> {
     let ServiceItem {
         verb: name,
         node,
         service: body,
     } = read(raw)?;
-    let mut service = body.record();
-    service.node = node;
     Ok(verb("Service", &name).and_then(|verb| {
+        let mut service = body.record(level)?;
+        service.node = node;
         // As a registration does, before anything is compared or deleted.
         if service.id.is_empty() && verb != CatalogVerb::Get {
             service.id.clone_from(&service.service);
@@ -237,7 +238,7 @@ mod tests {
     #[test]
     fn operations_are_read_in_consuls_json_and_any_case() {
         let text = r#"{"Verb":"cas","Node":{"Node":"n","address":"10.0.0.1","ModifyIndex":7,"Meta":{"K":"v"}}}"#;
-        let Ok(Ok(MixedOp::Node { verb, node: read })) = node(&raw(text), "dc1") else {
+        let Ok(Ok(MixedOp::Node { verb, node: read })) = node(&raw(text), "dc1", 2) else {
             panic!("a node");
         };
         assert_eq!(
@@ -246,7 +247,7 @@ mod tests {
         );
         assert_eq!((&*read.datacenter, &*read.meta["K"]), ("dc1", "v"));
         let text = r#"{"verb":"set","Node":"n","Service":{"ID":"web","Service":"web","Port":80}}"#;
-        let Ok(Ok(MixedOp::Service { service: read, .. })) = service(&raw(text)) else {
+        let Ok(Ok(MixedOp::Service { service: read, .. })) = service(&raw(text), 2) else {
             panic!("a service");
         };
         assert_eq!((&*read.node, &*read.id, read.port), ("n", "web", 80));
@@ -255,10 +256,19 @@ mod tests {
             panic!("a check");
         };
         assert_eq!((&*read.check_id, read.modify_index), ("c", 3));
-        let bad = service(&raw(r#"{"Verb":"lock"}"#)).unwrap();
+        let bad = service(&raw(r#"{"Verb":"lock"}"#), 2).unwrap();
         assert_eq!(bad, Err("unknown Service operation: lock".to_owned()));
         let bad = check(&raw(r#"{"Verb":1}"#)).unwrap_err();
         assert!(bad.text.starts_with("Failed to parse body: "));
+    }
+
+    #[test]
+    fn a_node_keeps_its_locality() {
+        let text = r#"{"Verb":"set","Node":{"Node":"n","Locality":{"Region":"eu"}}}"#;
+        let Ok(Ok(MixedOp::Node { node: read, .. })) = node(&raw(text), "dc1", 2) else {
+            panic!("a node");
+        };
+        assert_eq!(curia_state::locality::of(&read.meta).unwrap().region, "eu");
     }
 
     /// Deleting a node by its id alone is rejected, not acknowledged without effect.
@@ -266,7 +276,7 @@ mod tests {
     fn a_node_is_changed_by_its_name() {
         let by_id = |verb: &str| {
             let text = format!(r#"{{"Verb":"{verb}","Node":{{"ID":"x"}}}}"#);
-            node(&raw(&text), "dc1").unwrap()
+            node(&raw(&text), "dc1", 2).unwrap()
         };
         assert!(by_id("get").is_ok());
         for verb in ["set", "cas", "delete", "delete-cas"] {
@@ -279,7 +289,7 @@ mod tests {
     fn a_service_or_check_is_known_by_its_name_where_it_has_no_id() {
         for (verb, id) in [("cas", "web"), ("delete", "web"), ("get", "")] {
             let text = format!(r#"{{"Verb":"{verb}","Node":"n","Service":{{"Service":"web"}}}}"#);
-            let Ok(Ok(MixedOp::Service { service: read, .. })) = service(&raw(&text)) else {
+            let Ok(Ok(MixedOp::Service { service: read, .. })) = service(&raw(&text), 2) else {
                 panic!("a service");
             };
             assert_eq!(read.id, id, "{verb}");

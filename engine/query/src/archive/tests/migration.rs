@@ -156,6 +156,42 @@ fn what_has_no_effect_in_curia_is_counted() {
 }
 
 #[test]
+fn localities_and_templated_policies_are_kept_at_level_two() {
+    let locality = json!({"Region": "eu", "Zone": "eu-1"});
+    let service = json!({"ID": "s", "Locality": locality, "Meta": {"a": "b"}});
+    let token = |n, secret: &str, name: &str| {
+        let templated =
+            json!([{"TemplateName": "builtin/node", "TemplateVariables": {"Name": name}}]);
+        (
+            ACL_TOKEN,
+            json!({"AccessorID": uuid(3, n), "SecretID": secret, "TemplatedPolicies": templated}),
+        )
+    };
+    let state = state_of(&[
+        (
+            REGISTER,
+            json!({"Node": "n", "Locality": locality, "Service": service}),
+        ),
+        token(1, "a", "n"),
+        token(2, "b", "n\" {}"),
+    ]);
+    let mut fsm = Fsm::new();
+    carry_out(&mut fsm, &curia_fsm::level::raise(2));
+    let notes = restore(&mut fsm, &state, PIECE_BYTES).expect("restored");
+    assert_eq!(notes.len(), 1, "{notes:?}");
+    assert!(notes[0].contains("an invalid name") && notes[0].ends_with("ACL tokens (1)"));
+    let saved = &registrations(&fsm)[1];
+    assert_eq!(
+        [&saved["Locality"], &saved["Service"]["Locality"]],
+        [&locality; 2]
+    );
+    assert_eq!(
+        [&saved["NodeMeta"], &saved["Service"]["Meta"]],
+        [&json!({}), &json!({"a": "b"})]
+    );
+}
+
+#[test]
 fn a_record_over_a_limit_is_skipped_with_its_dependents() {
     let long = "x".repeat(CATALOG_NAME_BYTES_MAX + 1);
     let output = "x".repeat(limits::COMMAND_BYTES_MAX);
@@ -233,7 +269,8 @@ fn ended_sessions_are_counted_with_what_they_held() {
         ),
     ]);
     let notes = |existing: &[u8]| {
-        let (_, sessions) = convert_with_sessions(&state[..], &mut io::sink(), u64::MAX).unwrap();
+        let (_, sessions) =
+            convert_with_sessions(&state[..], &mut io::sink(), u64::MAX, 1).unwrap();
         sessions.notes(existing.iter().map(|number| uuid(5, *number)))
     };
     assert!(notes(&[1, 2, 3]).is_empty());

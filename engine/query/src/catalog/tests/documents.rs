@@ -2,7 +2,8 @@
 
 use curia_fsm::catalog::DeregisterRequest;
 use curia_state::{
-    Store,
+    Store, locality,
+    locality::Locality,
     records::{Coord, Coordinate, JsonText},
     schema::Coordinates,
 };
@@ -341,4 +342,34 @@ fn a_filter_tells_how_much_it_looked_at() {
         let told = Narrowed { narrow, filter }.write(&row, 7, &mut out);
         assert_eq!((told, &out[..]), (looked_at, kept.as_bytes()));
     }
+}
+
+#[test]
+fn a_locality_is_shown_beside_the_metadata() {
+    let mut request = with_service(node("n1"), "web", "web", &[]);
+    let at = |region: &str| Locality {
+        region: region.into(),
+        zone: String::new(),
+    };
+    locality::set(&mut request.node_meta, at("eu"));
+    locality::set(&mut request.service.as_mut().unwrap().meta, at("us"));
+    let mut fsm = Fsm::new();
+    let raise = (Index(1), Term(1), curia_fsm::level::raise(locality::LEVEL));
+    fsm.apply_run(&[raise], &mut Vec::new()).unwrap();
+    apply(&mut fsm, RecordOp::Register(request));
+    let health = &document(&fsm, &ask(About::Health(service("web"))))[0];
+    assert_eq!(health["Node"]["Locality"], value!({"Region": "eu"}));
+    assert_eq!(health["Service"]["Locality"], value!({"Region": "us"}));
+    assert!(health["Node"]["Meta"].is_null() && health["Service"]["Meta"].is_null());
+    let row = &document(&fsm, &ask(About::Service(service("web"))))[0];
+    assert_eq!(row["ServiceLocality"], value!({"Region": "us"}));
+    assert_eq!(
+        (&row["NodeMeta"], &row["ServiceMeta"]),
+        (&Value::Null, &value!({}))
+    );
+    let mut filtered = ask(About::Nodes);
+    filtered.narrow.filter = "Meta is empty".into();
+    assert_eq!(document(&fsm, &filtered)[0]["Node"], "n1");
+    filtered.narrow.node_meta = vec![("curia:region".into(), "eu".into())];
+    assert_eq!(document(&fsm, &filtered), value!([]));
 }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use curia_state::{locality, locality::Locality};
+
 use super::{
     Source,
     check::{check_of_service, limit_name},
@@ -13,7 +15,7 @@ use crate::local::{
 };
 
 /// Fields of a service that mean nothing here.
-const IGNORED: [&str; 3] = ["namespace", "partition", "locality"];
+const IGNORED: [&str; 2] = ["namespace", "partition"];
 
 /// A service, which is valid unless a mistake was recorded.
 pub(crate) fn service(fields: &Fields<'_>) -> Option<ServiceDefinition> {
@@ -36,6 +38,11 @@ pub(crate) fn service(fields: &Fields<'_>) -> Option<ServiceDefinition> {
         checks: Vec::new(),
     };
     validate(&service, fields);
+    if let Some(fields) = fields.object("locality") {
+        let (region, zone) = (fields.text("region"), fields.text("zone"));
+        locality::set(&mut service.meta, Locality { region, zone });
+        fields.close(&[]);
+    }
     // A configuration holds only the addresses that its file names.
     if !fields.in_file() {
         add_default_addresses(&mut service);

@@ -687,6 +687,37 @@ fn files_are_those_of_version_1() {
 }
 
 #[test]
+fn a_locality_is_persisted_and_shown_beside_the_metadata() {
+    let locality = json!({"Region": "eu", "Zone": "eu-1"});
+    let body = json!({"Name": "web", "Locality": locality});
+    let mut local = Local::new("n1");
+    let definition = ServiceDefinition::from_value(&body).unwrap();
+    local
+        .register_service(0, definition, Origin::Client, false)
+        .unwrap();
+    let mut files = Files::default();
+    files.write(local.take_dirty(0, EPOCH_MS));
+    let json_of = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
+    assert_eq!(
+        json_of(files.0.values().next().unwrap()),
+        json_of(include_bytes!(
+            "../../../golden/service-with-locality.v1.json"
+        ))
+    );
+    let again = files.read(0, EPOCH_MS);
+    let shown = json!(crate::local::ServiceRow::new(
+        &again.services()["web"],
+        "dc1"
+    ));
+    assert_eq!(
+        [&shown["Locality"], &shown["Meta"]],
+        [&locality, &json!({})]
+    );
+    let reserved = json!({"Name": "web", "Meta": {"curia:zone": "z"}});
+    assert!(ServiceDefinition::from_value(&reserved).is_err());
+}
+
+#[test]
 fn files_that_are_not_ours_are_refused_by_name() {
     let mut local = Local::new("n1");
     local.keep_orphans();
