@@ -209,6 +209,11 @@ pub trait Gateway: Clone + 'static {
     /// The newest peer set of the system shard that this server knows; empty before it has a cluster.
     fn peer_set(&self) -> PeerSet;
 
+    /// The cluster's feature level, as far as this server has applied the log, at once.
+    fn feature_level(&self) -> u32 {
+        1
+    }
+
     /// The index of the last change here to anything that rights depend on, at once.
     fn acl_index(&self) -> u64 {
         0

@@ -442,6 +442,10 @@ impl RowStream for FakeRows {
 impl Gateway for Fake {
     type Rows = FakeRows;
 
+    fn feature_level(&self) -> u32 {
+        2
+    }
+
     async fn record_with_answer(&self, _command: Bytes) -> Result<(Index, Bytes), Failure> {
         panic!("the fake keeps no records")
     }
