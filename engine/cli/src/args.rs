@@ -137,7 +137,6 @@ fn instead_of(name: &str) -> Option<&'static str> {
         "peering" => "cluster peering is not supported",
         "rtt" => "see /v1/coordinate/nodes",
         "state" => "see /v1/operator/autopilot/health",
-        "templated-policy" => "write the rules explicitly with `curia acl policy create`",
         "tls" => "curia does not serve TLS yet",
         "transfer-leader" => "stop the leader; another server takes over within about a second",
         _ => return None,

@@ -138,7 +138,8 @@ pub struct AgentConfig {
     pub node_name: String,
     /// `-node-id`: replaces the one that is made at the first start. Never nil.
     pub node_id: Option<NodeId>,
-    /// `node_meta`: at most [`definitions::META_PAIRS_MAX`] pairs.
+    /// `node_meta`: at most [`definitions::META_PAIRS_MAX`] pairs. Also holds `locality`, under the keys
+    /// `curia:region` and `curia:zone`.
     pub node_meta: BTreeMap<String, String>,
     /// `-datacenter`: lower-case letters, digits, `-` and `_`.
     pub datacenter: String,

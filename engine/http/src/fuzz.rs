@@ -163,7 +163,7 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
     let op = match endpoint {
         Endpoint::CatalogRegister => {
             let body = decode::<RegisterBody>(body).map_err(told)?;
-            let request = body.request();
+            let request = body.request(curia_fsm::FEATURE_LEVEL)?;
             check_registration(&request)?;
             RecordOp::Register(request)
         }

@@ -221,6 +221,13 @@ impl Client {
         self.read(request.send(body), self.patience)
     }
 
+    /// POSTs `body` to `path`.
+    pub(crate) fn post(&self, path: &str, body: &[u8]) -> Result<Reply, CliError> {
+        let request = self.signed(self.agent.post(self.url(path, &[]))).config();
+        let request = request.timeout_recv_response(Some(self.patience)).build();
+        self.read(request.send(body), self.patience)
+    }
+
     /// PUTs a document to `path`; the document that is answered.
     pub(crate) fn put_json(
         &self,

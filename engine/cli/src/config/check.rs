@@ -19,7 +19,7 @@ use curia_config::{
     },
 };
 use curia_runtime::monitor::parse_level;
-use curia_state::HISTORY_BYTES_DEFAULT;
+use curia_state::{HISTORY_BYTES_DEFAULT, locality, locality::Locality};
 use curia_syntax::go_compat::quote;
 use wire::{
     Uuid,
@@ -575,8 +575,9 @@ fn node_id(layer: &Layer) -> Result<Option<Uuid>, ConfigError> {
     }
 }
 
+/// `node_meta` and `locality`, in the form that the catalog stores.
 fn node_meta(layer: &Layer, out: &mut Findings) -> BTreeMap<String, String> {
-    let meta: BTreeMap<String, String> = layer
+    let mut meta: BTreeMap<String, String> = layer
         .map("node_meta")
         .map(|(key, value)| (key.clone(), value.value.clone()))
         .collect();
@@ -589,6 +590,9 @@ fn node_meta(layer: &Layer, out: &mut Findings) -> BTreeMap<String, String> {
         let origin = origin.map_or("node_meta", |origin| origin);
         out.error(format!("{origin}: node_meta is invalid: {why}"));
     }
+    let text = |key| layer.text(key).map_or("", |given| given.value).to_owned();
+    let (region, zone) = (text("locality.region"), text("locality.zone"));
+    locality::set(&mut meta, Locality { region, zone });
     meta
 }
 

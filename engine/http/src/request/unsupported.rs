@@ -42,10 +42,6 @@ const FEATURES: &[(&str, &[&str])] = &[
         &["operator/autopilot/state"],
     ),
     (
-        "ACL templated policies are not supported: write the rules with PUT /v1/acl/policy",
-        &["acl/templated-policies", "acl/templated-policy/"],
-    ),
-    (
         "The web UI and its internal API are not supported: use /v1/catalog, /v1/health and /v1/acl",
         &["internal/acl/authorize", "internal/ui/"],
     ),

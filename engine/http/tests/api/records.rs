@@ -135,12 +135,6 @@ fn every_read_names_its_backend() {
 fn unsupported_routes_are_501_and_name_the_feature() {
     let server = Server::start();
     for (method, path, feature) in [
-        ("GET", "acl/templated-policies", "templated policies"),
-        (
-            "POST",
-            "acl/templated-policy/preview/builtin/dns",
-            "templated policies",
-        ),
         ("POST", "agent/connect/authorize", "Service mesh"),
         ("GET", "agent/connect/ca/leaf/web", "Service mesh"),
         ("GET", "catalog/gateway-services/gate", "Service mesh"),

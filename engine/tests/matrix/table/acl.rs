@@ -26,6 +26,32 @@ pub fn rows() -> Vec<Row> {
         row("GET", "/v1/acl/binding-rules", "/v1/acl/binding-rules")
             .gives(200, "[]")
             .reads(RULE, READ),
+        row(
+            "GET",
+            "/v1/acl/templated-policies",
+            "/v1/acl/templated-policies",
+        )
+        .gives(200, "\"builtin/dns\":{")
+        .reads(RULE, READ),
+        row(
+            "GET",
+            "/v1/acl/templated-policy/name/{name}",
+            "/v1/acl/templated-policy/name/builtin/node",
+        )
+        .gives(200, "\"TemplateName\":\"builtin/node\"")
+        .reads(RULE, READ)
+        .refuses(
+            "/v1/acl/templated-policy/name/x",
+            400,
+            "Invalid templated policy Name: x",
+        ),
+        row(
+            "POST",
+            "/v1/acl/templated-policy/preview/{name}",
+            "/v1/acl/templated-policy/preview/builtin/dns",
+        )
+        .gives(200, "query_prefix")
+        .reads(RULE, READ),
         row("POST", "/v1/acl/login", "/v1/acl/login").gives(500, NO_METHODS),
         row("POST", "/v1/acl/logout", "/v1/acl/logout").gives(500, NO_METHODS),
         row("PUT", "/v1/acl/auth-method", "/v1/acl/auth-method").gives(500, NO_METHODS),

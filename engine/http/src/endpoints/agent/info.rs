@@ -10,6 +10,7 @@ use curia_config::BootstrapMode;
 use curia_gateway::ServerInfo;
 use curia_query::NodeHealth;
 use curia_runtime::affinity;
+use curia_state::locality;
 use curia_state::records::catalog::CONSUL_VERSION;
 use curia_syntax::{filter::Filter, go_compat::quote};
 use serde::{Deserialize, Serialize};
@@ -390,8 +391,9 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("HTTPPort", json!(port(http_port))),
         ("HTTPSAddrs", json!([])),
         ("HTTPSPort", json!(-1)),
+        ("Locality", json!(locality::of(&info.node_meta))),
         ("NodeID", json!(info.node_id)),
-        ("NodeMeta", json!(info.node_meta)),
+        ("NodeMeta", json!(locality::without(&info.node_meta))),
         ("NodeName", json!(info.node_name)),
         ("PrimaryDatacenter", json!(info.datacenter)),
         ("RPCAdvertiseAddr", json!(server_address)),
@@ -486,7 +488,7 @@ pub(crate) fn this(
                     "os": std::env::consts::OS,
                 },
             },
-            "Meta": info.node_meta,
+            "Meta": locality::without(&info.node_meta),
             "xDS": Value::Null,
         }),
         style,
