@@ -42,6 +42,6 @@ pub use connection::{
     listen::{ListenError, bind_after_others, bind_after_predecessor, bind_exclusive},
     unix::{UnixListenError, UnixSocketFile, listen_after_predecessor},
 };
-pub use endpoints::{acl::management_token, autopilot::health_seen, kv::pages::PAGE_BYTES_MAX};
+pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};
 pub use response::gzip::GZIP_BYTES_MIN;
 pub use serve::HttpService;

@@ -35,13 +35,13 @@ use crate::{
         timeouts::Connections,
     },
     dispatch,
-    endpoints::{agent::info, kv, txn},
+    endpoints::{kv, raft, txn},
     error::HttpError,
     handler::{context::Context, rate_limit},
     request::{
         body::Upload,
         host,
-        params::{Freshness, Params},
+        params::Params,
         path,
         path::{Endpoint, Route},
         routes, rules, unsupported,
@@ -371,18 +371,18 @@ async fn fixed<G: Gateway>(
             reloaded.map_err(HttpError::internal)?;
             return Ok(Reply::new(StatusCode::OK, Content::Empty));
         }
-        Endpoint::StatusLeader => info::leader(&context.gateway.status(), style),
-        Endpoint::StatusPeers => info::peers(&context.gateway.status(), style),
+        Endpoint::StatusLeader => raft::leader(&context.gateway.status(), style),
+        Endpoint::StatusPeers => raft::peers(&context.gateway.status(), style),
         Endpoint::RaftConfiguration => {
             params.wait()?;
             let status = context.status(params.freshness()?).await?;
-            info::raft_configuration(&status, style)
+            raft::configuration(&status, context.gateway.peer_set().index, style)
         }
         Endpoint::RaftPeer => {
-            let named = info::peer_named(&params)?;
-            let status = context.status(Freshness::default()).await?;
-            return Err(info::not_removed(&status, named));
+            raft::remove_peer(&context.gateway, &params).await?;
+            return Ok(Reply::new(StatusCode::OK, Content::Empty));
         }
+        Endpoint::TransferLeader => raft::transfer_leader(&context.gateway, &params, style).await?,
     };
     Ok(Reply::json(Content::Whole(document)))
 }

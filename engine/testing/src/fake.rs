@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_gateway::{Answer, AnswerBody, Gateway, RowStream, ServerInfo, Written};
+use curia_query::operator::{Operation, Selector};
 use curia_registry::{
     events::Events,
     local::Local,
@@ -15,9 +16,11 @@ use curia_registry::{
 };
 use wire::{
     ChangeOp, ClusterStatus, Command, Cursor, Failure, FailureKind, Index, KvChange, KvChanges,
-    KvCommand, KvRow, KvVerb, Member, Query, QueryBody, ReadMode, ServerId, ShardId, Term,
+    KvCommand, KvRow, KvVerb, Member, PeerSet, Query, QueryBody, ReadMode, ServerId, ShardId, Term,
     TxnResult, Uuid, Wait, WatchFrom,
 };
+
+use crate::membership::Membership;
 
 /// What the test sees and decides.
 pub struct State {
@@ -68,6 +71,7 @@ pub struct State {
     pub fail_after_batches: Option<usize>,
     pub info: ServerInfo,
     pub status: ClusterStatus,
+    pub membership: Membership,
     /// What is registered with the agent, and its clock.
     pub local: Local,
     pub events: Events,
@@ -140,6 +144,7 @@ impl Default for State {
             events: Events::default(),
             now_ms: 0,
             not_kept: None,
+            membership: Membership::default(),
             status: ClusterStatus {
                 leader: "127.0.0.2:8300".into(),
                 term: Term(3),
@@ -578,20 +583,28 @@ impl Gateway for Fake {
         }
     }
 
-    async fn operate(&self, _: curia_query::operator::Operation) -> Result<Bytes, Failure> {
-        Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
+    async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
+        self.0.lock().unwrap().operate(operation)
     }
 
-    async fn join(&self, _: &str) -> Result<(), String> {
-        Ok(())
+    async fn join(&self, address: &str) -> Result<(), String> {
+        self.0.lock().unwrap().membership.join(address)
     }
 
     async fn leave(&self) -> Result<(), Failure> {
-        Ok(())
+        let own = self.info().node_id;
+        let operation = Operation::Remove(Selector::NodeId(own));
+        self.operate(operation).await.map(drop)
     }
 
-    fn peer_set(&self) -> wire::PeerSet {
-        wire::PeerSet::default()
+    fn peer_set(&self) -> PeerSet {
+        let state = self.0.lock().unwrap();
+        PeerSet {
+            members: state.status.members.clone(),
+            index: state.membership.index,
+            departed: state.membership.departed.clone(),
+            ..PeerSet::default()
+        }
     }
 
     fn shard_of(&self, _: &[u8]) -> ShardId {

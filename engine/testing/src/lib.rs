@@ -8,6 +8,7 @@
 
 pub mod client;
 pub mod fake;
+pub mod membership;
 
 use std::{
     net::{SocketAddr, TcpStream},

@@ -101,7 +101,7 @@ pub struct Row {
     pub modes: bool,
     pub blocking: Option<Blocking>,
     pub right: Right,
-    /// Carried out it would end the test's servers, or is not served yet: see its own tests.
+    /// Carried out it would end or change the test's cluster: see its own tests.
     pub only_denied: bool,
     /// Whether a body that is not JSON is refused.
     pub json: bool,

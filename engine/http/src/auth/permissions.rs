@@ -78,7 +78,9 @@ pub(crate) fn of_fixed(endpoint: Endpoint, node: &str) -> Permission<'_> {
         Endpoint::Reload => of_name(Resource::Agent, node, Access::Write),
         Endpoint::StatusLeader | Endpoint::StatusPeers => Permission::Nothing,
         Endpoint::RaftConfiguration => of_name(Resource::Operator, "", Access::Read),
-        Endpoint::RaftPeer => of_name(Resource::Operator, "", Access::Write),
+        Endpoint::RaftPeer | Endpoint::TransferLeader => {
+            of_name(Resource::Operator, "", Access::Write)
+        }
     }
 }
 

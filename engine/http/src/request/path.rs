@@ -53,16 +53,19 @@ pub(crate) enum Endpoint {
     RaftConfiguration,
     /// `/v1/operator/raft/peer`.
     RaftPeer,
+    /// `/v1/operator/raft/transfer-leader`.
+    TransferLeader,
 }
 
 impl Endpoint {
     /// All of them.
-    pub(crate) const ALL: [(&'static str, Self); 5] = [
+    pub(crate) const ALL: [(&'static str, Self); 6] = [
         ("/v1/agent/reload", Self::Reload),
         ("/v1/status/leader", Self::StatusLeader),
         ("/v1/status/peers", Self::StatusPeers),
         ("/v1/operator/raft/configuration", Self::RaftConfiguration),
         ("/v1/operator/raft/peer", Self::RaftPeer),
+        ("/v1/operator/raft/transfer-leader", Self::TransferLeader),
     ];
 
     fn of(path: &[u8]) -> Option<Self> {
@@ -83,6 +86,7 @@ impl Endpoint {
             Self::Reload => Method::PUT,
             Self::StatusLeader | Self::StatusPeers | Self::RaftConfiguration => Method::GET,
             Self::RaftPeer => Method::DELETE,
+            Self::TransferLeader => Method::POST,
         }
     }
 }

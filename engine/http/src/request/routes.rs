@@ -174,7 +174,9 @@ mod tests {
                     _ => continue,
                 };
                 let operators = match served.pattern {
-                    "/v1/agent/force-leave/{node}" | "/v1/operator/raft/peer" => true,
+                    "/v1/agent/force-leave/{node}"
+                    | "/v1/operator/raft/peer"
+                    | "/v1/operator/raft/transfer-leader" => true,
                     "/v1/operator/autopilot/configuration" => *method == Method::PUT,
                     _ => false,
                 };

@@ -34,14 +34,6 @@ const FEATURES: &[(&str, &[&str])] = &[
         &["operator/keyring"],
     ),
     (
-        "Leadership transfer is not supported: stop the leader, and another server takes over",
-        &["operator/raft/transfer-leader"],
-    ),
-    (
-        "Autopilot state is not supported: use /v1/operator/autopilot/health",
-        &["operator/autopilot/state"],
-    ),
-    (
         "The web UI and its internal API are not supported: use /v1/catalog, /v1/health and /v1/acl",
         &["internal/acl/authorize", "internal/ui/"],
     ),

@@ -65,33 +65,6 @@ fn the_raft_configuration_lists_the_servers() {
     assert_eq!(configuration.text().matches("\"LastIndex\":0").count(), 3);
 }
 
-/// The tests of Consul's Go client use this endpoint.
-#[test]
-fn a_server_that_is_to_be_removed_is_looked_for_first() {
-    let server = Server::start();
-    let path = "/v1/operator/raft/peer";
-    let removed = |query: &str| server.delete(&format!("{path}?{query}"));
-    for (query, named) in [
-        ("address=nope", "address \"nope\""),
-        ("id=nope", "id \"nope\""),
-    ] {
-        let text = format!("{named} was not found in the Raft configuration");
-        assert_eq!(removed(query).outcome(), (500, &*text));
-    }
-    for query in ["address=127.0.0.3:8300", &format!("id={NODE_ID}")] {
-        let answer = removed(query);
-        assert_eq!(answer.status, 501, "{query}");
-        let refused = "removing a server is not supported";
-        assert!(answer.text().starts_with(refused));
-    }
-    for query in ["", "id=a&address=b"] {
-        assert_eq!(removed(query).status, 400, "{query}");
-    }
-    let answer = server.get(path);
-    assert_eq!(answer.status, 405);
-    assert_eq!(answer.header("Allow"), Some("OPTIONS,DELETE"));
-}
-
 #[test]
 fn agent_self_tells_client_libraries_what_they_ask_for() {
     let server = Server::start();
@@ -152,28 +125,6 @@ fn the_configuration_has_the_names_that_clients_read() {
     let address = config["SerfAdvertiseAddrLAN"].as_str().expect("a text");
     let join = address.replace("tcp://", "/v1/agent/join/");
     assert_eq!(server.put(&join, "").outcome(), (200, ""));
-}
-
-/// As in Consul 1.8.7, a request that changes nothing succeeds: `consul join` of a server to its own cluster,
-/// and `consul force-leave` of a live server.
-#[test]
-fn a_membership_that_stays_as_it_is_may_be_asked_for() {
-    let server = Server::start();
-    for done in [
-        "join/127.0.0.3",
-        "join/127.0.0.4:8301",
-        "join/s2?wan=1",
-        "force-leave/s2",
-        "force-leave/s2.dc1?prune",
-    ] {
-        let response = server.put(&format!("/v1/agent/{done}"), "");
-        assert_eq!(response.outcome(), (200, ""), "{done}");
-    }
-    assert_eq!(server.put("/v1/agent/join/127.0.0.9", "").status, 501);
-    assert_eq!(
-        server.put("/v1/agent/force-leave/s9", "").outcome(),
-        (500, "agent: No node found with name 's9'")
-    );
 }
 
 #[test]

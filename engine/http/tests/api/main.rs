@@ -1,10 +1,12 @@
 //! Tests of the HTTP API against a fake gateway, with no cluster behind it.
 
 mod agent;
+mod autopilot;
 mod blocking;
 mod gzip;
 mod hostile;
 mod kv;
+mod membership;
 mod pages;
 mod records;
 mod registrations;

@@ -145,13 +145,7 @@ fn unsupported_routes_are_501_and_name_the_feature() {
         ("GET", "health/ingress/web", "Service mesh"),
         ("GET", "internal/federation-states", "federation"),
         ("GET", "internal/ui/nodes", "web UI"),
-        ("GET", "operator/autopilot/state", "Autopilot state"),
         ("GET", "operator/keyring", "keyring"),
-        (
-            "POST",
-            "operator/raft/transfer-leader",
-            "Leadership transfer",
-        ),
         ("DELETE", "peering/other", "peering"),
         ("GET", "peerings", "peering"),
     ] {

@@ -166,14 +166,6 @@ fn refusals_are_consuls() {
                 "Invalid check: script checks are not supported: this agent runs TTL, HTTP and TCP checks",
             ),
         ),
-        (
-            "join/10.0.0.1",
-            "",
-            (
-                501,
-                "join is not supported yet: the servers of a cluster are those it was formed with (-bootstrap-expect, -retry-join)",
-            ),
-        ),
         ("token/default", "{}", (401, "ACL support disabled")),
         (
             "nothing",

@@ -85,8 +85,8 @@ fn own() -> Vec<Row> {
             "/v1/agent/force-leave/{node}",
             "/v1/agent/force-leave/s9",
         )
-        .writes(OPERATOR, "'operator:write'")
-        .only_denied(),
+        .gives(500, "agent: No node found with name 's9'")
+        .writes(OPERATOR, "'operator:write'"),
         row(
             "PUT",
             "/v1/agent/token/{kind}",

@@ -194,6 +194,13 @@ fn itself() -> Vec<Row> {
             "Must specify only one of ?id or ?address",
         ),
         row(
+            "POST",
+            "/v1/operator/raft/transfer-leader",
+            "/v1/operator/raft/transfer-leader?id=nobody",
+        )
+        .gives(500, "id \"nobody\" was not found in the Raft configuration")
+        .writes("operator = \"$A\"", "'operator:write'"),
+        row(
             "GET",
             "/v1/operator/autopilot/configuration",
             "/v1/operator/autopilot/configuration",
@@ -222,6 +229,25 @@ fn itself() -> Vec<Row> {
         )
         .gives(200, "\"Healthy\":true")
         .reads("operator = \"$A\"", "'operator:read'"),
+        row(
+            "GET",
+            "/v1/operator/autopilot/state",
+            "/v1/operator/autopilot/state",
+        )
+        .gives(200, "\"Status\":\"leader\"")
+        .reads("operator = \"$A\"", "'operator:read'"),
+        row(
+            "GET",
+            "/v1/operator/autopilot/may-stop",
+            "/v1/operator/autopilot/may-stop?node=s1",
+        )
+        .gives(200, "\"Safe\":true")
+        .reads("operator = \"$A\"", "'operator:read'")
+        .refuses(
+            "/v1/operator/autopilot/may-stop",
+            400,
+            "Must specify either ?node",
+        ),
         // What is in it, and that it comes back: `gotchas.rs`.
         row("GET", "/v1/snapshot", "/v1/snapshot")
             .gives(200, "")

@@ -1,27 +1,21 @@
-//! Responses that describe this server and its cluster.
+//! Responses that describe this server: `/v1/agent/self`, `host` and `version`.
 //!
-//! These are `/v1/status/*`, `/v1/operator/raft/*` and `/v1/agent/*`, in Consul's JSON shapes. They are
-//! requested rarely, so they are serialized with serde.
+//! They have Consul's JSON shapes. They are requested rarely, so they are serialized with serde.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use curia_config::BootstrapMode;
 use curia_gateway::ServerInfo;
-use curia_query::NodeHealth;
 use curia_runtime::affinity;
 use curia_state::locality;
 use curia_state::records::catalog::CONSUL_VERSION;
-use curia_syntax::{filter::Filter, go_compat::quote};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use wire::{ClusterStatus, Member};
+use wire::{ClusterStatus, PeerSet};
 
-use super::membership::{fixed, split};
-use crate::{error::HttpError, request::params::Params, response::json::Style};
-
-/// Raft protocol version that Consul's clients know; ours has no others.
-const RAFT_PROTOCOL: &str = "3";
+use super::{members::MemberRow, membership::split};
+use crate::{endpoints::raft::RAFT_PROTOCOL, response::json::Style};
 
 pub(crate) fn document(value: &impl Serialize, style: Style) -> Bytes {
     let mut out = Vec::with_capacity(256);
@@ -38,105 +32,6 @@ pub(crate) fn document(value: &impl Serialize, style: Style) -> Bytes {
     out.into()
 }
 
-/// `"127.0.0.1:8300"`, or `""` while no leader is known.
-pub(crate) fn leader(status: &ClusterStatus, style: Style) -> Bytes {
-    document(&status.leader, style)
-}
-
-/// Addresses of the peer set.
-pub(crate) fn peers(status: &ClusterStatus, style: Style) -> Bytes {
-    let peers: Vec<&str> = status
-        .members
-        .iter()
-        .map(|member| &*member.address)
-        .collect();
-    document(&peers, style)
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct RaftServer<'a> {
-    #[serde(rename = "ID")]
-    id: String,
-    node: &'a str,
-    address: &'a str,
-    leader: bool,
-    protocol_version: &'static str,
-    voter: bool,
-    last_index: u64,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct RaftConfiguration<'a> {
-    servers: Vec<RaftServer<'a>>,
-    index: u64,
-}
-
-/// The peer set, with Consul's `Index` of 0.
-pub(crate) fn raft_configuration(status: &ClusterStatus, style: Style) -> Bytes {
-    let servers = status
-        .members
-        .iter()
-        .map(|member| RaftServer {
-            id: member.node_id.to_string(),
-            node: if member.name.is_empty() {
-                "(unknown)"
-            } else {
-                &member.name
-            },
-            address: &member.address,
-            leader: member.leader,
-            protocol_version: RAFT_PROTOCOL,
-            voter: member.voter,
-            last_index: last_index(status, member),
-        })
-        .collect();
-    document(&RaftConfiguration { servers, index: 0 }, style)
-}
-
-/// Which server is to be taken out of the peer set: by what it is named, and its name.
-pub(crate) fn peer_named<'p>(params: &'p Params<'_>) -> Result<(&'static str, &'p str), HttpError> {
-    match (params.get("id"), params.get("address")) {
-        (Some(id), None) => Ok(("id", id)),
-        (None, Some(address)) => Ok(("address", address)),
-        (Some(_), Some(_)) => Err(HttpError::bad("Must specify only one of ?id or ?address")),
-        (None, None) => Err(HttpError::bad(
-            "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove",
-        )),
-    }
-}
-
-/// Why it stays there.
-pub(crate) fn not_removed(status: &ClusterStatus, (by, name): (&str, &str)) -> HttpError {
-    let mut members = status.members.iter();
-    let is_there = members.any(|member| match by {
-        "id" => member.node_id.to_string() == name,
-        _ => member.address == name,
-    });
-    match is_there {
-        true => fixed("removing a server"),
-        false => {
-            let name = quote(name);
-            HttpError::internal(format!(
-                "{by} {name} was not found in the Raft configuration"
-            ))
-        }
-    }
-}
-
-/// The last entry that a server is known to have. Only the leader knows: of anybody else's status it
-/// is 0 for all, as in Consul.
-fn last_index(status: &ClusterStatus, member: &Member) -> u64 {
-    let leads = status.peers.len() + 1 == status.members.len();
-    let mut peers = status.peers.iter();
-    match peers.find(|peer| peer.raft_id == member.raft_id) {
-        Some(peer) => peer.last_index.0,
-        None if leads && member.leader => status.last.0.0,
-        None => 0,
-    }
-}
-
 /// How much is registered with the agent.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -145,112 +40,6 @@ pub(crate) struct Counts {
     checks: usize,
     ttls: usize,
     monitors: usize,
-}
-
-/// A server as Consul's gossip would show it. Status 1 is alive, 4 failed.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct MemberRow {
-    name: String,
-    addr: String,
-    port: u16,
-    tags: BTreeMap<&'static str, String>,
-    status: u8,
-    protocol_min: u8,
-    protocol_max: u8,
-    protocol_cur: u8,
-    delegate_min: u8,
-    delegate_max: u8,
-    delegate_cur: u8,
-}
-
-impl MemberRow {
-    fn new(info: &ServerInfo, id: &str, name: &str, address: &str, alive: bool) -> Self {
-        let (ip, port) = address.rsplit_once(':').unwrap_or((address, "0"));
-        let acls = match info.acl.enabled {
-            true => "1",
-            false => "0",
-        };
-        // Nomad requires the colon, even without a revision.
-        let build = format!("{CONSUL_VERSION}:{}", info.revision);
-        let tags = [
-            ("acls", acls),
-            ("build", &build),
-            ("curia", &info.version),
-            ("dc", &info.datacenter),
-            ("ft_fs", "1"),
-            ("ft_si", "1"),
-            ("id", id),
-            ("port", port),
-            ("raft_vsn", RAFT_PROTOCOL),
-            ("role", "consul"),
-            ("segment", ""),
-            ("vsn", "2"),
-            ("vsn_max", "3"),
-            ("vsn_min", "2"),
-        ];
-        let forming = match info.bootstrap {
-            BootstrapMode::None => None,
-            BootstrapMode::Alone => Some(("bootstrap", "1".to_owned())),
-            BootstrapMode::Expect(servers) => Some(("expect", servers.to_string())),
-        };
-        Self {
-            name: name.to_owned(),
-            addr: ip.trim_matches(['[', ']']).to_owned(),
-            port: port.parse().unwrap_or_default(),
-            tags: tags
-                .map(|(name, value)| (name, value.to_owned()))
-                .into_iter()
-                .chain(forming)
-                .collect(),
-            status: if alive { 1 } else { 4 },
-            protocol_min: 1,
-            protocol_max: 5,
-            protocol_cur: 2,
-            delegate_min: 2,
-            delegate_max: 5,
-            delegate_cur: 4,
-        }
-    }
-
-    /// This server, also before there is a cluster that lists it.
-    fn own(info: &ServerInfo, status: &ClusterStatus) -> Self {
-        let listed = status
-            .members
-            .iter()
-            .find(|member| member.node_id.to_string() == info.node_id);
-        let address = listed.map_or(&info.server_address, |member| &member.address);
-        Self::new(info, &info.node_id, &info.node_name, address, true)
-    }
-}
-
-/// `/v1/agent/members`: the peer set, with what the catalog says of each where it does.
-pub(crate) fn members(
-    info: &ServerInfo,
-    status: &ClusterStatus,
-    healths: &[Option<NodeHealth>],
-    filter: &Filter,
-    style: Style,
-) -> Bytes {
-    let mut rows: Vec<MemberRow> = status
-        .members
-        .iter()
-        .enumerate()
-        .map(|(at, member)| {
-            let seen = healths.get(at).and_then(Option::as_ref);
-            let (name, failed) =
-                seen.map_or((&member.name, false), |seen| (&seen.node, seen.failed));
-            let id = member.node_id.to_string();
-            MemberRow::new(info, &id, name, &member.address, !failed)
-        })
-        .collect();
-    if rows.is_empty() {
-        rows.push(MemberRow::own(info, status));
-    }
-    rows.retain(|row| {
-        filter.is_empty() || serde_json::to_value(row).is_ok_and(|row| filter.matches(&row))
-    });
-    document(&rows, style)
 }
 
 /// The peer set as `consul info` shows it.
@@ -414,6 +203,7 @@ fn debug_config(info: &ServerInfo) -> Value {
 pub(crate) fn this(
     info: &ServerInfo,
     status: &ClusterStatus,
+    peer_set: &PeerSet,
     counts: &Counts,
     last_contact_ms: f64,
     style: Style,
@@ -421,9 +211,11 @@ pub(crate) fn this(
     let me = status
         .members
         .iter()
-        .find(|member| member.node_id.to_string() == info.node_id);
+        .rfind(|member| member.node_id.to_string() == info.node_id);
     let leads = me.is_some_and(|member| member.leader);
     let voters = status.members.iter().filter(|member| member.voter).count();
+    // As in Consul: the other voters, and 0 on a server that does not vote.
+    let num_peers = me.filter(|me| me.voter).map_or(0, |_| voters - 1);
     let last_contact = match leads {
         true => "0".to_owned(),
         false => format!("{last_contact_ms:.3}ms"),
@@ -441,7 +233,7 @@ pub(crate) fn this(
             },
             "DebugConfig": debug_config(info),
             "Coord": Value::Null,
-            "Member": MemberRow::own(info, status),
+            "Member": MemberRow::own(info, status, peer_set),
             "Stats": {
                 "agent": {
                     "check_monitors": counts.monitors.to_string(),
@@ -456,7 +248,7 @@ pub(crate) fn this(
                 },
                 "consul": {
                     "acl": if info.acl.enabled { "enabled" } else { "disabled" },
-                    "bootstrap": (voters == 1).to_string(),
+                    "bootstrap": (info.bootstrap == BootstrapMode::Alone).to_string(),
                     "known_datacenters": "1",
                     "leader": leads.to_string(),
                     "leader_addr": status.leader,
@@ -472,8 +264,8 @@ pub(crate) fn this(
                     "last_snapshot_index": status.image.0.to_string(),
                     "last_snapshot_term": status.image.1.to_string(),
                     "latest_configuration": configuration_text(status),
-                    "latest_configuration_index": "0",
-                    "num_peers": voters.saturating_sub(1).to_string(),
+                    "latest_configuration_index": peer_set.index.to_string(),
+                    "num_peers": num_peers.to_string(),
                     "protocol_version": RAFT_PROTOCOL,
                     "protocol_version_max": RAFT_PROTOCOL,
                     "protocol_version_min": RAFT_PROTOCOL,

@@ -1,105 +1,145 @@
-//! Handles requests to change the cluster's membership.
+//! `/v1/agent/join`, `leave` and `force-leave`.
 //!
-//! Membership is fixed when the cluster bootstraps. But scripts join servers and force them out without
-//! checking first, and Consul accepts such a request if it changes nothing: a server may join its own cluster
-//! any number of times, and a live server ignores a forced leave. So only requests that would change the
-//! membership are refused.
-
-use std::net::SocketAddr;
+//! Scripts join servers and force them out without checking first. So a request that would change nothing
+//! succeeds, even if the named server or the leader cannot be asked.
 
 use curia_gateway::{Gateway, ServerInfo};
+use curia_query::operator::Operation;
 use http::StatusCode;
-use wire::ClusterStatus;
+use wire::{ClusterStatus, Failure, FailureKind};
 
-use super::healths;
+use super::members::healths;
 use crate::{
+    endpoints::raft::operation_error,
     error::HttpError,
-    handler::call::{Call, Outcome},
+    handler::{
+        call::{Call, Outcome},
+        context::Context,
+    },
     response::reply::{Content, Reply},
 };
 
 /// Ports at which Consul's agents gossip, which scripts name to join them.
 const GOSSIP_PORTS: [&str; 2] = ["8301", "8302"];
 
-/// The answer to a wish for another membership.
-pub(crate) fn fixed(wish: &str) -> HttpError {
-    HttpError::new(
-        StatusCode::NOT_IMPLEMENTED,
-        format!(
-            "{wish} is not supported yet: the servers of a cluster are those it was formed with \
-             (-bootstrap-expect, -retry-join)"
-        ),
-    )
-}
-
 /// `/v1/agent/join/<address>`.
-pub(crate) async fn join<G: Gateway>(mut call: Call<'_, G>, address: &str) -> Outcome<G> {
+pub(super) async fn join<G: Gateway>(mut call: Call<'_, G>, address: &str) -> Outcome<G> {
+    super::required(address, "Missing address to join")?;
     call.admit(false)?;
     let gateway = &call.context.gateway;
-    let belongs = match look_up(&call.context.info, &gateway.status(), address) {
-        Found::Member => true,
-        Found::Beside(address) => gateway.join(&address.to_string()).await.is_ok(),
-        Found::Nobody => false,
+    let target = look_up(&call.context.info, &gateway.status(), address);
+    let joined = match call.params.get("wan").is_some() && !call.params.denies("wan") {
+        true => Err(HttpError::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "WAN federation is not supported: a cluster has one datacenter; join without -wan",
+        )),
+        // Also an address that looks like a member's: a new server may listen at another port of its host.
+        false => gateway
+            .join(&target.address)
+            .await
+            .map_err(HttpError::internal),
     };
-    match belongs {
-        true => Ok(Reply::new(StatusCode::OK, Content::Empty)),
-        false => Err(fixed("join")),
+    match joined {
+        Err(error) if !target.is_member => Err(error),
+        _ => Ok(Reply::new(StatusCode::OK, Content::Empty)),
     }
 }
 
+/// `/v1/agent/leave`.
+pub(super) async fn leave<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    call.admit(false)?;
+    let left = call.context.gateway.leave().await;
+    left.map_err(operation_error)?;
+    Ok(Reply::new(StatusCode::OK, Content::Empty))
+}
+
 /// `/v1/agent/force-leave/<node>`.
-pub(crate) async fn force_leave<G: Gateway>(mut call: Call<'_, G>, node: &str) -> Outcome<G> {
+pub(super) async fn force_leave<G: Gateway>(mut call: Call<'_, G>, node: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
-    // Among all datacenters a server has that of its own behind its name.
-    let suffix = format!(".{}", context.info.datacenter);
-    let node = node.strip_suffix(&suffix).unwrap_or(node);
+    let name = node_name(context, node);
+    let operation = Operation::ForceLeave {
+        name: name.to_owned(),
+        prune: call.params.get("prune").is_some() && !call.params.denies("prune"),
+    };
+    match context.gateway.operate(operation).await {
+        Ok(_) => {}
+        Err(failure) if matches!(failure.kind, FailureKind::Invalid | FailureKind::NoLeader) => {
+            force_leave_locally(context, name, failure).await?;
+        }
+        Err(failure) => return Err(operation_error(failure)),
+    }
+    Ok(Reply::new(StatusCode::OK, Content::Empty))
+}
+
+/// Strips the datacenter from `NAME.DC`, Consul's name of a WAN member, unless a server has that whole name.
+fn node_name<'n, G: Gateway>(context: &Context<G>, node: &'n str) -> &'n str {
+    let peer_set = context.gateway.peer_set();
+    let departed = peer_set.departed.iter().map(|departed| &departed.member);
+    let mut known = peer_set.members.iter().chain(departed);
+    match node.strip_suffix(&format!(".{}", context.info.datacenter)) {
+        Some(name) if !known.any(|member| member.name == node) => name,
+        _ => node,
+    }
+}
+
+/// Answers a force-leave that no leader has decided. It succeeds only for a live server, which would stay.
+async fn force_leave_locally<G: Gateway>(
+    context: &Context<G>,
+    name: &str,
+    failure: Failure,
+) -> Result<(), HttpError> {
     let status = context.gateway.status();
     let healths = healths(context, &status).await;
     let mut members = status.members.iter().enumerate().map(|(at, member)| {
         let seen = healths.get(at).and_then(Option::as_ref);
         seen.map_or((&member.name, false), |seen| (&seen.node, seen.failed))
     });
-    match members.find(|(name, _)| *name == node) {
-        Some((_, true)) => Err(fixed("force-leave")),
-        None if node != context.info.node_name => Err(HttpError::internal(format!(
-            "agent: No node found with name '{node}'"
+    // Without a leader the catalog is not updated, so only this server is known to be alive.
+    let has_leader = failure.kind != FailureKind::NoLeader;
+    match members.find(|(member, _)| *member == name) {
+        _ if name == context.info.node_name => Ok(()),
+        Some((_, false)) if has_leader => Ok(()),
+        None if has_leader => Err(HttpError::internal(format!(
+            "agent: No node found with name '{name}'"
         ))),
-        _ => Ok(Reply::new(StatusCode::OK, Content::Empty)),
+        _ => Err(operation_error(failure)),
     }
 }
 
-/// What an address leads to.
+/// The server that a join request names.
 #[derive(Debug, PartialEq, Eq)]
-enum Found {
-    /// This server, or another one of its cluster.
-    Member,
-    /// Another port of such a one's machine. It may be the one at which it was told to gossip, which only it
-    /// knows, or a stranger's.
-    Beside(SocketAddr),
-    /// Somewhere else.
-    Nobody,
+struct Target {
+    /// The address to contact. A member's node name is replaced by its IP address.
+    address: String,
+    /// Whether the request names this server, or another member of its cluster.
+    is_member: bool,
 }
 
-fn look_up(info: &ServerInfo, status: &ClusterStatus, address: &str) -> Found {
+fn look_up(info: &ServerInfo, status: &ClusterStatus, address: &str) -> Target {
     let (host, port) = split(address);
-    let own = (&*info.node_name, &*info.server_address);
-    let members = status.members.iter();
-    let members = members.map(|member| (&*member.name, &*member.address));
-    let mut found = Found::Nobody;
-    for (name, server) in members.chain([own]) {
-        let (ip, server_port) = split(server);
-        if host != ip && (host.is_empty() || !host.eq_ignore_ascii_case(name)) {
-            continue;
-        }
-        if port == server_port || port.is_empty() || GOSSIP_PORTS.contains(&port) {
-            return Found::Member;
-        }
-        if let (Ok(ip), Ok(port)) = (ip.parse(), port.parse()) {
-            found = Found::Beside(SocketAddr::new(ip, port));
-        }
+    let mut target = Target {
+        address: address.to_owned(),
+        is_member: address == info.server_address,
+    };
+    // A server outside the peer set must reach the other one.
+    let mut ids = status.members.iter().map(|member| member.node_id);
+    if !ids.any(|id| id.to_string() == info.node_id) {
+        return target;
     }
-    found
+    for member in &status.members {
+        let (ip, server_port) = split(&member.address);
+        let is_named = !host.is_empty() && host.eq_ignore_ascii_case(&member.name);
+        if is_named {
+            target.address = match member.address.strip_suffix(server_port) {
+                Some(before_port) if !port.is_empty() => format!("{before_port}{port}"),
+                _ => member.address.clone(),
+            };
+        }
+        let is_its_port = port == server_port || port.is_empty() || GOSSIP_PORTS.contains(&port);
+        target.is_member |= (is_named || host == ip) && is_its_port;
+    }
+    target
 }
 
 /// Host and port of an address, which may have none.
@@ -114,55 +154,48 @@ pub(crate) fn split(address: &str) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use wire::Member;
+    use wire::{Member, Uuid};
 
     use super::*;
 
     #[test]
     fn a_server_is_known_by_its_address_and_its_name() {
+        let member = |id: u8, address: &str| Member {
+            node_id: Uuid([id; 16]),
+            name: format!("s{id}"),
+            address: address.into(),
+            ..Member::default()
+        };
         let info = ServerInfo {
-            node_name: "s1".into(),
+            node_id: Uuid([1; 16]).to_string(),
             server_address: "10.0.0.1:8300".into(),
             ..ServerInfo::default()
         };
-        let other = Member {
-            name: "s2".into(),
-            address: "[fd00::2]:8300".into(),
-            ..Member::default()
-        };
-        let status = ClusterStatus {
-            members: vec![other],
+        let mut status = ClusterStatus {
+            members: vec![member(1, "10.0.0.1:8300"), member(2, "[fd00::2]:8300")],
             ..ClusterStatus::default()
         };
-        for address in [
-            "10.0.0.1",
-            "10.0.0.1:8300",
-            "10.0.0.1:8301",
-            "fd00::2",
-            "[fd00::2]",
-            "[fd00::2]:8302",
-            "S2",
-            "s2:8301",
+        for (given, contacted, is_member) in [
+            ("10.0.0.1", "10.0.0.1", true),
+            ("10.0.0.1:8300", "10.0.0.1:8300", true),
+            ("10.0.0.1:8301", "10.0.0.1:8301", true),
+            ("fd00::2", "fd00::2", true),
+            ("[fd00::2]:8302", "[fd00::2]:8302", true),
+            ("S2", "[fd00::2]:8300", true),
+            ("s2:8301", "[fd00::2]:8301", true),
+            ("s2:28301", "[fd00::2]:28301", false),
+            ("10.0.0.1:28301", "10.0.0.1:28301", false),
+            ("s3", "s3", false),
+            (":8300", ":8300", false),
         ] {
-            assert_eq!(look_up(&info, &status, address), Found::Member, "{address}");
+            let address = contacted.to_owned();
+            assert_eq!(
+                look_up(&info, &status, given),
+                Target { address, is_member }
+            );
         }
-        for address in [
-            "s3",
-            "10.0.0.2",
-            "",
-            ":8300",
-            "10.0.0.1:x",
-            "10.0.0.1:99999",
-        ] {
-            assert_eq!(look_up(&info, &status, address), Found::Nobody, "{address}");
-        }
-        // A server whose gossip port is not the default one is still recognized as a member of its cluster.
-        for (address, asked) in [
-            ("10.0.0.1:28301", "10.0.0.1:28301"),
-            ("s2:28301", "[fd00::2]:28301"),
-        ] {
-            let beside = Found::Beside(asked.parse().unwrap());
-            assert_eq!(look_up(&info, &status, address), beside, "{address}");
-        }
+        status.members.remove(0);
+        assert!(!look_up(&info, &status, "[fd00::2]:8300").is_member);
+        assert!(look_up(&info, &status, "10.0.0.1:8300").is_member);
     }
 }

@@ -4,38 +4,32 @@
 //! built here. Status codes and texts are Consul's.
 
 pub(crate) mod info;
+mod members;
 mod membership;
 mod metrics;
 mod monitor;
 
 use bytes::Bytes;
 use curia_config::acl::Secret;
-use curia_gateway::{Answer, AnswerBody, Gateway};
-use curia_query::{AgentQuery, NodeHealth, RecordQuery};
+use curia_gateway::Gateway;
 use curia_registry::{
     events::UserEvent,
     local::{AgentError, CheckDefinition, ServiceDefinition, Status},
     request::{AgentReply, AgentRequest},
     tokens::{TOKEN_BYTES_MAX, TokenKind},
 };
-use curia_state::records::catalog::SERF_HEALTH;
 use curia_syntax::{
     filter::{Filter, Shape, shapes},
     go_compat::quote,
 };
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::Value;
-use wire::{ClusterStatus, QueryBody, ReadMode};
 
 use super::sessions::random_uuid;
 use crate::{
     auth,
     error::HttpError,
-    handler::{
-        call::{Call, Outcome},
-        context::Context,
-    },
-    request::{params::Freshness, reads},
+    handler::call::{Call, Outcome},
     response::reply::{Content, Reply},
 };
 
@@ -98,6 +92,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         ("checks", _) => listing(call, AgentRequest::Checks, &shapes::CHECK).await,
         ("token", _) => set_token(call, argument).await,
         ("join", _) => membership::join(call, argument).await,
+        ("leave", _) => membership::leave(call).await,
         ("force-leave", _) => membership::force_leave(call, argument).await,
         ("metrics", "stream") => metrics::streamed(call),
         ("monitor", _) => monitor::answer(call).await,
@@ -466,35 +461,7 @@ async fn health<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
     })
 }
 
-/// How the catalog shows the members, in their order, as far as this server has heard.
-pub(crate) async fn healths<G: Gateway>(
-    context: &Context<G>,
-    status: &ClusterStatus,
-) -> Vec<Option<NodeHealth>> {
-    let members = status.members.iter();
-    let question = RecordQuery::Agent(AgentQuery::Health {
-        nodes: members.map(|member| member.node_id.0).collect(),
-        check: SERF_HEALTH.to_owned(),
-    });
-    let freshness = Freshness {
-        mode: ReadMode::Stale,
-        max_stale_ms: None,
-    };
-    let body = QueryBody::Record(question.encode());
-    match reads::fresh(&context.gateway, freshness, body).await {
-        Ok(Answer {
-            body: AnswerBody::Document(text),
-            ..
-        }) => match text.whole().await {
-            Ok(json) => serde_json::from_slice(&json).unwrap_or_default(),
-            Err(_) => Vec::new(),
-        },
-        // Without a state to ask nobody is known to be dead.
-        _ => Vec::new(),
-    }
-}
-
-/// What this server says of itself, and what it is told to do.
+/// What this server says of itself.
 async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
@@ -511,20 +478,26 @@ async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
             let last_contact_ms = metrics.get("curia.raft.last_contact_ms");
             let last_contact_ms = last_contact_ms.copied().unwrap_or_default();
             let status = context.gateway.status();
-            info::this(&context.info, &status, &counts, last_contact_ms, style)
+            let peer_set = context.gateway.peer_set();
+            info::this(
+                &context.info,
+                &status,
+                &peer_set,
+                &counts,
+                last_contact_ms,
+                style,
+            )
         }
         "members" => {
             let filter = call.params.get("filter").unwrap_or_default();
             let filter = Filter::parse(filter, &shapes::MEMBER)
                 .map_err(|error| HttpError::internal(error.to_string()))?;
-            let status = context.gateway.status();
-            let healths = healths(context, &status).await;
-            info::members(&context.info, &status, &healths, &filter, style)
+            members::list(context, &filter, style).await
         }
         "version" => info::version(&context.info, style),
         "host" => info::host(&context.info, style),
         "metrics" => return metrics::answer(&call),
-        _ => return Err(membership::fixed(name)),
+        _ => return call.unknown(),
     };
     Ok(Reply::json(Content::Whole(document)))
 }

@@ -1,0 +1,208 @@
+//! `/v1/agent/members`: the servers, in the shape of Consul's gossip members.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use curia_config::BootstrapMode;
+use curia_gateway::{Answer, AnswerBody, Gateway, ServerInfo};
+use curia_query::{
+    AgentQuery, NodeHealth, RecordQuery,
+    operator::{ClusterState, Operation},
+};
+use curia_state::records::catalog::{CONSUL_VERSION, SERF_HEALTH};
+use curia_syntax::filter::Filter;
+use futures_lite::FutureExt;
+use serde::Serialize;
+use wire::{ClusterStatus, Member, PeerSet, QueryBody, ReadMode};
+
+use super::info::document;
+use crate::{
+    endpoints::raft::RAFT_PROTOCOL,
+    handler::context::Context,
+    request::{params::Freshness, reads},
+    response::json::Style,
+};
+
+/// Serf's numbers for the status of a member.
+const ALIVE: u8 = 1;
+const LEFT: u8 = 3;
+const FAILED: u8 = 4;
+
+/// How long the list waits for the leader to name the read replicas. It must also work during an outage.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A server as Consul's gossip would show it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct MemberRow {
+    name: String,
+    addr: String,
+    port: u16,
+    tags: BTreeMap<&'static str, String>,
+    status: u8,
+    protocol_min: u8,
+    protocol_max: u8,
+    protocol_cur: u8,
+    delegate_min: u8,
+    delegate_max: u8,
+    delegate_cur: u8,
+}
+
+impl MemberRow {
+    fn new(info: &ServerInfo, id: &str, name: &str, address: &str, status: u8) -> Self {
+        let (ip, port) = address.rsplit_once(':').unwrap_or((address, "0"));
+        let acls = match info.acl.enabled {
+            true => "1",
+            false => "0",
+        };
+        // Nomad requires the colon, even without a revision.
+        let build = format!("{CONSUL_VERSION}:{}", info.revision);
+        let tags = [
+            ("acls", acls),
+            ("build", &build),
+            ("curia", &info.version),
+            ("dc", &info.datacenter),
+            ("ft_fs", "1"),
+            ("ft_si", "1"),
+            ("id", id),
+            ("port", port),
+            ("raft_vsn", RAFT_PROTOCOL),
+            ("role", "consul"),
+            ("segment", ""),
+            ("vsn", "2"),
+            ("vsn_max", "3"),
+            ("vsn_min", "2"),
+        ];
+        let is_own = id == info.node_id;
+        let forming = match info.bootstrap {
+            BootstrapMode::Alone if is_own => Some(("bootstrap", "1".to_owned())),
+            BootstrapMode::Expect(servers) => Some(("expect", servers.to_string())),
+            BootstrapMode::Alone | BootstrapMode::None => None,
+        };
+        let read_replica = (is_own && info.read_replica).then(|| ("read_replica", "1".to_owned()));
+        Self {
+            name: name.to_owned(),
+            addr: ip.trim_matches(['[', ']']).to_owned(),
+            port: port.parse().unwrap_or_default(),
+            tags: tags
+                .map(|(name, value)| (name, value.to_owned()))
+                .into_iter()
+                .chain(forming)
+                .chain(read_replica)
+                .collect(),
+            status,
+            protocol_min: 1,
+            protocol_max: 5,
+            protocol_cur: 2,
+            delegate_min: 2,
+            delegate_max: 5,
+            delegate_cur: 4,
+        }
+    }
+
+    fn of(info: &ServerInfo, member: &Member, status: u8) -> Self {
+        let id = member.node_id.to_string();
+        let mut row = Self::new(info, &id, &member.name, &member.address, status);
+        if !member.voter {
+            row.tags.insert("nonvoter", "1".to_owned());
+        }
+        row
+    }
+
+    /// This server, also before a cluster lists it and after its removal.
+    pub(super) fn own(info: &ServerInfo, status: &ClusterStatus, peer_set: &PeerSet) -> Self {
+        let is_own = |member: &&Member| member.node_id.to_string() == info.node_id;
+        let mut departed = peer_set.departed.iter().map(|departed| &departed.member);
+        let mut row = match (status.members.iter().rfind(is_own), departed.rfind(is_own)) {
+            (Some(member), _) => Self::of(info, member, ALIVE),
+            (None, Some(member)) => Self::of(info, member, LEFT),
+            (None, None) => Self::new(info, &info.node_id, "", &info.server_address, ALIVE),
+        };
+        row.name.clone_from(&info.node_name);
+        row
+    }
+}
+
+/// One row per node: the members with their health in the catalog, then the servers that have left.
+pub(super) async fn list<G: Gateway>(context: &Context<G>, filter: &Filter, style: Style) -> Bytes {
+    let info = &context.info;
+    let (status, peer_set) = (context.gateway.status(), context.gateway.peer_set());
+    let healths = healths(context, &status).await;
+    let read_replicas = read_replicas(context, &status).await;
+    let mut rows = Vec::new();
+    for (at, member) in status.members.iter().enumerate() {
+        let mut later = status.members[at + 1..].iter();
+        if later.any(|other| other.is_same_node(member)) {
+            continue;
+        }
+        let mut row = MemberRow::of(info, member, ALIVE);
+        if let Some(Some(health)) = healths.get(at) {
+            row.name.clone_from(&health.node);
+            row.status = if health.failed { FAILED } else { ALIVE };
+        }
+        if read_replicas.contains(&member.raft_id.0) {
+            row.tags.insert("read_replica", "1".to_owned());
+        }
+        rows.push(row);
+    }
+    for (at, departed) in peer_set.departed.iter().enumerate() {
+        let later = peer_set.departed[at + 1..].iter().map(|it| &it.member);
+        let mut later = later.chain(&status.members);
+        if !departed.pruned && !later.any(|other| other.is_same_node(&departed.member)) {
+            rows.push(MemberRow::of(info, &departed.member, LEFT));
+        }
+    }
+    if rows.is_empty() {
+        rows.push(MemberRow::own(info, &status, &peer_set));
+    }
+    rows.retain(|row| {
+        filter.is_empty() || serde_json::to_value(row).is_ok_and(|row| filter.matches(&row))
+    });
+    document(&rows, style)
+}
+
+/// The raft ids of the read replicas. The peer set does not tell them from other non-voters; the leader does.
+async fn read_replicas<G: Gateway>(context: &Context<G>, status: &ClusterStatus) -> Vec<u64> {
+    if status.leader.is_empty() || status.members.iter().all(|member| member.voter) {
+        return Vec::new();
+    }
+    let state = async {
+        let json = context.gateway.operate(Operation::State).await.ok()?;
+        serde_json::from_slice::<ClusterState>(&json).ok()
+    };
+    let timeout = async {
+        glommio::timer::sleep(LEADER_TIMEOUT).await;
+        None
+    };
+    let servers = state.or(timeout).await.unwrap_or_default().servers;
+    let replicas = servers.iter().filter(|server| server.read_replica);
+    replicas.map(|server| server.raft_id).collect()
+}
+
+/// How the catalog shows the members, in their order, as far as this server has heard.
+pub(super) async fn healths<G: Gateway>(
+    context: &Context<G>,
+    status: &ClusterStatus,
+) -> Vec<Option<NodeHealth>> {
+    let members = status.members.iter();
+    let question = RecordQuery::Agent(AgentQuery::Health {
+        nodes: members.map(|member| member.node_id.0).collect(),
+        check: SERF_HEALTH.to_owned(),
+    });
+    let freshness = Freshness {
+        mode: ReadMode::Stale,
+        max_stale_ms: None,
+    };
+    let body = QueryBody::Record(question.encode());
+    match reads::fresh(&context.gateway, freshness, body).await {
+        Ok(Answer {
+            body: AnswerBody::Document(text),
+            ..
+        }) => match text.whole().await {
+            Ok(json) => serde_json::from_slice(&json).unwrap_or_default(),
+            Err(_) => Vec::new(),
+        },
+        // Without a state to ask nobody is known to be dead.
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,132 @@
+//! `/v1/status/…` and `/v1/operator/raft/…`: the peer set, and operations that the leader decides.
+
+use bytes::Bytes;
+use curia_gateway::Gateway;
+use curia_query::operator::{Operation, Selector};
+use http::StatusCode;
+use serde::Serialize;
+use serde_json::json;
+use wire::{ClusterStatus, Failure, FailureKind, Index, Member};
+
+use super::agent::info::document;
+use crate::{error::HttpError, request::params::Params, response::json::Style};
+
+/// The Raft protocol version that Consul's clients expect.
+pub(crate) const RAFT_PROTOCOL: &str = "3";
+
+/// `"127.0.0.1:8300"`, or `""` while no leader is known.
+pub(crate) fn leader(status: &ClusterStatus, style: Style) -> Bytes {
+    document(&status.leader, style)
+}
+
+/// The addresses of voters and non-voters. A wiped server and its replacement share one.
+pub(crate) fn peers(status: &ClusterStatus, style: Style) -> Bytes {
+    let mut peers: Vec<&str> = Vec::new();
+    for member in &status.members {
+        if !peers.contains(&&*member.address) {
+            peers.push(&member.address);
+        }
+    }
+    document(&peers, style)
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct RaftServer<'a> {
+    #[serde(rename = "ID")]
+    id: String,
+    node: &'a str,
+    address: &'a str,
+    leader: bool,
+    protocol_version: &'static str,
+    voter: bool,
+    last_index: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct RaftConfiguration<'a> {
+    servers: Vec<RaftServer<'a>>,
+    index: u64,
+}
+
+/// The peer set. `index` is that of its last change.
+pub(crate) fn configuration(status: &ClusterStatus, Index(index): Index, style: Style) -> Bytes {
+    let servers = status
+        .members
+        .iter()
+        .map(|member| RaftServer {
+            id: member.node_id.to_string(),
+            node: if member.name.is_empty() {
+                "(unknown)"
+            } else {
+                &member.name
+            },
+            address: &member.address,
+            leader: member.leader,
+            protocol_version: RAFT_PROTOCOL,
+            voter: member.voter,
+            last_index: last_index(status, member),
+        })
+        .collect();
+    document(&RaftConfiguration { servers, index }, style)
+}
+
+/// The last entry that a server is known to have. Only the leader knows: of anybody else's status it
+/// is 0 for all, as in Consul.
+fn last_index(status: &ClusterStatus, member: &Member) -> u64 {
+    let leads = status.peers.len() + 1 == status.members.len();
+    let mut peers = status.peers.iter();
+    match peers.find(|peer| peer.raft_id == member.raft_id) {
+        Some(peer) => peer.last_index.0,
+        None if leads && member.leader => status.last.0.0,
+        None => 0,
+    }
+}
+
+/// `DELETE /v1/operator/raft/peer`.
+pub(crate) async fn remove_peer<G: Gateway>(
+    gateway: &G,
+    params: &Params<'_>,
+) -> Result<(), HttpError> {
+    let selector = match (params.get("id"), params.get("address")) {
+        (Some(id), None) => Selector::NodeId(id.to_owned()),
+        (None, Some(address)) => Selector::Address(address.to_owned()),
+        (Some(_), Some(_)) => {
+            return Err(HttpError::bad("Must specify only one of ?id or ?address"));
+        }
+        (None, None) => {
+            return Err(HttpError::bad(
+                "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove",
+            ));
+        }
+    };
+    let removed = gateway.operate(Operation::Remove(selector)).await;
+    removed.map(drop).map_err(operation_error)
+}
+
+/// `POST /v1/operator/raft/transfer-leader`.
+pub(crate) async fn transfer_leader<G: Gateway>(
+    gateway: &G,
+    params: &Params<'_>,
+    style: Style,
+) -> Result<Bytes, HttpError> {
+    let id = params.get("id").filter(|id| !id.is_empty());
+    let target = id.map(|id| Selector::NodeId(id.to_owned()));
+    let transferred = gateway.operate(Operation::Transfer(target)).await;
+    transferred.map_err(operation_error)?;
+    Ok(document(&json!({ "Success": true }), style))
+}
+
+/// The response to a failed operation. A refusal has the leader's text without a prefix, as in Consul.
+pub(crate) fn operation_error(failure: Failure) -> HttpError {
+    match failure.kind {
+        FailureKind::Refused => HttpError::internal(failure.message),
+        FailureKind::Invalid => HttpError::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "the leader runs a version of curia that does not support this operation: upgrade all \
+             servers, then retry",
+        ),
+        _ => failure.into(),
+    }
+}
