@@ -4,7 +4,7 @@ use std::{ffi::OsString, fs, path::PathBuf, time::Duration};
 
 use curia_cli::parse_agent;
 use curia_config::{
-    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion,
+    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion, MembershipOptions,
     http_limits::{RateMode, RequestLimits},
     options::{LogFileOptions, OutputOptions},
 };
@@ -880,9 +880,87 @@ fn consuls_flags_are_taken_as_their_keys() {
     ]);
     let meta: Vec<_> = config.node_meta.iter().map(|(k, v)| (&**k, &**v)).collect();
     assert_eq!(meta, [("rack", "r1"), ("zone", "z:1")]);
-    let expected = ["-enable-script-checks", "-grpc-port", "-rejoin", "-ui"]
+    let expected = ["-enable-script-checks", "-grpc-port", "-ui"]
         .map(|flag| format!("{flag}: has no effect on a curia server"));
     assert_eq!(config.warnings, expected);
+    assert!(config.raft.membership.rejoin_after_leave);
     let joined = server(&["-join=10.0.0.9"]).unwrap();
     assert_eq!(joined.retry_join, ["10.0.0.9:8300"]);
+}
+
+#[test]
+fn membership_and_autopilot_keys_are_read() {
+    assert_eq!(
+        server(&[]).unwrap().raft.membership,
+        MembershipOptions::default()
+    );
+    let config = server(&[
+        "-read-replica",
+        "-hcl=leave_on_terminate = true skip_leave_on_interrupt = false reconnect_timeout = \"10s\"",
+        "-set=autopilot.redundancy_zone_tag=zone",
+        "-set=autopilot.upgrade_version_tag=build",
+        "-set=autopilot.disable_upgrade_migration=true",
+    ])
+    .unwrap();
+    assert!(config.warnings.is_empty(), "{:?}", config.warnings);
+    let expected = MembershipOptions {
+        read_replica: true,
+        leave_on_terminate: true,
+        leave_on_interrupt: true,
+        rejoin_after_leave: false,
+        reconnect_timeout: Duration::from_secs(10),
+    };
+    assert_eq!(config.raft.membership, expected);
+    let autopilot = config.autopilot;
+    assert_eq!(autopilot.redundancy_zone_tag, "zone");
+    assert_eq!(autopilot.upgrade_version_tag, "build");
+    assert!(autopilot.disable_upgrade_migration);
+    assert!(
+        server(&["-non-voting-server"])
+            .unwrap()
+            .raft
+            .membership
+            .read_replica
+    );
+}
+
+#[test]
+fn unusable_membership_values_are_warnings() {
+    for (given, warning) in [
+        ("reconnect_timeout=9999ms", "at least 10s; using 72h"),
+        ("reconnect_timeout=-1h", "at least 10s; using 72h"),
+        ("reconnect_timeout=3", "the value is ignored"),
+        ("leave_on_terminate=yes", "the value is ignored"),
+        ("autopilot.redundancy_zone_tag=1", "the value is ignored"),
+    ] {
+        let config = server(&["-set", given]).unwrap();
+        assert_eq!(config.raft.membership, MembershipOptions::default());
+        assert!(
+            matches!(&config.warnings[..], [only] if only.ends_with(warning)),
+            "{given}: {:?}",
+            config.warnings
+        );
+    }
+}
+
+#[test]
+fn a_read_replica_does_not_bootstrap() {
+    for (flags, bootstrap, read_replica) in [
+        (
+            ["-bootstrap-expect=3", "-retry-join=10.0.0.9"],
+            BootstrapMode::None,
+            true,
+        ),
+        (
+            ["-bootstrap", "-retry-join=10.0.0.9"],
+            BootstrapMode::None,
+            true,
+        ),
+        (["-bootstrap", "-node=s1"], BootstrapMode::Alone, false),
+    ] {
+        let config = server(&["-read-replica", flags[0], flags[1]]).unwrap();
+        assert_eq!(config.bootstrap, bootstrap);
+        assert_eq!(config.raft.membership.read_replica, read_replica);
+        assert!(config.warnings[0].starts_with("-read-replica: a read replica cannot bootstrap"));
+    }
 }

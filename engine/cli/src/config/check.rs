@@ -11,9 +11,9 @@ use std::{
 };
 
 use curia_config::{
-    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion, LogOptions, RaftOptions,
-    SEGMENT_MB_MAX, SEGMENT_MB_MIN, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST,
-    WATCH_HISTORY_BYTES_MIN,
+    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion, LogOptions,
+    MembershipOptions, RaftOptions, SEGMENT_MB_MAX, SEGMENT_MB_MIN, SESSION_TTL_MIN,
+    SESSION_TTL_MIN_LEAST, WATCH_HISTORY_BYTES_MIN,
     http_limits::{
         ARCHIVE_BYTES_MAX, HttpLimits, RateMode, RequestLimits, TXN_BODY_BYTES_MAX, TXN_OPS_DEFAULT,
     },
@@ -38,6 +38,7 @@ use super::{
     definitions::{Findings, check_meta, definitions},
     entries::entries,
     layer::{Layer, Sourced},
+    membership::membership,
     options::{acl, autopilot, http_rules, log_file, outputs, telemetry},
     watches::watches,
 };
@@ -101,7 +102,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let role_known = role.is_ok();
     out.or(role, ());
     let bootstrap = bootstrap(layer, dev, &mut out.warnings);
-    let bootstrap = out.or(bootstrap, BootstrapMode::Alone);
+    let mut bootstrap = out.or(bootstrap, BootstrapMode::Alone);
     let server_port = server_port(layer, bootstrap, all_read);
     let server_port = out.or(server_port, 8300);
     let bind_ip = match layer.text("bind_addr") {
@@ -136,6 +137,8 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         ));
     }
     let joined = out.or(retry_join(layer, server_port.max(1)), Vec::new());
+    let can_join = !joined.is_empty() && server_port != 0;
+    let membership = membership(layer, &mut bootstrap, can_join, &mut out.warnings);
     let gossip_port = out.or(gossip_port(layer), None);
     let node_name = node_name(layer, &mut out.warnings);
     AgentConfig {
@@ -172,7 +175,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
             .or(range(layer.number("shards"), 1, SHARDS_MAX as i64), None)
             .map(|shards| shards as u16),
         log: log_options(layer, out),
-        raft: raft_options(layer, out),
+        raft: raft_options(layer, membership, out),
         rpc_hold_timeout: out.or(
             duration(
                 layer.number("performance.rpc_hold_timeout"),
@@ -341,7 +344,7 @@ pub(super) fn duration(
     }
 }
 
-fn raft_options(layer: &Layer, out: &mut Findings) -> RaftOptions {
+fn raft_options(layer: &Layer, membership: MembershipOptions, out: &mut Findings) -> RaftOptions {
     let whole = |key, out: &mut Findings| out.or(range(layer.number(key), 0, i64::MAX), None);
     // As in Consul, 0 is the default where it could mean nothing else.
     let interval = layer.number("raft_snapshot_interval");
@@ -359,7 +362,7 @@ fn raft_options(layer: &Layer, out: &mut Findings) -> RaftOptions {
             Duration::ZERO,
         ),
         trailing_logs: whole("raft_trailing_logs", out).unwrap_or(10_240) as u64,
-        membership: curia_config::MembershipOptions::default(),
+        membership,
     }
 }
 

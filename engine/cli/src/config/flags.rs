@@ -221,6 +221,10 @@ pub(crate) fn keys_help() -> String {
 ///   curia agent -server -bootstrap-expect=3 -data-dir=/var/lib/curia \
 ///         -bind=10.0.0.1 -node=s1 -retry-join=10.0.0.1,10.0.0.2,10.0.0.3
 ///
+/// A further server for a running cluster (with -read-replica it never becomes a voter):
+///
+///   curia agent -server -data-dir=/var/lib/curia -bind=10.0.0.4 -node=s4 -retry-join=10.0.0.1
+///
 /// A stopped or killed server needs only its data directory to restart. SIGINT and SIGTERM shut it
 /// down cleanly. SIGHUP and `curia reload` make it reload its configuration files.
 #[derive(Args, Clone, Debug, Default)]
@@ -237,8 +241,8 @@ pub(crate) struct AgentFlags {
     /// a cluster.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) bootstrap: Option<bool>,
-    /// Creates a cluster as soon as N servers without data have found each other. All must use the same
-    /// N. Cannot be combined with -bootstrap.
+    /// Creates a cluster as soon as N servers without data have found each other. All that set it must
+    /// use the same N. Cannot be combined with -bootstrap.
     #[arg(long, value_name = "N")]
     pub(crate) bootstrap_expect: Option<String>,
     /// Address of another server, HOST or HOST:PORT, retried until it responds. Repeatable, or a

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::{
     ConfigError,
-    keys::{KEYS, Kind, find},
+    keys::{KEYS, Kind, LENIENT, find},
     tree::Tree,
 };
 
@@ -254,6 +254,12 @@ impl Layer {
         match scalar {
             Ok(scalar) => {
                 self.scalars.insert(key, Sourced::new(scalar, at));
+            }
+            Err(wanted) if LENIENT.contains(&key) => {
+                self.warn(
+                    key,
+                    format!("{at}: must be {wanted}, not {value}: the value is ignored"),
+                );
             }
             Err(wanted) => self.wrong(at, wanted, &value),
         }

@@ -10,6 +10,7 @@
 //!   addresses      addresses to listen on and to join
 //!     templates      address templates
 //!     interfaces     this machine's addresses
+//!   membership     read_replica, leave_on_terminate, …
 //!   options        acl, autopilot, telemetry, …
 //!   definitions    services and checks
 //!   watches        watch definitions
@@ -29,6 +30,7 @@ pub(crate) mod flags;
 mod interfaces;
 mod keys;
 mod layer;
+mod membership;
 mod options;
 mod sources;
 mod templates;

@@ -105,6 +105,7 @@ pub(super) fn autopilot(layer: &Layer, out: &mut Findings) -> AutopilotOptions {
     };
     let whole =
         |key, out: &mut Findings| out.or(range(layer.number(key), 0, i64::from(u32::MAX)), None);
+    let tag = |key| layer.text(key).map_or("", |tag| tag.value).to_owned();
     AutopilotOptions {
         cleanup_dead_servers: layer
             .flag("autopilot.cleanup_dead_servers")
@@ -123,7 +124,9 @@ pub(super) fn autopilot(layer: &Layer, out: &mut Findings) -> AutopilotOptions {
             default.server_stabilization_time,
             out,
         ),
-        ..default
+        redundancy_zone_tag: tag("autopilot.redundancy_zone_tag"),
+        disable_upgrade_migration: layer.is_on("autopilot.disable_upgrade_migration"),
+        upgrade_version_tag: tag("autopilot.upgrade_version_tag"),
     }
 }
 
