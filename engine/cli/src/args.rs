@@ -131,14 +131,10 @@ fn instead_of(name: &str) -> Option<&'static str> {
         "connect" | "intention" | "troubleshoot" => "curia has no service mesh",
         "debug" => "see `curia info`, `curia monitor` and /v1/agent/metrics",
         "exec" => "see `curia event` and `curia watch`",
-        "remove-peer" => "cluster membership is fixed at bootstrap; see `curia agent -help`",
         "keygen" | "keyring" => "curia does not use gossip, so it has no gossip encryption key",
-        "leave" => "stop the server with SIGTERM; it remains a member and can be restarted",
         "peering" => "cluster peering is not supported",
         "rtt" => "see /v1/coordinate/nodes",
-        "state" => "see /v1/operator/autopilot/health",
         "tls" => "curia does not serve TLS yet",
-        "transfer-leader" => "stop the leader; another server takes over within about a second",
         _ => return None,
     })
 }

@@ -73,8 +73,9 @@ pub(crate) enum Command {
     Monitor(crate::commands::monitor::MonitorFlags),
     Info(crate::commands::members::InfoFlags),
     Join(crate::commands::membership::JoinFlags),
+    Leave(crate::commands::membership::LeaveFlags),
     ForceLeave(crate::commands::membership::ForceLeaveFlags),
-    /// Shows the Raft peers and manages the autopilot configuration.
+    /// Manages the Raft peers, leadership and autopilot.
     #[command(subcommand)]
     Operator(OperatorCommand),
     /// Inspects and repairs the write-ahead log of a stopped server.

@@ -24,11 +24,9 @@ use std::{ffi::OsString, fmt::Display, process::ExitCode};
 
 use clap::{CommandFactory, FromArgMatches};
 use commands::{
-    acl, autopilot, catalog, config_entries, event, kv, lock, log_tools,
-    log_tools::LogCommand,
-    maint, members, membership, monitor, operator,
-    operator::{OperatorCommand, RaftCommand},
-    reload, services, session, snapshot, validate,
+    acl, autopilot, catalog, config_entries, event, kv, lock, log_tools, log_tools::LogCommand,
+    maint, members, membership, monitor, operator, operator::OperatorCommand, reload, services,
+    session, snapshot, validate,
 };
 use curia_config::{AgentConfig, changes::Source};
 use error::CliError;
@@ -92,6 +90,7 @@ pub fn run<E: Display>(
         Command::Members(members) => return ended(members::members(&members)),
         Command::Info(info) => members::info(&info),
         Command::Join(join) => membership::join(&join),
+        Command::Leave(leave) => membership::leave(&leave),
         Command::ForceLeave(leave) => membership::force_leave(&leave),
         Command::Acl(command) => acl::run(&command),
         Command::Session(command) => session::run(&command),
@@ -102,10 +101,10 @@ pub fn run<E: Display>(
         Command::Config(command) => config_entries::run(&command),
         Command::Kv(command) => kv::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),
-        Command::Operator(OperatorCommand::Raft(RaftCommand::ListPeers(peers))) => {
-            operator::list_peers(*peers)
+        Command::Operator(OperatorCommand::Raft(command)) => operator::run(&command),
+        Command::Operator(OperatorCommand::Autopilot(command)) => {
+            return ended(autopilot::run(&command));
         }
-        Command::Operator(OperatorCommand::Autopilot(command)) => autopilot::run(&command),
         Command::Log(LogCommand::Inspect(inspect)) => log_tools::inspect(&inspect.dir),
         Command::Log(LogCommand::Repair(repair)) => log_tools::repair(&repair),
         Command::Generate(command) => commands::generate::run(&command, definition()),

@@ -259,6 +259,13 @@ impl Client {
         })
     }
 
+    /// POSTs an empty body to `path`.
+    pub(crate) fn post(&self, path: &str, query: &[String]) -> Result<Reply, CliError> {
+        let request = self.signed(self.agent.post(self.url(path, query))).config();
+        let request = request.timeout_recv_response(Some(self.patience)).build();
+        self.read(request.send(&b""[..]), self.patience)
+    }
+
     /// DELETEs `path`.
     pub(crate) fn delete(&self, path: &str, query: &[String]) -> Result<Reply, CliError> {
         let request = self

@@ -1,9 +1,12 @@
-//! `curia operator autopilot`: reads and changes the thresholds for server health.
+//! `curia operator autopilot`: declares its commands, and reads and changes the configuration.
+
+use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use curia_syntax::go_compat::parse_bool;
 use serde_json::{Map, Value, json};
 
+use super::autopilot_state::{self, MayStop, State};
 use crate::{
     client::{Client, flags::ClientFlags, pair},
     error::CliError,
@@ -24,11 +27,13 @@ const FIELDS: [&str; 8] = [
     "UpgradeVersionTag",
 ];
 
-/// Reads and changes the autopilot configuration, which defines when a server is healthy.
+/// Inspects and configures autopilot, which promotes new servers and removes dead ones.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AutopilotCommand {
     GetConfig(Box<GetConfig>),
     SetConfig(Box<SetConfig>),
+    State(Box<State>),
+    MayStop(Box<MayStop>),
 }
 
 /// Prints the autopilot configuration.
@@ -49,7 +54,7 @@ pub(crate) struct GetConfig {
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct SetConfig {
-    /// Stored, but has no effect: cluster membership is fixed at bootstrap
+    /// Whether a failed server is removed once a replacement has been promoted
     #[arg(long, value_name = "BOOL")]
     cleanup_dead_servers: Option<String>,
     /// Maximum time without contact with the leader before a server is considered unhealthy
@@ -58,17 +63,20 @@ pub(crate) struct SetConfig {
     /// Maximum number of log entries by which a server may trail the leader and still be healthy
     #[arg(long, value_name = "N")]
     max_trailing_logs: Option<u64>,
-    /// Stored, but has no effect
+    /// Number of voters below which autopilot removes no dead server
     #[arg(long, value_name = "N")]
     min_quorum: Option<u64>,
-    /// Stored, but has no effect
+    /// Time for which a new server must be healthy before it becomes a voter
     #[arg(long, value_name = "DURATION")]
     server_stabilization_time: Option<String>,
-    #[arg(long, hide = true)]
+    /// Key of node_meta that names a server's redundancy zone; empty for no zones
+    #[arg(long, value_name = "KEY")]
     redundancy_zone_tag: Option<String>,
-    #[arg(long, hide = true)]
+    /// Whether to promote servers regardless of their version
+    #[arg(long, value_name = "BOOL")]
     disable_upgrade_migration: Option<String>,
-    #[arg(long, hide = true)]
+    /// Key of node_meta that names a server's version for upgrade migration; empty for curia's version
+    #[arg(long, value_name = "KEY")]
     upgrade_version_tag: Option<String>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -76,14 +84,17 @@ pub(crate) struct SetConfig {
     client: ClientFlags,
 }
 
-pub(crate) fn run(command: &AutopilotCommand) -> Result<(), CliError> {
+pub(crate) fn run(command: &AutopilotCommand) -> Result<ExitCode, CliError> {
     match command {
         AutopilotCommand::GetConfig(flags) => {
             none(&flags.args)?;
-            say(lines(&configuration(&Client::new(&flags.client)?)?))
+            say(lines(&configuration(&Client::new(&flags.client)?)?))?;
         }
-        AutopilotCommand::SetConfig(flags) => set(flags),
+        AutopilotCommand::SetConfig(flags) => set(flags)?,
+        AutopilotCommand::State(flags) => autopilot_state::state(flags)?,
+        AutopilotCommand::MayStop(flags) => return autopilot_state::may_stop(flags),
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn configuration(client: &Client) -> Result<Map<String, Value>, CliError> {

@@ -1,46 +1,65 @@
-//! `curia join` and `curia force-leave`, for compatibility with scripts that run them unconditionally.
-//!
-//! Cluster membership is fixed at bootstrap. A server accepts a request that changes nothing and rejects
-//! all others. These commands report the result with Consul's messages.
+//! `curia join`, `leave` and `force-leave`, with Consul's messages.
 
 use clap::Args;
 
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
     error::CliError,
-    format::{go_json::only, output::say},
+    format::{
+        go_json::{none, only},
+        output::say,
+    },
 };
 
-/// Checks that servers belong to the cluster (for compatibility with `consul join`).
+/// Joins the contacted server and the servers at these addresses into one cluster.
 ///
 ///   curia join 10.0.0.2 10.0.0.3
+///   curia join -http-addr=10.0.0.1:8500 10.0.0.4:8300
 ///
-/// The command succeeds for servers that are already members. It cannot add a server: membership is
-/// fixed at bootstrap, when the servers find each other through -retry-join.
+/// Run it against a new server with the address of a member, or against a member with the address of a
+/// new server. The new server joins as a non-voter, and autopilot promotes it once it is stable.
+///
+/// Exit code: 0 if at least one address was joined or is already a member, otherwise 1.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct JoinFlags {
     /// Consul's flag for servers of other datacenters
     #[arg(long, hide = true)]
     wan: bool,
-    /// Addresses of the servers
+    /// Server addresses, HOST or HOST:PORT
     #[arg(value_name = "ADDRESS")]
     args: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-/// Requests removal of a server (for compatibility with `consul force-leave`).
+/// Removes the contacted server from its cluster and stops it.
+///
+///   curia leave -http-addr=10.0.0.3:8500
+///
+/// A leader first transfers leadership. The request is refused if the cluster would lose its quorum.
+/// To stop a server that is to remain a member, send it SIGTERM instead.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct LeaveFlags {
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Removes a failed server from the cluster.
 ///
 ///   curia force-leave s2
+///   curia force-leave -prune s2
 ///
-/// The command never removes a server. For a live server it succeeds without effect. For a failed
-/// server it is refused: the server remains a member until it returns.
+/// `curia members` then shows the server as left. A server that still responds stays a member; remove
+/// it with `curia leave` or `curia operator raft remove-peer`.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ForceLeaveFlags {
-    /// Consul's flag to remove the server from the member list immediately
-    #[arg(long, hide = true)]
+    /// Also removes the server from the list of members
+    #[arg(long)]
     prune: bool,
     /// Consul's flag for servers of other datacenters
     #[arg(long, hide = true)]
@@ -78,6 +97,15 @@ pub(crate) fn join(flags: &JoinFlags) -> Result<(), CliError> {
             "Successfully joined cluster by contacting {joined} nodes."
         )),
     }
+}
+
+pub(crate) fn leave(flags: &LeaveFlags) -> Result<(), CliError> {
+    none(&flags.args)?;
+    Client::new(&flags.client)?
+        .put("/v1/agent/leave", &[], b"")
+        .and_then(|reply| reply.success())
+        .map_err(|CliError(why)| CliError(format!("Error leaving: {why}")))?;
+    say("Graceful leave complete")
 }
 
 pub(crate) fn force_leave(flags: &ForceLeaveFlags) -> Result<(), CliError> {

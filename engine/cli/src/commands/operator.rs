@@ -1,12 +1,16 @@
-//! `curia operator`: declares the operator commands and implements `raft list-peers`.
+//! `curia operator`: declares the operator commands and implements those of `raft`.
 
 use clap::{Args, Subcommand};
+use curia_syntax::go_compat::quote;
 use serde::Deserialize;
 
 use crate::{
-    client::{Client, flags::ClientFlags},
+    client::{Client, flags::ClientFlags, pair},
     error::CliError,
-    format::output::columns,
+    format::{
+        go_json::none,
+        output::{columns, say},
+    },
 };
 
 #[derive(Deserialize)]
@@ -29,7 +33,45 @@ struct Server {
     last_index: u64,
 }
 
-pub(crate) fn list_peers(flags: ListPeers) -> Result<(), CliError> {
+pub(crate) fn run(command: &RaftCommand) -> Result<(), CliError> {
+    match command {
+        RaftCommand::ListPeers(flags) => list_peers(flags),
+        RaftCommand::RemovePeer(flags) => remove_peer(flags),
+        RaftCommand::TransferLeader(flags) => transfer_leader(flags),
+    }
+}
+
+fn remove_peer(flags: &RemovePeer) -> Result<(), CliError> {
+    none(&flags.args)?;
+    let removing = |why: &str| CliError(format!("Error removing peer: {why}"));
+    let (by, value) = match (&*flags.address, &*flags.id) {
+        ("", "") => {
+            return Err(removing(
+                "an address or id is required for the peer to remove",
+            ));
+        }
+        (address, "") => ("address", address),
+        ("", id) => ("id", id),
+        _ => return Err(removing("cannot give both an address and id")),
+    };
+    Client::new(&flags.client)?
+        .delete("/v1/operator/raft/peer", &[pair(by, value)])
+        .and_then(|reply| reply.success())
+        .map_err(|CliError(why)| removing(&why))?;
+    say(format!("Removed peer with {by} {}", quote(value)))
+}
+
+fn transfer_leader(flags: &TransferLeader) -> Result<(), CliError> {
+    none(&flags.args)?;
+    let query: Vec<String> = flags.id.iter().map(|id| pair("id", id)).collect();
+    Client::new(&flags.client)?
+        .post("/v1/operator/raft/transfer-leader", &query)
+        .and_then(|reply| reply.success())
+        .map_err(|CliError(why)| CliError(format!("Error transferring leadership: {why}")))?;
+    say("Success")
+}
+
+fn list_peers(flags: &ListPeers) -> Result<(), CliError> {
     let getting = |CliError(why)| CliError(format!("Error getting peers: {why}"));
     let body = Client::new(&flags.client)?
         .get("/v1/operator/raft/configuration", &[])
@@ -83,7 +125,7 @@ fn table(configuration: &Configuration) -> String {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OperatorCommand {
-    /// Inspects the Raft peer set.
+    /// Inspects and changes the Raft peer set.
     #[command(subcommand)]
     Raft(RaftCommand),
     #[command(subcommand)]
@@ -94,6 +136,51 @@ pub(crate) enum OperatorCommand {
 pub(crate) enum RaftCommand {
     /// Lists the Raft peers and shows which one is the leader.
     ListPeers(Box<ListPeers>),
+    RemovePeer(Box<RemovePeer>),
+    TransferLeader(Box<TransferLeader>),
+}
+
+/// Removes a server from the Raft peer set, whether it runs or not.
+///
+///   curia operator raft remove-peer -address=10.0.0.3:8300
+///   curia operator raft remove-peer -id=0191f3ab-00ff-4c2d-9e7a-0123456789ab
+///
+/// The request is refused if the cluster would lose its quorum. A removed server that still runs
+/// refuses all requests.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct RemovePeer {
+    /// Address of the server, as `list-peers` shows it
+    #[arg(
+        long,
+        value_name = "IP:PORT",
+        default_value = "",
+        hide_default_value = true
+    )]
+    address: String,
+    /// ID of the server, as `list-peers` shows it
+    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
+    id: String,
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Transfers leadership to another voter.
+///
+///   curia operator raft transfer-leader
+///   curia operator raft transfer-leader -id=0191f3ab-00ff-4c2d-9e7a-0123456789ab
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct TransferLeader {
+    /// ID of the new leader, as `list-peers` shows it [default: the most up-to-date voter]
+    #[arg(long, value_name = "ID")]
+    id: Option<String>,
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
 }
 
 #[derive(Args, Debug, Default)]
