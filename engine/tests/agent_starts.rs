@@ -352,7 +352,7 @@ fn servers_on_one_address_join_by_their_gossip_ports() {
         agent.wait_for_output(said);
     }
     for (_, http) in &agents {
-        for (port, status) in [(port(0, 8301), 200), (port(1, 8301), 200), (9, 501)] {
+        for (port, status) in [(port(0, 8301), 200), (port(1, 8301), 200), (9, 500)] {
             let joined = http.put(&format!("/v1/agent/join/{ip}:{port}"), b"");
             assert_eq!(joined.unwrap().status, status, "{port}");
         }

@@ -7,6 +7,7 @@ mod cli_files;
 mod cli_formats;
 mod cli_https;
 mod cli_kv;
+mod cli_membership;
 mod fake_server;
 mod native_client;
 mod tls_support;

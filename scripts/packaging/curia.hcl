@@ -2,9 +2,9 @@
 server   = true
 data_dir = "/var/lib/curia"
 
-# For a cluster, edit this part on every server before its first start, because membership is fixed
-# at bootstrap: remove `bootstrap`, set `bind_addr` to this machine's address, and enable the last
-# two lines. The server port (8300) is not authenticated, so keep it on a trusted network.
+# For a cluster, edit this part on every server before its first start: remove `bootstrap`, set
+# `bind_addr` to this machine's address, and enable the last two lines. The server port (8300) is not
+# authenticated, so keep it on a trusted network.
 bootstrap = true
 bind_addr = "127.0.0.1"
 # bootstrap_expect = 3
