@@ -83,7 +83,10 @@ background simulator "$bench" simulate --seeds 300 --operations 1000 --jobs 1
 background mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 # Without the faults that damage or unplug disks, which the campaign has.
 stage nemesis "$bench" nemesis --kills 10 --no-report \
-  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe
+  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock
+# A run of their own, since ten kills are too few for every fault to have its turn.
+stage nemesis-membership "$bench" nemesis --servers 3 --kills 14 --no-report \
+  --faults kill,cut,wipe,transfer,grow-shrink,move
 finish benches
 finish install-clients
 stage clients scripts/clients

@@ -7,6 +7,7 @@
 pub mod consul;
 pub mod curia;
 pub mod etcd;
+pub mod operator;
 
 use std::{
     fs,
@@ -141,12 +142,30 @@ pub struct Cluster {
     product: Product,
     nodes: Vec<Node>,
     children: Vec<Option<ChildGuard>>,
-    _scratch: Scratch,
+    /// How many of the first servers formed the cluster; later ones join these.
+    founders: usize,
+    arguments: Vec<String>,
+    scratch: Scratch,
 }
 
 impl Cluster {
     /// Starts `servers` processes with fresh data under `data_dir`. They are not ready yet.
     pub fn start(
+        product: Product,
+        servers: usize,
+        network: [u8; 3],
+        data_dir: &Path,
+        keep_data: bool,
+    ) -> Result<Self> {
+        let mut cluster = Self::new(product, servers, network, data_dir, keep_data)?;
+        for position in 0..servers {
+            cluster.start_server(position)?;
+        }
+        Ok(cluster)
+    }
+
+    /// Like [`Self::start`], but starts no server.
+    pub fn new(
         product: Product,
         servers: usize,
         network: [u8; 3],
@@ -167,16 +186,42 @@ impl Cluster {
                 data_dir: scratch.path().join(format!("node-{}", position + 1)),
             })
             .collect();
-        let mut cluster = Self {
+        Ok(Self {
             product,
             children: nodes.iter().map(|_| None).collect(),
             nodes,
-            _scratch: scratch,
-        };
-        for position in 0..servers {
-            cluster.start_server(position)?;
-        }
-        Ok(cluster)
+            founders: servers,
+            arguments: Vec::new(),
+            scratch,
+        })
+    }
+
+    /// Adds a command-line argument for the servers that start from now on.
+    pub fn add_argument(&mut self, argument: &str) {
+        self.arguments.push(argument.into());
+    }
+
+    /// Sets the executable of the servers that start from now on.
+    pub fn set_product(&mut self, product: Product) {
+        self.product = product;
+    }
+
+    /// Sets the data directory of a server that does not run.
+    pub fn set_data_dir(&mut self, position: usize, data_dir: PathBuf) {
+        self.nodes[position].data_dir = data_dir;
+    }
+
+    /// Starts one more server, which joins the others, and returns its position.
+    pub fn add_server(&mut self) -> Result<usize> {
+        let position = self.nodes.len();
+        self.nodes.push(Node {
+            position,
+            ip: Ipv4Addr::from_bits(self.nodes[position - 1].ip.to_bits() + 1),
+            data_dir: self.scratch.path().join(format!("node-{}", position + 1)),
+        });
+        self.children.push(None);
+        self.start_server(position)?;
+        Ok(position)
     }
 
     /// Starts one server on the data that its place has; no effect if it runs.
@@ -187,7 +232,7 @@ impl Cluster {
         let node = &self.nodes[position];
         fs::create_dir_all(&node.data_dir)
             .context(|| format!("create {}", node.data_dir.display()))?;
-        let log = log_path(node);
+        let log = self.log_path(node);
         let output = File::options()
             .create(true)
             .append(true)
@@ -196,7 +241,8 @@ impl Cluster {
         let errors = output
             .try_clone()
             .context(|| "duplicate a descriptor".into())?;
-        let mut command = self.product.command(node, &self.nodes);
+        let mut command = self.product.command(node, &self.nodes[..self.founders]);
+        command.args(&self.arguments);
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
         let child = ChildGuard::spawn(&mut command)
             .context(|| format!("start {}", command.get_program().to_string_lossy()))?;
@@ -219,6 +265,47 @@ impl Cluster {
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
+    }
+
+    /// Sends SIGTERM to a server, and waits until it has exited.
+    pub fn terminate(&mut self, position: usize) -> Result<()> {
+        self.check_alive()?;
+        if let Some(pid) = self.pid(position) {
+            // SAFETY: a plain system call on a child that has not been reaped.
+            unsafe { libc::kill(pid, libc::SIGTERM) };
+        }
+        self.wait_exit(position)
+    }
+
+    /// Waits until a server that was told to stop has exited, and its addresses are free.
+    pub fn wait_exit(&mut self, position: usize) -> Result<()> {
+        let deadline = Instant::now() + READY_MAX;
+        while let Some(child) = &mut self.children[position]
+            && child.ended().is_none()
+        {
+            if Instant::now() > deadline {
+                let name = self.nodes[position].name();
+                return Err(self.failure(&format!("{name} did not stop within {READY_MAX:?}")));
+            }
+            std::thread::sleep(PROBE_EVERY);
+        }
+        self.kill(position);
+        Ok(())
+    }
+
+    /// Process id of a running server.
+    pub fn pid(&self, position: usize) -> Option<i32> {
+        self.children[position].as_ref().map(ChildGuard::pid)
+    }
+
+    /// Everything that a server has written to its standard output and error.
+    pub fn output(&self, position: usize) -> String {
+        fs::read_to_string(self.log_path(&self.nodes[position])).unwrap_or_default()
+    }
+
+    /// Outside the data directory, which belongs to the server alone and may be full.
+    fn log_path(&self, node: &Node) -> PathBuf {
+        self.scratch.path().join(format!("{}.output", node.name()))
     }
 
     /// Which product this is.
@@ -331,7 +418,7 @@ impl Cluster {
             self.nodes.len()
         );
         for node in &self.nodes {
-            let log = fs::read_to_string(log_path(node)).unwrap_or_default();
+            let log = self.output(node.position);
             let shown = last_words(&log);
             if !shown.is_empty() {
                 text += &format!("\n--- last lines of {}:\n{}", node.name(), shown.join("\n"));
@@ -356,11 +443,6 @@ fn last_words(log: &str) -> Vec<&str> {
     }
     shown.extend_from_slice(&lines[tail..]);
     shown
-}
-
-/// Beside the data directory, which belongs to the server alone.
-fn log_path(node: &Node) -> PathBuf {
-    node.data_dir.with_extension("output")
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use crate::{
         checker::History,
         nemesis::{
             client::{Clients, Stage},
-            disk::Disk,
+            disk::{DISK_BYTES, Disk},
             faults::{Fault, Need},
             final_checks,
             final_checks::Counts,
@@ -38,6 +38,8 @@ use crate::{
     },
 };
 
+/// Most voters of a cluster.
+const VOTERS_MAX: usize = 9;
 /// Kills of a round, after which it is checked.
 const KILLS_PER_ROUND: u64 = 40;
 /// A round without kills is over after this.
@@ -89,7 +91,12 @@ struct Row {
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    if options.servers.0.iter().any(|size| !(3..=9).contains(size)) {
+    if options
+        .servers
+        .0
+        .iter()
+        .any(|size| !(3..=VOTERS_MAX).contains(size))
+    {
         return Err(Error::Usage(
             "--servers takes sizes from 3 to 9: a smaller cluster tolerates no failure".into(),
         ));
@@ -116,7 +123,13 @@ pub fn run(options: &Options) -> Result<()> {
         if nth == 0 {
             report.note(format!("Servers lived in {}.", place.describe()));
         }
-        let (faults, missing) = allowed(&options.faults, &place);
+        let (mut faults, missing) = allowed(&options.faults, &place);
+        if size == VOTERS_MAX && faults.contains(&Fault::GrowShrink) {
+            faults.retain(|fault| *fault != Fault::GrowShrink);
+            report.note(format!(
+                "NOT TESTED with {size} servers: grow-shrink, because one more would not vote."
+            ));
+        }
         if !missing.is_empty() {
             let names: Vec<String> = missing.iter().map(|fault| fault.name()).collect();
             let note = format!("NOT TESTED, impossible on this host: {}.", names.join(", "));
@@ -229,10 +242,11 @@ impl Run {
         let recording = needs(&[Need::Recorder]);
         let own_disks = recording || needs(&[Need::Disk, Need::Throttle]);
         let disk = |place: &Path| match own_disks {
-            true => Disk::create(place, recording).map(Some),
+            true => Disk::create(place, DISK_BYTES, recording).map(Some),
             false => Ok(None),
         };
-        let mut servers = Servers::new(&self.binary, home, self.network, self.size, disk)?;
+        let spare = self.faults.contains(&Fault::GrowShrink);
+        let mut servers = Servers::new(&self.binary, home, self.network, self.size, spare, disk)?;
         let mut torment = Torment::new(place, self.faults.clone(), self.size, self.seed);
         let mut counts = Counts::default();
         let progress = Progress::new();
@@ -289,7 +303,7 @@ impl Run {
         counts: &mut Counts,
         home: &Path,
     ) -> Result<()> {
-        let stage = Stage::new(format!("n{number}/"), servers.http(), servers.native());
+        let stage = Stage::new(format!("n{number}/"), servers.addresses());
         let clients = Clients::start(&stage, self.clients, self.seed.wrapping_add(number << 20));
         let tormented = self.cycles(&stage, servers, torment);
         let mut history = History {
@@ -374,6 +388,8 @@ fn table(rows: &[Row]) -> Table {
             "kills",
             "leaders",
             "faults",
+            "transfers",
+            "removals",
             "packets lost",
             "out of space",
             "repairs",
@@ -402,6 +418,8 @@ fn table(rows: &[Row]) -> Table {
             row.done.kills.to_string(),
             row.done.leaders_killed.to_string(),
             faults.join(", "),
+            row.done.transfers.to_string(),
+            row.done.removals.to_string(),
             row.done.packets_lost.to_string(),
             row.done.out_of_space.to_string(),
             row.done.repairs.to_string(),

@@ -10,7 +10,7 @@
 
 use std::{
     collections::HashMap,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -24,8 +24,12 @@ use super::{
     link::Heard,
     native::Native,
     random::Dice,
+    servers::Addresses,
 };
-use crate::verify::checker::{Answer, Call, Operation, Row, Step};
+use crate::{
+    harness::cluster::curia,
+    verify::checker::{Answer, Call, Operation, Row, Step},
+};
 
 /// Between two calls of a client: faults are to meet many states, not many calls.
 const PACE: Duration = Duration::from_millis(6);
@@ -45,8 +49,7 @@ pub struct Stage {
     pub began: Instant,
     /// Prefix of the round's keys.
     pub prefix: String,
-    http: Vec<SocketAddr>,
-    native: Vec<SocketAddr>,
+    addresses: Addresses,
     stop: AtomicBool,
     generation: AtomicU64,
     decided: AtomicU64,
@@ -55,12 +58,11 @@ pub struct Stage {
 
 impl Stage {
     /// For one round.
-    pub fn new(prefix: String, http: Vec<SocketAddr>, native: Vec<SocketAddr>) -> Arc<Self> {
+    pub fn new(prefix: String, addresses: Addresses) -> Arc<Self> {
         Arc::new(Self {
             began: Instant::now(),
             prefix,
-            http,
-            native,
+            addresses,
             stop: AtomicBool::new(false),
             generation: AtomicU64::new(0),
             decided: AtomicU64::new(0),
@@ -129,6 +131,8 @@ struct Client {
     stage: Arc<Stage>,
     number: usize,
     dice: Dice,
+    /// The addresses that `http` and `native` were made for.
+    ips: Vec<Ipv4Addr>,
     http: Vec<Http>,
     native: Option<Native>,
     records: Vec<Operation>,
@@ -143,12 +147,9 @@ struct Client {
 impl Client {
     fn new(stage: Arc<Stage>, number: usize, seed: u64) -> Self {
         Self {
-            http: stage
-                .http
-                .iter()
-                .map(|address| Http::new(*address))
-                .collect(),
-            native: (number % 3 == 2).then(|| Native::new(&stage.native)),
+            ips: Vec::new(),
+            http: Vec::new(),
+            native: None,
             dice: Dice::new(seed, 100 + number as u64),
             stage,
             number,
@@ -162,6 +163,7 @@ impl Client {
 
     fn run(mut self) -> Vec<Operation> {
         while !self.stage.stop.load(Ordering::Relaxed) {
+            self.follow_addresses();
             let generation = self.stage.generation.load(Ordering::Relaxed);
             if generation != self.generation {
                 self.leave();
@@ -182,6 +184,19 @@ impl Client {
             }
         }
         self.records
+    }
+
+    /// Connects anew after a server was added, removed or moved.
+    fn follow_addresses(&mut self) {
+        let ips = self.stage.addresses.get();
+        if ips == self.ips {
+            return;
+        }
+        let at = |port| ips.iter().map(move |ip| SocketAddr::from((*ip, port)));
+        let seeds: Vec<SocketAddr> = at(curia::SERVER_PORT).collect();
+        self.http = at(curia::HTTP_PORT).map(Http::new).collect();
+        self.native = (self.number % 3 == 2).then(|| Native::new(&seeds));
+        self.ips = ips;
     }
 
     /// Gives back what was held, before going on to other keys.

@@ -1,6 +1,6 @@
 //! Small disks for servers, which can be filled, throttled and powered off.
 //!
-//! A disk is an ext4 file system of a few MiB on a loop device, backed by an ordinary file or by a
+//! A disk is an ext4 file system on a loop device, backed by an ordinary file or by a
 //! [`Recorder`]. It is filled with a ballast file, throttled by the block I/O controller (cgroup v1,
 //! which works with direct I/O), and powered off by its recorder. A server without such a disk uses the
 //! host's.
@@ -24,16 +24,27 @@ use super::{
 };
 use crate::{Context, Error, Result};
 
-/// Size of a disk: a server's log, two snapshots and the space it keeps free.
+/// Size of a disk in a nemesis run: a server's log, two snapshots and the space it keeps free.
 pub const DISK_BYTES: usize = 80 << 20;
 /// Least that a file system gives away, bytes.
 const BLOCK_BYTES_MIN: usize = 1024;
-/// Bytes a second of a throttled disk.
-const THROTTLE_BPS: u32 = 300_000;
 /// Where groups for slow disks are made.
 pub const THROTTLE_GROUPS: &str = "/sys/fs/cgroup/blkio";
 /// How long the kernel may hold on to a file system whose last user was killed.
 const UNMOUNT_MAX: Duration = Duration::from_secs(20);
+
+/// The limit of a throttled disk.
+#[derive(Clone, Copy, Debug)]
+pub enum Throttle {
+    /// Bytes written per second.
+    BytesPerSecond(u32),
+    /// Write requests per second.
+    WritesPerSecond(u32),
+}
+
+/// The files of a group that hold the two limits.
+const BYTES_LIMIT: &str = "blkio.throttle.write_bps_device";
+const WRITES_LIMIT: &str = "blkio.throttle.write_iops_device";
 
 /// A mounted disk.
 #[derive(Debug)]
@@ -47,17 +58,17 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Makes and mounts one at `place`/disk. Only a recording one can lose power.
-    pub fn create(place: &Path, recording: bool) -> Result<Self> {
+    /// Makes and mounts one of `bytes` at `place`/disk. Only a recording one can lose power.
+    pub fn create(place: &Path, bytes: usize, recording: bool) -> Result<Self> {
         let (recorder, image) = match recording {
             true => {
-                let recorder = Recorder::mount(&place.join("recorder"), DISK_BYTES)?;
+                let recorder = Recorder::mount(&place.join("recorder"), bytes)?;
                 let file = recorder.file().to_owned();
                 (Some(recorder), file)
             }
             false => {
                 let image = place.join("disk.image");
-                let made = File::create(&image).and_then(|file| file.set_len(DISK_BYTES as u64));
+                let made = File::create(&image).and_then(|file| file.set_len(bytes as u64));
                 made.context(|| format!("create {}", image.display()))?;
                 (None, image)
             }
@@ -197,14 +208,17 @@ impl Disk {
     }
 
     /// Slows it down for one process.
-    pub fn throttle(&mut self, pid: i32) -> Result<()> {
+    pub fn throttle(&mut self, pid: i32, throttle: Throttle) -> Result<()> {
         let number = self.device.trim_start_matches("/dev/loop");
         let name = format!("curia-nemesis-{}-{number}", std::process::id());
         let group = Path::new(THROTTLE_GROUPS).join(name);
         fs::create_dir_all(&group).context(|| format!("create {}", group.display()))?;
         self.group = Some(group.clone());
-        let limit = format!("7:{number} {THROTTLE_BPS}");
-        tell_kernel(&group.join("blkio.throttle.write_bps_device"), &limit)?;
+        let (file, limit) = match throttle {
+            Throttle::BytesPerSecond(limit) => (BYTES_LIMIT, limit),
+            Throttle::WritesPerSecond(limit) => (WRITES_LIMIT, limit),
+        };
+        tell_kernel(&group.join(file), &format!("7:{number} {limit}"))?;
         tell_kernel(&group.join("cgroup.procs"), &pid.to_string())
     }
 
@@ -215,10 +229,9 @@ impl Disk {
         };
         let number = self.device.trim_start_matches("/dev/loop");
         // 0 takes the limit away, also for what waits already.
-        tell_kernel(
-            &group.join("blkio.throttle.write_bps_device"),
-            &format!("7:{number} 0"),
-        )?;
+        for file in [BYTES_LIMIT, WRITES_LIMIT] {
+            tell_kernel(&group.join(file), &format!("7:{number} 0"))?;
+        }
         if let Some(pid) = pid {
             tell_kernel(
                 &Path::new(THROTTLE_GROUPS).join("cgroup.procs"),

@@ -27,8 +27,15 @@ pub enum Fault {
     Full,
     /// A server starts with its monotonic clocks days ahead of the others'.
     Clock,
-    /// A server starts with an empty data directory; it gets its own back later.
+    /// A server loses its data directory, and replaces its earlier incarnation as a new member.
     Wipe,
+    /// Leadership is transferred, a few times in a row.
+    Transfer,
+    /// A server is added. The next time one is removed: by leave, remove-peer, or kill and force-leave.
+    #[serde(rename = "grow-shrink")]
+    GrowShrink,
+    /// A set of servers, up to all of them, restarts at other addresses.
+    Move,
     /// Bits of a stopped server's log or snapshots are flipped.
     Rot,
     /// A server's machine loses power: what was written and not flushed is lost, kept or torn, at
@@ -73,14 +80,23 @@ impl Fault {
     pub fn kills(self) -> bool {
         matches!(
             self,
-            Self::Kill | Self::Clock | Self::Wipe | Self::Rot | Self::Power
+            Self::Kill | Self::Clock | Self::Wipe | Self::Move | Self::Rot | Self::Power
+        )
+    }
+
+    /// Whether it changes the peer set or the leader on purpose.
+    pub fn is_membership(self) -> bool {
+        matches!(
+            self,
+            Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move
         )
     }
 
     /// What it needs.
     pub fn need(self) -> Need {
         match self {
-            Self::Kill | Self::Pause | Self::Wipe | Self::Rot => Need::Nothing,
+            Self::Kill | Self::Pause | Self::Rot => Need::Nothing,
+            Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move => Need::Nothing,
             Self::Cut | Self::OneWay | Self::Flapping => Need::Network,
             Self::Loss => Need::Filter,
             Self::Delay => Need::Queues,
@@ -101,7 +117,7 @@ mod tests {
         let names: Vec<String> = Fault::all().iter().map(|fault| fault.name()).collect();
         assert_eq!(
             names.join(","),
-            "kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,rot,power"
+            "kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power"
         );
     }
 }

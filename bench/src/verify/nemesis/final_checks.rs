@@ -58,12 +58,9 @@ pub fn wait_equal(servers: &mut Servers, prefix: &str) -> Result<Rows> {
                 .iter()
                 .map(|rows| rows.as_ref().map(Rows::len))
                 .collect();
-            let words: Vec<String> = (0..servers.count())
-                .map(|at| format!("--- node-{}:\n{}", at + 1, servers.last_words(at)))
-                .collect();
             return Err(Error::Violation(format!(
                 "{EQUAL_MAX:?} after the end of all faults the servers' copies still differ; rows: {counts:?}\n{}",
-                words.join("\n")
+                servers.all_last_words()
             )));
         }
         sleep(ASK_EVERY);
@@ -219,7 +216,7 @@ pub fn save_data(servers: &mut Servers, home: &Path) {
         if server.disk.is_none() {
             continue;
         }
-        let to = home.join(format!("node-{}.data", at + 1));
+        let to = home.join(format!("{}.data", server.node.name()));
         let from = server.node.data_dir.display().to_string();
         if let Err(error) = tool("cp", &["-a", &from, &to.display().to_string()]) {
             eprintln!("not kept: {error}");

@@ -248,6 +248,8 @@ fn is_promise(text: &str) -> bool {
         "No cluster leader",
         "node is not the leader",
         "not in the peer set",
+        "not in the cluster's peer set",
+        "was removed from the cluster",
         "repaired",
     ];
     promises.iter().any(|promise| text.contains(promise))
@@ -343,6 +345,11 @@ mod tests {
             (200, "true", done(true)),
             (200, "false", done(false)),
             (500, "No cluster leader", Heard::Refused),
+            (
+                500,
+                "this server was removed from the cluster",
+                Heard::Refused,
+            ),
             (507, "no space left", Heard::Refused),
             (
                 500,

@@ -13,12 +13,13 @@
 //! | [`recorder`] | a file that tracks which writes a power cut would lose |
 //! | [`disk`] | small disks that can be filled, throttled and powered off |
 //! | [`servers`] | the server processes |
+//! | [`membership`] | leadership transfer, removal of servers, and the wait for a settled peer set |
 //! | [`link`], [`http`], [`native`] | one call, and the classification of its response |
 //! | [`client`] | the clients and their histories |
 //! | [`schedule`] | one cycle of faults |
 //! | [`final_checks`] | convergence, final reads, history checks, and saving the data of a failure |
 //!
-//! Invariants: faults never destroy all good copies of an entry (bit rot and power cuts follow the
+//! Invariants: faults never destroy all good copies of an entry (wipes, bit rot and power cuts follow the
 //! rules in [`schedule`]). Only processes started here are signalled. A fault that the host does not
 //! support is reported, and never counted as injected.
 
@@ -28,6 +29,7 @@ pub mod faults;
 pub mod final_checks;
 pub mod http;
 pub mod link;
+pub mod membership;
 pub mod native;
 pub mod network;
 pub mod random;

@@ -6,7 +6,12 @@
 //! one server, chosen for the whole run, and only when all others are running and it has recovered from
 //! earlier damage. A power cut loses only unflushed data, so it may hit all servers.
 //!
-//! Invariant: after [`Torment::heal`] no fault is active and every server is running.
+//! A membership change may coincide with a second background fault and with kills. It begins only in a
+//! settled cluster, and the cluster settles again before the cycle ends. It never coincides with bit rot:
+//! a server that repairs a lost vote waits for all voters, and a wiped voter never answers.
+//!
+//! Invariant: after [`Torment::heal`] no fault is active, every server is running, and the peer set
+//! consists of these servers.
 
 use std::{
     collections::BTreeMap,
@@ -19,9 +24,19 @@ use std::{
 };
 
 use super::{
-    disk::needed, faults::Fault, network::Place, random::Dice, recorder::Loss, servers::Servers,
+    disk::{Throttle, needed},
+    faults::Fault,
+    membership,
+    membership::Removal,
+    network::Place,
+    random::Dice,
+    recorder::Loss,
+    servers::Servers,
 };
 use crate::{Context, Error, Result};
+
+/// The limit of a throttled disk.
+const THROTTLE: Throttle = Throttle::BytesPerSecond(300_000);
 
 /// What was done, for the report.
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -32,6 +47,10 @@ pub struct Done {
     pub kills: u64,
     /// Leaders among them.
     pub leaders_killed: u64,
+    /// Leadership transfers that succeeded.
+    pub transfers: u64,
+    /// Servers that were removed from the peer set by leave, remove-peer or force-leave.
+    pub removals: u64,
     /// Single packets that the kernel dropped.
     pub packets_lost: u64,
     /// Full disks whose server said that it had no space.
@@ -60,6 +79,7 @@ impl Done {
             (Fault::Loss, self.packets_lost),
             (Fault::Full, self.out_of_space),
             (Fault::Rot, self.repairs),
+            (Fault::Transfer, self.transfers),
         ];
         for (fault, effects) in effects {
             let name = fault.name();
@@ -84,10 +104,12 @@ pub struct Torment {
     dice: Dice,
     place: Place,
     faults: Vec<Fault>,
-    /// The only server whose flushed data is ever damaged.
+    /// The position of the only server whose files are ever damaged.
     rotten: usize,
-    /// Servers whose own data directory is put aside.
-    aside: Vec<usize>,
+    /// The background faults whose turn has not come yet, so that a short run has each of them.
+    pending: Vec<Fault>,
+    /// Whether a membership change may be in progress.
+    unsettled: bool,
     /// What was done so far.
     pub done: Done,
 }
@@ -101,22 +123,24 @@ impl Torment {
             dice,
             place,
             faults,
-            aside: Vec::new(),
+            pending: Vec::new(),
+            unsettled: false,
             done: Done::default(),
         }
     }
 
     /// One cycle: a background fault, kills while it lasts, and the end of both.
     pub fn cycle(&mut self, servers: &mut Servers) -> Result<()> {
-        let weather: Vec<Fault> = self
-            .faults
-            .iter()
-            .copied()
-            .filter(|fault| !matches!(fault, Fault::Kill))
-            .collect();
-        if !weather.is_empty() && !self.dice.once_in(4) {
-            let fault = *self.dice.one_of(&weather);
-            self.begin(fault, servers)?;
+        if self.pending.is_empty() {
+            self.pending = self.faults.clone();
+            self.pending.retain(|fault| *fault != Fault::Kill);
+        }
+        if !self.pending.is_empty() && !self.dice.once_in(4) {
+            let next = self.dice.below(self.pending.len());
+            let fault = self.pending.swap_remove(next);
+            for fault in self.combine(fault) {
+                self.begin(fault, servers)?;
+            }
         }
         self.rest(100, 700);
         servers.check_alive()?;
@@ -129,9 +153,28 @@ impl Torment {
         servers.check_alive()
     }
 
-    /// Ends every fault and starts every server.
+    /// The faults of a cycle, in order. Half of the membership changes get a second fault.
+    fn combine(&mut self, fault: Fault) -> Vec<Fault> {
+        let mut others = self.faults.clone();
+        others.retain(|other| !other.is_membership() && !matches!(other, Fault::Kill | Fault::Rot));
+        if !fault.is_membership() || others.is_empty() || self.dice.once_in(2) {
+            return vec![fault];
+        }
+        let other = *self.dice.one_of(&others);
+        match fault {
+            // A transfer is over at once, so the other fault must be in force already.
+            Fault::Transfer => vec![other, fault],
+            _ => vec![fault, other],
+        }
+    }
+
+    /// Ends every fault, starts every server, and brings the cluster back to its size.
     pub fn heal(&mut self, servers: &mut Servers) -> Result<()> {
         self.end(servers)?;
+        if servers.has_grown() {
+            self.begin(Fault::GrowShrink, servers)?;
+            self.end(servers)?;
+        }
         for at in 0..servers.count() {
             servers.at(at).ahead_s = 0;
         }
@@ -172,6 +215,10 @@ impl Torment {
         let count = servers.count();
         let one = self.dice.below(count);
         let other = (one + 1 + self.dice.below(count - 1)) % count;
+        if fault.is_membership() && fault != Fault::Transfer {
+            membership::settle(servers)?;
+            self.unsettled = true;
+        }
         match fault {
             Fault::Kill => {}
             Fault::Pause => {
@@ -190,7 +237,7 @@ impl Torment {
             }
             Fault::Throttle => {
                 if let Some(pid) = servers.pid(one) {
-                    needed(&mut servers.at(one).disk)?.throttle(pid)?;
+                    needed(&mut servers.at(one).disk)?.throttle(pid, THROTTLE)?;
                     self.rest(100, 1200);
                 }
             }
@@ -201,6 +248,10 @@ impl Torment {
                 servers.start(one)?;
             }
             Fault::Wipe => self.wipe(servers, one)?,
+            Fault::Transfer => self.transfer(servers),
+            Fault::GrowShrink if servers.has_grown() => self.shrink(servers, one)?,
+            Fault::GrowShrink => servers.add_spare()?,
+            Fault::Move => self.change_addresses(servers)?,
             Fault::Rot => self.rot(servers)?,
             Fault::Power => self.cut_power(servers)?,
         }
@@ -307,31 +358,50 @@ impl Torment {
         Ok(())
     }
 
-    /// A server comes up with nothing, looks around, and later gets its own data back.
+    /// Restarts a server on an empty data directory.
     fn wipe(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
         self.kill_these(servers, &[one])?;
-        let data = servers.at(one).node.data_dir.clone();
-        if !data.exists() {
-            return servers.start(one);
-        }
-        rename(&data, &kept(&data))?;
-        self.aside.push(one);
-        servers.start(one)?;
-        self.rest(300, 1500);
-        Ok(())
+        servers.erase(one)?;
+        servers.start(one)
     }
 
-    fn give_back(&mut self, servers: &mut Servers) -> Result<()> {
-        for one in std::mem::take(&mut self.aside) {
-            self.kill_these(servers, &[one])?;
-            let data = servers.at(one).node.data_dir.clone();
-            // It may not have come to make one.
-            if data.exists() {
-                fs::remove_dir_all(&data).context(|| format!("remove {}", data.display()))?;
-            }
-            rename(&kept(&data), &data)?;
+    /// Asks any server for a transfer, to a given voter or to the leader's choice.
+    fn transfer(&mut self, servers: &Servers) {
+        for _ in 0..3 {
+            let through = self.dice.below(servers.count());
+            let to = self
+                .dice
+                .once_in(2)
+                .then(|| self.dice.below(servers.count()));
+            self.done.transfers += u64::from(membership::transfer(servers, through, to));
+            self.rest(10, 300);
         }
-        Ok(())
+    }
+
+    /// Removes this server or the leader.
+    fn shrink(&mut self, servers: &mut Servers, one: usize) -> Result<()> {
+        let leader = servers.leader().filter(|_| self.dice.once_in(2));
+        let one = leader.unwrap_or(one);
+        let ways = [Removal::Leave, Removal::RemovePeer, Removal::ForceLeave];
+        let removal = *self.dice.one_of(&ways);
+        if removal == Removal::ForceLeave {
+            self.kill_these(servers, &[one])?;
+        }
+        membership::remove(servers, one, removal)?;
+        self.done.removals += 1;
+        // Clients go on sending to the removed server for a while.
+        self.rest(50, 400);
+        servers.retire(one)
+    }
+
+    /// Restarts some servers at other addresses.
+    fn change_addresses(&mut self, servers: &mut Servers) -> Result<()> {
+        let moved = self.dice.some_servers(servers.count());
+        self.kill_these(servers, &moved)?;
+        for &at in &moved {
+            servers.change_address(at);
+        }
+        moved.into_iter().try_for_each(|at| servers.start(at))
     }
 
     /// Again and again until the server has to repair something: most bits lie where nothing is needed.
@@ -380,8 +450,8 @@ impl Torment {
         self.done.image_bits += images.count() as u64;
         if servers.start_ends(self.rotten, WHOLE_MAX)? {
             return Err(Error::Violation(format!(
-                "after bits of {flipped:?} were flipped, node-{} ended by itself, though its peers are whole:\n{}",
-                self.rotten + 1,
+                "after bits of {flipped:?} were flipped, {} ended by itself, though its peers are whole:\n{}",
+                servers.nodes()[self.rotten].name(),
                 servers.last_words(self.rotten)
             )));
         }
@@ -430,27 +500,14 @@ impl Torment {
                 disk.make_room()?;
             }
         }
-        self.give_back(servers)?;
         for at in 0..servers.count() {
             servers.start(at)?;
         }
+        if std::mem::take(&mut self.unsettled) {
+            membership::settle(servers)?;
+        }
         Ok(())
     }
-}
-
-fn kept(data: &Path) -> PathBuf {
-    data.with_extension("aside")
-}
-
-/// Durably, as whoever puts disks in and out does it: a power cut that undid it would leave a server
-/// with an empty directory for good. (One did, in the first long run.)
-fn rename(from: &Path, to: &Path) -> Result<()> {
-    let what = || format!("rename {} to {}", from.display(), to.display());
-    fs::rename(from, to).context(what)?;
-    let folder = to.parent().unwrap_or(to);
-    File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .context(what)
 }
 
 /// Log and snapshot files. A server's identity has no copy on a peer, so it is not damaged.
@@ -504,4 +561,25 @@ pub fn wait_for_service(
         sleep(Duration::from_millis(10));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wipe_coincides_with_other_faults_but_never_with_a_second_loss_of_data() {
+        let mut torment = Torment::new(Place::bare(), Fault::all().to_vec(), 3, 1);
+        let cycles: Vec<Vec<Fault>> = (0..500).map(|_| torment.combine(Fault::Wipe)).collect();
+        assert!(cycles.iter().all(|faults| faults[0] == Fault::Wipe));
+        let others: Vec<Fault> = cycles
+            .iter()
+            .filter_map(|faults| faults.get(1).copied())
+            .collect();
+        assert!(others.contains(&Fault::Cut) && others.contains(&Fault::Power));
+        for excluded in [Fault::Rot, Fault::Wipe, Fault::GrowShrink] {
+            assert!(!others.contains(&excluded), "{excluded:?}");
+        }
+        assert_eq!(torment.combine(Fault::Rot), [Fault::Rot]);
+    }
 }

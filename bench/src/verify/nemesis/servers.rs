@@ -12,6 +12,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -25,13 +26,14 @@ use crate::{
 };
 
 /// Small limits, so that everything that happens rarely happens often.
-const SMALL_LIMITS: [&str; 6] = [
+const SMALL_LIMITS: [&str; 7] = [
     "-set=raft_snapshot_threshold=200",
     "-set=raft_snapshot_interval=200ms",
     "-set=raft_trailing_logs=30",
     "-set=log.segment_mb=2",
     // Who cannot reach a leader says so soon, or clients would spend the run waiting.
     "-set=performance.rpc_hold_timeout=1s",
+    "-set=autopilot.server_stabilization_time=300ms",
     "-log-level=info",
 ];
 /// How long the kernel may take to free a killed server's addresses: its io_uring instances are
@@ -40,12 +42,35 @@ const ADDRESSES_FREE_MAX: Duration = Duration::from_secs(5);
 const PROBE_MAX: Duration = Duration::from_secs(2);
 const PROBE_EVERY: Duration = Duration::from_millis(20);
 
+/// The distance between a server's two addresses.
+const MOVE_DISTANCE: u8 = 128;
+
+/// The servers' current addresses, shared with the clients.
+#[derive(Clone, Debug, Default)]
+pub struct Addresses(Arc<Mutex<Vec<Ipv4Addr>>>);
+
+impl Addresses {
+    /// The addresses now.
+    pub fn get(&self) -> Vec<Ipv4Addr> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn set(&self, ips: Vec<Ipv4Addr>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ips;
+    }
+}
+
 /// One server's place, and its process while it has one.
 #[derive(Debug)]
 pub struct Server {
     /// Goes first: a disk is unmounted when nobody uses it.
     child: Option<ChildGuard>,
     paused: bool,
+    /// It was told to leave, so it may exit with success.
+    pub leaving: bool,
     /// Position, address and data directory.
     pub node: Node,
     /// What its data lies on; `None` for the host's file system.
@@ -54,27 +79,34 @@ pub struct Server {
     pub ahead_s: u64,
 }
 
-/// All of them.
+/// The servers that belong in the peer set. A position is an index into them; after a removal it may
+/// differ from [`Node::position`], which names the server.
 #[derive(Debug)]
 pub struct Servers {
     binary: PathBuf,
     home: PathBuf,
     nodes: Vec<Node>,
     all: Vec<Server>,
+    /// The size at which the cluster formed.
+    size: usize,
+    /// A place without data, outside the cluster.
+    spare: Option<Server>,
+    addresses: Addresses,
 }
 
 impl Servers {
-    /// Places for `count` servers under `home`; none is started. A disk is asked for each.
+    /// Places for `count` servers, and a spare if asked, under `home`; none is started. A disk is asked for each.
     pub fn new(
         binary: &Path,
         home: &Path,
         network: [u8; 3],
         count: usize,
+        spare: bool,
         mut disk: impl FnMut(&Path) -> Result<Option<Disk>>,
     ) -> Result<Self> {
         let [a, b, c] = network;
         let mut all = Vec::new();
-        for position in 0..count {
+        for position in 0..count + usize::from(spare) {
             let place = home.join(format!("node-{}", position + 1));
             fs::create_dir_all(&place).context(|| format!("create {}", place.display()))?;
             let disk = disk(&place)?;
@@ -91,14 +123,77 @@ impl Servers {
                 ahead_s: 0,
                 child: None,
                 paused: false,
+                leaving: false,
             });
         }
-        Ok(Self {
+        let mut servers = Self {
             binary: binary.to_owned(),
             home: home.to_owned(),
-            nodes: all.iter().map(|server| server.node.clone()).collect(),
+            nodes: Vec::new(),
+            size: count,
+            spare: all.split_off(count).pop(),
             all,
-        })
+            addresses: Addresses::default(),
+        };
+        servers.publish();
+        Ok(servers)
+    }
+
+    fn publish(&mut self) {
+        self.nodes = self.all.iter().map(|server| server.node.clone()).collect();
+        self.addresses
+            .set(self.nodes.iter().map(|node| node.ip).collect());
+    }
+
+    /// The addresses, which follow every change.
+    pub fn addresses(&self) -> Addresses {
+        self.addresses.clone()
+    }
+
+    /// The servers' names and addresses, by position.
+    pub fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    /// Whether the spare is in use.
+    pub fn has_grown(&self) -> bool {
+        self.count() > self.size
+    }
+
+    /// Starts the spare, at the last position.
+    pub fn add_spare(&mut self) -> Result<()> {
+        self.all.push(self.spare.take().expect("the spare is free"));
+        self.publish();
+        self.start(self.count() - 1)
+    }
+
+    /// Kills a server that has left the peer set, and makes its place the spare. The last server takes
+    /// its position.
+    pub fn retire(&mut self, position: usize) -> Result<()> {
+        self.check_alive()?;
+        // Dropping the guard signals no process that has been reaped.
+        self.all[position].child = None;
+        self.kill_after_power_cut(&[position]);
+        self.erase(position)?;
+        self.all[position].leaving = false;
+        self.spare = Some(self.all.swap_remove(position));
+        self.publish();
+        Ok(())
+    }
+
+    /// Removes the data directory of a stopped server, durably, so that no power cut brings part of it back.
+    pub fn erase(&self, position: usize) -> Result<()> {
+        let data = &self.nodes[position].data_dir;
+        fs::remove_dir_all(data)
+            .and_then(|()| File::open(data.parent().unwrap_or(data))?.sync_all())
+            .context(|| format!("remove {}", data.display()))
+    }
+
+    /// Gives a stopped server the other of its two addresses.
+    pub fn change_address(&mut self, position: usize) {
+        let ip = &mut self.all[position].node.ip;
+        *ip = Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(MOVE_DISTANCE));
+        self.publish();
     }
 
     /// How many places there are.
@@ -119,14 +214,6 @@ impl Servers {
     /// Where HTTP is spoken.
     pub fn http(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|n| n.at(curia::HTTP_PORT)).collect()
-    }
-
-    /// Where frames are spoken.
-    pub fn native(&self) -> Vec<SocketAddr> {
-        self.nodes
-            .iter()
-            .map(|n| n.at(curia::SERVER_PORT))
-            .collect()
     }
 
     /// Starts one that does not run.
@@ -154,7 +241,7 @@ impl Servers {
 
     fn command(&self, position: usize) -> Command {
         let server = &self.all[position];
-        let mut plain = curia::command(&self.binary, &server.node, &self.nodes);
+        let mut plain = curia::command(&self.binary, &server.node, &self.nodes[..self.size]);
         plain.args(SMALL_LIMITS).env("RUST_BACKTRACE", "1");
         if server.ahead_s == 0 {
             return plain;
@@ -234,12 +321,14 @@ impl Servers {
     /// `Err` with its last words if one has ended by itself.
     pub fn check_alive(&mut self) -> Result<()> {
         for position in 0..self.count() {
-            let child = self.all[position].child.as_mut();
-            if let Some(status) = child.and_then(ChildGuard::ended) {
+            let server = &mut self.all[position];
+            if let Some(status) = server.child.as_mut().and_then(ChildGuard::ended)
+                && !(server.leaving && status.success())
+            {
                 let words = self.last_words(position);
                 return Err(Error::Violation(format!(
-                    "node-{} ended by itself with {status}; it said last:\n{words}",
-                    position + 1
+                    "{} ended by itself with {status}; it said last:\n{words}",
+                    self.nodes[position].name()
                 )));
             }
         }
@@ -253,6 +342,14 @@ impl Servers {
         let text = String::from_utf8_lossy(&text).into_owned();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(LINES)..].join("\n")
+    }
+
+    /// The end of every server's output.
+    pub fn all_last_words(&self) -> String {
+        let words: Vec<String> = (0..self.count())
+            .map(|at| format!("--- {}:\n{}", self.nodes[at].name(), self.last_words(at)))
+            .collect();
+        words.join("\n")
     }
 
     /// Starts one, and waits until it has opened its log and its state, or has ended by itself: then true.
@@ -279,7 +376,8 @@ impl Servers {
     }
 
     fn log(&self, position: usize) -> PathBuf {
-        self.home.join(format!("node-{}.output", position + 1))
+        self.home
+            .join(format!("{}.output", self.nodes[position].name()))
     }
 
     /// What one says now.
@@ -310,15 +408,39 @@ impl Servers {
                 return Ok(leader);
             }
             if Instant::now() > deadline {
-                let words: Vec<String> = (0..self.count())
-                    .map(|at| format!("--- node-{}:\n{}", at + 1, self.last_words(at)))
-                    .collect();
                 return Err(Error::Violation(format!(
                     "no leader that all agree on within {patience:?} of the end of all faults: {named:?}\n{}",
-                    words.join("\n")
+                    self.all_last_words()
                 )));
             }
             std::thread::sleep(PROBE_EVERY);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_see_the_addresses_after_an_addition_a_removal_and_a_move() {
+        let home = tempfile::tempdir().unwrap();
+        let binary = Path::new("/bin/true");
+        let mut servers =
+            Servers::new(binary, home.path(), [127, 0, 88], 3, true, |_| Ok(None)).unwrap();
+        let addresses = servers.addresses();
+        let hosts = || -> Vec<u8> { addresses.get().iter().map(|ip| ip.octets()[3]).collect() };
+        assert_eq!(hosts(), [1, 2, 3]);
+        servers.add_spare().unwrap();
+        assert!(servers.has_grown());
+        assert_eq!(hosts(), [1, 2, 3, 4]);
+
+        let data = servers.nodes()[0].data_dir.clone();
+        fs::create_dir(&data).unwrap();
+        servers.retire(0).unwrap();
+        assert!(!data.exists() && !servers.has_grown());
+        assert_eq!(servers.nodes()[0].name(), "node-4");
+        servers.change_address(1);
+        assert_eq!(hosts(), [4, 130, 3]);
     }
 }
