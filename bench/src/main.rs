@@ -29,6 +29,8 @@ enum Mode {
     Memory(bench::measure::commands::memory::Options),
     /// Measure: how long writes are unavailable after the leader is killed.
     Failover(bench::measure::commands::failover::Options),
+    /// Measure: the cost of leader changes, a new server, a slow or full disk, and an upgrade.
+    Membership(bench::measure::commands::membership::Options),
     /// Measure: two builds of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
     /// Measure: the memory and throughput cost of blocked queries.
@@ -41,7 +43,7 @@ enum Mode {
     Flips(bench::verify::commands::flips::Options),
     /// Verify: recovery when the N-th disk operation fails, for every N.
     NthFault(bench::verify::commands::nth_fault::Options),
-    /// Verify: linearizability on real servers under kills, partitions and disk faults.
+    /// Verify: linearizability on real servers under kills, partitions, disk faults and membership changes.
     Nemesis(bench::verify::commands::nemesis::Options),
     /// Verify: linearizability of a saved history file.
     Judge(bench::verify::commands::check_history::Options),
@@ -65,6 +67,7 @@ fn main() -> ExitCode {
         Mode::Compare(options) => bench::measure::commands::compare::run(options),
         Mode::Memory(options) => bench::measure::commands::memory::run(options),
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
+        Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
         Mode::Starts(options) => bench::measure::commands::starts::run(options),

@@ -114,14 +114,24 @@ impl Subject {
         place: &Place<'_>,
     ) -> Result<Self> {
         let ledger = Ledger::new(shape)?;
-        let volume = Volume::of(place.data_dir)?;
-        let mut cluster = Cluster::start(
+        let cluster = Cluster::start(
             product,
             servers,
             place.network,
             place.data_dir,
             place.keep_data,
         )?;
+        Self::of(cluster, protocol, ledger, place)
+    }
+
+    /// The same for a cluster whose servers have been started.
+    pub fn of(
+        mut cluster: Cluster,
+        protocol: Protocol,
+        ledger: Ledger,
+        place: &Place<'_>,
+    ) -> Result<Self> {
+        let volume = Volume::of(place.data_dir)?;
         cluster.wait_ready()?;
         let load = new_load(&cluster, protocol)?;
         let mut subject = Self {
@@ -148,6 +158,11 @@ impl Subject {
     /// What was acknowledged.
     pub fn ledger(&mut self) -> &mut Ledger {
         &mut self.ledger
+    }
+
+    /// Both at once, to change the cluster while another thread generates load.
+    pub fn cluster_and_ledger(&mut self) -> (&mut Cluster, &mut Ledger) {
+        (&mut self.cluster, &mut self.ledger)
     }
 
     /// Uses another protocol from now on, on the same data.

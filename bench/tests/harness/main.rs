@@ -337,6 +337,9 @@ fn wrong_arguments_name_the_flag() {
             "--requests",
         ),
         ("failover", &["--servers", "2"], "--servers"),
+        ("membership", &["--only", "upgrade"], "--before"),
+        ("membership", &["--before", "/nonexistent"], "--before"),
+        ("membership", &["--rounds", "0"], "--rounds"),
         (
             "compare",
             &["--peer-binary", "/nonexistent"],

@@ -14,7 +14,6 @@ use serde::Serialize;
 use crate::{
     Error, Result,
     harness::{
-        cluster::Cluster,
         command::{Common, Measured, Progress, ShapeOptions},
         report::{
             row::Percentiles,
@@ -197,7 +196,7 @@ fn one_kill(subject: &mut Subject, options: &Options) -> Result<(Duration, u64)>
     let leader = subject.aim_at_leader()?;
     let all = subject.cluster().running();
     subject.aim(&all);
-    let pid = pid_of(subject.cluster(), leader);
+    let pid = subject.cluster().pid(leader).expect("the leader runs");
     let mut assassin = Assassin {
         // The guard learns of it below: it stays the one that reaps.
         // SAFETY: a plain system call on a child that has not been reaped.
@@ -229,13 +228,4 @@ fn one_kill(subject: &mut Subject, options: &Options) -> Result<(Duration, u64)>
     subject.cluster().wait_ready()?;
     std::thread::sleep(SETTLE);
     Ok((gap, outcome.failed()))
-}
-
-fn pid_of(cluster: &Cluster, position: usize) -> i32 {
-    let running = cluster.running();
-    let at = running
-        .iter()
-        .position(|p| *p == position)
-        .expect("the leader runs");
-    cluster.pids()[at]
 }

@@ -4,6 +4,7 @@ pub mod compare;
 pub mod failover;
 pub mod floor;
 pub mod latency;
+pub mod membership;
 pub mod memory;
 pub mod pairs;
 pub mod prove;

@@ -174,6 +174,11 @@ pub trait Watch {
     fn reserve(&self) -> usize {
         0
     }
+    /// How many requests may have been sent by now. A limit that grows with time makes the load an
+    /// open loop, as long as slots are free.
+    fn due(&self) -> u64 {
+        u64::MAX
+    }
     /// Called every few milliseconds with the number of requests done.
     fn tick(&mut self, done: u64) -> Flow {
         let _ = done;

@@ -165,13 +165,14 @@ impl<P: Sessions> Mux<P> {
     /// Lets every free slot whose connection is ready send its next request.
     fn send_all(&mut self, run: &mut Run<'_>) {
         let mut kept = 0;
+        let due = run.watch.due();
         for n in 0..self.free.len() {
             let slot = self.free[n];
             if !run.may_send() {
                 break;
             }
             let connection = slot % self.connections.len();
-            if self.connections[connection].state != State::Ready {
+            if run.sent >= due || self.connections[connection].state != State::Ready {
                 self.free[kept] = slot;
                 kept += 1;
                 continue;
@@ -509,6 +510,22 @@ mod tests {
             assert_eq!((outcome.succeeded(), outcome.failed()), (2000, 0));
             assert!(ledger.keys_to_find().count() > 500);
         }
+    }
+
+    #[test]
+    fn requests_wait_until_they_are_due() {
+        struct OneEachMs(Instant);
+        impl Watch for OneEachMs {
+            fn due(&self) -> u64 {
+                self.0.elapsed().as_millis() as u64
+            }
+        }
+        let mut load = Mux::new(Http(Plain), vec![server(|_| Some(OK))]).unwrap();
+        let mut watch = OneEachMs(Instant::now());
+        let rung = puts(4, Until::Requests(100));
+        let outcome = load.run(&rung, &mut ledger(100, 16), &mut watch).unwrap();
+        assert_eq!(outcome.succeeded(), 100);
+        assert!(watch.0.elapsed() >= Duration::from_millis(100));
     }
 
     #[test]
