@@ -480,7 +480,7 @@ impl Executor {
             return;
         }
         self.event_loop.post(Event::Profile(Box::new(Profile {
-            meta: in_force.config.node_meta.clone(),
+            meta: profile(&in_force.config).meta,
             ..profile(&self.config)
         })));
         let images = image_config(&in_force.config, self.place.identity.server_id());

@@ -52,6 +52,7 @@ impl Frames {
                 let (payload, blob) = sent.encode();
                 same(sent, EntriesChunk::decode(&payload, &blob))
             }
+            Parcel::Transfer(_) => Ok(()),
         }
     }
 

@@ -160,8 +160,8 @@ impl Server {
         let mut log = Log::create(&log_disk, log_config(plan), identity(at))
             .expect("an empty disk takes a log");
         for shard in shards(plan) {
- bootstrap_log(&mut log, shard, &configuration(plan).initial_peer_set());
- }
+            bootstrap_log(&mut log, shard, &configuration(plan).initial_peer_set());
+        }
         log.flush_blocking(&log_disk, 0).expect("nothing fails yet");
         Self {
             log_disk,

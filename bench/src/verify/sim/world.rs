@@ -482,18 +482,7 @@ impl World {
                 }
             }
             Parcel::EntriesFetch(fetch) => Event::EntriesFetch { from, shard, fetch },
-            Parcel::Transfer(Transfer::ImageFetch(fetch)) => {
-                Event::ImageFetch { from, shard, fetch }
-            }
-            Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => Event::ImageChunk {
-                from,
-                shard,
-                chunk,
-                bytes,
-            },
-            Parcel::Transfer(Transfer::EntriesChunk(chunk)) => {
-                Event::EntriesChunk { from, shard, chunk }
-            }
+            Parcel::Transfer(transfer) => transfer.into_event(from, shard),
         };
         self.post(to, event);
         Ok(())

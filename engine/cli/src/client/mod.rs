@@ -222,8 +222,13 @@ impl Client {
     }
 
     /// POSTs `body` to `path`.
-    pub(crate) fn post(&self, path: &str, body: &[u8]) -> Result<Reply, CliError> {
-        let request = self.signed(self.agent.post(self.url(path, &[]))).config();
+    pub(crate) fn post(
+        &self,
+        path: &str,
+        query: &[String],
+        body: &[u8],
+    ) -> Result<Reply, CliError> {
+        let request = self.signed(self.agent.post(self.url(path, query))).config();
         let request = request.timeout_recv_response(Some(self.patience)).build();
         self.read(request.send(body), self.patience)
     }
@@ -257,13 +262,6 @@ impl Client {
         who.fold(request, |request, (name, value)| {
             request.header(*name, value)
         })
-    }
-
-    /// POSTs an empty body to `path`.
-    pub(crate) fn post(&self, path: &str, query: &[String]) -> Result<Reply, CliError> {
-        let request = self.signed(self.agent.post(self.url(path, query))).config();
-        let request = request.timeout_recv_response(Some(self.patience)).build();
-        self.read(request.send(&b""[..]), self.patience)
     }
 
     /// DELETEs `path`.

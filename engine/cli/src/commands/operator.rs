@@ -65,7 +65,7 @@ fn transfer_leader(flags: &TransferLeader) -> Result<(), CliError> {
     none(&flags.args)?;
     let query: Vec<String> = flags.id.iter().map(|id| pair("id", id)).collect();
     Client::new(&flags.client)?
-        .post("/v1/operator/raft/transfer-leader", &query)
+        .post("/v1/operator/raft/transfer-leader", &query, b"")
         .and_then(|reply| reply.success())
         .map_err(|CliError(why)| CliError(format!("Error transferring leadership: {why}")))?;
     say("Success")

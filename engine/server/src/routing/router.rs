@@ -543,6 +543,10 @@ impl Gateway for Router {
         self.0.event_loop.status_cache.acl_index()
     }
 
+    fn feature_level(&self) -> u32 {
+        self.0.event_loop.status_cache.feature_level()
+    }
+
     fn is_behind(&self) -> bool {
         self.0.event_loop.status_cache.is_behind()
     }

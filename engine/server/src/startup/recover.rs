@@ -22,7 +22,7 @@ use curia_shard::{
     repair::REFUSAL,
     startup::{self, Disks, Progress, Startup},
 };
-use curia_state::records::catalog::SILENCE_NS_MAX;
+use curia_state::{locality, records::catalog::SILENCE_NS_MAX};
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
@@ -94,7 +94,7 @@ pub(crate) fn profile(config: &AgentConfig) -> Profile {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: curia_fsm::FEATURE_LEVEL,
         read_replica: config.raft.membership.read_replica,
-        meta: config.node_meta.clone(),
+        meta: locality::without(&config.node_meta).into_owned(),
     }
 }
 

@@ -101,7 +101,7 @@ fn preview(flags: &TemplatePreview) -> Result<(), CliError> {
     };
     let path = path_of("/v1/acl/templated-policy/preview", &policy.template_name);
     let body = json!(policy.template_variables).to_string();
-    let reply = flags.shown.client()?.post(&path, body.as_bytes());
+    let reply = flags.shown.client()?.post(&path, &[], body.as_bytes());
     let policy = reply
         .and_then(|reply| reply.success())
         .map_err(|CliError(why)| {
