@@ -187,7 +187,6 @@ impl Shard {
         if is_periodic && self.replica.is_leader() {
             self.check_servers(now_ns, effects);
         }
-        self.serve_operations(now_ns, effects);
         if self.may_step() && (std::mem::take(&mut self.membership.reconsider) || is_periodic) {
             let view = self.view(now_ns);
             if self.shard.0 == 0 {
@@ -207,6 +206,7 @@ impl Shard {
                 self.take_step(now_ns, step, None, effects);
             }
         }
+        self.serve_operations(now_ns, effects);
     }
 
     /// Whether [`Self::tend_membership`] has work that should not wait for the next event.
