@@ -39,6 +39,9 @@ impl Inspection {
     }
 }
 
+/// Describes an entry, given its kind and data, which are opaque to the log.
+type Describe = fn(u8, &[u8]) -> Option<String>;
+
 /// Prints and verifies the log in `disk`; `records`: every record too. The exit status of the
 /// command is [`Inspection::is_sound`].
 ///
@@ -51,6 +54,22 @@ pub fn inspect(
     records: bool,
     out: &mut dyn Write,
 ) -> Result<Inspection, LogError> {
+    inspect_with(disk, identity, records, |_, _| None, out)
+}
+
+/// [`inspect`] that also prints what `describe` returns for an entry's kind and data.
+///
+/// # Errors
+/// As [`inspect`].
+#[doc(hidden)]
+pub fn inspect_with(
+    disk: &dyn Disk,
+    identity: LogIdentity,
+    records: bool,
+    describe: Describe,
+    out: &mut dyn Write,
+) -> Result<Inspection, LogError> {
+    let records = records.then_some(describe);
     let printed = |result: io::Result<()>| result.map_err(LogError::io("write", "the output"));
     let mut segment = None;
     let found = walk_until(disk, identity, None, &mut |seen| {
@@ -79,7 +98,7 @@ fn print_batch(
     header: &BatchHeader,
     bytes: &[u8],
     verdict: Verdict,
-    records: bool,
+    records: Option<Describe>,
     segment: &mut Option<SegmentNo>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
@@ -104,9 +123,16 @@ fn print_batch(
         header.durable,
         header.oldest,
     )?;
-    if records {
-        for (record, body) in Records::new(bytes, header).flatten() {
-            print_record(&record, body, out)?;
+    if let Some(describe) = records {
+        for (record, mut body) in Records::new(bytes, header).flatten() {
+            print_record(&record, body.clone(), out)?;
+            if matches!(record.kind, RecordKind::Entry | RecordKind::Fill) {
+                let mut data = Vec::new();
+                body.append_to(&mut data, record.length as usize);
+                if let Some(text) = describe(record.sub, &data) {
+                    writeln!(out, "      {text}")?;
+                }
+            }
         }
     }
     Ok(())

@@ -73,7 +73,7 @@ use flush::InFlight;
 pub use format::FORMAT_VERSION;
 use format::Place;
 use index::ShardIndex;
-pub use inspect::{Inspection, inspect};
+pub use inspect::{Inspection, inspect, inspect_with};
 use read::Reading;
 pub use recovery::{Recovered, RecoveredShard, RecoveryReport};
 use relocate::Carry;
