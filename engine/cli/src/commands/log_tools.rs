@@ -11,16 +11,55 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use curia_cluster::identity::{DataDir, LogName, log_path};
+use curia_cluster::identity::{DataDir, Identity, LogName, log_path};
 use curia_io::Dir;
+use curia_membership::describe_changes;
 use curia_wal::{Cut, LogConfig, LogIdentity};
+use wire::PeerSetChange;
 
 use crate::error::CliError;
 
 /// A log and whose it is.
-struct Found {
-    path: PathBuf,
-    identity: LogIdentity,
+pub(super) struct Found {
+    pub(super) path: PathBuf,
+    pub(super) identity: LogIdentity,
+}
+
+/// The data directory of a stopped server, locked until this is dropped.
+pub(super) struct Stopped {
+    pub(super) data_dir: PathBuf,
+    pub(super) identity: Identity,
+    _lock: File,
+}
+
+impl Stopped {
+    /// Locks the data directory that `dir` is, or is a folder of.
+    pub(super) fn hold(dir: &Path) -> Result<Self, CliError> {
+        check_dir(dir)?;
+        let mut data_dir = dir.canonicalize().map_err(|error| in_path(dir)(&error))?;
+        if !data_dir.join("identity.json").exists() {
+            data_dir.pop();
+        }
+        let held = DataDir::hold(&data_dir).map_err(|error| CliError(format!("Error: {error}")))?;
+        let (_lock, identity) = held;
+        Ok(Self {
+            data_dir,
+            identity,
+            _lock,
+        })
+    }
+
+    /// All logs, the system shard's first.
+    pub(super) fn logs(&self) -> Vec<Found> {
+        let found = |(no, name): (usize, &LogName)| Found {
+            path: log_path(&self.data_dir, no as u16),
+            identity: LogIdentity {
+                log_id: name.id,
+                salt: name.salt,
+            },
+        };
+        self.identity.logs.iter().enumerate().map(found).collect()
+    }
 }
 
 /// Prints and verifies logs. An error when one of them is damaged.
@@ -32,7 +71,7 @@ pub(crate) fn inspect(dir: &Path) -> Result<(), CliError> {
         let shown = writeln!(out, "log {}", found.path.display());
         shown.map_err(|error| in_path(&found.path)(&error))?;
         let disk = Dir::open(&found.path).map_err(|error| in_path(&found.path)(&error))?;
-        let inspection = curia_wal::inspect(&disk, found.identity, true, &mut out)
+        let inspection = curia_wal::inspect_with(&disk, found.identity, true, describe, &mut out)
             .map_err(|error| in_path(&found.path)(&error))?;
         if !inspection.is_sound() {
             damaged.push(found.path.display().to_string());
@@ -42,6 +81,21 @@ pub(crate) fn inspect(dir: &Path) -> Result<(), CliError> {
         return Ok(());
     }
     Err(CliError(format!("Error: damaged: {}", damaged.join(", "))))
+}
+
+/// Describes an entry that changes the peer set. `kind` is Raft's entry type, 0 for a command.
+fn describe(kind: u8, data: &[u8]) -> Option<String> {
+    if kind == 0 {
+        return None;
+    }
+    let changes = match PeerSetChange::decode(&data.to_vec().into()) {
+        Ok(change) => describe_changes(&change.previous, &change.next),
+        Err(error) => vec![error.to_string()],
+    };
+    Some(match changes.is_empty() {
+        true => "peer set change: members unchanged".to_owned(),
+        false => format!("peer set change: {}", changes.join("; ").escape_debug()),
+    })
 }
 
 /// Cuts logs where they cannot be decided.
@@ -82,29 +136,13 @@ fn print_cut(path: &Path, cut: &Cut) {
     }
 }
 
-/// The logs that a path means, and the lock of their data directory.
-fn find(dir: &Path) -> Result<(File, Vec<Found>), CliError> {
-    check_dir(dir)?;
+/// The logs that a path means, and their locked data directory.
+fn find(dir: &Path) -> Result<(Stopped, Vec<Found>), CliError> {
+    let stopped = Stopped::hold(dir)?;
     let dir = dir.canonicalize().map_err(|error| in_path(dir)(&error))?;
-    let is_data_dir = dir.join("identity.json").exists();
-    let data_dir = match (is_data_dir, dir.parent()) {
-        (true, _) => dir.as_path(),
-        (false, Some(parent)) => parent,
-        (false, None) => dir.as_path(),
-    };
-    let held = DataDir::hold(data_dir).map_err(|error| CliError(format!("Error: {error}")))?;
-    let (lock, identity) = held;
-    let found = |(no, name): (usize, &LogName)| Found {
-        path: log_path(data_dir, no as u16),
-        identity: LogIdentity {
-            log_id: name.id,
-            salt: name.salt,
-        },
-    };
-    let mut logs: Vec<Found> = identity.logs.iter().enumerate().map(found).collect();
-    if !is_data_dir {
-        logs.retain(|log| log.path == dir);
-    }
+    let data_dir = &stopped.data_dir;
+    let mut logs = stopped.logs();
+    logs.retain(|log| dir == *data_dir || dir == log.path);
     if logs.is_empty() {
         return Err(CliError(format!(
             "Error: {} is not a log of the data directory {}",
@@ -112,10 +150,10 @@ fn find(dir: &Path) -> Result<(File, Vec<Found>), CliError> {
             data_dir.display()
         )));
     }
-    Ok((lock, logs))
+    Ok((stopped, logs))
 }
 
-fn in_path(path: &Path) -> impl Fn(&dyn std::fmt::Display) -> CliError {
+pub(super) fn in_path(path: &Path) -> impl Fn(&dyn std::fmt::Display) -> CliError {
     let path = path.display().to_string();
     move |error| CliError(format!("Error: {path}: {error}"))
 }
@@ -168,7 +206,7 @@ pub(crate) struct LogRepair {
 #[cfg(test)]
 mod tests {
     use curia_wal::{EntryRef, Log};
-    use wire::{Index, ShardId, Term};
+    use wire::{Index, Member, PeerSet, ServerId, ShardId, Term, Uuid};
 
     use super::*;
 
@@ -236,6 +274,32 @@ mod tests {
             2,
             "the cut bytes and the segment after: {kept:?}"
         );
+    }
+
+    #[test]
+    fn peer_set_changes_are_described() {
+        let with = |count: u8| PeerSet {
+            cluster_id: Uuid([9; 16]),
+            shards: 1,
+            members: Vec::from_iter((1..=count).map(|no| Member {
+                raft_id: ServerId(no.into()),
+                node_id: Uuid([no; 16]),
+                name: format!("s{no}"),
+                address: format!("10.0.0.{no}:8300"),
+                voter: no == 1,
+                leader: false,
+            })),
+            ..PeerSet::default()
+        };
+        let change = |previous, next| PeerSetChange { previous, next }.encode();
+        let added = describe(2, &change(with(1), with(2))).unwrap();
+        assert!(
+            added.starts_with("peer set change: server added: name=s2 address=10.0.0.2:8300"),
+            "{added}"
+        );
+        let same = change(with(1), with(1));
+        assert!(describe(2, &same).unwrap().ends_with("members unchanged"));
+        assert_eq!(describe(0, &same), None);
     }
 
     #[test]

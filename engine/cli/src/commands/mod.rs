@@ -16,6 +16,7 @@ pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod monitor;
 pub(crate) mod operator;
+mod recover;
 pub(crate) mod reload;
 pub(crate) mod services;
 pub(crate) mod session;

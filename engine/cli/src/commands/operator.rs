@@ -38,6 +38,7 @@ pub(crate) fn run(command: &RaftCommand) -> Result<(), CliError> {
         RaftCommand::ListPeers(flags) => list_peers(flags),
         RaftCommand::RemovePeer(flags) => remove_peer(flags),
         RaftCommand::TransferLeader(flags) => transfer_leader(flags),
+        RaftCommand::Recover(flags) => super::recover::run(flags),
     }
 }
 
@@ -138,6 +139,7 @@ pub(crate) enum RaftCommand {
     ListPeers(Box<ListPeers>),
     RemovePeer(Box<RemovePeer>),
     TransferLeader(Box<TransferLeader>),
+    Recover(Box<super::recover::Recover>),
 }
 
 /// Removes a server from the Raft peer set, whether it runs or not.
