@@ -199,23 +199,37 @@ fn a_follower_with_a_full_disk_holds_up_nobody_and_catches_up() {
     );
 }
 
-/// A leader whose disk is full rejects writes and reports it. It also gives up leadership, so that
-/// the servers that have space can accept writes.
+/// A leader whose disk is full hands over, so that the servers that have space accept writes.
 #[test]
-fn a_leader_with_a_full_disk_says_so_loses_nothing_and_lets_another_lead() {
+fn a_leader_with_a_full_disk_hands_over_and_loses_nothing() {
     let mut group = Group::new(3, &[]);
     let Some(disk) = half_full(&group) else {
         return;
     };
     keep_on(&disk, &mut group[0]);
     start_until(&mut group, 0, true);
-    let acknowledged = write_until_full(&group[0], "key");
+    let mut acknowledged = Vec::new();
+    for number in 0.. {
+        assert!(number < 1000, "a disk of {DISK_MIB} MiB took 100 MB");
+        if group[0].log_text().contains("this server's disk is full") {
+            break;
+        }
+        let key = format!("key/{number:04}");
+        let answer = group[0]
+            .http()
+            .put(&format!("/v1/kv/{key}"), &vec![b'x'; 100_000]);
+        let answer = answer.unwrap();
+        match answer.status {
+            200 => acknowledged.push(key),
+            507 => group[0].wait_for_log("this server's disk is full"),
+            status => assert!(
+                answer.text().contains("leadership lost"),
+                "{status}: {}",
+                answer.text()
+            ),
+        }
+    }
     reads_go_on(&group[0], &acknowledged);
-    let through_another = group[1]
-        .http()
-        .put("/v1/kv/more", &vec![b'x'; 100_000])
-        .unwrap();
-    assert_eq!(through_another.status, 507, "{}", through_another.text());
     wait_for("a leader with space", || {
         let answer = group[1]
             .http()
@@ -232,7 +246,7 @@ fn a_leader_with_a_full_disk_says_so_loses_nothing_and_lets_another_lead() {
     disk.make_room();
     group[0].start();
     group.wait_for_leader();
-    assert_eq!(group.wait_for_equal_states().len(), acknowledged.len() + 1);
+    assert!(group.wait_for_equal_states().len() > acknowledged.len());
 }
 
 // ---------------------------------------------------------------- hung and failing

@@ -162,8 +162,9 @@ fn peer(server: &Server) -> Raw {
     probe.send(&frame(FrameKind::Hello, 0, hello.encode()));
     let theirs = Hello::decode(&probe.next().unwrap().unwrap().payload).unwrap();
     hello.role = Role::Peer;
-    let mut others = theirs.members.iter().map(|member| member.raft_id);
-    hello.raft_id = others.find(|id| *id != theirs.raft_id).expect("another");
+    let mut others = theirs.members.iter();
+    let other = others.find(|it| it.raft_id != theirs.raft_id).unwrap();
+    (hello.raft_id, hello.address) = (other.raft_id, other.address.clone());
     hello.cluster_id = theirs.cluster_id;
     let mut raw = Raw::connect(server.server_address());
     raw.send(&frame(FrameKind::Hello, 0, hello.encode()));

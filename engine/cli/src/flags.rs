@@ -15,7 +15,7 @@ use crate::{
 
 /// A Raft-replicated, Consul-API-compatible coordination store.
 ///
-/// A cluster of 1 to 9 servers stores keys and values for configuration, locks and leader election.
+/// A cluster with 1 to 9 voters stores keys and values for configuration, locks and leader election.
 /// A write is acknowledged once it is on disk on a majority of the servers. Clients use Consul's
 /// HTTP API.
 ///

@@ -107,6 +107,9 @@ enum End {
     /// A server that knows already of the cluster that this one is about to learn of.
     #[error("{0}")]
     Forming(String),
+    /// This process has dialled a member whose address it now has.
+    #[error("this server has dialled its own address")]
+    Itself,
     #[error("no Hello frame in time")]
     Late,
 }
@@ -142,7 +145,7 @@ impl RpcListener {
         match end {
             // They come and go.
             End::Io(_) => {}
-            End::Forming(_) => {
+            End::Forming(_) | End::Itself => {
                 log::debug!(target: "agent.server.rpc", "connection refused: from={peer} error={end}");
             }
             End::Wire(_) | End::Refused(_) | End::Late => {
@@ -234,9 +237,10 @@ impl RpcListener {
     /// Learns from a greeting. Returns the answer, and whether the other side is a peer.
     async fn answer(&self, theirs: &Greeting) -> (Greeting, Result<(), End>) {
         let hello = &theirs.hello;
-        let admitted = match hello.role != Role::Client && hello.has_state {
-            true => self.greeter.admit(theirs).await,
-            false => Err(format!("server {} has no cluster", hello.name)),
+        let admitted = match hello.role {
+            Role::Peer => self.greeter.admit(theirs).await,
+            Role::Probe if hello.has_state => self.greeter.admit(theirs).await,
+            Role::Probe | Role::Client => Ok(()),
         };
         let mut own = self.greeter.greeting(hello.role);
         match (hello.role, &mut own.details) {
@@ -261,6 +265,9 @@ impl RpcListener {
                     hello.name, hello.address
                 );
             }
+            if (hello.raft_id, theirs.process()) == (own.hello.raft_id, own.process()) {
+                return (own, Err(End::Itself));
+            }
             return (own, admitted.map_err(End::Refused));
         }
         if let Phase::Forming(bootstrap_state) = self.phase() {
@@ -274,7 +281,9 @@ impl RpcListener {
                 bootstrap_state.seen(theirs);
             }
         }
-        (own, admitted.map_err(End::Forming))
+        let (name, cluster) = (&hello.name, hello.cluster_id);
+        let why = format!("server {name} is in cluster {cluster}; this server has no cluster yet");
+        (own, Err(End::Forming(why)))
     }
 
     async fn probe(
