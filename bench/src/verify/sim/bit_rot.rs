@@ -27,7 +27,7 @@ use wire::{Index, ShardId};
 use super::{
     plan::Plan,
     random::Draw,
-    server::{after_power_cut, shards},
+    server::{Server, Stage, shards},
     world::World,
 };
 
@@ -48,7 +48,7 @@ struct Remains {
     lost_images: Vec<ShardId>,
 }
 
-/// Of each server that is not forsaken.
+/// Of each member that is not forsaken.
 type Survey = BTreeMap<usize, Remains>;
 
 /// A sector that rots.
@@ -73,16 +73,16 @@ impl Hit {
 impl World {
     /// A sector of each server rots, as far as good copies are left. If the power fails then, for so long.
     pub(super) fn rot(&mut self, for_ns: u64) {
-        if self.servers.len() < 2 || self.nemesis.rots == STRIKES_MAX {
+        if self.servers.len() < 2 || self.nemesis.rots == STRIKES_MAX || !self.is_steady() {
             return;
         }
         self.nemesis.rots += 1;
         self.forsake_all_that_may_be();
         let mut survey = self.survey();
-        for at in 0..self.servers.len() {
+        for at in self.places(|server| server.stage == Stage::Installed) {
             let server = &self.servers[at];
             // One under repair has read its log, and would have to be started again to know.
-            match (server.ward.is_some(), server.forsaken) {
+            match (server.starting.is_some(), server.forsaken) {
                 (true, _) => {}
                 (false, true) => self.corrupt(at),
                 (false, false) => drop(self.try_rot(at, &mut survey)),
@@ -93,11 +93,22 @@ impl World {
         }
     }
 
+    /// Whether all that has rotted can still be repaired when a server is gone. A sole member repairs nothing.
+    pub(super) fn can_be_mended_without(&self, at: usize) -> bool {
+        let rotten = self.places(|server| !server.rotten.is_empty() && self.is_spared(server));
+        if rotten.iter().all(|other| *other == at) || !self.is_spared(&self.servers[at]) {
+            return true;
+        }
+        let mut survey = self.survey();
+        survey.remove(&at);
+        survey.len() > 1 && can_be_mended(&survey)
+    }
+
     fn survey(&self) -> Survey {
         let servers = self.servers.iter().enumerate();
-        let spared = servers.filter(|(_, server)| !server.forsaken);
+        let spared = servers.filter(|(_, server)| self.is_spared(server));
         let remains = spared.map(|(at, server)| {
-            let log = read(&server.log_disk, at, &self.plan);
+            let log = read(&server.log_disk, server, &self.plan);
             let images = untroubled(&server.image_disk);
             let named = log
                 .shards
@@ -115,7 +126,8 @@ impl World {
     fn try_rot(&mut self, at: usize, survey: &mut Survey) -> Option<()> {
         let (server, draw) = (&self.servers[at], &mut self.nemesis.draw);
         let mut after = survey.clone();
-        let remains = after.get_mut(&at)?;
+        let has_peers = |it: &&mut Remains| server.peer_set_in(&it.log).members.len() > 1;
+        let remains = after.get_mut(&at).filter(has_peers)?;
         let shard = *draw.pick(&shards(&self.plan));
         let image = image(shard, &remains.log.shards[&shard]).filter(|_| draw.chance(IMAGE_HITS));
         let (disk, hit) = match image {
@@ -130,7 +142,7 @@ impl World {
                 let copy = untroubled(&server.log_disk);
                 let hit = in_log(&copy, &remains.log, draw)?;
                 hit.strike(&copy);
-                let found = read(&copy, at, &self.plan);
+                let found = read(&copy, server, &self.plan);
                 // Damage that is not applied to the real disk is still checked on the copy.
                 assert!(
                     !forgets_unawares(&found, &remains.log),
@@ -150,9 +162,9 @@ impl World {
 }
 
 /// A log with peers opens whatever has rotted.
-fn read(disk: &MemDisk, at: usize, plan: &Plan) -> Recovered {
-    after_power_cut(disk, at, plan)
-        .unwrap_or_else(|why| panic!("server {at} after a power cut: {why}"))
+fn read(disk: &MemDisk, server: &Server, plan: &Plan) -> Recovered {
+    let found = server.after_power_cut(disk, plan, false);
+    found.unwrap_or_else(|why| panic!("raft id {} after a power cut: {why}", server.id))
 }
 
 /// A copy to look at: a failure that was planted for the server must not be used up here.

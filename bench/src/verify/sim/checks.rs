@@ -7,6 +7,7 @@
 //! | indexes | the index of a listing never decreases while a server runs |
 //! | `default` and `consistent` reads | the server has applied every index known when the read began |
 //! | `consistent` reads, and others without a lease | a quorum has answered a message sent since they came |
+//! | reads under a lease | no later leader has been elected when the answer leaves |
 //!
 //! The second and third checks require clocks that do not jump, which is otherwise not assumed.
 
@@ -54,6 +55,8 @@ struct Exact {
     newest: Term,
     /// When it came, on the clock of the server that it came to.
     came_ns: u64,
+    /// The position of that server's peer set then.
+    position: usize,
     /// Whether its mode is `consistent`: a lease, which rests on clocks, is not enough.
     consistent: bool,
 }
@@ -85,6 +88,7 @@ impl Checks {
                 known,
                 newest: Term(0),
                 came_ns: 0,
+                position: 0,
                 consistent: query.mode == ReadMode::Consistent,
             };
             self.exact.insert(ticket, exact);
@@ -92,9 +96,9 @@ impl Checks {
     }
 
     /// A query has come to a server, at this time of its clock; somebody has led in the term `newest`.
-    pub fn arrived(&mut self, ticket: Ticket, newest: Term, clock_ns: u64) {
+    pub fn arrived(&mut self, ticket: Ticket, newest: Term, clock_ns: u64, position: usize) {
         if let Some(exact) = self.exact.get_mut(&ticket) {
-            exact.came_ns = clock_ns;
+            (exact.came_ns, exact.position) = (clock_ns, position);
             if self.even {
                 exact.newest = newest;
             }
@@ -164,6 +168,7 @@ impl World {
             known,
             newest,
             came_ns,
+            position,
             consistent,
         } = exact;
         let member = self.servers[at]
@@ -178,7 +183,17 @@ impl World {
             ));
         }
         let by_lease = answered.lease_until_ns.is_some() && !consistent;
-        if !by_lease && !self.leases.answered_since(shard, at, term, came_ns) {
+        let newest = self.recorder.shard(shard).newest_term();
+        if by_lease && term < newest {
+            return Err(format!(
+                "shard {shard}: server {at} answers request {} under a lease of term {term}, and a leader of term {newest} is elected",
+                answered.ticket.0
+            ));
+        }
+        let mut used = self.chains.voters_since(shard, at, position);
+        if !by_lease
+            && !used.any(|voters| self.leases.answered_since(shard, at, term, voters, came_ns))
+        {
             return Err(format!(
                 "shard {shard}: server {at} answers request {}, and no quorum has confirmed since it came that it leads",
                 answered.ticket.0

@@ -186,7 +186,7 @@ impl World {
     /// belong to, at the end the same again, which shows that writes are taken.
     pub(super) fn ask_all_shards(&mut self) {
         for shard in 0..self.plan.all_shards() {
-            let aim = self.clients.draw.below(self.plan.servers as u64) as usize;
+            let aim = self.clients.draw.below(self.servers.len() as u64) as usize;
             let body = Body::Command(registration());
             self.ask_for(shard, aim, body, LONG_PATIENCE_NS);
         }
@@ -220,7 +220,7 @@ impl World {
             answer: None,
         });
         let aim = match wanted.mode == ReadMode::Stale || clients.draw.chance(50) {
-            true => clients.draw.below(self.plan.servers as u64) as usize,
+            true => clients.draw.below(self.servers.len() as u64) as usize,
             false => client.aim,
         };
         let patience_ns = clients.draw.within(PATIENCE_NS.0, PATIENCE_NS.1);
@@ -257,7 +257,9 @@ impl World {
             Body::Read(_, query) => Request::Read(query.clone()),
             Body::Command(command) => Request::Write(command.clone()),
         };
-        let (to, shard) = (asking.aim, ShardId(asking.shard));
+        let places = (asking.aim..self.servers.len()).chain(0..asking.aim);
+        let mut offered = places.filter(|at| self.servers[*at].is_offered());
+        let (to, shard) = (offered.next().unwrap_or(asking.aim), ShardId(asking.shard));
         let boot = self.servers[to].boot;
         let mut due_ns = self.now_ns;
         if let Request::Read(query) = &request {
@@ -329,10 +331,10 @@ impl World {
 
     /// What was refused is asked again, of the leader that was named or of anybody.
     fn try_again(&mut self, no: u64, leader: &str) {
-        let named = self.leader_at(leader);
+        let named = self.server_at(leader);
         let asking = self.clients.asking.get_mut(&no).expect("it was there");
         let draw = &mut self.clients.draw;
-        asking.aim = named.unwrap_or_else(|| draw.below(self.plan.servers as u64) as usize);
+        asking.aim = named.unwrap_or_else(|| draw.below(self.servers.len() as u64) as usize);
         if let (Body::Operation(client, ..), Some(named)) = (&asking.body, named) {
             self.clients.clients[*client].aim = named;
         }
@@ -409,7 +411,7 @@ impl World {
             None => {
                 client.number = clients.next_client;
                 clients.next_client += 1;
-                client.aim = clients.draw.below(self.plan.servers as u64) as usize;
+                client.aim = clients.draw.below(self.servers.len() as u64) as usize;
             }
         }
         let history = &mut clients.histories[usize::from(asking.shard)];

@@ -3,9 +3,13 @@
 //! The *fault atlas* (TigerBeetle's term) leaves a good copy of everything that was acknowledged, so
 //! the cluster must stay correct and recover completely. It has two halves. A minority of servers is
 //! *forsaken*: any part of their logs and snapshots may be destroyed, votes included, on any number of
-//! them at once. The set is fixed for the whole run, because a misdirected write may be detected much
+//! them at once. A server stays forsaken for the whole run, because a misdirected write may be detected much
 //! later. All other servers suffer [bit rot](super::bit_rot) sector by sector. A single server is never
 //! damaged, since it has no peer to repair from.
+//!
+//! Forsaken and destroyed servers count alike. A server that has lost its vote needs a leader and an answer
+//! from every voter, so the other voters must be a quorum by themselves: only then can they remove a destroyed
+//! one. That must hold in every shard, also after the changes that autopilot may make next.
 //!
 //! One more case is excluded, because docs/internals/wal.md lists it as a limitation: writes at the
 //! very tail, which no later write marks as durable yet, are not lost silently.
@@ -13,11 +17,14 @@
 use std::{collections::VecDeque, ops::Range};
 
 use curia_io::{Disk, SegmentNo, mem::Piece, sector::SECTOR_BYTES};
+use wire::{PeerSet, ServerId};
 
 use super::{
     plan::{Fault, MS},
+    server::{Server, Stage, place_of},
     world::World,
 };
+use crate::harness::quorum::quorum;
 
 /// Writes that are remembered, so that they can be lost.
 const REMEMBERED_WRITES: usize = 16;
@@ -105,11 +112,85 @@ impl Pasts {
 const IMAGE_HITS: u32 = 250;
 
 impl World {
-    /// Gives a server up to any damage, if a majority is left. Returns whether it is forsaken.
+    /// Whether a server keeps its data, and all shards list it.
+    pub(super) fn is_spared(&self, server: &Server) -> bool {
+        let mut sets = self.chains.all_newest();
+        server.stage == Stage::Installed
+            && !server.forsaken
+            && sets.all(|it| it.member(server.id).is_some())
+    }
+
+    fn is_given_up(&self, id: ServerId) -> bool {
+        let server = &self.servers[place_of(id)];
+        server.forsaken || server.stage == Stage::Destroyed
+    }
+
+    /// The voters of `peers` that can be relied on, if `also` is given up too. Autopilot may remove a superseded
+    /// voter, and may promote a lost non-voter in the place of a reliable voter.
+    fn reliable_voters(&self, peers: &PeerSet, also: Option<ServerId>) -> usize {
+        let is_lost = |id: ServerId| self.is_given_up(id) || Some(id) == also;
+        let voters = peers.voters().map(|voter| voter.raft_id);
+        let reliable = voters.filter(|id| !is_lost(*id) && !peers.superseded.contains(id));
+        let candidates = peers.members.iter().filter(|it| {
+            !it.voter
+                && is_lost(it.raft_id)
+                && !self.servers[place_of(it.raft_id)].node.read_replica
+        });
+        reliable.count().saturating_sub(candidates.count())
+    }
+
+    /// Whether the cluster survives the loss of all that a server holds.
+    pub(super) fn may_give_up(&self, at: usize) -> bool {
+        let id = Some(self.servers[at].id);
+        let survives =
+            |peers: &PeerSet| self.reliable_voters(peers, id) >= quorum(peers.voters().count());
+        self.is_steady()
+            && self.chains.all_newest().all(survives)
+            && self.peer_sets_are_durable_without(at)
+            && self.can_be_mended_without(at)
+    }
+
+    /// Whether another server would know the newest peer sets after a power cut. If none did, the others would
+    /// fall back to an older set, whose quorum may need this server.
+    fn peer_sets_are_durable_without(&self, at: usize) -> bool {
+        let knows = |server: &Server| {
+            let found = server.after_power_cut(&server.log_disk, &self.plan, false);
+            found.is_ok_and(|found| {
+                let stored = found.shards.values();
+                let stored =
+                    stored.filter_map(|it| PeerSet::decode(&it.checkpoint.configuration).ok());
+                stored
+                    .map(|it| it.index)
+                    .eq(self.chains.all_newest().map(|it| it.index))
+            })
+        };
+        let mut others = self.servers.iter().enumerate();
+        self.chains.changes() == 0
+            || others.any(|(other, it)| other != at && self.is_spared(it) && knows(it))
+    }
+
+    /// Whether the operator may ask for a server's removal. Where no server is given up, the leader alone must
+    /// refuse what would cost the quorum.
+    pub(super) fn may_remove(&self, at: usize) -> bool {
+        let server = &self.servers[at];
+        let survives = |peers: &PeerSet| {
+            let has_losses = peers.members.iter().any(|it| self.is_given_up(it.raft_id));
+            !has_losses || self.reliable_voters(peers, None) > quorum(peers.voters().count() - 1)
+        };
+        let costs_no_vote = self.is_given_up(server.id) || server.node.read_replica;
+        self.is_steady()
+            && (costs_no_vote || self.chains.all_newest().all(survives))
+            && self.can_be_mended_without(at)
+    }
+
+    /// Gives a voter or read replica up to any damage, if the cluster survives that. Returns whether it is forsaken.
     fn forsake(&mut self, at: usize) -> bool {
-        let forsaken = self.servers.iter().filter(|server| server.forsaken).count();
-        let one_more = forsaken < (self.servers.len() - 1) / 2;
-        self.servers[at].forsaken |= one_more;
+        let server = &self.servers[at];
+        let has_final_role =
+            server.node.read_replica || self.chains.all_newest().all(|it| it.is_voter(server.id));
+        if self.is_spared(server) && has_final_role && self.may_give_up(at) {
+            self.servers[at].forsaken = true;
+        }
         self.servers[at].forsaken
     }
 

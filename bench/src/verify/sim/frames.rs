@@ -10,13 +10,12 @@ use bytes::BytesMut;
 use curia_shard::Transfer;
 use flatbuffers::FlatBufferBuilder;
 use wire::{
-    EntriesChunk, EntriesFetch, FrameDecoder, ImageChunk, ImageFetch, RaftEnvelope, ShardId,
-    WireError, decode_raft_frame, encode_raft_frame, limits,
+    FrameDecoder, RaftEnvelope, ShardId, WireError, decode_raft_frame, encode_raft_frame, limits,
 };
 
 use super::{recorder::Broken, world::Parcel};
 
-/// Raft's messages, which are nearly all, are looked at in one of so many seeds.
+/// Raft's messages and the reports, which are nearly all, are looked at in one of so many seeds.
 const RAFT_EVERY: u64 = 10;
 
 /// Both ends of a connection.
@@ -39,20 +38,14 @@ impl Frames {
     /// Encodes a message and decodes it.
     pub fn check(&mut self, parcel: &Parcel) -> Result<(), Broken> {
         match parcel {
-            Parcel::Raft(_) if !self.of_raft => Ok(()),
+            Parcel::Raft(_) | Parcel::Transfer(Transfer::Report(_)) if !self.of_raft => Ok(()),
             Parcel::Raft(sent) => same(sent, self.pass(sent)),
-            Parcel::EntriesFetch(sent) => same(sent, EntriesFetch::decode(&sent.encode())),
-            Parcel::Transfer(Transfer::ImageFetch(sent)) => {
-                same(sent, ImageFetch::decode(&sent.encode()))
+            Parcel::Transfer(sent) => {
+                match Transfer::from_frame(&copy(sent).into_frame(ShardId(0))) {
+                    Ok(Some(read)) if are_equal(sent, &read) => Ok(()),
+                    read => Err(format!("on the wire: {sent:?} is read as {read:?}")),
+                }
             }
-            Parcel::Transfer(Transfer::ImageChunk(sent, _)) => {
-                same(sent, ImageChunk::decode(&sent.encode()))
-            }
-            Parcel::Transfer(Transfer::EntriesChunk(sent, _)) => {
-                let (payload, blob) = sent.encode();
-                same(sent, EntriesChunk::decode(&payload, &blob))
-            }
-            Parcel::Transfer(_) => Ok(()),
         }
     }
 
@@ -69,6 +62,29 @@ impl Frames {
             }
         }
         Ok(read)
+    }
+}
+
+fn copy(transfer: &Transfer) -> Transfer {
+    use Transfer::*;
+    match transfer {
+        ImageFetch(fetch) => ImageFetch(Clone::clone(fetch)),
+        ImageChunk(chunk, bytes) => ImageChunk(Clone::clone(chunk), bytes.clone()),
+        EntriesFetch(fetch) => EntriesFetch(fetch.clone()),
+        EntriesChunk(chunk, peers) => EntriesChunk(chunk.clone(), peers.clone()),
+        Report(report) => Report(report.clone()),
+    }
+}
+
+fn are_equal(sent: &Transfer, read: &Transfer) -> bool {
+    use Transfer::*;
+    match (sent, read) {
+        (ImageFetch(a), ImageFetch(b)) => a == b,
+        (ImageChunk(a, x), ImageChunk(b, y)) => (a, x) == (b, y),
+        (EntriesFetch(a), EntriesFetch(b)) => a == b,
+        (EntriesChunk(a, x), EntriesChunk(b, y)) => (a, x) == (b, y),
+        (Report(a), Report(b)) => a == b,
+        _ => false,
     }
 }
 

@@ -8,11 +8,12 @@
 //! | a follower or quorum confirmed it at time T | they answered what it sent at T or later, in this term |
 //! | no other server can be elected yet (a lease) | no server leads in a later term while the lease lasts |
 //! | a read may be served | no server led in a later term when the read came; a quorum has answered since |
+//! | it may keep its lease | it has told no follower to campaign in this term |
 //! | it is the leader | it has heard from a quorum within two election timeouts |
 //!
 //! Followers are checked too. A server that has answered a leader votes for no other server for nearly
 //! an election timeout, whatever it receives meanwhile. The same holds after a restart, since the
-//! server may have answered a leader before it.
+//! server may have answered a leader before it. Only a candidate that its leader told to campaign is exempt.
 
 use ahash::AHashMap;
 use curia_consensus::Replica;
@@ -21,19 +22,18 @@ use raft::eraftpb::MessageType;
 use wire::{RaftEnvelope, ServerId, ShardId, Term};
 
 use super::{
-    plan::{ELECTION_TICKS, Plan, SERVERS_MAX, TICK_NS},
+    peer_checks::{Chains, Places},
+    plan::{ELECTION_TICKS, PLACES_MAX, Plan, TICK_NS},
     recorder::Broken,
     replica_state::Seats,
-    server::{Server, place_of, raft_id},
+    server::{Server, place_of},
 };
-use crate::harness::quorum::quorum;
 
 /// The newest of a leader's stamps that each of its followers has repeated.
-type Answers = [u64; SERVERS_MAX];
+type Answers = [u64; PLACES_MAX];
 
 /// What all leaders may believe.
 pub struct Leases {
-    servers: usize,
     /// See [`Plan::lease_holds`].
     hold: bool,
     /// By leader, shard and term.
@@ -42,9 +42,9 @@ pub struct Leases {
     /// and shard.
     heard: Seats<Option<(u32, Term, u64)>>,
     /// How often each server has ticked without standing still.
-    ticks: [u64; SERVERS_MAX],
-    /// By leader and shard: its term, and at which of its ticks it heard each server last.
-    words: Seats<Option<(Term, [u64; SERVERS_MAX])>>,
+    ticks: [u64; PLACES_MAX],
+    /// By leader and shard: its term and voters, and at which of its ticks it heard each server last.
+    words: Seats<Option<(Term, Places, Answers)>>,
 }
 
 /// What a follower promises its leader with each answer, ns: its last tick may have come at once.
@@ -57,11 +57,10 @@ impl Leases {
     /// Of servers that have said nothing yet.
     pub fn new(plan: &Plan) -> Self {
         Self {
-            servers: plan.servers,
             hold: plan.lease_holds,
             answers: AHashMap::default(),
             heard: Seats::default(),
-            ticks: [0; SERVERS_MAX],
+            ticks: [0; PLACES_MAX],
             words: Seats::default(),
         }
     }
@@ -74,6 +73,7 @@ impl Leases {
         server: &Server,
         now_ns: u64,
         envelope: &RaftEnvelope,
+        chains: &Chains,
     ) -> Result<(), Broken> {
         let message = &envelope.message;
         match message.get_msg_type() {
@@ -84,7 +84,21 @@ impl Leases {
                 *stamp = envelope.echo.max(*stamp);
                 Ok(())
             }
+            MessageType::MsgTimeoutNow => {
+                let member = server.core.as_ref().and_then(|core| core.member(shard));
+                let replica = member.expect("it sends").replica();
+                let lease = replica.lease_until_ns(server.clock_ns(now_ns));
+                match lease.filter(|_| replica.term().0 == message.term) {
+                    None => Ok(()),
+                    Some(_) => Err(format!(
+                        "shard {shard}: leader {at} tells a follower to campaign, and keeps its lease"
+                    )),
+                }
+            }
             MessageType::MsgRequestVoteResponse if !message.reject => {
+                if chains.is_successor(shard, message.term, place_of(ServerId(message.to))) {
+                    return Ok(());
+                }
                 let clock_ns = server.clock_ns(now_ns);
                 let up_ns = clock_ns - server.opened_ns;
                 if server.boot > 1 && up_ns < ELECTION_TICKS as u64 * TICK_NS {
@@ -122,7 +136,7 @@ impl Leases {
 
     /// Messages reach a server.
     pub fn arrived(&mut self, shard: ShardId, from: usize, to: usize, messages: &[RaftEnvelope]) {
-        let Some((term, heard)) = &mut self.words[(to, shard)] else {
+        let Some((term, _, heard)) = &mut self.words[(to, shard)] else {
             return;
         };
         let answers = messages.iter().filter(|envelope| {
@@ -138,39 +152,38 @@ impl Leases {
     }
 
     /// A server ticks: whoever leads there has heard a quorum lately.
-    pub fn ticked(&mut self, at: usize, core: &Core) -> Result<(), Broken> {
+    pub fn ticked(&mut self, at: usize, core: &Core, chains: &Chains) -> Result<(), Broken> {
         self.ticks[at] += 1;
         let now = self.ticks[at];
-        let others = quorum(self.servers) - 1;
         for (shard, member) in core.members() {
             let replica = member.replica();
-            if others == 0 || !replica.is_leader() {
+            if !replica.is_leader() {
                 continue;
             }
+            let (term, voters) = (replica.term(), chains.voters(*shard, at));
             let words = &mut self.words[(at, *shard)];
-            let (term, heard) = words.get_or_insert((replica.term(), [now; SERVERS_MAX]));
-            if *term != replica.term() {
-                (*term, *heard) = (replica.term(), [now; SERVERS_MAX]);
-            }
-            let mut heard = *heard;
-            heard[at] = 0;
-            heard.sort_unstable_by(|a, b| b.cmp(a));
-            let unheard = now - heard[others - 1];
-            if unheard > UNHEARD_TICKS_MAX {
+            words.take_if(|(then, among, _)| (*then, *among) != (term, voters));
+            let (_, _, heard) = words.get_or_insert((term, voters, [now; PLACES_MAX]));
+            if !voters.has_quorum(|other| other == at || now - heard[other] <= UNHEARD_TICKS_MAX) {
                 return Err(format!(
-                    "shard {shard}: leader {at} of term {term} leads on, and has not heard a quorum for {unheard} ticks"
+                    "shard {shard}: leader {at} of term {term} leads on, and has not heard a quorum for over {UNHEARD_TICKS_MAX} ticks"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Whether a quorum has answered something that a leader sent at this time of its clock, or later.
-    pub fn answered_since(&self, shard: ShardId, at: usize, term: Term, since_ns: u64) -> bool {
-        let others = quorum(self.servers) - 1;
+    /// Whether a quorum of `voters` has answered something that a leader sent at this time of its clock, or later.
+    pub fn answered_since(
+        &self,
+        shard: ShardId,
+        at: usize,
+        term: Term,
+        voters: Places,
+        since_ns: u64,
+    ) -> bool {
         let stamps = self.answers.get(&(at, shard, term.0));
-        let answered = stamps.into_iter().flatten();
-        answered.filter(|stamp| **stamp >= since_ns).count() >= others
+        voters.has_quorum(|other| other == at || stamps.is_some_and(|it| it[other] >= since_ns))
     }
 
     /// A server leads, and this is the time on its clock; somebody has led in the term `newest`.
@@ -179,22 +192,23 @@ impl Leases {
         shard: ShardId,
         at: usize,
         replica: &Replica,
+        voters: Places,
         clock_ns: u64,
         newest: Term,
     ) -> Result<(), Broken> {
         let stamps = self.answers.get(&(at, shard, replica.term().0));
-        let mut stamps = stamps.copied().unwrap_or_default();
-        for (other, stamp) in stamps.iter().enumerate().take(self.servers) {
-            if replica.echoed_ns(raft_id(other)) > Some(*stamp) {
+        for member in &replica.peer_set().members {
+            let other = place_of(member.raft_id);
+            if replica.echoed_ns(member.raft_id) > Some(stamps.map_or(0, |it| it[other])) {
                 return Err(format!(
                     "shard {shard}: leader {at} believes that server {other} has answered what it has not, or not in term {}",
                     replica.term()
                 ));
             }
         }
-        let others = quorum(self.servers) - 1;
-        stamps.sort_unstable_by(|a, b| b.cmp(a));
-        if others > 0 && replica.quorum_stamp_ns(clock_ns) > Some(stamps[others - 1]) {
+        if let Some(since_ns) = replica.quorum_stamp_ns(clock_ns)
+            && !self.answered_since(shard, at, replica.term(), voters, since_ns)
+        {
             return Err(format!(
                 "shard {shard}: leader {at} believes that a quorum has confirmed it, and one less has"
             ));

@@ -191,7 +191,7 @@ impl World {
                 locker.session = None;
             }
             (_, None) => {
-                locker.aim = lockers.draw.below(self.plan.servers as u64) as usize;
+                locker.aim = lockers.draw.below(self.servers.len() as u64) as usize;
             }
             _ => {}
         }

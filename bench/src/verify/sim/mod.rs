@@ -10,17 +10,19 @@
 //! | [`plan`] | the parameters and faults that a seed selects |
 //! | [`world`] | the event loop over servers, network, disks and clients |
 //! | [`server`], [`restart`], [`network`] | one server and its disks; crashes and restarts; the network |
+//! | [`connections`] | greetings and the admission of peers |
 //! | [`frames`] | round trip of messages through the wire encoding |
 //! | [`clients`], [`workload`] | client requests and their responses |
 //! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
 //! | [`readers`] | listings and watches, and checks of their results |
 //! | [`restorers`] | snapshot archive restores, and checks of their atomicity |
 //! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | fault injection, and limits on what it may destroy |
-//! | [`repair`] | servers under repair |
-//! | [`recorder`] | invariants across all servers |
+//! | [`operator`] | joins, removals, wipes, moves and leadership transfers |
+//! | [`repair`] | the startup of a server, and checks of its repairs |
+//! | [`recorder`], [`peer_checks`] | invariants across all servers |
 //! | [`checks`], [`raft_checks`], [`leases`] | invariants of each server |
 //! | [`replica_state`] | the checks' state per server and shard |
-//! | [`trial`], [`shrink`] | the run of one seed; minimization of a failing seed |
+//! | [`trial`], [`counts`], [`shrink`] | the run of one seed and its statistics; minimization of a failing seed |
 //!
 //! Invariants: nothing here reads a real clock or random source, or depends on the order of a hash map.
 //! The code under test is the code that ships, driven through `curia_shard` and `curia_io`.
@@ -28,12 +30,16 @@
 mod bit_rot;
 mod checks;
 mod clients;
+mod connections;
+mod counts;
 mod fault_atlas;
 mod frames;
 mod leases;
 mod lockers;
 mod nemesis;
 mod network;
+mod operator;
+mod peer_checks;
 pub mod plan;
 mod queue;
 mod raft_checks;
@@ -53,6 +59,6 @@ pub mod trial;
 mod workload;
 mod world;
 
+pub use counts::Counts;
 pub use plan::{Fault, Plan, Wish};
 pub use trial::{Outcome, run};
-pub use world::Counts;

@@ -12,6 +12,7 @@ use curia_shard::Event;
 use super::{
     plan::{Fault, MS, Plan},
     random::Draw,
+    server::Stage,
     world::{Happening, World},
 };
 
@@ -89,9 +90,10 @@ impl World {
         if self.nemesis.kinds.is_empty() {
             return;
         }
+        let installed = self.places(|server| server.stage == Stage::Installed);
         let draw = &mut self.nemesis.draw;
         let kind = *draw.pick(&self.nemesis.kinds);
-        let at = draw.below(self.servers.len() as u64) as usize;
+        let at = *draw.pick(&installed);
         let for_ns = draw.spread(4 * MS, 600 * MS);
         self.digest.mix((kind as u64) << 8 | at as u64);
         self.nemesis.strikes += 1;
@@ -156,12 +158,12 @@ impl World {
     }
 
     fn cut_links(&mut self, kind: Fault, at: usize, for_ns: u64) {
-        let count = self.servers.len();
-        if count < 2 {
+        let mut others = self.places(|server| server.stage != Stage::Destroyed);
+        others.retain(|other| *other != at);
+        if others.is_empty() {
             return;
         }
         let draw = &mut self.nemesis.draw;
-        let others: Vec<usize> = (0..count).filter(|other| *other != at).collect();
         let other = [*draw.pick(&others)];
         let mut shuffled = others.clone();
         for i in (1..shuffled.len()).rev() {
@@ -190,14 +192,15 @@ impl World {
     /// The power of all servers fails.
     pub(super) fn black_out(&mut self, for_ns: u64) {
         for at in 0..self.servers.len() {
-            if self.servers[at].core.is_some() || self.servers[at].ward.is_some() {
+            if self.servers[at].runs() {
                 let more_ns = self.nemesis.draw.below(100 * MS);
                 self.crash(at, for_ns + more_ns);
             }
         }
     }
 
-    fn restart(&mut self, at: usize) {
+    /// A server shuts down in order, and starts again.
+    pub(super) fn restart(&mut self, at: usize) {
         let server = &mut self.servers[at];
         if server.core.is_some() && !server.stopping {
             server.stopping = true;

@@ -5,11 +5,13 @@
 //! connection, which can only break. The simulated link is deliberately worse, since Raft requires no
 //! more.)
 
-use super::{plan::Plan, random::Draw};
+use super::{
+    plan::{PLACES_MAX, Plan},
+    random::Draw,
+};
 
 /// The links between all servers.
 pub struct Network {
-    servers: usize,
     /// How many faults cut the link from one to another.
     cuts: Vec<u32>,
     loss: u32,
@@ -25,8 +27,7 @@ impl Network {
     /// With all links open.
     pub fn new(plan: &Plan) -> Self {
         Self {
-            servers: plan.servers,
-            cuts: vec![0; plan.servers * plan.servers],
+            cuts: vec![0; PLACES_MAX * PLACES_MAX],
             loss: plan.loss,
             duplicate: plan.duplicate,
             reorder: plan.reorder,
@@ -46,7 +47,7 @@ impl Network {
     /// One more fault cuts these links, or one less.
     pub fn cut(&mut self, links: &[(usize, usize)], more: bool) {
         for (from, to) in links {
-            let cuts = &mut self.cuts[from * self.servers + to];
+            let cuts = &mut self.cuts[from * PLACES_MAX + to];
             *cuts = if more {
                 *cuts + 1
             } else {
@@ -57,7 +58,7 @@ impl Network {
 
     /// Whether messages pass.
     pub fn is_open(&self, from: usize, to: usize) -> bool {
-        self.cuts[from * self.servers + to] == 0
+        self.cuts[from * PLACES_MAX + to] == 0
     }
 
     /// After how long a message that is sent now arrives, ns; nothing for a lost one, twice for
@@ -70,7 +71,13 @@ impl Network {
         [Some(self.way()), again.then(|| 2 * self.way())]
     }
 
-    fn way(&mut self) -> u64 {
+    /// Whether a greeting and its answer both arrive.
+    pub fn connects(&mut self, from: usize, to: usize) -> bool {
+        self.is_open(from, to) && self.is_open(to, from) && !self.draw.chance(self.loss)
+    }
+
+    /// The time that one message takes, ns.
+    pub fn way(&mut self) -> u64 {
         let usual = self.way_ns_max / 4 + self.draw.below(self.way_ns_max);
         match self.draw.chance(self.reorder) {
             true => usual + self.draw.below(20 * self.way_ns_max),

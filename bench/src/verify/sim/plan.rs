@@ -76,6 +76,18 @@ pub enum Fault {
     RareChoices,
     /// Sectors of any running server are corrupted, as long as a good copy of each remains.
     Rot,
+    /// A new server joins, sometimes as a read replica.
+    Join,
+    /// A member is removed.
+    Remove,
+    /// A member's data is destroyed, and it usually joins again with a new raft id.
+    Wipe,
+    /// One server or all of them restart at other addresses, sometimes with other names.
+    Move,
+    /// Leadership is transferred.
+    Transfer,
+    /// A leader hands over and restarts.
+    StepDown,
 }
 
 impl Fault {
@@ -101,6 +113,16 @@ impl Fault {
         Self::LostWrite,
         Self::Misdirected,
         Self::Rot,
+    ];
+
+    /// What the operator chooses from.
+    pub const OPERATIONS: [Self; 6] = [
+        Self::Join,
+        Self::Remove,
+        Self::Wipe,
+        Self::Move,
+        Self::Transfer,
+        Self::StepDown,
     ];
 }
 
@@ -153,7 +175,7 @@ pub struct Plan {
     pub seed: u64,
     /// Operations of clients.
     pub operations: u64,
-    /// From 1 to 7.
+    /// From 1 to 7, at the start.
     pub servers: usize,
     /// From 1 to 3, those of the clients.
     pub shards: u16,
@@ -173,6 +195,12 @@ pub struct Plan {
     pub(super) set: u64,
     /// Mean time between two events of the nemesis, ns.
     pub strike_ns: u64,
+    /// Mean time between two actions of the operator, ns.
+    pub operate_ns: u64,
+    /// Autopilot's `server_stabilization_time`, ns.
+    pub stabilization_ns: u64,
+    /// Silence after which a server counts as failed, ns.
+    pub failed_after_ns: u64,
     /// Messages lost, per mille.
     pub loss: u32,
     /// Messages that come twice, per mille.
@@ -230,8 +258,10 @@ pub struct Limits {
     pub history_bytes_max: usize,
 }
 
-/// Most servers of a world.
+/// Most servers of a cluster, without those that were removed or destroyed.
 pub const SERVERS_MAX: usize = 7;
+/// Most servers that a world ever has. Each data directory has a place of its own, also after a wipe.
+pub const PLACES_MAX: usize = 16;
 /// Most shards of a world: three of the clients, the lockers' and the restorers'.
 pub const SHARDS_MAX: usize = 5;
 /// Length of a raft tick, ns.
@@ -259,7 +289,7 @@ impl Plan {
         let reorder = rate(Fault::Reorder, 300);
         let late = if has(Fault::Delay) { 40 } else { 1 };
         let slow = if has(Fault::SlowDisk) { 40 } else { 1 };
-        let drift_ppm: Vec<i64> = (0..servers)
+        let drift_ppm: Vec<i64> = (0..PLACES_MAX)
             .map(|_| {
                 let within =
                     |draw: &mut Draw, most: i64| draw.below(2 * most as u64 + 1) as i64 - most;
@@ -281,6 +311,7 @@ impl Plan {
             true => (company.spread(12, 96), company.spread(MS / 16, 4 * MS)),
             false => (few, leisure),
         };
+        let mut pace = Draw::new(wish.seed, 59);
         let behind_all = ShardId(shards + u16::from(lock_shard.is_some()));
         Self {
             seed: wish.seed,
@@ -293,6 +324,9 @@ impl Plan {
             clients: clients as u32,
             think_ns_max,
             strike_ns: draw.spread(20 * MS, 320 * MS),
+            operate_ns: pace.spread(20 * MS, 160 * MS),
+            stabilization_ns: pace.spread(MS, 128 * MS),
+            failed_after_ns: pace.spread(250 * MS, 2000 * MS),
             loss,
             duplicate,
             reorder,
@@ -347,7 +381,9 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for fault in Fault::value_variants() {
         // These are drawn apart, and go with any faults.
-        if matches!(fault, Fault::Kill | Fault::RareChoices | Fault::Rot) {
+        if matches!(fault, Fault::Kill | Fault::RareChoices | Fault::Rot)
+            || Fault::OPERATIONS.contains(fault)
+        {
             continue;
         }
         // Every fault is drawn, so that leaving one out leaves the others as they are.
@@ -360,6 +396,13 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     }
     if Draw::new(seed, 37).chance(300) && !without.contains(&Fault::Rot) {
         faults.push(Fault::Rot);
+    }
+    let mut operations = Draw::new(seed, 61);
+    let share = *operations.pick(&[0, 0, 400, 600, 900]);
+    for fault in Fault::OPERATIONS {
+        if operations.chance(share) && !without.contains(&fault) {
+            faults.push(fault);
+        }
     }
     if !without.contains(&Fault::RareChoices) {
         faults.push(Fault::RareChoices);

@@ -5,12 +5,12 @@
 //!
 //! | promise | check |
 //! |---|---|
-//! | not to disrupt | it campaigns only if a quorum would elect it (pre-vote, Ongaro's thesis §9.6) |
+//! | not to disrupt | it campaigns only if a quorum would elect it (pre-vote, Ongaro's thesis §9.6), or its leader told it to |
 //! | a vote | it votes for no other server in that term (Raft paper §5.2), whatever happens to it |
 //! | to hold entries | they are in its log when it starts, unless a later leader truncated them |
 //! | a vote or entries | they survive a power cut at the moment the message is sent |
 //! | to hold entries, since committed | they are in its log when it rejoins, after any damage and repair |
-//! | an entry is committed | it is of its own term (§5.4.2), and on its disk or a quorum of others |
+//! | an entry is committed | it is of its own term (§5.4.2), and durable on a quorum of a peer set that its leader may use |
 //!
 //! Power cuts for these checks are applied to a copy of the disk.
 
@@ -21,14 +21,14 @@ use raft::eraftpb::{Message, MessageType};
 use wire::{Index, RaftEnvelope, ServerId, ShardId, Term};
 
 use super::{
-    plan::{Plan, SERVERS_MAX, SHARDS_MAX},
+    peer_checks::Chains,
+    plan::{PLACES_MAX, Plan, SHARDS_MAX},
     random::Draw,
     recorder::{Broken, Recorder},
     replica_state::Seats,
-    server::{after_power_cut, place_of},
+    server::place_of,
     world::World,
 };
-use crate::harness::quorum::quorum;
 
 /// Of a thousand votes, those for which a power cut is tried: reading a log takes as long as some
 /// hundred turns.
@@ -41,9 +41,8 @@ const COMMITS_TRIED: u32 = 4;
 /// What all servers have promised.
 pub struct Promises {
     draw: Draw,
-    servers: usize,
     /// The last term in which each server would have voted for a candidate, by candidate and shard.
-    willing: AHashMap<(usize, ShardId), [u64; SERVERS_MAX]>,
+    willing: AHashMap<(usize, ShardId), [u64; PLACES_MAX]>,
     /// Whom a server voted for, by server, shard and term.
     votes: AHashMap<(usize, ShardId, u64), u64>,
     /// The last vote of a server, by server and shard.
@@ -61,7 +60,6 @@ impl Promises {
     pub fn new(plan: &Plan) -> Self {
         Self {
             draw: Draw::new(plan.seed, 23),
-            servers: plan.servers,
             willing: AHashMap::default(),
             votes: AHashMap::default(),
             last_votes: AHashMap::default(),
@@ -77,6 +75,7 @@ impl Promises {
         shard: ShardId,
         server: usize,
         envelope: &RaftEnvelope,
+        chains: &Chains,
     ) -> Result<(), Broken> {
         let message = &envelope.message;
         let vote = match message.get_msg_type() {
@@ -87,10 +86,17 @@ impl Promises {
                 return Ok(());
             }
             MessageType::MsgRequestVote => {
-                let willing = self.willing.get(&(server, shard)).into_iter().flatten();
+                let willing = self
+                    .willing
+                    .get(&(server, shard))
+                    .copied()
+                    .unwrap_or_default();
                 // raft-rs counts a late word of the round before, too.
-                let others = willing.filter(|term| **term + 1 >= message.term).count();
-                if others + 1 < quorum(self.servers) {
+                let agrees = |at: usize| at == server || willing[at] + 1 >= message.term;
+                let mut electorates = chains.electorates(shard, server, message.term);
+                if !electorates.any(|voters| voters.has_quorum(agrees))
+                    && !chains.is_successor(shard, message.term, server)
+                {
                     return Err(format!(
                         "shard {shard}: server {server} stands for election in term {}, and no quorum would have it",
                         message.term
@@ -196,7 +202,7 @@ impl Promises {
 
     /// A shard of a server was repaired, by the log of a leader of `followed` if its end was damaged;
     /// before it asked, somebody had led in the term `newest`.
-    /// Only a vote in a term in which nobody was elected may be forgotten (`curia_server::startup::repair`).
+    /// Only a vote in a term in which nobody was elected may be forgotten (`curia_shard::repair::votes`).
     pub fn repaired(
         &mut self,
         server: usize,
@@ -219,7 +225,15 @@ impl Promises {
 }
 
 impl World {
-    /// A leader takes entries for committed: would it have them if its power failed now?
+    /// What a server's log would hold after a power cut now.
+    fn after_power_cut(&self, at: usize) -> Result<Recovered, Broken> {
+        let (server, lone) = (&self.servers[at], self.servers.len() == 1);
+        let found = server.after_power_cut(&server.log_disk, &self.plan, lone);
+        found.map_err(|why| format!("server {at} after a power cut: {why}"))
+    }
+
+    /// A leader takes entries for committed: has a quorum acknowledged them, and would the leader have them if
+    /// its power failed now?
     pub(super) fn try_commit(&mut self, shard: ShardId, at: usize) -> Result<(), Broken> {
         let core = self.servers[at].core.as_ref().expect("it leads");
         let replica = core.member(shard).expect("of this shard").replica();
@@ -232,20 +246,33 @@ impl World {
                 "shard {shard}: leader {at} of term {term} counts entry {commit} of an earlier term as committed"
             ));
         }
-        if before == Some((term, commit))
-            || !is_own
+        if before == Some((term, commit)) || !is_own {
+            return Ok(());
+        }
+        let has_said = |other: usize| self.promises.held[(other, shard)] >= Some((term, commit));
+        let has_quorum = |with_leader: bool| {
+            let holds = |other: usize| {
+                if other == at {
+                    with_leader
+                } else {
+                    has_said(other)
+                }
+            };
+            let mut committers = self.chains.committers(shard, at, commit);
+            committers.any(|voters| voters.has_quorum(holds))
+        };
+        if !has_quorum(true) {
+            return Err(format!(
+                "shard {shard}: leader {at} takes entry {commit} for committed, and no quorum of a peer set that it may use has it"
+            ));
+        }
+        if has_quorum(false)
             || !self.promises.draw.chance(COMMITS_TRIED)
             || self.servers[at].forsaken
         {
             return Ok(());
         }
-        let others = (0..self.servers.len()).filter(|other| *other != at);
-        let said = others.filter_map(|other| self.promises.held[(other, shard)]);
-        if said.filter(|said| *said >= (term, commit)).count() >= quorum(self.servers.len()) {
-            return Ok(());
-        }
-        let found = after_power_cut(&self.servers[at].log_disk, at, &self.plan);
-        let found = found.map_err(|why| format!("server {at} after a power cut: {why}"))?;
+        let found = self.after_power_cut(at)?;
         let last = found.shards.get(&shard).map(|found| found.last_index);
         match last >= Some(commit) {
             true => Ok(()),
@@ -275,8 +302,7 @@ impl World {
         if !self.promises.draw.chance(tried) || self.servers[at].forsaken {
             return Ok(());
         }
-        let found = after_power_cut(&self.servers[at].log_disk, at, &self.plan);
-        let found = found.map_err(|why| format!("server {at} after a power cut: {why}"))?;
+        let found = self.after_power_cut(at)?;
         let found = found.shards.get(&shard);
         let hard_state = found.map(|found| &found.checkpoint.hard_state);
         let term = hard_state.map_or(0, |state| state.term.0);

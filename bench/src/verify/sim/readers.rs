@@ -348,7 +348,7 @@ impl World {
         let shard = reader.shard;
         let query = self.readers.query(at);
         let draw = &mut self.readers.draw;
-        let aim = draw.below(self.plan.servers as u64) as usize;
+        let aim = draw.below(self.servers.len() as u64) as usize;
         let patience_ns = draw.within(400 * MS, 1200 * MS);
         self.ask_for(shard, aim, Body::Read(at, query), patience_ns);
     }

@@ -27,6 +27,8 @@ pub struct Shard {
     /// Term and digest of each committed entry, from index 2 on: the first is the configuration.
     committed: Vec<(Term, u64)>,
     leaders: BTreeMap<Term, usize>,
+    /// The terms whose leader was the only voter when it was elected.
+    unopposed: Vec<Term>,
     /// Digest of each entry that was sent, and the term of the one before it, by index and term.
     entries: AHashMap<(u64, u64), (u64, u64)>,
     digests: AHashMap<u64, u64>,
@@ -115,13 +117,25 @@ impl Recorder {
         Ok(())
     }
 
-    /// The only server starts with a log that ends at `last`: requests that had places behind it never
-    /// happened. It needs nobody's vote, so it may have lost a term too, and give the same places in the
-    /// same term anew.
-    pub fn starts_alone(&mut self, shard: ShardId, last: Index) {
+    /// The leader of this term was elected as the only voter.
+    pub fn unopposed(&mut self, shard: ShardId, term: Term) {
+        self.shards[usize::from(shard.0)].unopposed.push(term);
+    }
+
+    /// A server starts in `term`. An only voter leads before its term is durable, so it may have lost a later
+    /// one. The requests of that term never happened, and their places may be given anew.
+    pub fn starts(&mut self, shard: ShardId, server: usize, term: Term) {
         let recorded = &mut self.shards[usize::from(shard.0)];
-        recorded.proposed.retain(|_, (index, _)| *index <= last);
-        recorded.places.retain(|(index, _), _| *index <= last);
+        let is_lost = |led: &mut Term| *led > term && recorded.leaders[led] == server;
+        for lost in recorded
+            .unopposed
+            .extract_if(.., is_lost)
+            .collect::<Vec<_>>()
+        {
+            recorded.leaders.remove(&lost);
+            recorded.proposed.retain(|_, (_, term)| *term != lost);
+            recorded.places.retain(|(_, term), _| *term != lost);
+        }
     }
 
     /// A server applied an entry.

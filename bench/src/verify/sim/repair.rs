@@ -1,30 +1,20 @@
-//! Simulates the repair of a server that has lost data.
-//!
-//! The server fetches the data from its peers with the production code: [`ShardRepair`] makes the
-//! requests, and [`RepairResponder`] answers those of other servers under repair. Only the transport is
-//! simulated.
+//! Drives the shipped [`Startup`] of a simulated server until its shards are open, and checks its repairs.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use curia_shard::{
-    Transfer,
-    repair::{
-        damaged,
-        requester::{PeerResponse, RepairRequest, ShardRepair},
-        responder::{RepairResponder, Verified},
-    },
+    Effects, Event,
+    startup::{Disks, Progress, Startup},
 };
-use curia_wal::{Log, Recovered};
-use wire::{ServerId, ShardId, Term};
+use wire::{Index, ServerId, ShardId, Term};
 
 use super::{
     fault_atlas::Pasts,
     plan::MS,
     recorder::Broken,
-    server::{configuration, raft_id, shards},
-    world::{Happening, Parcel, World},
+    server::Server,
+    world::{Happening, World},
 };
-use crate::harness::quorum::quorum;
 
 /// Between two rounds of repair requests of a damaged server, ns.
 const ROUND_NS: u64 = 20 * MS;
@@ -32,261 +22,218 @@ const ROUND_NS: u64 = 20 * MS;
 /// round: a real server takes all that one wake-up brings before it looks.
 const TAKES_ON: u32 = 750;
 
-/// A server that repairs its log, or fetches a snapshot.
-pub struct Repair {
-    log: Log,
-    recovered: Recovered,
-    /// Shards that are still to be repaired, the present one first.
-    shards: VecDeque<ShardId>,
-    shard_repair: ShardRepair,
-    /// The last term in which somebody had been elected when it began to ask.
+/// A server whose shards are not open yet.
+pub struct Starting {
+    startup: Startup,
+    /// The shards whose log is still damaged, in the order of their repair.
+    damaged: VecDeque<ShardId>,
+    repair: Option<Observed>,
+    has_rounds: bool,
+}
+
+/// What the checks know of the repair under way.
+struct Observed {
+    /// The last term in which a leader had been elected when the repair began.
     newest: Term,
-    /// The servers that have answered a request about the current shard.
+    /// The index of the newest peer set that was committed then.
+    peers_index: Index,
+    /// The servers that have answered.
     heard: BTreeSet<ServerId>,
-    verified: Verified,
+}
+
+impl Starting {
+    fn is_whole(&self) -> bool {
+        let repair = self.startup.repair();
+        repair.is_some_and(|(_, repair)| repair.is_whole(self.startup.log()))
+    }
+}
+
+impl Server {
+    fn starting(&mut self) -> (&mut Starting, Disks<'_>) {
+        let disks = Disks {
+            log: &self.log_disk,
+            images: &self.image_disk,
+        };
+        (self.starting.as_mut().expect("it is starting"), disks)
+    }
 }
 
 impl World {
-    /// A server whose log is damaged, or of which a snapshot is lost, repairs that before it takes part.
-    pub(super) fn admit(
+    /// Begins to open the shards of a recovered log, of which these are `damaged`.
+    pub(super) fn begin_startup(
         &mut self,
         at: usize,
-        mut log: Log,
-        recovered: Recovered,
-        lost_image: Option<ShardId>,
+        startup: Startup,
+        damaged: Vec<ShardId>,
     ) -> Result<(), Broken> {
+        if !damaged.is_empty() {
+            self.count_repair(at, None)?;
+        }
+        self.servers[at].starting = Some(Box::new(Starting {
+            startup,
+            damaged: damaged.into(),
+            repair: None,
+            has_rounds: false,
+        }));
+        self.advance(at)
+    }
+
+    /// A server has found its log damaged, or a snapshot lost.
+    fn count_repair(&mut self, at: usize, lost_image: Option<ShardId>) -> Result<(), Broken> {
         if !self.servers[at].forsaken && !self.servers[at].rotten.contains(&lost_image) {
             return Err(format!(
-                "server {at} finds its log or the image of {lost_image:?} damaged, and nothing has damaged it: {:?}",
-                recovered.report.corrupt
+                "server {at} finds its log or the image of {lost_image:?} damaged, and nothing has damaged it"
             ));
         }
         // What a repair writes is not among them, and would seem to have been there before.
         self.servers[at].pasts = Pasts::default();
+        let repairs = |other: usize| other == at || self.servers[other].starting.is_some();
+        let at_once = (0..self.servers.len()).filter(|it| repairs(*it)).count() > 1;
+        let of_most = self.chains.voters(ShardId(0), at).has_quorum(repairs);
         self.counts.repairs += 1;
         self.counts.images_lost += u64::from(lost_image.is_some());
-        let others = self
-            .servers
-            .iter()
-            .filter(|server| server.ward.is_some())
-            .count();
-        self.counts.repairs_at_once += u64::from(others > 0);
-        self.counts.repairs_of_most += u64::from(others + 1 >= quorum(self.servers.len()));
+        self.counts.repairs_at_once += u64::from(at_once);
+        self.counts.repairs_of_most += u64::from(of_most);
         self.tell(|| format!("server {at} repairs its log, or a snapshot: {lost_image:?}"));
-        let shards: VecDeque<ShardId> = match lost_image {
-            Some(shard) => [shard].into(),
-            None => damaged(&recovered, &shards(&self.plan)).into(),
-        };
-        let shard_repair = ShardRepair::new(
-            shards[0],
-            raft_id(at),
-            &configuration(&self.plan).initial_peer_set(),
-            &mut log,
-            self.nemesis.draw.next(),
-            lost_image.is_some(),
-        );
-        let newest = self.recorder.shard(shards[0]).newest_term();
-        self.servers[at].ward = Some(Box::new(Repair {
-            log,
-            recovered,
-            shards,
-            shard_repair,
-            newest,
-            heard: BTreeSet::new(),
-            verified: Verified::new(),
-        }));
-        self.flush(at)?;
-        self.round(at)
+        Ok(())
     }
 
-    /// Asks the peers, and again after a while.
+    /// Advances a startup until it waits for its peers, or its shards are open.
+    fn advance(&mut self, at: usize) -> Result<(), Broken> {
+        let mut effects = Effects::default();
+        loop {
+            let server = &mut self.servers[at];
+            let clock_ns = server.clock_ns(self.now_ns);
+            let (starting, disks) = server.starting();
+            match starting.startup.advance(clock_ns, disks, &mut effects) {
+                Ok(Progress::Repaired(shard)) => {
+                    starting.damaged.retain(|other| *other != shard);
+                    starting.repair = None;
+                }
+                Ok(Progress::Waiting) => break,
+                Ok(Progress::Opened(shards)) => {
+                    let starting = server.starting.take().expect("it is starting");
+                    return self.open(at, starting.startup, shards);
+                }
+                Err(why) => return self.start_failed(at, &why),
+            }
+        }
+        self.observe_repair(at)?;
+        self.take_notices(at, &mut effects);
+        self.send_messages(at, &mut effects);
+        self.follow_directory(at)
+    }
+
+    /// Notes the state of the cluster if a repair has just begun.
+    fn observe_repair(&mut self, at: usize) -> Result<(), Broken> {
+        let server = &mut self.servers[at];
+        // To be asked each time: what strikes one flush may be missed by the next one.
+        server.is_excused();
+        let boot = server.boot;
+        let (starting, _) = server.starting();
+        let (Some((shard, _)), None) = (starting.startup.repair(), &starting.repair) else {
+            return Ok(());
+        };
+        starting.repair = Some(Observed {
+            newest: self.recorder.shard(shard).newest_term(),
+            peers_index: self.chains.newest(shard).index,
+            heard: BTreeSet::new(),
+        });
+        if !std::mem::replace(&mut starting.has_rounds, true) {
+            let round = Happening::Round(at, boot);
+            self.queue.at(self.now_ns + ROUND_NS, round);
+        }
+        match starting.damaged.contains(&shard) {
+            true => Ok(()),
+            false => self.count_repair(at, Some(shard)),
+        }
+    }
+
+    /// Ends a round of a repair, and asks the peers again.
     pub(super) fn round(&mut self, at: usize) -> Result<(), Broken> {
         let server = &mut self.servers[at];
-        let boot = server.boot;
-        let Some(ward) = &mut server.ward else {
+        if server.starting.is_none() {
             return Ok(());
-        };
-        self.queue
-            .at(self.now_ns + ROUND_NS, Happening::Round(at, boot));
-        if ward.shard_repair.is_whole(&ward.log) {
-            return self.next_shard(at);
         }
-        if let Err(why) = ward.shard_repair.round_over(&server.image_disk) {
-            return self.repair_failed(at, &why);
+        let round = Happening::Round(at, server.boot);
+        self.queue.at(self.now_ns + ROUND_NS, round);
+        let (starting, disks) = server.starting();
+        if !starting.is_whole()
+            && let Err(why) = starting.startup.round_over(disks)
+        {
+            return self.start_failed(at, &why);
         }
-        let said = match self.plan.tell {
-            true => ward.shard_repair.describe(&ward.log),
-            false => String::new(),
-        };
-        self.tell(|| format!("server {at} is under repair: {said}"));
-        self.inquire(at);
-        Ok(())
+        self.tell(|| format!("server {at} is under repair: {}", self.describe_repair(at)));
+        self.advance(at)
     }
 
-    fn inquire(&mut self, at: usize) {
-        let Some(ward) = &self.servers[at].ward else {
-            return;
-        };
-        let shard = ward.shards[0];
-        match ward.shard_repair.question(&ward.log) {
-            RepairRequest::Entries(fetch) => {
-                for to in (0..self.servers.len()).filter(|to| *to != at) {
-                    let parcel = Parcel::EntriesFetch(fetch.clone());
-                    self.send(at, raft_id(to), shard, parcel);
-                }
-            }
-            RepairRequest::Image(from, fetch) => {
-                let parcel = Parcel::Transfer(Transfer::ImageFetch(fetch));
-                self.send(at, from, shard, parcel);
-            }
-        }
+    /// The state of a server's repair; empty if there is none.
+    pub(super) fn describe_repair(&self, at: usize) -> String {
+        let startup = self.servers[at].starting.as_ref().map(|it| &it.startup);
+        let described = startup.and_then(|it| Some(it.repair()?.1.describe(it.log())));
+        described.unwrap_or_default()
     }
 
-    fn flush(&mut self, at: usize) -> Result<(), Broken> {
-        let clock_ns = self.servers[at].clock_ns(self.now_ns);
+    /// Gives an event to a server's shards, or to its startup.
+    pub(super) fn take_event(&mut self, at: usize, event: Event) -> Result<(), Broken> {
         let server = &mut self.servers[at];
-        let Some(ward) = &mut server.ward else {
+        if server.starting.is_none() {
+            if server.core.is_some() {
+                self.post(at, event);
+            }
             return Ok(());
+        }
+        let clock_ns = server.clock_ns(self.now_ns);
+        let (starting, disks) = server.starting();
+        if let Event::EntriesChunk { from, shard, .. } = &event
+            && starting.startup.repair().is_some_and(|it| it.0 == *shard)
+            && let Some(observed) = &mut starting.repair
+        {
+            observed.heard.insert(*from);
+        }
+        let is_answer = matches!(event, Event::EntriesChunk { .. } | Event::ImageChunk { .. });
+        let mut effects = Effects::default();
+        let useful = match starting.startup.take(clock_ns, event, disks, &mut effects) {
+            Ok(useful) => useful,
+            Err(why) => return self.start_failed(at, &why),
         };
-        let flushed = ward.log.flush_blocking(&server.log_disk, clock_ns);
-        // To be asked each time: what strikes this flush may be missed by the next one.
+        let is_whole = starting.is_whole();
         server.is_excused();
-        flushed.or_else(|failure| self.repair_failed(at, &failure.to_string()))
-    }
-
-    /// A disk failed during a repair. Like the real process, the server stops with the reason and is
-    /// restarted.
-    pub(super) fn repair_failed(&mut self, at: usize, failure: &str) -> Result<(), Broken> {
-        if !self.servers[at].is_excused() {
-            return Err(format!(
-                "server {at} cannot go on with its repair: {failure}"
-            ));
-        }
-        self.tell(|| format!("server {at} stops its repair: {failure}"));
-        self.servers[at].kill();
-        self.start_again(at);
-        Ok(())
-    }
-
-    /// The response of a server under repair, if this is a request.
-    fn aid(&mut self, at: usize, shard: ShardId, parcel: &Parcel) -> Option<Transfer> {
-        let server = &mut self.servers[at];
-        let ward = server.ward.as_deref_mut()?;
-        let mut aid = RepairResponder {
-            log: &ward.log,
-            verified: &mut ward.verified,
-            log_disk: &server.log_disk,
-            image_disk: &server.image_disk,
-        };
-        match parcel {
-            Parcel::EntriesFetch(fetch) => Some(aid.entries(shard, fetch)),
-            Parcel::Transfer(Transfer::ImageFetch(fetch)) => Some(aid.piece(shard, fetch)),
-            _ => None,
-        }
-    }
-
-    /// Something arrives at a server that does not serve.
-    pub(super) fn arrive_at_patient(
-        &mut self,
-        from: ServerId,
-        at: usize,
-        shard: ShardId,
-        parcel: Parcel,
-    ) -> Result<(), Broken> {
-        if let Some(answer) = self.aid(at, shard, &parcel) {
-            self.send(at, from, shard, Parcel::Transfer(answer));
-            return Ok(());
-        }
-        let server = &mut self.servers[at];
-        let Some(ward) = server.ward.as_mut().filter(|ward| ward.shards[0] == shard) else {
-            return Ok(());
-        };
-        let letter = match parcel {
-            Parcel::Transfer(Transfer::EntriesChunk(chunk, _)) => PeerResponse::Entries(chunk),
-            Parcel::Transfer(Transfer::ImageChunk(chunk, bytes)) => {
-                PeerResponse::Image(chunk, bytes)
-            }
-            // As a network would, it drops the rest.
-            _ => return Ok(()),
-        };
-        let said = match self.plan.tell {
-            true => format!("{letter:?}"),
-            false => String::new(),
-        };
-        if matches!(letter, PeerResponse::Entries(_)) {
-            ward.heard.insert(from);
-        }
-        let images = &server.image_disk;
-        let useful = ward
-            .shard_repair
-            .take(&mut ward.log, images, from, letter)?;
-        let whole = ward.shard_repair.is_whole(&ward.log);
-        self.tell(|| format!("server {at}, useful: {useful}, whole: {whole}: {said}"));
-        self.flush(at)?;
-        if self.servers[at].ward.is_none() {
-            return Ok(());
-        }
-        if whole {
+        self.send_messages(at, &mut effects);
+        if is_whole && is_answer {
             self.judge_repair(at)?;
-            if !self.nemesis.draw.chance(TAKES_ON) {
-                return self.next_shard(at);
-            }
-        } else if useful {
-            self.inquire(at);
         }
-        Ok(())
+        match useful && !(is_whole && self.nemesis.draw.chance(TAKES_ON)) {
+            true => self.advance(at),
+            false => Ok(()),
+        }
     }
 
     /// The present shard is whole, durably: from now on the server is held to what it has settled for.
     fn judge_repair(&mut self, at: usize) -> Result<(), Broken> {
-        let voters = self.servers.len();
-        let Some(ward) = &self.servers[at].ward else {
+        let own = self.servers[at].id;
+        let (starting, _) = self.servers[at].starting();
+        let (Some((shard, repair)), Some(observed)) = (starting.startup.repair(), &starting.repair)
+        else {
             return Ok(());
         };
-        let (shard, followed) = (
-            ward.shards[0],
-            ward.shard_repair.leader().map(|(_, term)| term),
-        );
+        let followed = repair.leader().map(|(_, term)| term);
+        let mut voters = repair.peers().voters().map(|voter| voter.raft_id);
         // The first rule of `curia_shard::repair::votes`: one who is silent may know of a later leader.
-        if followed.is_some() && ward.heard.len() + 1 < voters {
+        if followed.is_some() && !voters.all(|id| id == own || observed.heard.contains(&id)) {
             return Err(format!(
                 "shard {shard}: server {at} takes the log of a leader before all voters have answered"
             ));
         }
-        let state = ward.log.hard_state(shard);
-        self.promises
-            .repaired(at, shard, state, followed, ward.newest)
-    }
-
-    fn next_shard(&mut self, at: usize) -> Result<(), Broken> {
-        let Some(mut ward) = self.servers[at].ward.take() else {
-            return Ok(());
-        };
-        if let Some(shard) = ward.shards.pop_front()
-            && let Some(found) = ward.log.recovered(shard)
-        {
-            ward.recovered.shards.insert(shard, found);
+        if followed.is_some() && repair.peers().index < observed.peers_index {
+            return Err(format!(
+                "shard {shard}: server {at} takes the log of a leader after asking the voters of peer set {}, and peer set {} was committed before it asked",
+                repair.peers().index,
+                observed.peers_index
+            ));
         }
-        let Some(next) = ward.shards.front() else {
-            let Repair { log, recovered, .. } = *ward;
-            return self.open(at, log, recovered);
-        };
-        ward.newest = self.recorder.shard(*next).newest_term();
-        ward.heard.clear();
-        ward.verified.clear();
-        let configuration = configuration(&self.plan);
-        let round = self.nemesis.draw.next();
-        ward.shard_repair = ShardRepair::new(
-            *next,
-            raft_id(at),
-            &configuration.initial_peer_set(),
-            &mut ward.log,
-            round,
-            false,
-        );
-        self.servers[at].ward = Some(ward);
-        self.flush(at)?;
-        self.inquire(at);
-        Ok(())
+        let state = starting.startup.log().hard_state(shard);
+        self.promises
+            .repaired(at, shard, state, followed, observed.newest)
     }
 }

@@ -6,11 +6,11 @@ use std::ops::{Index, IndexMut};
 
 use wire::ShardId;
 
-use super::plan::{SERVERS_MAX, SHARDS_MAX};
+use super::plan::{PLACES_MAX, SHARDS_MAX};
 
 /// A value for each server and shard, the default at first.
 #[derive(Default)]
-pub struct Seats<T>([[T; SHARDS_MAX]; SERVERS_MAX]);
+pub struct Seats<T>([[T; SHARDS_MAX]; PLACES_MAX]);
 
 impl<T> Index<(usize, ShardId)> for Seats<T> {
     type Output = T;

@@ -4,13 +4,15 @@
 //! in production: it reads its log, repairs any damage, and opens its shards. Before it sends any
 //! message, its recovered state is checked against its earlier votes and acknowledgements.
 
-use curia_shard::{Effects, Event, Ticket};
+use curia_io::mem::MemDisk;
+use curia_shard::{Effects, Event, OpenedShard, Ticket, startup::Startup};
 use wire::{Index, ShardId};
 
 use super::{
+    connections::SEARCH_NS,
     plan::{MS, TICK_NS},
     recorder::Broken,
-    server::CLUSTER,
+    server::{Stage, shards},
     world::{Happening, World},
 };
 
@@ -21,8 +23,8 @@ const LOG_FAILED: &str = "nothing more is written to this log";
 const START_PAUSE_NS_MAX: u64 = 500 * MS;
 
 impl World {
-    /// Everything that waits for an answer of this server will not get one.
-    pub(super) fn hang_up(&mut self, at: usize) {
+    /// A server's process has just ended: its requests get no answer, and the connections to it break.
+    fn hang_up(&mut self, at: usize) {
         let mut tickets: Vec<Ticket> = self
             .waiting
             .iter()
@@ -34,10 +36,11 @@ impl World {
             self.waiting.remove(&ticket);
             self.queue.at(self.now_ns + MS, Happening::CutOff(ticket));
         }
+        let process = (at, self.servers[at].boot - 1);
         for peer in 0..self.servers.len() {
             let after_ns = self.time_draw.below(5 * MS);
             self.queue
-                .at(self.now_ns + after_ns, Happening::Broken(peer, at));
+                .at(self.now_ns + after_ns, Happening::Broken(peer, process));
         }
     }
 
@@ -61,6 +64,16 @@ impl World {
         self.servers[at].lose_power(self.now_ns, &mut || draw.next());
         self.hang_up(at);
         self.start_after(at, for_ns);
+    }
+
+    /// A server stops for good, and its data is gone.
+    pub(super) fn destroy(&mut self, at: usize) {
+        self.tell(|| format!("server {at} is destroyed"));
+        let server = &mut self.servers[at];
+        server.kill();
+        server.stage = Stage::Destroyed;
+        (server.log_disk, server.image_disk) = (MemDisk::new(), MemDisk::new());
+        self.hang_up(at);
     }
 
     fn start_after(&mut self, at: usize, for_ns: u64) {
@@ -102,7 +115,7 @@ impl World {
 
     /// What was planted kept a server from starting. It says so, and is started again, after a longer
     /// pause each time: each start reads the whole log.
-    pub(super) fn start_again(&mut self, at: usize) {
+    fn start_again(&mut self, at: usize) {
         let server = &mut self.servers[at];
         let pause_ns = (MS << server.failed_starts.min(9)).min(START_PAUSE_NS_MAX);
         server.failed_starts += 1;
@@ -111,89 +124,68 @@ impl World {
             .at(self.now_ns + pause_ns, Happening::Start(at, boot));
     }
 
+    /// A server cannot start. Like the real process, it stops with the reason and is restarted.
+    pub(super) fn start_failed(&mut self, at: usize, why: &str) -> Result<(), Broken> {
+        self.tell(|| format!("server {at} does not start: {why}"));
+        let server = &mut self.servers[at];
+        let is_damaged = server.forsaken || !server.rotten.is_empty();
+        // A planted fault was still to come, or it needs another segment and there is no space.
+        if server.is_excused() {
+            server.kill();
+            self.hang_up(at);
+            self.start_again(at);
+        } else if is_damaged && !self.chains.lists(server.id) {
+            // It may know of a peer set with a single member, and then takes damage for final.
+            self.destroy(at);
+        } else {
+            return Err(format!("server {at} does not start: {why}"));
+        }
+        Ok(())
+    }
+
     pub(super) fn start(&mut self, at: usize, boot: u32) -> Result<(), Broken> {
         let server = &mut self.servers[at];
-        if server.boot != boot || server.core.is_some() || server.ward.is_some() {
+        if server.boot != boot || server.runs() || server.stage != Stage::Installed {
             return Ok(());
         }
         server.begin_start();
-        let (log, recovered) = match self.servers[at].recover(at, &self.plan) {
+        let (log, recovered) = match server.recover(&self.plan) {
             Ok(found) => found,
-            // A planted fault was still to come, or it needs another segment and there is no space.
-            Err(_) if self.servers[at].is_excused() => {
-                self.start_again(at);
-                return Ok(());
-            }
-            Err(why) => return Err(format!("server {at} does not start: {why}")),
+            Err(why) => return self.start_failed(at, &why),
         };
         self.tell(|| format!("server {at} starts: {recovered:?}"));
-        let to_repair =
-            curia_shard::repair::damaged(&recovered, &super::server::shards(&self.plan));
-        self.promises.started(at, &recovered, &to_repair)?;
-        if self.servers.len() == 1 {
-            // With anything to repair it would have refused.
-            for (shard, found) in &recovered.shards {
-                self.recorder.starts_alone(*shard, found.last_index);
-            }
-        } else if !to_repair.is_empty() {
-            return self.admit(at, log, recovered, None);
+        let damaged = curia_shard::repair::damaged(&recovered, &shards(&self.plan));
+        self.promises.started(at, &recovered, &damaged)?;
+        let whole = recovered.shards.iter();
+        for (shard, found) in whole.filter(|(shard, _)| !damaged.contains(shard)) {
+            let term = found.checkpoint.hard_state.term.max(found.last_term);
+            self.recorder.starts(*shard, at, term);
         }
-        self.open(at, log, recovered)
+        if self.operator.acts() {
+            let search = Happening::Search(at, boot);
+            self.queue.at(self.now_ns + SEARCH_NS, search);
+        }
+        let startup = self.servers[at].begin_process(&self.plan, (log, recovered));
+        self.begin_startup(at, startup, damaged)
     }
 
-    /// Opens a log that is whole.
+    /// Runs the shards that a startup has opened.
     pub(super) fn open(
         &mut self,
         at: usize,
-        log: curia_wal::Log,
-        mut recovered: curia_wal::Recovered,
+        startup: Startup,
+        members: OpenedShard,
     ) -> Result<(), Broken> {
-        self.promises.opened(at, &log, &self.recorder)?;
-        let replayed = self.note_replayed(at, &log, &recovered)?;
-        let (plan, now_ns) = (&self.plan, self.now_ns);
-        let server = &mut self.servers[at];
-        let boot = server.boot;
-        let opened = match replayed {
-            Ok(()) => server.open(at, plan, now_ns, log, &recovered),
-            Err(why) if !server.was_struck() => {
-                return Err(format!("server {at} does not open: {why}"));
-            }
-            Err(_) => {
-                self.start_again(at);
-                return Ok(());
-            }
-        };
-        if let Err(failed) = opened {
-            let (mut log, why) = *failed;
-            // As in production, what calls a snapshot lost is believed, whatever was planted.
-            let Some(shard) = why.lost_image() else {
-                if server.was_struck() {
-                    self.start_again(at);
-                    return Ok(());
-                }
-                return Err(format!("server {at} does not open: {why}"));
-            };
-            let images = &server.image_disk;
-            match curia_shard::repair::adopt_image(shard, CLUSTER, &mut log, &mut recovered, images)
-            {
-                Ok(true) => {}
-                Ok(false) => return self.admit(at, log, recovered, Some(shard)),
-                Err(why) => return self.repair_failed(at, &why),
-            }
-            self.tell(|| format!("server {at} takes a newer snapshot: {why}"));
-            let clock_ns = self.servers[at].clock_ns(self.now_ns);
-            return match log.flush_blocking(&self.servers[at].log_disk, clock_ns) {
-                Ok(()) => self.open(at, log, recovered),
-                Err(_) if self.servers[at].is_excused() => {
-                    self.start_again(at);
-                    Ok(())
-                }
-                Err(why) => Err(format!("server {at} cannot take a newer image: {why}")),
-            };
+        self.promises.opened(at, startup.log(), &self.recorder)?;
+        if let Err(why) = self.note_replayed(at, startup.log(), startup.recovered())? {
+            return self.start_failed(at, &why);
         }
-        let core = self.servers[at].core.as_ref().expect("it was opened");
-        let all: Vec<ShardId> = core.members().map(|(shard, _)| *shard).collect();
-        self.look_at_states(at, &all)?;
+        for (shard, member) in &members {
+            self.chains.opened(*shard, at, member.replica())?;
+        }
+        let boot = self.servers[at].boot;
+        self.servers[at].open(&self.plan, self.now_ns, startup.into_log(), members);
+        self.look_at_states(at, &shards(&self.plan))?;
         let tick_ns = self.now_ns + self.time_draw.below(TICK_NS);
         self.queue.at(tick_ns, Happening::Tick(at, boot));
         self.post(at, Event::Wake);
@@ -214,6 +206,8 @@ impl World {
             let digest = member.fsm().digest();
             self.recorder.state(*shard, at, index, digest)?;
             self.digest.mix(digest);
+            let level = &mut self.operator.levels[usize::from(shard.0)];
+            *level = member.fsm().feature_level().max(*level);
             if self.plan.restore_shard == Some(*shard) {
                 self.restorers.look(index, self.servers[at].rows(*shard))?;
             }
@@ -243,8 +237,13 @@ impl World {
                 next = Index(last.index.0 + 1);
                 for entry in &entries {
                     let (index, term) = (entry.index, entry.term);
-                    self.recorder
-                        .applied(*shard, at, index, term, &entry.data)?;
+                    let is_change = entry.kind != 0;
+                    let command = if is_change { &[] } else { &entry.data[..] };
+                    self.recorder.applied(*shard, at, index, term, command)?;
+                    if is_change {
+                        let peers = self.chains.logged(*shard, index, term, &entry.data)?;
+                        self.chains.committed(*shard, (index, term), &peers)?;
+                    }
                 }
             }
         }

@@ -227,7 +227,7 @@ impl World {
             return;
         };
         let command = RecordOp::Restore(self.restorers.at[at].0.command()).encode();
-        let aim = self.restorers.draw.below(self.plan.servers as u64) as usize;
+        let aim = self.restorers.draw.below(self.servers.len() as u64) as usize;
         self.ask_for(shard, aim, Body::Restore(at, command), 500 * MS);
     }
 

@@ -1,25 +1,30 @@
 //! One simulated server: the shipped [`Core`] with an in-memory disk, an inbox and its own clock.
 //!
+//! A server is one data directory, at one place in the world's list. A wiped node returns as a new server.
+//!
 //! The clock behaves like `CLOCK_BOOTTIME`: it never goes back while the server runs, counts pauses,
 //! drifts, and restarts after a power failure.
 
 use std::collections::BTreeMap;
 
-use curia_consensus::Configuration;
 use curia_io::{
     LogDone, LogOp,
     mem::{Begun, MemDisk, Survival},
 };
+use curia_membership::{Directory, Greeting, Profile, Settings};
 use curia_shard::{
-    Core, CoreConfig, Event, OpenError, ShardSettings, SnapshotConfig, bootstrap_log, open_shards,
+    Core, CoreConfig, Event, OpenedShard, ShardSettings, SnapshotConfig, bootstrap_log, startup,
 };
+use curia_state::records::AutopilotConfig;
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
-use wire::{ClusterId, Member, ServerId, ShardId, Uuid};
+use wire::{ClusterId, Hello, Member, NodeId, PeerSet, Role, ServerId, ShardId, Uuid};
 
 use super::{
+    connections::Connections,
     fault_atlas::Pasts,
     plan::{ELECTION_TICKS, MS, Plan, TICK_NS},
-    repair::Repair,
+    random::{Digest, Draw},
+    repair::Starting,
 };
 use crate::verify::checker::Row;
 
@@ -29,8 +34,73 @@ pub const CLUSTER: ClusterId = Uuid([9; 16]);
 /// A write to the log that was issued; a crash tears it.
 pub type Writing = Result<Begun, LogDone>;
 
+/// A raft id is a random multiple of this, plus the server's place: ids are in no order, and a trace shows the place.
+const ID_STEP: u64 = 100;
+/// Of a thousand servers, those that keep running after their removal.
+const LINGERING: u32 = 400;
+
+/// The configuration of a server, which outlasts a wipe.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// Its node id.
+    pub id: NodeId,
+    /// Its node name.
+    pub name: String,
+    /// Its server address.
+    pub address: String,
+    /// Whether it never votes.
+    pub read_replica: bool,
+}
+
+impl Node {
+    /// The node whose id, name and address are made from `number`.
+    pub fn numbered(number: u64) -> Self {
+        Self {
+            id: Uuid(u128::from(number).to_be_bytes()),
+            name: format!("s{number}"),
+            address: address(number),
+            read_replica: false,
+        }
+    }
+
+    /// Its entry in a peer set that has caught up with it.
+    pub fn member(&self, raft_id: ServerId) -> Member {
+        Member {
+            raft_id,
+            node_id: self.id,
+            name: self.name.clone(),
+            address: self.address.clone(),
+            voter: !self.read_replica,
+            leader: false,
+        }
+    }
+}
+
+/// The state of a server's data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// It is empty, and the server asks to join.
+    Joining,
+    /// It holds a log.
+    Installed,
+    /// It is gone for good.
+    Destroyed,
+}
+
 /// One server.
 pub struct Server {
+    /// Its raft id.
+    pub id: ServerId,
+    /// Its configuration.
+    pub node: Node,
+    /// The state of its data directory.
+    pub stage: Stage,
+    /// The peer set of each shard that admitted it. A restart knows only the system shard's.
+    joined: Vec<PeerSet>,
+    /// Whether it keeps running after its removal.
+    pub lingers: bool,
+    /// The directory and connections of its process.
+    pub connections: Connections,
     /// Where its log lies.
     pub log_disk: MemDisk,
     /// Where its snapshots lie.
@@ -67,8 +137,8 @@ pub struct Server {
     pub forsaken: bool,
     /// Where sectors have [rotted](super::bit_rot): in a snapshot of that shard, or else in the log.
     pub rotten: Vec<Option<ShardId>>,
-    /// The repair under way.
-    pub ward: Option<Box<Repair>>,
+    /// Its startup, while that waits for a repair.
+    pub starting: Option<Box<Starting>>,
     /// The last writes to its log.
     pub pasts: Pasts,
     /// When it began to take part, on its clock.
@@ -93,50 +163,19 @@ impl Clock {
     }
 }
 
-/// Raft id of a server.
-pub fn raft_id(at: usize) -> ServerId {
-    ServerId(at as u64 + 1)
-}
-
-/// The server with this raft id.
+/// The place of the server with this raft id.
 pub fn place_of(id: ServerId) -> usize {
-    id.0 as usize - 1
+    (id.0 % ID_STEP) as usize
 }
 
-/// Address of a server, as failures name it.
-pub fn address(at: usize) -> String {
-    format!("10.0.0.{at}:8300")
-}
-
-/// The server at an address.
-pub fn place_at(address: &str) -> Option<usize> {
-    let rest = address.strip_prefix("10.0.0.")?;
-    rest.strip_suffix(":8300")?.parse().ok()
+/// The address with this number.
+pub fn address(number: u64) -> String {
+    format!("10.0.{}.{}:8300", number / 256, number % 256)
 }
 
 /// All shards of the plan.
 pub fn shards(plan: &Plan) -> Vec<ShardId> {
     (0..plan.all_shards()).map(ShardId).collect()
-}
-
-/// The peer set.
-pub fn configuration(plan: &Plan) -> Configuration {
-    let members = (0..plan.servers).map(|at| Member {
-        raft_id: raft_id(at),
-        node_id: Uuid([at as u8 + 1; 16]),
-        name: format!("s{at}"),
-        address: address(at),
-        voter: true,
-        leader: false,
-    });
-    Configuration::new(CLUSTER, plan.all_shards(), members.collect())
-}
-
-fn identity(at: usize) -> LogIdentity {
-    LogIdentity {
-        log_id: at as u64 + 1,
-        salt: 77 + at as u64,
-    }
 }
 
 fn log_config(plan: &Plan) -> LogConfig {
@@ -154,21 +193,20 @@ fn log_config(plan: &Plan) -> LogConfig {
 }
 
 impl Server {
-    /// A server whose log was made with its cluster, and which does not run yet.
-    pub fn new(at: usize, plan: &Plan, clock_ns: u64) -> Self {
-        let log_disk = MemDisk::new();
-        let mut log = Log::create(&log_disk, log_config(plan), identity(at))
-            .expect("an empty disk takes a log");
-        for shard in shards(plan) {
-            bootstrap_log(&mut log, shard, &configuration(plan).initial_peer_set());
-        }
-        log.flush_blocking(&log_disk, 0).expect("nothing fails yet");
+    /// A server without data.
+    pub fn new(at: usize, node: Node, plan: &Plan, draw: &mut Draw) -> Self {
         Self {
-            log_disk,
+            id: ServerId(draw.within(1, 9) * ID_STEP + at as u64),
+            node,
+            stage: Stage::Joining,
+            joined: Vec::new(),
+            lingers: draw.chance(LINGERING),
+            connections: Connections::default(),
+            log_disk: MemDisk::new(),
             image_disk: MemDisk::new(),
             core: None,
             inbox: Vec::new(),
-            boot: 0,
+            boot: 1,
             turn_is_due: false,
             paused_until_ns: 0,
             holds_until_ns: 0,
@@ -182,15 +220,61 @@ impl Server {
             failed_starts: 0,
             forsaken: false,
             rotten: Vec::new(),
-            ward: None,
+            starting: None,
             pasts: Pasts::default(),
             opened_ns: 0,
             clock: Clock {
-                zero_ns: clock_ns,
+                zero_ns: draw.within(1, 1_000_000 * MS),
                 since_ns: 0,
                 ppm: plan.drift_ppm[at],
             },
         }
+    }
+
+    fn identity(&self) -> LogIdentity {
+        LogIdentity {
+            log_id: self.id.0,
+            salt: 77 + self.id.0,
+        }
+    }
+
+    /// Creates its log, with the peer set of each shard.
+    pub fn install(&mut self, plan: &Plan, peer_sets: Vec<PeerSet>) {
+        let mut log = Log::create(&self.log_disk, log_config(plan), self.identity())
+            .expect("an empty disk takes a log");
+        for (shard, peers) in shards(plan).into_iter().zip(&peer_sets) {
+            bootstrap_log(&mut log, shard, peers);
+        }
+        let flushed = log.flush_blocking(&self.log_disk, 0);
+        flushed.expect("nothing fails yet");
+        (self.stage, self.joined) = (Stage::Installed, peer_sets);
+    }
+
+    /// Whether its process runs and has data.
+    pub fn runs(&self) -> bool {
+        self.core.is_some() || self.starting.is_some()
+    }
+
+    /// Whether clients may know its address. A server that knows of its removal refuses them.
+    pub fn is_offered(&self) -> bool {
+        self.stage == Stage::Installed && !self.connections.directory.is_removed()
+    }
+
+    /// The leader of a shard, as far as this server knows.
+    pub fn known_leader(&self, shard: ShardId) -> Option<ServerId> {
+        self.core.as_ref()?.member(shard)?.replica().leader()
+    }
+
+    /// Its greeting.
+    pub fn greeting(&self) -> Greeting {
+        self.connections.directory.greeting(Hello {
+            role: Role::Peer,
+            raft_id: self.id,
+            node_id: self.node.id,
+            name: self.node.name.clone(),
+            address: self.node.address.clone(),
+            ..Hello::default()
+        })
     }
 
     /// Its clock at a true time.
@@ -204,27 +288,57 @@ impl Server {
     }
 
     /// Reads the log back, as a start does first.
-    pub fn recover(&self, at: usize, plan: &Plan) -> Result<(Log, Recovered), String> {
-        recover(&self.log_disk, at, plan)
+    pub fn recover(&self, plan: &Plan) -> Result<(Log, Recovered), String> {
+        let (config, identity) = (log_config(plan), self.identity());
+        startup::recover(&self.log_disk, config, identity, &self.joined[0])
+            .map_err(|error| error.to_string())
     }
 
-    /// Opens the shards of a log that is whole, and runs from now on. The error gives the log back.
-    pub fn open(
-        &mut self,
-        at: usize,
+    /// What a start would find on `disk`, its log's or a copy, if the power failed now and took all that is not
+    /// durable. With `lone`, damage is an error.
+    pub fn after_power_cut(
+        &self,
+        disk: &MemDisk,
         plan: &Plan,
-        now_ns: u64,
-        log: Log,
-        recovered: &Recovered,
-    ) -> Result<(), Box<(Log, OpenError)>> {
+        lone: bool,
+    ) -> Result<Recovered, String> {
+        let disk = disk.clone();
+        disk.set_capacity(None);
+        disk.crash_as(Survival::Nothing, &mut || 0);
+        let found = Log::recover(&disk, log_config(plan), self.identity(), lone);
+        found.map(|it| it.1).map_err(|error| error.to_string())
+    }
+
+    /// The system shard's peer set as a start takes it from this log.
+    pub fn peer_set_in(&self, recovered: &Recovered) -> PeerSet {
+        startup::newest_peer_set(recovered, &self.joined[0])
+    }
+
+    /// Gives its process a directory, and returns the startup of a recovered log.
+    pub fn begin_process(&mut self, plan: &Plan, found: (Log, Recovered)) -> startup::Startup {
+        let mut seed = Digest(plan.seed);
+        seed.mix(self.id.0 << 32 | u64::from(self.boot));
+        let system = self.peer_set_in(&found.1);
+        let mut directory = Directory::new(self.id, seed.0);
+        if self.boot == 1 {
+            for (shard, peers) in shards(plan).into_iter().zip(&self.joined) {
+                directory.learn(shard, peers);
+            }
+        }
+        directory.learn(ShardId(0), &system);
+        self.connections = Connections::new(directory);
+        startup::Startup::new(self.settings(plan, seed.0), shards(plan), system, found)
+    }
+
+    fn settings(&self, plan: &Plan, seed: u64) -> ShardSettings {
         let limits = &plan.limits;
-        let settings = ShardSettings {
-            id: raft_id(at),
+        ShardSettings {
+            id: self.id,
             cluster_id: CLUSTER,
             tick_ns: TICK_NS,
             heartbeat_ticks: 2,
             election_ticks: ELECTION_TICKS,
-            seed: plan.seed ^ u64::from(self.boot) << 32,
+            seed,
             cache_bytes_max: limits.cache_bytes_max,
             uncommitted_bytes_max: limits.uncommitted_bytes_max,
             restarted: self.boot > 1,
@@ -237,32 +351,27 @@ impl Server {
             },
             trailing_entries_max: limits.trailing_entries_max,
             history_bytes_max: limits.history_bytes_max,
-            membership: curia_membership::Settings {
-                profile: curia_membership::Profile {
-                    name: format!("s{at}"),
-                    address: address(at),
+            membership: Settings {
+                profile: Profile {
+                    name: self.node.name.clone(),
+                    address: self.node.address.clone(),
                     feature_level: curia_fsm::FEATURE_LEVEL,
-                    ..Default::default()
+                    read_replica: self.node.read_replica,
+                    ..Profile::default()
                 },
-                failed_after_ns: 2000 * MS,
+                autopilot: AutopilotConfig {
+                    server_stabilization_time: plan.stabilization_ns,
+                    ..AutopilotConfig::default()
+                },
+                failed_after_ns: plan.failed_after_ns,
                 reconnect_timeout_ns: u64::MAX,
-                ..Default::default()
             },
-        };
+        }
+    }
+
+    /// Runs its opened shards from now on.
+    pub fn open(&mut self, plan: &Plan, now_ns: u64, log: Log, mut members: OpenedShard) {
         let clock_ns = self.clock_ns(now_ns);
-        let opened = open_shards(
-            &settings,
-            &shards(plan),
-            &log,
-            recovered,
-            &self.log_disk,
-            &self.image_disk,
-            clock_ns,
-        );
-        let mut members: BTreeMap<_, _> = match opened {
-            Ok(members) => members,
-            Err(error) => return Err(Box::new((log, error))),
-        };
         if let (true, Some(system)) = (plan.keeps_servers, members.get_mut(&ShardId(0))) {
             system.keep_servers("dc1");
         }
@@ -273,7 +382,8 @@ impl Server {
         self.core = Some(Core::new(config, log, members, clock_ns));
         (self.stopping, self.opened_ns) = (false, clock_ns);
         self.failed_starts = 0;
-        Ok(())
+        // The shards have not been told of the directory yet.
+        self.connections.generation = 0;
     }
 
     /// The power fails: what was not durable is lost or torn, and the clock begins anew.
@@ -355,7 +465,8 @@ impl Server {
     /// The process ends at once; what it wrote is in the kernel's hands.
     pub fn kill(&mut self) {
         self.core = None;
-        self.ward = None;
+        self.starting = None;
+        self.connections = Connections::default();
         self.pasts.clear();
         self.inbox.clear();
         self.turn_is_due = false;
@@ -365,19 +476,6 @@ impl Server {
         self.write_failed = false;
         self.boot += 1;
     }
-}
-
-/// What a start would find in a server's log if the power failed now, and took all that is not durable.
-pub fn after_power_cut(disk: &MemDisk, at: usize, plan: &Plan) -> Result<Recovered, String> {
-    let disk = disk.clone();
-    disk.set_capacity(None);
-    disk.crash_as(Survival::Nothing, &mut || 0);
-    recover(&disk, at, plan).map(|(_, recovered)| recovered)
-}
-
-fn recover(disk: &MemDisk, at: usize, plan: &Plan) -> Result<(Log, Recovered), String> {
-    let lone = plan.servers == 1;
-    Log::recover(disk, log_config(plan), identity(at), lone).map_err(|error| error.to_string())
 }
 
 /// Begins a write, or carries out any other operation on the log.

@@ -43,6 +43,9 @@ fn a_few_seeds_crash_lose_install_and_repair() {
     assert!(counts.repairs > 5, "{counts:?}");
     assert!(counts.installs > 0, "{counts:?}");
     assert!(counts.rotted > 5 && counts.restores > 0, "{counts:?}");
+    assert!(counts.joins > 5 && counts.removals > 5, "{counts:?}");
+    assert!(counts.wipes > 0 && counts.moves > 5, "{counts:?}");
+    assert!(counts.changes > 20 && counts.transfers > 5, "{counts:?}");
     // Some need a snapshot or old entries to be fetched, which is rare in runs as short as these.
     let struck: Vec<Point> = buggify::struck().collect();
     assert!(struck.len() > Point::ALL.len() / 2, "only {struck:?}");

@@ -1,8 +1,8 @@
 //! Runs one seed through its three phases: safety, liveness and verdict.
 //!
 //! *Safety*: operations run under faults while the recorder checks invariants. *Liveness*: faults stop,
-//! and within [`CALM_NS_MAX`] of virtual time every server must be up and hold the same log and state,
-//! and each shard must accept a write. *Verdict*: every acknowledgement, refusal and read is checked
+//! and within [`CALM_NS_MAX`] of virtual time the peer sets must converge, every member must be up
+//! and hold the same log and state, and each shard must accept a write. *Verdict*: every acknowledgement, refusal and read is checked
 //! against the log.
 
 use curia_fault::{buggify, mutant};
@@ -11,10 +11,12 @@ use serde::{Deserialize, Serialize};
 use wire::{Index, ShardId};
 
 use super::{
+    counts::Counts,
     plan::{Fault, MS, Plan, Wish},
     random::Digest,
     recorder::Broken,
-    world::{Counts, Happening, World},
+    server::{Server, Stage, place_of},
+    world::{Happening, World},
 };
 use crate::verify::checker::{Answer, History, indexed, indexed::Place, locks, wgl};
 
@@ -111,26 +113,34 @@ impl World {
                 let boot = server.boot;
                 self.queue.at(self.now_ns, Happening::Turn(at, boot));
             }
-            let (up, boot) = (server.core.is_some(), server.boot);
-            if !up && server.ward.is_none() {
+            if !server.runs() {
+                let boot = server.boot;
                 self.queue.at(self.now_ns, Happening::Start(at, boot));
             }
         }
     }
 
-    /// All servers are up, hold the same, and everybody was answered.
+    /// The members of the newest peer set, with their places.
+    fn members(&self) -> impl Iterator<Item = (usize, &Server)> {
+        let members = self.chains.newest(ShardId(0)).members.iter();
+        let places = members.map(|member| place_of(member.raft_id));
+        places.map(|at| (at, &self.servers[at]))
+    }
+
+    /// The peer sets have converged, all members are up and hold the same, and everybody was answered.
     fn is_well(&self) -> bool {
-        let Some(first) = self.servers[0].core.as_ref() else {
+        let Some(first) = self.members().find_map(|(_, server)| server.core.as_ref()) else {
             return false;
         };
         self.clients.are_done(&self.plan)
             && self.overdue().is_none()
             && self.tenure.alive().is_empty()
             && self.uninformed().next().is_none()
+            && self.unconverged().is_none()
             && first.members().all(|(shard, member)| {
                 let last = member.replica().last_index();
                 let mut leaders = 0;
-                let equal = self.servers.iter().all(|server| {
+                let equal = self.members().all(|(_, server)| {
                     let member = server.core.as_ref().and_then(|core| core.member(*shard));
                     member.is_some_and(|member| {
                         let replica = member.replica();
@@ -138,6 +148,7 @@ impl World {
                         replica.last_index() == last
                             && replica.applied_index() == last
                             && member.fsm().applied().0 == last
+                            && replica.peer_set().index == self.chains.newest(*shard).index
                     })
                 });
                 equal && leaders == 1 && self.recorder.shard(*shard).last() == last
@@ -166,10 +177,10 @@ impl World {
         let mut positions = Vec::new();
         for (at, server) in self.servers.iter().enumerate() {
             let Some(core) = &server.core else {
-                positions.push(format!(
-                    "server {at}: down (ward: {})",
-                    server.ward.is_some()
-                ));
+                if server.stage != Stage::Destroyed {
+                    let (stage, repair) = (server.stage, self.describe_repair(at));
+                    positions.push(format!("server {at}: down ({stage:?}; repair: {repair})"));
+                }
                 continue;
             };
             for (shard, member) in core.members() {
@@ -186,9 +197,10 @@ impl World {
             }
         }
         format!(
-            "no liveness: {} s after the last fault the cluster is not well: {}; waiting: {}; sessions that live: {:?}; shards whose followers were not told everything: {:?}; request that is not answered, and its server: {:?}",
+            "no liveness: {} s after the last fault the cluster is not well: {}; peer sets: {:?}; waiting: {}; sessions that live: {:?}; shards whose followers were not told everything: {:?}; request that is not answered, and its server: {:?}",
             CALM_NS_MAX / 1000 / MS,
             positions.join(", "),
+            self.unconverged(),
             self.clients.describe(),
             self.tenure.alive(),
             self.uninformed().collect::<Vec<_>>(),
@@ -224,8 +236,7 @@ impl World {
         }
         let versions = &judged.versions;
         self.counts.reads += self.readers.judge(shard, history, versions)?;
-        let servers = self.servers.iter().enumerate();
-        for (at, server) in servers {
+        for (at, server) in self.members() {
             let rows = server.rows(ShardId(shard));
             if let Some(difference) = indexed::difference(&judged.model, &rows) {
                 return Err(format!("shard {shard}: server {at}: {difference}"));
@@ -274,6 +285,9 @@ impl World {
         }
         self.counts.faults = self.nemesis.strikes + self.network.lost;
         self.counts.virtual_ns = self.now_ns;
+        self.counts.changes = self.chains.changes();
+        let is_removed = |it: &Server| it.stage != Stage::Joining && !self.chains.lists(it.id);
+        self.counts.removals = self.places(is_removed).len() as u64;
         let operations = self.clients.histories.iter().flat_map(|h| &h.operations);
         let answered = operations.filter(|op| op.answer.is_some()).count() as u64;
         Ok(Outcome {

@@ -8,28 +8,31 @@
 use std::{collections::BTreeMap, hash::Hash, mem};
 
 use ahash::AHashMap;
+use curia_consensus::Configuration;
 use curia_io::{FileOp, LogOp};
 use curia_shard::{Answered, Core, Effects, Event, Request, Ticket, Trace, Transfer};
 use raft::eraftpb::MessageType;
-use serde::{Deserialize, Serialize};
-use wire::{EntriesFetch, RaftEnvelope, ServerId, ShardId, Term};
+use wire::{RaftEnvelope, ServerId, ShardId, Term};
 
 use super::{
     checks::Checks,
     clients::Clients,
+    counts::Counts,
     frames::Frames,
     leases::Leases,
     lockers::Lockers,
     nemesis::Nemesis,
     network::Network,
-    plan::{Fault, MS, Plan, SHARDS_MAX, TICK_NS},
+    operator::Operator,
+    peer_checks::Chains,
+    plan::{Fault, MS, PLACES_MAX, Plan, SHARDS_MAX, TICK_NS},
     queue::Queue,
     raft_checks::Promises,
     random::{Digest, Draw},
     readers::Readers,
     recorder::{Broken, Recorder},
     restorers::{RESTORERS, Restorers},
-    server::{Server, Writing, begin, place_at, place_of, raft_id},
+    server::{CLUSTER, Node, Server, Writing, begin, place_of},
     session_checks::Tenure,
 };
 
@@ -38,10 +41,8 @@ use super::{
 pub enum Parcel {
     /// Raft messages of one turn.
     Raft(Vec<RaftEnvelope>),
-    /// A piece of a snapshot, or a request or response about entries.
+    /// A piece of a snapshot, a request or response about entries, or a report.
     Transfer(Transfer),
-    /// A damaged server asks for entries.
-    EntriesFetch(EntriesFetch),
 }
 
 /// What happens, as the digest of a run knows it: which kind, and of messages what they say.
@@ -95,8 +96,16 @@ pub enum Happening {
     Perform(usize, u32, Box<Effects>),
     /// A server has nothing to do.
     Rest(usize, u32),
-    /// A connection to a peer breaks: (at, peer).
-    Broken(usize, usize),
+    /// A server's connection breaks, to the process with this place and start.
+    Broken(usize, (usize, u32)),
+    /// A server dials a peer.
+    Dial(usize, u32, ServerId),
+    /// A server looks for its peers if it has no leader.
+    Search(usize, u32),
+    /// A server without data tries to join.
+    Join(usize),
+    /// The operator acts.
+    Operate,
     /// A server starts.
     Start(usize, u32),
     /// A server that repairs its log asks again.
@@ -125,69 +134,6 @@ pub enum Happening {
     Relent(u64),
 }
 
-/// What was counted. Records of earlier builds lack what was not counted then.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Counts {
-    /// Events.
-    pub events: u64,
-    /// Turns of servers.
-    pub turns: u64,
-    /// Faults: those of the nemesis, and messages that did not arrive.
-    pub faults: u64,
-    /// Starts after a crash.
-    pub restarts: u64,
-    /// Snapshots that replaced a state.
-    pub installs: u64,
-    /// Repairs of damaged logs.
-    pub repairs: u64,
-    /// Those that began while another server repaired itself.
-    pub repairs_at_once: u64,
-    /// Those with which a majority was under repair.
-    pub repairs_of_most: u64,
-    /// Sectors that rotted on servers that are not forsaken.
-    pub rotted: u64,
-    /// Archives that were restored.
-    pub restores: u64,
-    /// Repairs for a snapshot that was lost, where none lay beside it that would do.
-    pub images_lost: u64,
-    /// Answers that were held against the model or against time.
-    pub judged: u64,
-    /// Ends of sessions and changes of holders that were held against time.
-    pub locks: u64,
-    /// Listings and changes that were held against the log.
-    pub reads: u64,
-    /// Objects that the complete checker went through.
-    pub searched: u64,
-    /// Those of which it could not say within its bounds.
-    pub undecided: u64,
-    /// Virtual time, ns.
-    pub virtual_ns: u64,
-}
-
-impl Counts {
-    /// Both together.
-    pub fn add(&mut self, other: &Self) {
-        self.events += other.events;
-        self.turns += other.turns;
-        self.faults += other.faults;
-        self.restarts += other.restarts;
-        self.installs += other.installs;
-        self.repairs += other.repairs;
-        self.repairs_at_once += other.repairs_at_once;
-        self.repairs_of_most += other.repairs_of_most;
-        self.rotted += other.rotted;
-        self.restores += other.restores;
-        self.images_lost += other.images_lost;
-        self.judged += other.judged;
-        self.locks += other.locks;
-        self.reads += other.reads;
-        self.searched += other.searched;
-        self.undecided += other.undecided;
-        self.virtual_ns += other.virtual_ns;
-    }
-}
-
 /// A request that waits for its answer.
 #[derive(Clone, Copy, Debug)]
 pub struct Unanswered {
@@ -206,7 +152,9 @@ pub struct World {
     pub(super) network: Network,
     pub(super) clients: Clients,
     pub(super) nemesis: Nemesis,
+    pub(super) operator: Operator,
     pub(super) recorder: Recorder,
+    pub(super) chains: Chains,
     pub(super) checks: Checks,
     pub(super) promises: Promises,
     pub(super) leases: Leases,
@@ -237,12 +185,14 @@ impl World {
     /// A cluster that was just formed and starts now.
     pub fn new(plan: Plan) -> Self {
         let mut time_draw = Draw::new(plan.seed, 3);
-        let servers: Vec<Server> = (0..plan.servers)
-            .map(|at| {
-                let clock_ns = time_draw.within(1, 1_000_000 * MS);
-                Server::new(at, &plan, clock_ns)
-            })
+        let mut servers: Vec<Server> = (0..plan.servers)
+            .map(|at| Server::new(at, Node::numbered(at as u64 + 1), &plan, &mut time_draw))
             .collect();
+        let members = servers.iter().map(|it| it.node.member(it.id)).collect();
+        let peers = Configuration::new(CLUSTER, plan.all_shards(), members).initial_peer_set();
+        for server in &mut servers {
+            server.install(&plan, vec![peers.clone(); usize::from(peers.shards)]);
+        }
         let mut world = Self {
             now_ns: 0,
             queue: Queue::default(),
@@ -250,6 +200,8 @@ impl World {
             clients: Clients::new(&plan),
             nemesis: Nemesis::new(&plan),
             recorder: Recorder::new(plan.all_shards()),
+            operator: Operator::new(&plan),
+            chains: Chains::new(&peers),
             checks: Checks::new(&plan),
             promises: Promises::new(&plan),
             leases: Leases::new(&plan),
@@ -262,7 +214,7 @@ impl World {
             counts: Counts::default(),
             waiting: AHashMap::new(),
             frames: Frames::new(plan.seed),
-            arrivals: vec![0; plan.servers * plan.servers],
+            arrivals: vec![0; PLACES_MAX * PLACES_MAX],
             said: BTreeMap::new(),
             spare: None,
             calm: false,
@@ -272,7 +224,6 @@ impl World {
             plan,
         };
         for at in 0..world.servers.len() {
-            world.servers[at].boot = 1;
             world.queue.at(0, Happening::Start(at, 1));
         }
         for client in 0..world.clients.len() {
@@ -292,7 +243,16 @@ impl World {
             );
         }
         world.queue.at(200 * MS, Happening::Strike);
+        if world.operator.acts() {
+            world.queue.at(150 * MS, Happening::Operate);
+        }
         world
+    }
+
+    /// The places of the servers that are meant.
+    pub(super) fn places(&self, is_meant: impl Fn(&Server) -> bool) -> Vec<usize> {
+        let places = 0..self.servers.len();
+        places.filter(|at| is_meant(&self.servers[*at])).collect()
     }
 
     /// Says what goes on, where somebody wants to know.
@@ -346,7 +306,7 @@ impl World {
                 self.check_bounds(at)?;
                 if self.servers[at].paused_until_ns <= self.now_ns {
                     let core = self.servers[at].core.as_ref().expect("it is up");
-                    self.leases.ticked(at, core)?;
+                    self.leases.ticked(at, core, &self.chains)?;
                 }
                 self.post(at, Event::Wake);
             }
@@ -363,12 +323,13 @@ impl World {
                     self.post(at, Event::Rest);
                 }
             }
-            Happening::Broken(at, peer) => {
-                let server = raft_id(peer);
-                if self.servers[at].core.is_some() {
-                    self.post(at, Event::PeerDown { server });
-                }
+            Happening::Broken(at, peer) => self.disconnect(at, peer),
+            Happening::Dial(at, boot, peer) if self.servers[at].boot == boot => {
+                self.dial(at, peer)?
             }
+            Happening::Search(at, boot) if self.servers[at].boot == boot => self.search(at)?,
+            Happening::Join(at) => self.join(at),
+            Happening::Operate => self.operate(),
             Happening::Start(at, boot) => self.start(at, boot)?,
             Happening::Round(at, boot) if self.servers[at].boot == boot => self.round(at)?,
             Happening::Call(client) => self.call(client),
@@ -380,7 +341,8 @@ impl World {
                 if self.is_up(at, boot) {
                     let newest = self.recorder.shard(shard).newest_term();
                     let clock_ns = self.servers[at].clock_ns(self.now_ns);
-                    self.checks.arrived(ticket, newest, clock_ns);
+                    let position = self.chains.position(shard, at);
+                    self.checks.arrived(ticket, newest, clock_ns, position);
                     let request = *request;
                     self.post(
                         at,
@@ -395,6 +357,12 @@ impl World {
                     self.waiting.remove(&ticket);
                     self.queue.at(self.now_ns + MS, Happening::CutOff(ticket));
                 }
+            }
+            Happening::Heard(answered) if self.operator.awaits(answered.ticket) => {
+                self.operated(answered.ticket, Some(answered.result))?;
+            }
+            Happening::CutOff(ticket) if self.operator.awaits(ticket) => {
+                self.operated(ticket, None)?
             }
             Happening::Heard(answered) => self.heard(*answered)?,
             Happening::CutOff(ticket) => self.cut_off(ticket)?,
@@ -462,16 +430,12 @@ impl World {
         parcel: Parcel,
     ) -> Result<(), Broken> {
         self.frames.check(&parcel)?;
-        let up = self.servers[to].core.is_some();
         // A message belongs to a connection, which ends with the process; a ghost does not.
         let meant = self.servers[to].boot == boot || self.plan.has(Fault::Ghosts);
         if !meant || !self.network.is_open(from, to) {
             return Ok(());
         }
-        let from = raft_id(from);
-        if !up {
-            return self.arrive_at_patient(from, to, shard, parcel);
-        }
+        let from = self.servers[from].id;
         let event = match parcel {
             Parcel::Raft(messages) => {
                 self.leases.arrived(shard, place_of(from), to, &messages);
@@ -481,11 +445,9 @@ impl World {
                     messages,
                 }
             }
-            Parcel::EntriesFetch(fetch) => Event::EntriesFetch { from, shard, fetch },
             Parcel::Transfer(transfer) => transfer.into_event(from, shard),
         };
-        self.post(to, event);
-        Ok(())
+        self.take_event(to, event)
     }
 
     fn turn(&mut self, at: usize) -> Result<(), Broken> {
@@ -540,6 +502,11 @@ impl World {
         changed.dedup();
         self.counts.installs += trace.installed.len() as u64;
         self.recorder.turned(at, trace)?;
+        for (shard, index, peers) in trace.changes.drain(..) {
+            let term = self.recorder.shard(shard).term_of(index);
+            let entry = (index, term.expect("it is applied"));
+            self.chains.committed(shard, entry, &peers)?;
+        }
         self.check(at, effects, &changed, installed)?;
         let clock_ns = self.servers[at].clock_ns(self.now_ns);
         let core = self.servers[at].core.as_ref().expect("it is up");
@@ -547,14 +514,22 @@ impl World {
         for (shard, member) in core.members() {
             let replica = member.replica();
             let applied = replica.applied_index();
+            self.chains.turned(*shard, at, replica)?;
             if replica.is_leader() {
+                let (term, voters) = (replica.term(), self.chains.voters(*shard, at));
                 led[usize::from(shard.0)] = Some(*shard);
-                if replica.term() > self.recorder.shard(*shard).newest_term() {
-                    elected.push((*shard, replica.term()));
+                if term > self.recorder.shard(*shard).newest_term() {
+                    elected.push((*shard, term));
+                    self.counts.transfers +=
+                        u64::from(self.chains.is_successor(*shard, term.0, at));
+                    if voters.quorum() == 1 {
+                        self.recorder.unopposed(*shard, term);
+                    }
                 }
-                self.recorder.leads(*shard, replica.term(), at)?;
+                self.recorder.leads(*shard, term, at)?;
                 let newest = self.recorder.shard(*shard).newest_term();
-                self.leases.leads(*shard, at, replica, clock_ns, newest)?;
+                self.leases
+                    .leads(*shard, at, replica, voters, clock_ns, newest)?;
             } else {
                 let boot = self.servers[at].boot;
                 self.leases.follows(*shard, at, boot, replica);
@@ -581,9 +556,16 @@ impl World {
         }
         for (_, shard, envelope) in &effects.raft {
             self.recorder.sent(*shard, at, envelope)?;
-            self.promises.sent(*shard, at, envelope)?;
-            self.leases
-                .sent(*shard, at, &self.servers[at], self.now_ns, envelope)?;
+            self.chains.sent(*shard, &envelope.message)?;
+            self.promises.sent(*shard, at, envelope, &self.chains)?;
+            self.leases.sent(
+                *shard,
+                at,
+                &self.servers[at],
+                self.now_ns,
+                envelope,
+                &self.chains,
+            )?;
             let core = self.servers[at].core.as_ref().expect("it is up");
             let replica = core.member(*shard).expect("of this shard").replica();
             let message = &envelope.message;
@@ -631,13 +613,9 @@ impl World {
         if let Some(why) = effects.fatal.take() {
             return self.stopped(at, &why, effects);
         }
-        for notice in effects.notices.drain(..) {
-            self.tell(|| format!("server {at}: {notice:?}"));
-        }
-        self.send_raft(at, effects);
-        for (to, shard, transfer) in effects.transfers.drain(..) {
-            self.send(at, to, shard, Parcel::Transfer(transfer));
-        }
+        self.take_notices(at, effects);
+        self.follow_directory(at)?;
+        self.send_messages(at, effects);
         self.submit(at, effects);
         self.answer(at, effects)?;
         let server = &self.servers[at];
@@ -656,15 +634,23 @@ impl World {
         Ok(())
     }
 
-    /// One network message per peer and shard, with all its Raft messages of this turn. Those to one peer
-    /// share their delivery, as in production they leave in one flush; but each Raft message travels
-    /// separately when messages may be reordered.
-    fn send_raft(&mut self, at: usize, effects: &mut Effects) {
+    /// Sends the messages of a turn, with all Raft messages for one peer and shard in one parcel. Those to one peer
+    /// share their delivery, as in production they leave in one flush; but each message travels separately when
+    /// messages may be reordered.
+    pub(super) fn send_messages(&mut self, at: usize, effects: &mut Effects) {
         let apart = self.network.reorders();
-        let mut flushed = None;
-        let mut raft = mem::take(&mut effects.raft);
-        raft.sort_by_key(|(to, shard, _)| (*to, *shard));
-        let mut messages = raft.drain(..).peekable();
+        let mut flushed = [None; PLACES_MAX];
+        let mut send = |to: ServerId, shard: ShardId, parcel: Parcel| {
+            let Some((to, boot)) = self.servers[at].connections.route(to, self.now_ns) else {
+                return;
+            };
+            let shared = flushed[to].filter(|_| !apart);
+            let ways = shared.unwrap_or_else(|| self.network.ways(at, to));
+            flushed[to] = Some(ways);
+            self.send_by(ways, at, (to, boot), shard, parcel);
+        };
+        effects.raft.sort_by_key(|(to, shard, _)| (*to, *shard));
+        let mut messages = effects.raft.drain(..).peekable();
         while let Some((to, shard, first)) = messages.next() {
             let mut batch = vec![first];
             while !apart
@@ -672,36 +658,22 @@ impl World {
             {
                 batch.push(next);
             }
-            let ways = match flushed {
-                Some((peer, ways)) if peer == to && !apart => ways,
-                _ => self.network.ways(at, place_of(to)),
-            };
-            flushed = Some((to, ways));
-            self.send_by(ways, at, place_of(to), shard, Parcel::Raft(batch));
+            send(to, shard, Parcel::Raft(batch));
         }
-        drop(messages);
-        effects.raft = raft;
-    }
-
-    /// Sends something to a server.
-    pub(super) fn send(&mut self, from: usize, to: ServerId, shard: ShardId, parcel: Parcel) {
-        let to = place_of(to);
-        if to < self.servers.len() {
-            let ways = self.network.ways(from, to);
-            self.send_by(ways, from, to, shard, parcel);
+        for (to, shard, transfer) in effects.transfers.drain(..) {
+            send(to, shard, Parcel::Transfer(transfer));
         }
     }
 
-    /// Sends it by these [`ways`](Network::ways).
+    /// Sends a parcel to a process by these [`ways`](Network::ways).
     fn send_by(
         &mut self,
         [first, again]: [Option<u64>; 2],
         from: usize,
-        to: usize,
+        (to, boot): (usize, u32),
         shard: ShardId,
         parcel: Parcel,
     ) {
-        let boot = self.servers[to].boot;
         if let (Some(way_ns), Parcel::Raft(messages)) = (again, &parcel) {
             let parcel = Parcel::Raft(messages.clone());
             self.deliver(from, to, boot, shard, way_ns, parcel);
@@ -721,7 +693,7 @@ impl World {
         way_ns: u64,
         parcel: Parcel,
     ) {
-        let link = from * self.servers.len() + to;
+        let link = from * PLACES_MAX + to;
         let mut at_ns = self.now_ns + way_ns;
         if !self.network.reorders() {
             at_ns = at_ns.max(self.arrivals[link]);
@@ -803,10 +775,5 @@ impl World {
                 .at(self.now_ns + way_ns, Happening::Heard(Box::new(answered)));
         }
         Ok(())
-    }
-
-    /// The server at an address that a refusal named.
-    pub(super) fn leader_at(&self, address: &str) -> Option<usize> {
-        place_at(address).filter(|at| *at < self.servers.len())
     }
 }

@@ -49,7 +49,7 @@ pub struct Options {
     /// Client operations per seed.
     #[arg(long, default_value_t = 1000)]
     operations: u64,
-    /// Servers, from 1 to 7 [default: chosen by the seed].
+    /// Servers at the start, from 1 to 7 [default: chosen by the seed].
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
     servers: Option<u8>,
     /// Seeds to run in parallel [default: the number of cores]

@@ -1,0 +1,84 @@
+//! The statistics of a simulator run, which show that its faults and checks took place.
+
+use serde::{Deserialize, Serialize};
+
+/// What was counted. Records of earlier builds lack what was not counted then.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    /// Events.
+    pub events: u64,
+    /// Turns of servers.
+    pub turns: u64,
+    /// Faults: those of the nemesis, and messages that did not arrive.
+    pub faults: u64,
+    /// Starts after a crash.
+    pub restarts: u64,
+    /// Snapshots that replaced a state.
+    pub installs: u64,
+    /// Repairs of damaged logs.
+    pub repairs: u64,
+    /// Those that began while another server repaired itself.
+    pub repairs_at_once: u64,
+    /// Those with which a majority was under repair.
+    pub repairs_of_most: u64,
+    /// Sectors that rotted on servers that are not forsaken.
+    pub rotted: u64,
+    /// Archives that were restored.
+    pub restores: u64,
+    /// Repairs for a snapshot that was lost, where none lay beside it that would do.
+    pub images_lost: u64,
+    /// Committed changes of a shard's peer set.
+    pub changes: u64,
+    /// Servers that joined a running cluster.
+    pub joins: u64,
+    /// Servers that were removed, wiped ones included.
+    pub removals: u64,
+    /// Members whose data was destroyed.
+    pub wipes: u64,
+    /// Restarts at another address.
+    pub moves: u64,
+    /// Leaders that were elected because their predecessor told them to campaign.
+    pub transfers: u64,
+    /// Answers that were held against the model or against time.
+    pub judged: u64,
+    /// Ends of sessions and changes of holders that were held against time.
+    pub locks: u64,
+    /// Listings and changes that were held against the log.
+    pub reads: u64,
+    /// Objects that the complete checker went through.
+    pub searched: u64,
+    /// Those of which it could not say within its bounds.
+    pub undecided: u64,
+    /// Virtual time, ns.
+    pub virtual_ns: u64,
+}
+
+impl Counts {
+    /// Both together.
+    pub fn add(&mut self, other: &Self) {
+        self.events += other.events;
+        self.turns += other.turns;
+        self.faults += other.faults;
+        self.restarts += other.restarts;
+        self.installs += other.installs;
+        self.repairs += other.repairs;
+        self.repairs_at_once += other.repairs_at_once;
+        self.repairs_of_most += other.repairs_of_most;
+        self.rotted += other.rotted;
+        self.restores += other.restores;
+        self.images_lost += other.images_lost;
+        self.changes += other.changes;
+        self.joins += other.joins;
+        self.removals += other.removals;
+        self.wipes += other.wipes;
+        self.moves += other.moves;
+        self.transfers += other.transfers;
+        self.judged += other.judged;
+        self.locks += other.locks;
+        self.reads += other.reads;
+        self.searched += other.searched;
+        self.undecided += other.undecided;
+        self.virtual_ns += other.virtual_ns;
+    }
+}
