@@ -6,6 +6,8 @@
 //! Invariant: a dead voter without a replacement stays until `reconnect_timeout`. Consul's clean-up shrinks
 //! five voters to three during an outage.
 
+use std::collections::BTreeSet;
+
 use curia_query::operator::{ClusterState, ServerState, Upgrade};
 use wire::{PeerSet, limits::VOTERS_MAX};
 
@@ -99,24 +101,22 @@ fn retire(view: &View, server: &Server) -> Option<Change> {
     if !view.is_superseded(server) {
         return None;
     }
-    let change = if server.failed {
-        vacate(view, server).unwrap_or(Change::Keep(id))
-    } else if view.is_outdated(server) {
-        Change::Demote(id)
-    } else {
-        return server.healthy.then_some(Change::Keep(id));
-    };
-    (change == Change::Keep(id) || may_lose_voter(view, 1)).then_some(change)
+    match vacate(view, server) {
+        Some(change) => may_lose_voter(view, 1).then_some(change),
+        // A dead voter stays superseded, or every further non-voter would replace it again.
+        None => server.healthy.then_some(Change::Keep(id)),
+    }
 }
 
-/// The change that takes a failed voter's vote. With zones it is only demoted: standbys are always present, so
-/// every reboot would otherwise remove a server for good.
+/// The change that takes the vote of a failed or outdated voter. With zones a failed one is only demoted: standbys
+/// are always present, so every reboot would otherwise remove a server for good.
 fn vacate(view: &View, server: &Server) -> Option<Change> {
-    if !view.config.redundancy_zone_tag.is_empty() {
-        return Some(Change::Demote(server.id()));
+    let has_zones = !view.config.redundancy_zone_tag.is_empty();
+    if server.failed && !has_zones && view.config.cleanup_dead_servers {
+        return Some(Change::Remove(server.id()));
     }
-    let cleans_up = view.config.cleanup_dead_servers;
-    cleans_up.then_some(Change::Remove(server.id()))
+    let demotes = server.failed && has_zones || view.is_outdated(server);
+    demotes.then_some(Change::Demote(server.id()))
 }
 
 fn may_lose_voter(view: &View, floor: usize) -> bool {
@@ -149,13 +149,14 @@ fn promote(view: &View, server: &Server) -> Option<Change> {
             supersedes: supersedes.map(Server::id),
         });
     }
-    // At the limit the vote must be given up first.
-    match (predecessor, supersedes) {
-        (Some(old), _) => Some(Change::Remove(old.id())),
-        (None, Some(old)) if old.failed => vacate(view, old),
-        (None, Some(old)) if view.is_outdated(old) => Some(Change::Demote(old.id())),
-        _ => None,
+    // At the limit the vote must be given up first, and only if the promotion then follows.
+    if let Some(old) = predecessor {
+        return Some(Change::Remove(old.id()));
     }
+    let old = supersedes?;
+    let mut after = view.clone();
+    after.servers.retain(|it| it.id() != old.id());
+    superseded_by(&after, server).and(vacate(view, old))
 }
 
 /// `None` if `server` must stay a non-voter; otherwise the voter that its promotion supersedes, if any.
@@ -164,8 +165,9 @@ fn superseded_by<'v>(view: &'v View, server: &Server) -> Option<Option<&'v Serve
     let voters = view.voters().filter(|it| !view.is_superseded(it));
     let in_zone = |it: &&Server| zone.is_some() && view.zone(it) == zone;
     let is_standby = voters.clone().filter(in_zone).any(|it| !it.failed);
+    let awaits_migration = !can_migrate(view);
     // A server that would otherwise not vote replaces only a failed voter, not one that is restarting.
-    let is_reserve = is_standby || view.is_outdated(server);
+    let is_reserve = is_standby || awaits_migration || view.is_outdated(server);
     let dead = voters.clone().filter(|it| match is_reserve {
         true => it.failed,
         false => it.silent && (zone.is_none() || view.zone(it).is_none() || in_zone(it)),
@@ -174,7 +176,7 @@ fn superseded_by<'v>(view: &'v View, server: &Server) -> Option<Option<&'v Serve
         let standby_in_zone =
             |other: &Server| is_promotable(view, other) && view.zone(other) == view.zone(dead);
         view.successor_of(dead)
-            .is_some_and(|successor| !successor.silent)
+            .is_some_and(|successor| !successor.silent && !successor.is_read_replica())
             || view.zone(dead).is_some_and(|other| Some(other) != zone)
                 && view.servers.iter().any(standby_in_zone)
     };
@@ -188,7 +190,7 @@ fn superseded_by<'v>(view: &'v View, server: &Server) -> Option<Option<&'v Serve
     if outdated.clone().next().is_none() {
         return (!is_standby).then_some(None);
     }
-    if !can_migrate(view) {
+    if awaits_migration {
         return None;
     }
     // The leader goes last, so that leadership moves once.
@@ -227,8 +229,17 @@ fn shrink(view: &View, server: &Server) -> Option<Change> {
                 && rank(other) >= rank(server)
         });
     let demote = server.is_read_replica() && may_lose_voter(view, 1)
-        || is_surplus && may_lose_voter(view, ZONE_VOTERS_MIN);
+        || is_surplus && may_lose_voter(view, zone_voters(view));
     demote.then_some(Change::Demote(id))
+}
+
+/// The voters to keep with redundancy zones. A failed zone counts, so a standby that took over its vote keeps it.
+/// The result is below the limit, so that a zone that returns can be promoted.
+fn zone_voters(view: &View) -> usize {
+    let eligible = view.servers.iter().filter(|it| !it.is_read_replica());
+    let zones: BTreeSet<&str> = eligible.filter_map(|it| view.zone(it)).collect();
+    let without_zone = view.voters().filter(|it| view.zone(it).is_none());
+    (zones.len() + without_zone.count()).clamp(ZONE_VOTERS_MIN, VOTERS_MAX - 1)
 }
 
 /// Whether all servers are healthy, and how many more voters may fail.

@@ -6,7 +6,7 @@ use serde::Serialize;
 use wire::{Member, ServerId, Uuid, limits};
 
 use crate::{
-    Change, Server, Step, View, autopilot,
+    Change, MEMBERSHIP_LEVEL, Server, Step, View, autopilot,
     view::{Obstacle, names},
 };
 
@@ -103,10 +103,12 @@ fn join(view: &View, candidate: &Candidate) -> Decision {
     if !is_valid {
         return Decision::Refuse("a server needs a raft id, a name and an address to join".into());
     }
-    if candidate.feature_level < view.level {
+    // Below that level a server cannot decode the entry that adds it.
+    let level = view.level.max(MEMBERSHIP_LEVEL);
+    if candidate.feature_level < level {
         return refuse(format!(
-            "its build knows feature level {}, and the cluster is at level {}; upgrade it",
-            candidate.feature_level, view.level
+            "its build knows feature level {}, and the cluster needs level {level}; upgrade it",
+            candidate.feature_level
         ));
     }
     let earlier = view.servers.iter();
