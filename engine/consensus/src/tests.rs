@@ -1,10 +1,12 @@
 //! Tests of one replica, driven by scripted messages.
 
+mod peers;
+
 use bytes::Bytes;
 use curia_io::mem::MemDisk;
 use curia_wal::{Checkpoint, HardState, Log, LogConfig, LogIdentity};
 use raft::eraftpb::{ConfState, Entry, HardState as RaftHardState, Message, MessageType};
-use wire::{Index, Member, RaftEnvelope, ServerId, ShardId, Term, Uuid, limits};
+use wire::{Index, Member, PeerSet, RaftEnvelope, ServerId, ShardId, Term, Uuid, limits};
 
 use super::{
     Configuration, EntryStore, LEASE_TICK_NS_MAX, Output, ProposeError, Replica, ReplicaConfig,
@@ -37,6 +39,12 @@ impl Rig {
         };
         let members = (1..=voters).map(member).collect();
         let configuration = Configuration::new(Uuid([1; 16]), 1, members);
+        Self::open(configuration.initial_peer_set(), tick_ns, &[])
+    }
+
+    /// Server 1 with this peer set. It finds `uncommitted` after its snapshot.
+    fn open(peers: PeerSet, tick_ns: u64, uncommitted: &[Entry]) -> Self {
+        let configuration = Configuration::of(&peers);
         let disk = MemDisk::new();
         let identity = LogIdentity { log_id: 1, salt: 2 };
         let mut log = Log::create(&disk, LogConfig::default(), identity).unwrap();
@@ -49,14 +57,15 @@ impl Rig {
             hard_state,
             snapshot_index: Index(1),
             snapshot_term: Term(1),
-            configuration: configuration.encode(),
+            configuration: peers.encode(),
         };
         log.put_checkpoint(SHARD, checkpoint);
         log.flush_blocking(&disk, 0).unwrap();
         let mut state = RaftHardState::default();
         (state.term, state.commit) = (1, 1);
         let conf: ConfState = configuration.conf_state();
-        let store = EntryStore::new(state, conf, Index(1), Term(1), 1 << 20, 100);
+        let mut store = EntryStore::new(state, conf, Index(1), Term(1), 1 << 20, 100);
+        store.append(uncommitted);
         let config = ReplicaConfig {
             id: ServerId(1),
             shard: SHARD,
@@ -67,7 +76,7 @@ impl Rig {
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX as u64,
             restarted: false,
         };
-        let replica = Replica::new(config, configuration, store, Index(1), 0);
+        let replica = Replica::with_peer_set(config, peers, store, Index(1), 0);
         Self {
             replica,
             log,

@@ -1,1 +1,189 @@
-//! Table tests of the rules.
+//! Table tests of the rules, on views written as one line of text.
+//!
+//! A view lists its servers, separated by `;`. Each is a label followed by the words of [`server`]; without any
+//! it is a healthy voter of version 1. The label `c'` is a later incarnation of `c`. A part that begins with
+//! `set` configures the cluster.
+
+mod autopilot;
+mod directory;
+mod handover;
+mod operations;
+mod recovery;
+mod roster;
+
+use std::sync::Arc;
+
+use wire::{Index, Member, PeerSet, ServerId, Uuid};
+
+use crate::{Change, MEMBERSHIP_LEVEL, Profile, Server, Step, View};
+
+/// The raft id that spells `label`.
+fn id(label: &str) -> ServerId {
+    ServerId(label.bytes().fold(0, |id, byte| id << 8 | u64::from(byte)))
+}
+
+fn label(id: ServerId) -> String {
+    let bytes = id.0.to_be_bytes().into_iter();
+    bytes.filter(|byte| *byte != 0).map(char::from).collect()
+}
+
+fn server(text: &str) -> Server {
+    let mut words = text.split_whitespace();
+    let label = words.next().unwrap();
+    let name = label.trim_end_matches('\'');
+    let mut profile = Profile {
+        name: name.to_owned(),
+        address: format!("{name}:8300"),
+        version: "1".to_owned(),
+        feature_level: MEMBERSHIP_LEVEL,
+        ..Profile::default()
+    };
+    let mut it = Server {
+        member: Member {
+            raft_id: id(label),
+            node_id: Uuid(u128::from(id(label).0).to_be_bytes()),
+            name: profile.name.clone(),
+            address: profile.address.clone(),
+            voter: true,
+            leader: false,
+        },
+        reporting: true,
+        alive: true,
+        healthy: true,
+        stable: true,
+        ..Server::default()
+    };
+    for word in words {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("leader", _) => it.member.leader = true,
+            ("nonvoter", _) => it.member.voter = false,
+            ("unstable", _) => it.stable = false,
+            ("behind", _) => (it.healthy, it.stable) = (false, false),
+            ("silent" | "failed" | "expired", _) => {
+                (it.reporting, it.alive, it.healthy, it.stable) = (false, false, false, false);
+                (it.silent, it.failed, it.expired) = (true, word != "silent", word == "expired");
+            }
+            ("unreported", _) => it.reporting = false,
+            ("stopping", _) => it.stopping = true,
+            ("full", _) => it.disk.full = true,
+            ("us", us) => it.disk.write_us = us.parse().unwrap(),
+            ("last", index) => it.last_index = index.parse().unwrap(),
+            ("replica", _) => profile.read_replica = true,
+            ("v", version) => profile.version = version.to_owned(),
+            ("name", name) => profile.name = name.to_owned(),
+            ("address", address) => profile.address = address.to_owned(),
+            (key @ ("zone" | "build"), value) => {
+                profile.meta.insert(key.to_owned(), value.to_owned());
+            }
+            _ => panic!("unknown word {word}"),
+        }
+    }
+    it.profile = Some(Arc::new(profile));
+    it
+}
+
+fn view(text: &str) -> View {
+    let mut view = View::default();
+    (view.level, view.peers.shards) = (MEMBERSHIP_LEVEL, 1);
+    view.peers.cluster_id = Uuid([1; 16]);
+    for part in text.split(';').map(str::trim) {
+        let Some(settings) = part.strip_prefix("set ") else {
+            let server = server(part);
+            view.peers.members.push(Member {
+                leader: false,
+                ..server.member.clone()
+            });
+            view.servers.push(server);
+            continue;
+        };
+        for word in settings.split_whitespace() {
+            match word.split_once('=').unwrap_or((word, "")) {
+                ("zones", _) => view.config.redundancy_zone_tag = "zone".to_owned(),
+                ("version_tag", _) => view.config.upgrade_version_tag = "build".to_owned(),
+                ("no_cleanup", _) => view.config.cleanup_dead_servers = false,
+                ("no_migration", _) => view.config.disable_upgrade_migration = true,
+                ("min_quorum", count) => view.config.min_quorum = count.parse().unwrap(),
+                ("level", level) => view.level = level.parse().unwrap(),
+                ("lagging", label) => view.lagging.push(id(label)),
+                ("superseded", label) => view.peers.superseded.push(id(label)),
+                ("epoch", epoch) => view.peers.epoch = epoch.parse().unwrap(),
+                ("index", index) => view.peers.index = Index(index.parse().unwrap()),
+                ("follows", index) => view.peers.follows = Index(index.parse().unwrap()),
+                ("shards", count) => view.peers.shards = count.parse().unwrap(),
+                _ => panic!("unknown setting {word}"),
+            }
+        }
+    }
+    view
+}
+
+fn peers(text: &str) -> PeerSet {
+    view(text).peers
+}
+
+/// `count` servers, labelled `prefix` and a number from 1, each with `words`.
+fn many(prefix: &str, count: usize, words: &str) -> String {
+    let servers = (1..=count).map(|number| format!("{prefix}{number} {words}"));
+    servers.collect::<Vec<_>>().join("; ")
+}
+
+/// Carries out a step, checks the crate's invariant, and returns the step in words.
+fn take(view: &mut View, step: &Step) -> String {
+    let change = match step {
+        Step::Change(change) => change,
+        Step::RaiseLevel(level) => {
+            view.level = *level;
+            return format!("level {level}");
+        }
+        Step::Transfer(to) => {
+            for server in &mut view.servers {
+                server.member.leader = server.id() == *to;
+            }
+            return format!("transfer {}", label(*to));
+        }
+    };
+    let mut next = change.apply(&view.peers);
+    next.index.0 += 1;
+    assert!(next.voters().count().abs_diff(view.voters().count()) <= 1);
+    assert_eq!(PeerSet::decode(&next.encode()).as_ref(), Ok(&next));
+    let servers = next.members.iter().map(|member| {
+        let known = view.server(member.raft_id).cloned();
+        let mut server = known.unwrap_or_else(|| server(&label(member.raft_id)));
+        server.member = Member {
+            leader: server.member.leader,
+            ..member.clone()
+        };
+        server
+    });
+    view.servers = servers.collect();
+    view.peers = next;
+    assert!(view.voters().any(|it| it.member.leader), "{change:?}");
+    if change.subject().is_some() {
+        assert!(view.voters().filter(|it| it.alive).count() >= view.quorum());
+    }
+    match change {
+        Change::Add(member) => format!("add {}", label(member.raft_id)),
+        Change::Promote { id, supersedes } => match supersedes {
+            Some(old) => format!("promote {} for {}", label(*id), label(*old)),
+            None => format!("promote {}", label(*id)),
+        },
+        Change::Demote(id) => format!("demote {}", label(*id)),
+        Change::Remove(id) => format!("remove {}", label(*id)),
+        Change::Update { id, name, address } => format!("update {} {name} {address}", label(*id)),
+        Change::Keep(id) => format!("keep {}", label(*id)),
+        Change::Prune(id) => format!("prune {}", label(*id)),
+        Change::Confirm => "confirm".to_owned(),
+    }
+}
+
+/// Compares each row's result with the expected one, and reports all rows that differ.
+#[track_caller]
+fn table(rows: &[(&str, &str)], result: impl Fn(&str) -> String) {
+    let differences = rows.iter().filter_map(|(input, expected)| {
+        let found = result(input);
+        (found != *expected)
+            .then(|| format!("{input}\n  expected: {expected}\n  found:    {found}"))
+    });
+    let differences: Vec<String> = differences.collect();
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}

@@ -1,0 +1,127 @@
+//! Tests of peer admission, and of the addresses at which peers are reached.
+
+use wire::{Hello, Role, ShardId};
+
+use super::*;
+use crate::{Admission, Directory, Greeting};
+
+fn directory(own: &str, process: u64, set: &PeerSet) -> Directory {
+    let mut directory = Directory::new(id(own), process);
+    directory.learn(ShardId(0), set);
+    directory
+}
+
+/// The greeting of the server that `text` describes, after encoding and decoding.
+fn greeting(text: &str, process: u64, set: &PeerSet) -> Greeting {
+    let server = server(text);
+    let hello = Hello {
+        role: Role::Peer,
+        raft_id: server.id(),
+        name: server.member.name.clone(),
+        address: server.profile.as_ref().unwrap().address.clone(),
+        ..Hello::default()
+    };
+    let greeting = directory(&label(server.id()), process, set).greeting(hello);
+    Greeting::decode(&greeting.frame()).unwrap()
+}
+
+#[test]
+fn a_server_that_missed_changes_accepts_a_new_member() {
+    let mut a = directory("a", 1, &peers("a; b; c"));
+    let newer = peers("a; b; d; set index=9");
+    assert_eq!(a.hear(&greeting("d", 2, &newer)), Admission::Accept);
+    assert_eq!(
+        a.peers().into_keys().collect::<Vec<_>>(),
+        [id("b"), id("d")]
+    );
+    let generation = a.generation();
+    assert_eq!(
+        a.hear(&greeting("b", 3, &peers("a; b; c"))),
+        Admission::Accept
+    );
+    assert_eq!((a.system(), a.generation()), (Some(&newer), generation));
+}
+
+#[test]
+fn a_removed_server_learns_it_from_a_greeting() {
+    let mut c = directory("c", 1, &peers("a; b; c"));
+    assert!(!c.is_removed());
+    c.hear(&greeting("a", 2, &peers("a; b; set index=9")));
+    assert!(c.is_removed() && !c.is_listed() && c.peers().is_empty());
+}
+
+#[test]
+fn refusals_name_their_cause() {
+    let set = peers("a; b; set index=5");
+    let foreign = PeerSet {
+        cluster_id: Uuid([9; 16]),
+        ..peers("a; b; set index=9")
+    };
+    for (sender, cause) in [
+        (greeting("b", 2, &foreign), "is of cluster"),
+        (
+            greeting("b", 2, &peers("b; set epoch=7 index=9")),
+            "recovery epoch 7",
+        ),
+        (greeting("a", 2, &set), "this server's own raft id"),
+        (greeting("c", 2, &peers("a; b; c")), "it was removed"),
+    ] {
+        let mut a = directory("a", 1, &set);
+        let admission = a.hear(&sender);
+        assert!(
+            matches!(&admission, Admission::Refuse(why) if why.contains(cause)),
+            "{admission:?}"
+        );
+        assert_eq!(a.system(), Some(&set));
+    }
+    let admission = Directory::new(id("a"), 1).hear(&greeting("b", 2, &set));
+    assert!(matches!(admission, Admission::Refuse(why) if why.contains("no cluster yet")));
+}
+
+#[test]
+fn a_member_of_the_first_release_is_accepted() {
+    let set = peers("a; b");
+    let mut old = greeting("b", 2, &set);
+    old.details = None;
+    let old = Greeting::decode(&old.frame()).unwrap();
+    assert_eq!(directory("a", 1, &set).hear(&old), Admission::Accept);
+    assert_eq!(old.candidate().feature_level, 1);
+}
+
+#[test]
+fn a_new_address_is_taken_unless_another_process_answers_at_the_old_one() {
+    let set = peers("a; b; c");
+    let moved = greeting("b address=new:1", 2, &set);
+    for (found, is_taken) in [
+        (None, true),
+        (Some(greeting("c address=b:8300", 3, &set)), true),
+        (Some(moved.clone()), true),
+        (Some(greeting("b", 3, &set)), false),
+    ] {
+        let mut a = directory("a", 1, &set);
+        assert_eq!(a.hear(&moved), Admission::Verify("b:8300".to_owned()));
+        assert_eq!(a.verified(&moved, found.as_ref()).is_ok(), is_taken);
+        assert_eq!(a.hear(&moved) == Admission::Accept, is_taken);
+        let address = if is_taken { "new:1" } else { "b:8300" };
+        assert_eq!(a.address_of(id("b")), Some(address));
+        assert_eq!(
+            a.greeting(Hello::default()).hello.members[1].address,
+            address
+        );
+    }
+}
+
+#[test]
+fn a_peer_of_any_shard_is_admitted_and_a_joiner_waits_for_all_shards() {
+    let system = peers("a; c nonvoter; set shards=2 index=5");
+    let mut a = directory("a", 1, &system);
+    let admits = |a: &Directory| a.greeting(Hello::default()).admits(id("c"));
+    assert_eq!(admits(&a), None);
+    a.learn(ShardId(1), &peers("a; b; set shards=2"));
+    assert_eq!(a.hear(&greeting("b", 2, &system)), Admission::Accept);
+    assert_eq!(admits(&a), None);
+    let followed = peers("a; c nonvoter; set shards=2 index=3");
+    a.learn(ShardId(1), &followed);
+    assert_eq!(admits(&a), Some(vec![system, followed]));
+    assert_eq!(a.address_of(id("b")), None);
+}

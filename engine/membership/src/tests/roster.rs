@@ -1,0 +1,144 @@
+//! Tests of the exchange of reports, and of the health that the leader derives.
+
+use curia_state::records::AutopilotConfig;
+
+use super::*;
+use crate::{Progress, Report, Roster, Settings};
+
+const MS: u64 = 1_000_000;
+const SECOND: u64 = 1000 * MS;
+
+/// The roster of the server that `text` describes. The election timeout is 500 ms.
+pub(super) fn roster(text: &str, peers: &PeerSet, seed: u64) -> Roster {
+    let own = server(text);
+    let settings = Settings {
+        profile: Profile::clone(own.profile.as_ref().unwrap()),
+        failed_after_ns: 10 * SECOND,
+        reconnect_timeout_ns: 100 * SECOND,
+        ..Settings::default()
+    };
+    let mut roster = Roster::new(own.id(), settings, 500 * MS, seed);
+    roster.set_members(peers);
+    roster
+}
+
+/// What `from` reports to `to`, after encoding and decoding.
+fn report(from: &Roster, to: &str, peers: &PeerSet) -> Report {
+    Report::decode(&from.report(id(to), peers, (1, 1)).encode()).unwrap()
+}
+
+/// The view of the leader `a`, whose follower `b` has this progress.
+fn look(roster: &Roster, now_ns: u64, silent_ns: Option<u64>, matched: u64) -> View {
+    let progress = |_| Progress { silent_ns, matched };
+    roster.view(
+        now_ns,
+        &peers("a; b"),
+        &AutopilotConfig::default(),
+        progress,
+    )
+}
+
+#[test]
+fn a_profile_and_a_peer_set_are_sent_until_the_receiver_has_them() {
+    let (old, new) = (peers("a; b"), peers("a; b; set index=5"));
+    let (mut a, mut b) = (roster("a", &new, 10), roster("b", &old, 20));
+    assert_eq!(report(&a, "b", &new).peer_set().as_ref(), Some(&new));
+    assert!(b.take(id("a"), report(&a, "b", &new)));
+    assert!(!b.take(id("a"), report(&a, "b", &new)), "it is no news");
+    assert!(a.take(id("b"), report(&b, "a", &new)));
+    let short = report(&a, "b", &new);
+    assert_eq!((short.profile, short.peers), (None, None));
+
+    a.set_profile(Profile::clone(&server("a v=2").profile.unwrap()));
+    assert!(b.take(id("a"), report(&a, "b", &new)));
+    assert_eq!(b.profile(id("a")).unwrap().version, "2");
+
+    let restarted = roster("b", &new, 30);
+    assert!(a.take(id("b"), report(&restarted, "a", &new)));
+    assert!(report(&a, "b", &new).profile.is_some());
+}
+
+#[test]
+fn reports_of_strangers_and_invalid_profiles_are_ignored() {
+    let set = peers("a; b");
+    let mut a = roster("a", &set, 10);
+    assert!(!a.take(id("x"), report(&roster("x", &set, 20), "a", &set)));
+    assert!(!a.take(id("b"), report(&roster("b name=", &set, 20), "a", &set)));
+    assert_eq!((a.profile(id("x")), a.profile(id("b"))), (None, None));
+    assert!(Report::decode(b"\xc1").is_err());
+}
+
+#[test]
+fn a_failure_and_a_return_are_logged_once() {
+    let set = peers("a; b");
+    let mut a = roster("a", &set, 10);
+    assert!(a.count_silence(10 * SECOND - 1, &set, 2).is_empty());
+    assert!(a.count_silence(1, &set, 2)[0].starts_with("server failed: name=b "));
+    assert!(a.count_silence(SECOND, &set, 2).is_empty());
+    a.heard(id("b"));
+    assert!(a.count_silence(1, &set, 2)[0].starts_with("server returned: name=b "));
+    let at_level_1 = a.count_silence(99 * SECOND, &set, 1);
+    assert!(at_level_1.is_empty(), "the first release sends no reports");
+}
+
+#[test]
+#[rustfmt::skip]
+fn health_follows_contact_and_progress() {
+    // Each row: ms since the election, ms since the response, ms of counted silence, entries behind.
+    table(&[
+        ("5000 200 0 250", "alive healthy"),
+        ("5000 201 0 0", "alive"),
+        ("5000 0 0 251", "alive"),
+        ("5000 999 0 0", "alive"),
+        ("5000 1000 0 0", "silent"),
+        ("999 never 0 0", ""),
+        ("1000 never 100000 0", "silent"),
+        ("10000 never 9999 0", "silent"),
+        ("10000 never 10000 0", "silent failed"),
+        ("10000 never 100000 0", "silent failed expired"),
+    ], |row| {
+        let numbers: Vec<Option<u64>> = row.split(' ').map(|it| it.parse().ok()).collect();
+        let ns = |at: usize| numbers[at].map(|ms| ms * MS);
+        let set = peers("a; b");
+        let mut a = roster("a", &set, 10);
+        a.elected(0, 1000);
+        a.count_silence(ns(2).unwrap(), &set, 2);
+        let view = look(&a, ns(0).unwrap(), ns(1), 1000 - numbers[3].unwrap());
+        let b = &view.servers[1];
+        let flags = [(b.alive, "alive"), (b.healthy, "healthy"), (b.silent, "silent"), (b.failed, "failed"), (b.expired, "expired")];
+        flags.iter().filter(|it| it.0).map(|it| it.1).collect::<Vec<_>>().join(" ")
+    });
+}
+
+#[test]
+fn stability_survives_a_short_lapse_but_not_a_long_one_or_an_election() {
+    let mut a = roster("a", &peers("a; b"), 10);
+    let mut is_stable = |now_ms: u64, silent_ms: u64| {
+        let view = look(&a, now_ms * MS, Some(silent_ms * MS), 1);
+        a.record_health(now_ms * MS, &view, 1);
+        view.servers[1].stable
+    };
+    assert!(!is_stable(0, 0) && !is_stable(5000, 300) && !is_stable(9999, 0));
+    assert!(is_stable(10_000, 0));
+    assert!(!is_stable(11_000, 300) && !is_stable(12_000, 1300) && !is_stable(13_000, 0));
+    assert!(is_stable(23_000, 0));
+    a.elected(24 * SECOND, 1);
+    assert!(!look(&a, 25 * SECOND, Some(0), 1).servers[1].stable);
+}
+
+#[test]
+fn a_report_expires_and_a_broken_connection_counts_at_once() {
+    let set = peers("a; b");
+    let (mut a, mut b) = (roster("a", &set, 10), roster("b", &set, 20));
+    let seen = |a: &Roster| look(a, SECOND, Some(0), 1).servers.remove(1);
+    a.disconnected(id("b"));
+    assert!(a.is_gone(id("b")) && !seen(&a).alive);
+    a.take(id("b"), report(&b, "a", &set));
+    assert!(!a.is_gone(id("b")) && seen(&a).alive);
+    (b.stopping, b.disk.full) = (true, true);
+    a.take(id("b"), report(&b, "a", &set));
+    assert!(a.is_gone(id("b")) && seen(&a).stopping && seen(&a).disk.full);
+    assert_eq!(seen(&a).level(), Some(MEMBERSHIP_LEVEL));
+    a.count_silence(2 * SECOND, &set, 2);
+    assert_eq!((seen(&a).level(), seen(&a).disk.full), (None, false));
+}
