@@ -3,6 +3,7 @@
 //! The peers here answer as `repair_source.rs` does. The server under repair is killed after every single
 //! answer: its log must then either still be known to be damaged, or be intact.
 
+mod peers;
 mod responder;
 
 use bytes::Bytes;
