@@ -11,7 +11,9 @@ use curia_wal::{Log, LogConfig, LogError, LogIdentity, Recovered};
 use wire::{PeerSet, ShardId};
 
 use crate::{
-    Effects, Event, Notice, OpenedShard, ShardSettings, Transfer, open_shards,
+    Effects, Event, Notice, OpenedShard, ShardSettings, Transfer,
+    open::stored_peer_set,
+    open_shards,
     repair::{
         adopt_image, damaged, note_repaired,
         requester::{PeerResponse, RepairRequest, ShardRepair},
@@ -287,13 +289,33 @@ impl Startup {
                 repair.take(log, disks.images, from, PeerResponse::Image(chunk, bytes))?
             }
             Event::PeerSets(known) => {
-                let known = known.get(usize::from(repaired.0)).and_then(Option::as_ref);
-                known.is_some_and(|peers| repair.learn(log, peers))
+                let mut useful = false;
+                for (shard, peers) in (0..).map(ShardId).zip(&known) {
+                    useful |= peers.as_ref().is_some_and(|peers| self.learn(shard, peers));
+                }
+                useful
+            }
+            Event::Report { shard, report, .. } => {
+                (report.peer_set()).is_some_and(|peers| self.learn(shard, &peers))
             }
             _ => return Ok(false),
         };
         self.flush(now_ns, disks)?;
         Ok(useful)
+    }
+
+    /// Takes a committed peer set, and returns whether it is news for the repair under way. The other shards store
+    /// theirs too: an answer that names an older set does not count, so two servers that repair different shards
+    /// would wait for each other.
+    fn learn(&mut self, shard: ShardId, peers: &PeerSet) -> bool {
+        if let Some((_, repair)) = self.repair.as_mut().filter(|(own, _)| *own == shard) {
+            return repair.learn(&mut self.log, peers);
+        }
+        if stored_peer_set(&self.log, shard).is_some_and(|stored| peers.is_newer_than(&stored)) {
+            self.log.put_configuration(shard, peers.encode());
+            note_repaired(shard, &self.log, &mut self.recovered);
+        }
+        false
     }
 
     /// Ends a round in which no answer was useful.
