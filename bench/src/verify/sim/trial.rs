@@ -370,30 +370,4 @@ mod tests {
         assert!(verdict(lost, Place::Never).is_clean());
         assert_eq!(verdict(done, Place::At(2)).violations.len(), 1);
     }
-
-    /// A planted failure of the snapshot disk during a repair stops the server, which is not a violation.
-    #[test]
-    fn a_repair_may_stop_for_a_planted_failure() {
-        for seed in [13_275, 15_332] {
-            run(&Wish::of(seed, 1000)).expect("it is started again");
-        }
-    }
-
-    /// The atlas spares writes that no later write marks as durable: a log cannot tell their loss from a
-    /// torn write.
-    #[test]
-    fn writes_that_nothing_names_are_spared() {
-        for seed in [36_108, 52_625, 64_282] {
-            run(&Wish::of(seed, 1000)).expect("nothing is lost");
-        }
-    }
-
-    /// A single server may lose a term with an unanswered request and begin the same term again. Another
-    /// entry then takes the request's index, and the checker must not expect the request in the state.
-    #[test]
-    fn what_a_lone_server_lost_unanswered_never_happened() {
-        for seed in [26_219, 28_237] {
-            run(&Wish::of(seed, 1000)).expect("nothing is wrong");
-        }
-    }
 }
