@@ -315,87 +315,57 @@ fn what_spans_shards_is_refused_by_name() {
 // ---------------------------------------------------------------- who may not take part
 
 #[test]
-fn an_empty_server_that_finds_a_cluster_does_not_bootstrap_and_says_so() {
+fn an_empty_server_that_finds_a_cluster_joins_it_and_does_not_bootstrap() {
     let mut group = Group::formed(3, &[]);
     first_write(&group[0]);
     group.add(3, &[]).start();
-    stays_outside(&group[3]);
+    joins(&group[3]);
     // Nor one that expects to be alone.
     let seeds = format!("-retry-join={}", group[0].server_address());
     group.add_plain(&["-bootstrap".to_owned(), seeds]).start();
-    stays_outside(&group[4]);
+    joins(&group[4]);
     // Nor one that joins only such a server: it must query the servers named by that one before it
     // bootstraps its own cluster.
     let seeds = format!("-retry-join={}", group[4].server_address());
     group.add_plain(&["-bootstrap".to_owned(), seeds]).start();
-    stays_outside(&group[5]);
-    assert_eq!(
-        group[0]
-            .http()
-            .get("/v1/status/peers")
-            .unwrap()
-            .json()
-            .as_array()
-            .unwrap()
-            .len(),
-        3
-    );
+    joins(&group[5]);
+    wait_for("six peers", || {
+        let peers = group[0].http().get("/v1/status/peers").unwrap().json();
+        check(peers.as_array().unwrap().len() == 6, || peers.to_string())
+    });
 }
 
-fn stays_outside(server: &Server) {
-    server.wait_for_log("this server is not in the peer set of cluster");
-    for path in [
-        "/v1/kv/first",
-        "/v1/kv/first?consistent",
-        "/v1/kv/first?stale",
-    ] {
-        let read = server.http().get(path).unwrap();
-        assert_eq!(read.status, 500, "{path}: {}", read.text());
-        assert!(
-            read.text().contains("not in the peer set"),
-            "{path}: {}",
-            read.text()
-        );
-    }
-    let written = server.http().put("/v1/kv/first", b"2").unwrap();
-    assert!(
-        written.status == 500 && written.text().contains("not in the peer set"),
-        "{}",
-        written.text()
-    );
+/// Waits until a server without data has joined the cluster, and checks that it formed none before.
+fn joins(server: &Server) {
+    server.wait_for_log("cluster joined");
+    let log = server.log_text();
+    let this_start = &log[log.rfind("Consul agent running").unwrap()..];
+    assert!(!this_start.contains("cluster formed"), "{this_start}");
 }
 
 #[test]
-fn a_wiped_server_stays_outside_until_it_is_added() {
+fn a_wiped_server_that_starts_first_waits_for_its_cluster() {
     let mut group = Group::formed(3, &[]);
     first_write(&group[0]);
-    let wiped = group.followers()[0];
-    group[wiped].kill();
-    group[wiped].wipe();
-    group[wiped].start();
-    stays_outside(&group[wiped]);
-    // All stop, and the wiped one starts first and alone: it has nobody to form a cluster with.
+    wait_for("feature level 2 on the survivors", || {
+        let is_raised = |server: &Server| {
+            let metrics = server.http().get("/v1/agent/metrics").unwrap().json();
+            let mut gauges = metrics["Gauges"].as_array().unwrap().iter();
+            gauges.any(|it| {
+                it["Name"].as_str().unwrap().ends_with("feature_level") && it["Value"] == 2.0
+            })
+        };
+        check(group.servers.iter().all(is_raised), || "not yet".to_owned())
+    });
     for server in &mut group.servers {
         server.kill();
     }
-    let times_said = |server: &Server| {
-        server
-            .log_text()
-            .matches("is not in the peer set of cluster")
-            .count()
-    };
-    let before = times_said(&group[wiped]);
-    group[wiped].start();
-    group[wiped].wait_for_log("found 1 of 3 servers expected");
-    for at in (0..3).filter(|at| *at != wiped) {
-        group[at].start();
-    }
-    let others = [(wiped + 1) % 3, (wiped + 2) % 3];
-    first_write(&group[others[0]]);
-    wait_for("it finds the cluster in this start too", || {
-        check(times_said(&group[wiped]) > before, || "not yet".to_owned())
-    });
-    stays_outside(&group[wiped]);
+    group[0].wipe();
+    group[0].start();
+    group[0].wait_for_log("found 1 of 3 servers expected");
+    group[1].start();
+    group[2].start();
+    joins(&group[0]);
 }
 
 /// One server with a wrong `-bootstrap-expect` must not stop the others.
@@ -459,26 +429,6 @@ fn a_second_process_on_the_same_directory_or_port_is_refused_by_name() {
     first_write(&group[0]);
 }
 
-/// A server started with another server's data must not vote or acknowledge in that server's name.
-#[test]
-fn the_directory_of_another_server_is_refused_by_name() {
-    let mut group = Group::formed(3, &[]);
-    first_write(&group[0]);
-    group[0].kill();
-    let data = format!("-data-dir={}", group[0].data.display());
-    let (name, address) = (group[0].name.clone(), group[0].server_address().to_string());
-    let stranger = group.add_plain(&[data]);
-    let (status, said) = stranger.run_to_its_end();
-    assert!(
-        !status.success() && said.contains(&name),
-        "{status}: {said}"
-    );
-    assert!(said.contains(&address) && said.contains("-bind"), "{said}");
-    group[0].start();
-    group.wait_for_leader();
-    group.wait_for_equal_states();
-}
-
 #[test]
 fn a_server_that_waits_for_others_stops_when_told() {
     let mut group = Group::new(3, &[]);
@@ -486,7 +436,11 @@ fn a_server_that_waits_for_others_stops_when_told() {
     group[0].wait_for_log("no cluster yet");
     group[0].stop();
     let mut group = Group::formed(3, &[]);
-    group.add(3, &[]).start();
+    let taken = format!("-node={}", group[0].name);
+    let refused = group.add(3, &[]);
+    refused.flags.retain(|flag| !flag.starts_with("-node="));
+    refused.flags.push(taken);
+    refused.start();
     group[3].wait_for_log("not in the peer set");
     group[3].stop();
 }

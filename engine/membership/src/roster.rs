@@ -227,10 +227,12 @@ impl Roster {
     ) -> View {
         let server = |member: &Member| {
             let progress = progress(member.raft_id);
-            match self.peers.get(&member.raft_id) {
-                Some(peer) => self.follower(now_ns, member, peer, progress, config),
-                None => self.leader(now_ns, member, progress),
+            if member.raft_id == self.own {
+                return self.leader(now_ns, member, progress);
             }
+            let unknown = Peer::default();
+            let peer = self.peers.get(&member.raft_id).unwrap_or(&unknown);
+            self.follower(now_ns, member, peer, progress, config)
         };
         View {
             peers: peers.clone(),

@@ -140,9 +140,10 @@ pub async fn find_members(config: AgentConfig, greeter: Greeter, has_leader: imp
         })
     };
     let mut searches = 0;
-    while !greeter.directory.is_removed() {
+    loop {
         sleep(SEARCH_PAUSE).await;
-        if has_leader() {
+        // A server that the system shard has removed may still have a vote in another shard.
+        if has_leader() || !greeter.directory.with(|it| it.is_listed()) {
             searches = 0;
             continue;
         }
