@@ -66,7 +66,7 @@ bench=$CARGO_TARGET_DIR/debug/curia-bench
 mutants=AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd
 mutants+=,VoteNotWritten,FollowerAcksBeforeFlush,CommitOfOlderTerm,LeaseFromReceipt,ReadWithoutRound
 mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,CasIgnoresIndex,LockTakenTwice
-mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys
+mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,ChangesOverlap,LeaseKeptInTransfer
 
 stage format cargo fmt --all -- --check
 stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,package,test-package} scripts/packaging/{postinst,prerm,postrm}

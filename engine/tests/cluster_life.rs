@@ -442,6 +442,11 @@ fn a_server_that_waits_for_others_stops_when_told() {
     refused.flags.push(taken);
     refused.start();
     group[3].wait_for_log("not in the peer set");
+    for path in ["/v1/kv/a", "/v1/kv/a?consistent", "/v1/kv/a?stale"] {
+        let read = group[3].http().get(path).unwrap();
+        assert_eq!(read.status, 500, "{path}");
+        assert!(read.text().contains("same name"), "{}", read.text());
+    }
     group[3].stop();
 }
 
