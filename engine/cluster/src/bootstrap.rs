@@ -525,11 +525,12 @@ mod tests {
     }
 
     #[test]
-    fn too_many_servers_form_nothing() {
-        let many = seen(&[hello(2, 3), hello(3, 3), hello(4, 3)]);
-        assert!(
-            matches!(many.decide(&own(1, 3), &[], 1), Step::Wait(why) if why.contains("too many"))
-        );
+    fn more_servers_than_expected_are_all_proposed_up_to_the_limit_of_voters() {
+        for (found, proposed) in [(4, 4), (VOTERS_MAX + 1, VOTERS_MAX)] {
+            let others: Vec<Hello> = (2..).take(found - 1).map(|id| hello(id, 3)).collect();
+            let step = seen(&others).decide(&own(1, 3), &[], 1);
+            assert!(matches!(step, Step::Propose(members) if members.len() == proposed));
+        }
     }
 
     #[test]

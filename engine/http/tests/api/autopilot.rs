@@ -7,6 +7,11 @@ use curia_testing::{Server, fake::NODE_ID};
 use serde_json::json;
 use wire::{Index, PeerStatus, ServerId};
 
+/// The JSON of a response with any status.
+fn body(response: &curia_testing::client::Response) -> serde_json::Value {
+    serde_json::from_slice(&response.body).unwrap()
+}
+
 /// Two zones, a read replica, and a wiped server `n3` whose replacement has a newer version.
 fn cluster() -> Server {
     let server = |raft_id, node: u64, zone: &str, voter| ServerState {
@@ -106,7 +111,7 @@ fn health_is_the_leaders_verdict() {
     let server = cluster();
     let response = server.get("/v1/operator/autopilot/health");
     assert_eq!(response.status, 429);
-    let servers = &response.json()["Servers"];
+    let servers = &body(&response)["Servers"];
     assert_eq!(servers[0]["LastTerm"], 7);
     assert_eq!(servers[2]["SerfStatus"], "failed");
     let since = humantime::parse_rfc3339(servers[0]["StableSince"].as_str().unwrap());
@@ -146,7 +151,7 @@ fn may_stop_answers_by_its_status_code() {
     );
     let needed = ask(&format!("id={NODE_ID}"));
     assert_eq!(
-        (needed.status, &needed.json()["Safe"]),
+        (needed.status, &body(&needed)["Safe"]),
         (429, &json!(false))
     );
     for (query, status) in [

@@ -117,10 +117,10 @@ fn a_leader_whose_log_is_full_adds_nothing_of_its_own() {
     assert!(get(tables, SESSION).is_some(), "the session is gone");
 }
 
-/// Reads go on when no server has space, although a newly elected leader could not commit the entry that
+/// Reads go on when no quorum has space, although a newly elected leader could not commit the entry that
 /// begins its term.
 #[test]
-fn where_no_server_has_space_reads_go_on() {
+fn where_no_quorum_has_space_reads_go_on() {
     let mut world = World::new(12, 3, 0, u64::MAX);
     world.steps(600);
     for node in &world.nodes {
@@ -129,8 +129,10 @@ fn where_no_server_has_space_reads_go_on() {
         disk.set_capacity(Some(used));
     }
     let full = |world: &mut World| {
-        let mut cores = world.nodes.iter_mut().filter_map(|node| node.core.as_mut());
-        cores.all(|core| matches!(core.log_mut().space(), Space::Full { .. }))
+        let cores = world.nodes.iter_mut().filter_map(|node| node.core.as_mut());
+        // A full leader sends nothing more, so the last log may stay just short of full.
+        let spaces = cores.map(|core| core.log_mut().space());
+        spaces.filter(|it| matches!(it, Space::Full { .. })).count() >= 2
     };
     for _ in 0..100_000 {
         if full(&mut world) {

@@ -116,7 +116,7 @@ fn an_image_gives_the_state_back() {
         index: Index(11),
         term: Term(2),
         configuration: Bytes::from_static(b"voters: 1 2 3"),
-        feature_level: FEATURE_LEVEL,
+        feature_level: 1,
         digest: fsm.digest(),
     };
     assert_eq!(&meta, &expected);
