@@ -148,7 +148,10 @@ pub fn measure_full(run: &mut Run<'_>) -> Result<()> {
         let start = Instant::now();
         // Repeated, because files that the server removes free space.
         let refill = || disk.fill().map(|()| sleep(POLL_EVERY));
-        while !cluster.output(leader).contains("No space left on device") {
+        while !cluster
+            .output(leader)
+            .contains("this server's disk is full")
+        {
             if start.elapsed() > FULL_MAX {
                 return Err(cluster.failure(&format!(
                     "the leader did not run out of space within {FULL_MAX:?}: raise --clients or --value-bytes"
