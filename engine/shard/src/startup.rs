@@ -57,15 +57,33 @@ pub fn recover(
     Log::recover_unless(disk, config, identity, |found| is_alone(found, joined))
 }
 
-/// The peer set of the first shard in a log that has one, or else `joined`.
+/// The system shard's peer set in a log, or a stand-in if the log has lost it.
 pub fn newest_peer_set(recovered: &Recovered, joined: &PeerSet) -> PeerSet {
-    let mut stored = recovered.shards.values();
-    let stored = stored.find_map(|found| PeerSet::decode(&found.checkpoint.configuration).ok());
-    stored.unwrap_or_else(|| joined.clone())
+    match first_stored(recovered) {
+        Some((ShardId(0), peers)) => peers,
+        // Only another shard still knows the epoch. Its index means nothing in the system shard, and would
+        // spread to the peers as a newer set.
+        Some((_, other)) if other.epoch != joined.epoch => PeerSet {
+            index: wire::Index(0),
+            follows: wire::Index(0),
+            ..other
+        },
+        _ => joined.clone(),
+    }
+}
+
+/// The lowest shard of a log whose peer set is intact, and that set.
+fn first_stored(recovered: &Recovered) -> Option<(ShardId, PeerSet)> {
+    recovered.shards.iter().find_map(|(shard, found)| {
+        let peers = PeerSet::decode(&found.checkpoint.configuration).ok()?;
+        Some((*shard, peers))
+    })
 }
 
 fn is_alone(recovered: &Recovered, joined: &PeerSet) -> bool {
-    newest_peer_set(recovered, joined).members.len() == 1
+    let stored = first_stored(recovered);
+    let peers = stored.as_ref().map_or(joined, |(_, peers)| peers);
+    peers.members.len() == 1
 }
 
 /// Replaces the peer set of every shard in a log, for an outage recovery. The caller flushes the log.
@@ -336,5 +354,43 @@ impl Startup {
     fn flush(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<(), String> {
         let flushed = self.log.flush_blocking(disks.log, now_ns);
         flushed.map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_io::mem::MemDisk;
+    use wire::{Index, Member, ServerId, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn the_peer_set_of_another_shard_never_passes_for_the_system_shards() {
+        let peers = |epoch, index| PeerSet {
+            cluster_id: Uuid([1; 16]),
+            shards: 2,
+            members: vec![Member {
+                raft_id: ServerId(1),
+                voter: true,
+                ..Member::default()
+            }],
+            epoch,
+            index: Index(index),
+            ..PeerSet::default()
+        };
+        let stand_in = |other: PeerSet| {
+            let (disk, identity) = (MemDisk::new(), LogIdentity { log_id: 1, salt: 2 });
+            let config = LogConfig {
+                segment_bytes: 256 << 10,
+                batch_bytes_max: 64 << 10,
+                ..LogConfig::default()
+            };
+            let mut log = Log::create(&disk, config, identity).unwrap();
+            crate::bootstrap_log(&mut log, ShardId(1), &other);
+            log.flush_blocking(&disk, 0).unwrap();
+            newest_peer_set(&Log::peek(&disk, identity).unwrap(), &peers(0, 5))
+        };
+        assert_eq!(stand_in(peers(0, 107)), peers(0, 5));
+        assert_eq!(stand_in(peers(9, 107)), peers(9, 0));
     }
 }
