@@ -94,14 +94,14 @@ impl World {
     }
 
     /// Whether all that has rotted can still be repaired when a server is gone. A sole member repairs nothing.
-    pub(super) fn can_be_mended_without(&self, at: usize) -> bool {
+    pub(super) fn can_be_repaired_without(&self, at: usize) -> bool {
         let rotten = self.places(|server| !server.rotten.is_empty() && self.is_spared(server));
         if rotten.iter().all(|other| *other == at) || !self.is_spared(&self.servers[at]) {
             return true;
         }
         let mut survey = self.survey();
         survey.remove(&at);
-        survey.len() > 1 && can_be_mended(&survey)
+        survey.len() > 1 && can_be_repaired(&survey)
     }
 
     fn survey(&self) -> Survey {
@@ -152,7 +152,7 @@ impl World {
                 (&server.log_disk, hit)
             }
         };
-        *survey = can_be_mended(&after).then_some(after)?;
+        *survey = can_be_repaired(&after).then_some(after)?;
         hit.strike(disk);
         self.tell(|| format!("server {at} rots: {hit:?}"));
         self.servers[at].rotten.push(image.map(|name| name.shard));
@@ -248,7 +248,7 @@ fn lacks_only_entries(now: &Recovered, before: &Recovered) -> bool {
 }
 
 /// The table above.
-fn can_be_mended(survey: &Survey) -> bool {
+fn can_be_repaired(survey: &Survey) -> bool {
     let anybody = |has: &dyn Fn(&Remains) -> bool| survey.values().any(has);
     survey.values().all(|remains| {
         remains.log.shards.iter().all(|(&shard, found)| {

@@ -147,7 +147,7 @@ impl World {
         self.is_steady()
             && self.chains.all_newest().all(survives)
             && self.peer_sets_are_durable_without(at)
-            && self.can_be_mended_without(at)
+            && self.can_be_repaired_without(at)
     }
 
     /// Whether another server would know the newest peer sets after a power cut. If none did, the others would
@@ -180,7 +180,7 @@ impl World {
         let costs_no_vote = self.is_given_up(server.id) || server.node.read_replica;
         self.is_steady()
             && (costs_no_vote || self.chains.all_newest().all(survives))
-            && self.can_be_mended_without(at)
+            && self.can_be_repaired_without(at)
     }
 
     /// Gives a voter or read replica up to any damage, if the cluster survives that. Returns whether it is forsaken.
