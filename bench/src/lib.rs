@@ -15,8 +15,9 @@
 //! | [`harness::report`] | tables, histograms and files under `perf-reports/` |
 //! | [`harness::command`] | options and progress display that subcommands share |
 //! | [`measure::load`] | keys, values, the ledger of acknowledged writes, and the load generators |
+//! | [`measure::discovery`] | a generated catalog, and readers of its large answers |
 //! | [`measure::floor`] | the hardware limit, with no engine code |
-//! | [`measure::counters`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
+//! | [`measure::counters`], [`measure::usage`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
 //! | [`measure::commands`] | the subcommands that measure |
 //! | [`verify::checker`] | client histories and their linearizability checkers |
 //! | [`verify::storage`] | the engine's storage fault tests, run on every core |

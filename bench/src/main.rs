@@ -25,13 +25,17 @@ enum Mode {
     Floor(bench::measure::commands::floor::Options),
     /// Measure: curia against etcd or Consul, alternating under the same load.
     Compare(bench::measure::commands::compare::Options),
+    /// Measure: health and catalog reads and blocking queries, alternating with Consul.
+    Discovery(bench::measure::commands::discovery::Options),
+    /// Measure: the cost of an operation and the memory per key at several numbers of keys.
+    Scale(bench::measure::commands::scale::Options),
     /// Measure: memory use with a million keys, and restart time.
     Memory(bench::measure::commands::memory::Options),
     /// Measure: how long writes are unavailable after the leader is killed.
     Failover(bench::measure::commands::failover::Options),
     /// Measure: the cost of leader changes, a new server, a slow or full disk, and an upgrade.
     Membership(bench::measure::commands::membership::Options),
-    /// Measure: two builds of curia, alternating under the same load.
+    /// Measure: two builds or two settings of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
     /// Measure: the memory and throughput cost of blocked queries.
     Waiters(bench::measure::commands::waiters::Options),
@@ -65,6 +69,8 @@ fn main() -> ExitCode {
         Mode::CommitLatency(options) => bench::measure::commands::latency::run(options),
         Mode::Floor(options) => bench::measure::commands::floor::run(options),
         Mode::Compare(options) => bench::measure::commands::compare::run(options),
+        Mode::Discovery(options) => bench::measure::commands::discovery::run(options),
+        Mode::Scale(options) => bench::measure::commands::scale::run(options),
         Mode::Memory(options) => bench::measure::commands::memory::run(options),
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),

@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::{
     Context, Error, Result,
     harness::{
-        cluster::{Product, own_network, parse_network},
+        cluster::{Product, curia::Flags, own_network, parse_network},
         machine::Machine,
         report::Report,
         volume::Volume,
@@ -150,10 +150,29 @@ impl CuriaBinary {
     }
 }
 
+/// The flags of the curia servers that are measured.
+#[derive(Args, Debug, Clone)]
+pub struct CuriaFlags {
+    /// Flags for each curia server, separated by spaces; `default` passes none, as users run it.
+    #[arg(long, default_value = Flags::ONE_EXECUTOR, allow_hyphen_values = true)]
+    pub flags: Flags,
+}
+
+/// The curia executable at `path`, which the option `flag` named.
+pub fn curia_at(flag: &str, path: &Path) -> Result<Product> {
+    match path.is_file() {
+        true => Ok(Product::Curia(path.into())),
+        false => Err(Error::Usage(format!(
+            "{flag} {}: there is no such file; pass a curia executable",
+            path.display()
+        ))),
+    }
+}
+
 /// Which peers can be measured as well.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Peer {
-    /// Consul, 1.8 or later, by HTTP.
+    /// Consul, 1.7 or later, by HTTP.
     Consul,
     /// etcd, 3.4 or later.
     Etcd,

@@ -75,6 +75,31 @@ pub fn cpu_ns(pid: i32) -> Result<u64> {
     Ok(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
 }
 
+/// Processor time that this process has had, ns.
+pub fn own_cpu_ns() -> u64 {
+    cpu_ns(std::process::id() as i32).expect("this process runs")
+}
+
+/// Raises this process's descriptor limit to the maximum, since each blocking query needs a connection.
+/// Returns the limit.
+pub(crate) fn raise_descriptor_limit() -> usize {
+    let mut limit = libc::rlimit {
+        rlim_cur: libc::RLIM_INFINITY,
+        rlim_max: libc::RLIM_INFINITY,
+    };
+    // SAFETY: the kernel fills the pointed-to local, and then reads it.
+    unsafe {
+        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
+            let before = limit.rlim_cur;
+            limit.rlim_cur = limit.rlim_max;
+            if libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) != 0 {
+                limit.rlim_cur = before;
+            }
+        }
+    }
+    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
+}
+
 fn switches(pid: i32) -> Result<BTreeMap<i32, u64>> {
     let dir = format!("/proc/{pid}/task");
     let tasks = fs::read_dir(&dir).context(|| format!("list the tasks of process {pid}"))?;

@@ -12,7 +12,7 @@ use crate::{
     Result,
     harness::{
         cluster::{Cluster, Product, curia},
-        process::ProcessSample,
+        process::{ProcessSample, own_cpu_ns},
         volume::{DiskSample, Volume},
     },
 };
@@ -25,6 +25,7 @@ const METRICS_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     processes: BTreeMap<i32, ProcessSample>,
+    generator_cpu_ns: u64,
     disk: Option<DiskSample>,
     log: LogCounters,
     term: Option<u64>,
@@ -44,6 +45,8 @@ struct LogCounters {
 pub struct Cost {
     /// CPU time of all servers, nanoseconds.
     pub cpu_ns: u64,
+    /// CPU time of the load generator, nanoseconds.
+    pub generator_cpu_ns: u64,
     /// Context switches of all tasks of all servers.
     pub context_switches: u64,
     /// Flushes that the disk completed.
@@ -68,12 +71,14 @@ impl Counters {
         let mut counters = Self::default();
         counters.ask_servers(cluster);
         counters.ask_kernel(cluster, volume)?;
+        counters.generator_cpu_ns = own_cpu_ns();
         Ok(counters)
     }
 
     /// Reads everything, metrics last: for the end of a slice.
     pub fn after(cluster: &Cluster, volume: &Volume) -> Result<Self> {
         let mut counters = Self::default();
+        counters.generator_cpu_ns = own_cpu_ns();
         counters.ask_kernel(cluster, volume)?;
         counters.ask_servers(cluster);
         Ok(counters)
@@ -122,6 +127,7 @@ impl Counters {
             delta(self.disk.as_ref().map(f), earlier.disk.as_ref().map(f))
         };
         let mut cost = Cost {
+            generator_cpu_ns: self.generator_cpu_ns - earlier.generator_cpu_ns,
             flushes: disk(|d| d.flushes),
             disk_bytes: disk(|d| d.written_bytes),
             log_batches: delta(self.log.batches, earlier.log.batches),
@@ -147,6 +153,7 @@ impl Cost {
     pub fn merge(&mut self, other: &Self) {
         let add = |a: &mut Option<u64>, b: Option<u64>| *a = a.zip(b).map(|(a, b)| a + b);
         self.cpu_ns += other.cpu_ns;
+        self.generator_cpu_ns += other.generator_cpu_ns;
         self.context_switches += other.context_switches;
         self.block_layer_bytes += other.block_layer_bytes;
         add(&mut self.flushes, other.flushes);
@@ -178,6 +185,7 @@ mod tests {
                 ..Default::default()
             },
             term: Some(term),
+            generator_cpu_ns: cpu_ns / 10,
         }
     }
 
@@ -186,7 +194,7 @@ mod tests {
         let a = counters(100, 5, Some(1000), 3);
         let b = counters(400, 11, Some(9192), 3);
         let cost = b.since(&a);
-        assert_eq!(cost.cpu_ns, 600);
+        assert_eq!((cost.cpu_ns, cost.generator_cpu_ns), (600, 30));
         assert_eq!(cost.flushes, Some(6));
         assert_eq!(cost.log_bytes, Some(8192));
         assert_eq!(cost.zero_fill_bytes, None);

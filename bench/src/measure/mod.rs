@@ -2,6 +2,8 @@
 
 pub mod commands;
 pub mod counters;
+pub mod discovery;
 pub mod floor;
 pub mod load;
 pub mod subject;
+pub mod usage;

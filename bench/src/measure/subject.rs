@@ -113,14 +113,21 @@ impl Subject {
         shape: Shape,
         place: &Place<'_>,
     ) -> Result<Self> {
+        let flags = curia::Flags::default();
+        Self::start_with(product, &flags, protocol, servers, shape, place)
+    }
+
+    /// The same with other flags for curia's servers.
+    pub fn start_with(
+        product: Product,
+        flags: &curia::Flags,
+        protocol: Protocol,
+        servers: usize,
+        shape: Shape,
+        place: &Place<'_>,
+    ) -> Result<Self> {
         let ledger = Ledger::new(shape)?;
-        let cluster = Cluster::start(
-            product,
-            servers,
-            place.network,
-            place.data_dir,
-            place.keep_data,
-        )?;
+        let cluster = place.start(product, flags, servers)?;
         Self::of(cluster, protocol, ledger, place)
     }
 
@@ -201,23 +208,33 @@ impl Subject {
         })
     }
 
+    /// Runs load in which every request must succeed.
+    pub fn drive_without_failure(&mut self, rung: &Rung, watch: &mut dyn Watch) -> Result<Outcome> {
+        let outcome = self.drive(rung, watch)?;
+        if outcome.failed() > 0 {
+            let what = format!("requests failed: {:?}", outcome.errors);
+            return Err(self.cluster.failure(&what));
+        }
+        Ok(outcome)
+    }
+
     /// Writes every key once. Failures are an error: a fill has to be whole.
     pub fn fill(&mut self, watch: &mut dyn Watch) -> Result<Outcome> {
+        self.fill_with(FILL_IN_FLIGHT, watch)
+    }
+
+    /// The same with `in_flight` requests in flight.
+    pub fn fill_with(&mut self, in_flight: usize, watch: &mut dyn Watch) -> Result<Outcome> {
         self.ledger.start_fill();
         let rung = Rung {
             op: Op::Put,
             consistency: Consistency::Default,
-            in_flight: FILL_IN_FLIGHT,
+            in_flight,
             until: Until::Requests(u64::MAX),
         };
-        let outcome = self.load.run(&rung, &mut self.ledger, watch);
+        let outcome = self.drive_without_failure(&rung, watch);
         self.ledger.end_fill();
-        let outcome = outcome?;
-        if outcome.failed() > 0 {
-            let what = format!("writing the first keys failed: {:?}", outcome.errors);
-            return Err(self.cluster.failure(&what));
-        }
-        Ok(outcome)
+        outcome
     }
 
     /// Writes for `seconds` before anything is measured.
@@ -291,6 +308,30 @@ pub struct Place<'a> {
     pub network: [u8; 3],
     /// Leave the data behind.
     pub keep_data: bool,
+}
+
+impl Place<'_> {
+    /// The place of the `n`-th of several clusters that run at once: each has its own address block.
+    pub fn beside(self, n: usize) -> Self {
+        let [a, b, c] = self.network;
+        Self {
+            network: [a, b ^ n as u8, c],
+            ..self
+        }
+    }
+
+    /// Starts a cluster here. Its servers are not ready yet.
+    pub fn start(&self, product: Product, flags: &curia::Flags, servers: usize) -> Result<Cluster> {
+        let mut cluster = Cluster::new(
+            product,
+            servers,
+            self.network,
+            self.data_dir,
+            self.keep_data,
+        )?;
+        cluster.start_all(flags)?;
+        Ok(cluster)
+    }
 }
 
 fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {

@@ -7,9 +7,9 @@ use std::{path::Path, process::Command};
 use super::Node;
 
 /// What a benchmark asks for and Consul does not do by default: timing for machines that are not
-/// shared, and more than 200 connections from one address.
-const SETTINGS: &str =
-    "performance { raft_multiplier = 1 } limits { http_max_conns_per_client = 4096 }";
+/// shared, more than 200 connections from one address, and no request to the vendor for updates.
+const SETTINGS: &str = "performance { raft_multiplier = 1 } \
+    limits { http_max_conns_per_client = 16384 } disable_update_check = true";
 
 /// The command that starts one server, with the ports that it has by default.
 pub fn command(binary: &Path, node: &Node, nodes: &[Node]) -> Command {
@@ -25,6 +25,7 @@ pub fn command(binary: &Path, node: &Node, nodes: &[Node]) -> Command {
         .arg(format!("-client={}", node.ip))
         .arg(format!("-data-dir={}", node.data_dir.display()))
         .arg(format!("-hcl={SETTINGS}"))
-        .arg("-log-level=warn");
+        .arg("-log-level=warn")
+        .env("CHECKPOINT_DISABLE", "1");
     command
 }

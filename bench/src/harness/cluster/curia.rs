@@ -2,7 +2,7 @@
 //!
 //! Only Consul's flags and paths are used, so the same requests also work against Consul.
 
-use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
+use std::{fmt, net::SocketAddr, path::Path, process::Command, str::FromStr, time::Duration};
 
 use bytes::BytesMut;
 use serde_json::Value;
@@ -19,8 +19,51 @@ pub const HTTP_PORT: u16 = 8500;
 /// Port that servers and native clients speak frames on.
 pub const SERVER_PORT: u16 = 8300;
 
-/// The command that starts one server. Executors are not pinned one per core but fixed to one,
-/// because all servers of a run share the cores.
+/// Flags that a server gets besides its addresses and its data directory.
+///
+/// The default is `-executors=1`, because all servers of a run share the cores. The text `default`
+/// parses to no flags, which is how users run a server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flags(pub Vec<String>);
+
+impl Flags {
+    /// The default, as text.
+    pub const ONE_EXECUTOR: &str = "-executors=1";
+}
+
+impl Default for Flags {
+    fn default() -> Self {
+        Self(vec![Self::ONE_EXECUTOR.into()])
+    }
+}
+
+impl FromStr for Flags {
+    type Err = String;
+
+    fn from_str(text: &str) -> std::result::Result<Self, String> {
+        match text.trim() {
+            "default" => Ok(Self(Vec::new())),
+            flags if flags.starts_with('-') => {
+                Ok(Self(flags.split_whitespace().map(Into::into).collect()))
+            }
+            _ => Err(
+                "pass `default`, or flags of `curia agent` such as \"-executors=2 -shards=2\""
+                    .into(),
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Flags {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.is_empty() {
+            true => f.write_str("default flags"),
+            false => f.write_str(&self.0.join(" ")),
+        }
+    }
+}
+
+/// The command that starts one server with default flags.
 pub fn command(binary: &Path, node: &Node, nodes: &[Node]) -> Command {
     let join: Vec<String> = nodes
         .iter()
@@ -37,8 +80,7 @@ pub fn command(binary: &Path, node: &Node, nodes: &[Node]) -> Command {
         .arg(format!("-client={}", node.ip))
         .arg(format!("-http-port={HTTP_PORT}"))
         .arg(format!("-server-port={SERVER_PORT}"))
-        .arg(format!("-data-dir={}", node.data_dir.display()))
-        .arg("-executors=1");
+        .arg(format!("-data-dir={}", node.data_dir.display()));
     command
 }
 
@@ -152,6 +194,15 @@ fn encode(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flags_are_words_or_the_default() {
+        let parsed = |text: &str| text.parse::<Flags>().map(|flags| flags.0);
+        assert_eq!(parsed("default"), Ok(Vec::new()));
+        assert_eq!(parsed(Flags::ONE_EXECUTOR), Ok(Flags::default().0));
+        assert_eq!(parsed("-a=1  -b 2").unwrap(), ["-a=1", "-b", "2"]);
+        assert!(parsed("executors=1").is_err() && parsed("").is_err());
+    }
 
     #[test]
     fn requests_are_what_consul_clients_send() {

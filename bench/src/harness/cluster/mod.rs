@@ -8,6 +8,7 @@ pub mod consul;
 pub mod curia;
 pub mod etcd;
 pub mod operator;
+mod usage;
 
 use std::{
     fs,
@@ -38,7 +39,7 @@ pub const SERVERS_MAX: usize = 200;
 pub enum Product {
     /// This repository's server.
     Curia(PathBuf),
-    /// Consul 1.8 or later.
+    /// Consul 1.7 or later.
     Consul(PathBuf),
     /// etcd 3.4 or later.
     Etcd(PathBuf),
@@ -85,6 +86,21 @@ impl Product {
             Self::Curia(_) => "curia",
             Self::Consul(_) => "consul",
             Self::Etcd(_) => "etcd",
+        }
+    }
+
+    /// The first line of the executable's `--version`.
+    pub fn version(&self) -> String {
+        let (Self::Curia(binary) | Self::Consul(binary) | Self::Etcd(binary)) = self;
+        let mut command = Command::new(binary);
+        let output = command
+            .arg("--version")
+            .env("CHECKPOINT_DISABLE", "1")
+            .output();
+        let text = output.map(|o| o.stdout).unwrap_or_default();
+        match String::from_utf8_lossy(&text).lines().next() {
+            Some(line) => line.into(),
+            None => format!("{}, which does not answer --version", self.name()),
         }
     }
 
@@ -144,6 +160,7 @@ pub struct Cluster {
     children: Vec<Option<ChildGuard>>,
     /// How many of the first servers formed the cluster; later ones join these.
     founders: usize,
+    flags: curia::Flags,
     arguments: Vec<String>,
     scratch: Scratch,
 }
@@ -158,10 +175,14 @@ impl Cluster {
         keep_data: bool,
     ) -> Result<Self> {
         let mut cluster = Self::new(product, servers, network, data_dir, keep_data)?;
-        for position in 0..servers {
-            cluster.start_server(position)?;
-        }
+        cluster.start_all(&curia::Flags::default())?;
         Ok(cluster)
+    }
+
+    /// Starts every server that does not run. From now on curia servers get `flags`; peers ignore them.
+    pub fn start_all(&mut self, flags: &curia::Flags) -> Result<()> {
+        self.flags = flags.clone();
+        (0..self.nodes.len()).try_for_each(|position| self.start_server(position))
     }
 
     /// Like [`Self::start`], but starts no server.
@@ -191,6 +212,7 @@ impl Cluster {
             children: nodes.iter().map(|_| None).collect(),
             nodes,
             founders: servers,
+            flags: curia::Flags::default(),
             arguments: Vec::new(),
             scratch,
         })
@@ -242,6 +264,9 @@ impl Cluster {
             .try_clone()
             .context(|| "duplicate a descriptor".into())?;
         let mut command = self.product.command(node, &self.nodes[..self.founders]);
+        if matches!(self.product, Product::Curia(_)) {
+            command.args(&self.flags.0);
+        }
         command.args(&self.arguments);
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
         let child = ChildGuard::spawn(&mut command)

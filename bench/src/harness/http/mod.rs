@@ -4,6 +4,7 @@
 //! general client brings pools, streamed bodies and a runtime; the bench needs one request in flight
 //! per connection, a status and a body. Response heads are parsed by `httparse`.
 
+mod framing;
 mod response;
 
 use std::{
@@ -14,6 +15,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+pub use framing::{BodyCounter, Summary};
 pub use response::{Malformed, Response, ResponseReader};
 
 use crate::{Context, Error, Result};

@@ -18,7 +18,7 @@ const READ_BYTES: usize = 16 * 1024;
 /// Bytes that are no HTTP/1.1 response that we can use. Final for the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a usable HTTP response: {0}")]
-pub struct Malformed(String);
+pub struct Malformed(pub(super) String);
 
 impl From<Malformed> for Error {
     fn from(e: Malformed) -> Self {
@@ -47,15 +47,15 @@ pub struct ResponseReader {
     spare_body: Vec<u8>,
 }
 
-struct Head {
-    bytes: usize,
-    status: u16,
-    framing: Framing,
+pub(super) struct Head {
+    pub bytes: usize,
+    pub status: u16,
+    pub framing: Framing,
     close: bool,
-    index: u64,
+    pub index: u64,
 }
 
-enum Framing {
+pub(super) enum Framing {
     Length(usize),
     Chunked,
 }
@@ -127,7 +127,7 @@ impl ResponseReader {
     }
 }
 
-fn parse_head(bytes: &[u8]) -> Result<Option<Head>, Malformed> {
+pub(super) fn parse_head(bytes: &[u8]) -> Result<Option<Head>, Malformed> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let head_bytes = match response.parse(bytes) {
@@ -207,7 +207,7 @@ fn unchunk(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, Malformed>
 }
 
 /// Length of the trailer section, its closing empty line included.
-fn trailers_end(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
+pub(super) fn trailers_end(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     match httparse::parse_headers(bytes, &mut headers) {
         Ok(httparse::Status::Complete((n, _))) => Ok(Some(n)),

@@ -113,6 +113,7 @@ pub const COLUMNS: &[&str] = &[
     "p99.9",
     "max ms",
     "CPU s/1000",
+    "generator s/1000",
     "flushes",
     "log bytes",
     "zero-fill",
@@ -204,6 +205,10 @@ impl Row {
             p999,
             max,
             optional(self.cpu_s_per_1000()),
+            optional(
+                self.per_success(Some(self.cost.generator_cpu_ns))
+                    .map(|ns| ns / 1e6),
+            ),
             optional(self.per_success(self.cost.flushes)),
             optional(self.per_success(self.cost.log_bytes)),
             optional(self.per_success(self.cost.zero_fill_bytes)),

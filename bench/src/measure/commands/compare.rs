@@ -4,16 +4,14 @@
 //! so only ratios of neighbouring slices are meaningful. While one cluster is measured, the other only
 //! sends heartbeats.
 
-use std::process::Command;
-
 use clap::Args;
 
 use crate::{
     Result,
     harness::{
-        cluster::Product,
         command::{
-            Common, CuriaBinary, LadderOptions, Peer, PeerBinary, Progress, ShapeOptions, Sizes,
+            Common, CuriaBinary, CuriaFlags, LadderOptions, Peer, PeerBinary, Progress,
+            ShapeOptions, Sizes,
         },
         report::{
             row::{Row, ladder},
@@ -22,7 +20,7 @@ use crate::{
     },
     measure::{
         load::Op,
-        subject::{Place, Protocol, Slice, Subject},
+        subject::{Protocol, Slice, Subject},
     },
 };
 
@@ -33,6 +31,8 @@ pub struct Options {
     common: Common,
     #[command(flatten)]
     curia: CuriaBinary,
+    #[command(flatten)]
+    server: CuriaFlags,
     #[command(flatten)]
     shape: ShapeOptions,
     #[command(flatten)]
@@ -69,14 +69,17 @@ pub fn run(options: &Options) -> Result<()> {
     for &servers in &options.servers.0 {
         progress.say(format!("{servers} servers each: start"));
         let place = site.place();
-        // The peer on a block of its own: ports may coincide.
-        let [a, b, c] = place.network;
-        let beside = Place {
-            network: [a, b ^ 1, c],
-            ..place
-        };
+        let beside = place.beside(1);
+        let flags = &options.server.flags;
         let shape = options.shape.shape();
-        let mut ours = Subject::start(curia.clone(), options.protocol, servers, shape, &place)?;
+        let mut ours = Subject::start_with(
+            curia.clone(),
+            flags,
+            options.protocol,
+            servers,
+            shape,
+            &place,
+        )?;
         let mut theirs = Subject::start(peer.clone(), peer_protocol, servers, shape, &beside)?;
         for subject in [&mut ours, &mut theirs] {
             progress.say(format!("{servers} servers: fill {}", subject.label()));
@@ -110,7 +113,8 @@ pub fn run(options: &Options) -> Result<()> {
         report.table(ladder(rows[0].subject.clone(), rows));
     }
     report.table(ratios(&pairs));
-    report.note(version(&peer));
+    report.note(format!("Peer: {}.", peer.version()));
+    report.note(format!("curia ran with {}.", options.server.flags));
     report.note(format!(
         "Taken in turns, {} slices for each rung, both clusters running; every acknowledged write of \
          both was read back.",
@@ -190,19 +194,4 @@ fn ratios(pairs: &[(Row, Row)]) -> Table {
         ]);
     }
     table
-}
-
-fn version(product: &Product) -> String {
-    let (Product::Etcd(binary) | Product::Consul(binary) | Product::Curia(binary)) = product;
-    let output = Command::new(binary).arg("--version").output();
-    let text = output
-        .map(|o| String::from_utf8_lossy(&o.stdout).into_owned())
-        .unwrap_or_default();
-    match text.lines().next() {
-        Some(line) => format!("Peer: {line}."),
-        None => format!(
-            "Peer: {}, version unknown: it does not answer --version.",
-            product.name()
-        ),
-    }
 }

@@ -15,7 +15,9 @@ use crate::{
     Result,
     harness::{
         cluster::{Product, curia},
-        command::{Common, LadderOptions, Measured, Progress, ShapeOptions, Site, Sizes},
+        command::{
+            Common, CuriaFlags, LadderOptions, Measured, Progress, ShapeOptions, Site, Sizes,
+        },
         report::{
             Report,
             row::{Row, ladder},
@@ -41,6 +43,8 @@ pub struct Options {
     common: Common,
     #[command(flatten)]
     measured: Measured,
+    #[command(flatten)]
+    server: CuriaFlags,
     #[command(flatten)]
     shape: ShapeOptions,
     #[command(flatten)]
@@ -79,8 +83,9 @@ pub fn run(options: &Options) -> Result<()> {
     for &servers in &options.servers.0 {
         progress.say(format!("{servers} servers: start"));
         let (shape, place) = (options.shape.shape(), site.place());
+        let (flags, protocol) = (&options.server.flags, options.protocol[0]);
         let mut subject =
-            Subject::start(product.clone(), options.protocol[0], servers, shape, &place)?;
+            Subject::start_with(product.clone(), flags, protocol, servers, shape, &place)?;
         subject.fill(&mut progress)?;
         condition(options, servers, &mut subject, &mut progress, &mut report)?;
         for &protocol in &options.protocol {
@@ -121,6 +126,9 @@ pub fn run(options: &Options) -> Result<()> {
     }
     for proof in &proofs {
         report.raw(proof);
+    }
+    if matches!(product, Product::Curia(_)) {
+        report.note(format!("curia ran with {}.", options.server.flags));
     }
     notes(options, &rows, &proofs, &mut report);
     options.common.finish(&report)

@@ -1,6 +1,7 @@
 //! The `curia-bench` subcommands that measure.
 
 pub mod compare;
+pub mod discovery;
 pub mod failover;
 pub mod floor;
 pub mod latency;
@@ -8,6 +9,7 @@ pub mod membership;
 pub mod memory;
 pub mod pairs;
 pub mod prove;
+pub mod scale;
 pub mod smoke;
 pub mod starts;
 pub mod waiters;

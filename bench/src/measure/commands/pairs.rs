@@ -1,10 +1,10 @@
-//! `curia-bench pairs`: compares the throughput of two curia builds.
+//! `curia-bench pairs`: compares two curia builds, or two settings of one build.
 //!
-//! Two clusters, one of each build, receive the same load in alternating runs, so that noise on the
-//! machine affects both. Each pair of runs gives a ratio, after to before; the order within a pair
-//! alternates. The median is the result, and the spread shows how reliable it is.
+//! Two clusters receive the same load in alternating runs, so that noise on the machine affects both. Each
+//! pair of runs gives a ratio, after to before; the order within a pair alternates. The median is the
+//! result, and the spread shows how reliable it is.
 
-use std::path::PathBuf;
+use std::{num::NonZeroU8, path::PathBuf};
 
 use clap::Args;
 use serde::Serialize;
@@ -12,13 +12,14 @@ use serde::Serialize;
 use crate::{
     Error, Result,
     harness::{
-        cluster::Product,
-        command::{Common, LadderOptions, Progress, ShapeOptions},
+        cluster::curia::Flags,
+        command::{Common, CuriaFlags, LadderOptions, Progress, ShapeOptions, beside_us, curia_at},
         report::table::{Table, number},
     },
     measure::{
         load::Unwatched,
         subject::{Protocol, Subject},
+        usage::{Figures, Usage},
     },
 };
 
@@ -27,14 +28,25 @@ use crate::{
 pub struct Options {
     #[command(flatten)]
     common: Common,
-    /// The baseline curia executable.
-    #[arg(long)]
-    before: PathBuf,
+    /// The baseline curia executable [default: the one under test].
+    #[arg(long, required_unless_present_any = ["before_flags", "after_flags"])]
+    before: Option<PathBuf>,
     /// The curia executable under test [default: the one beside this executable].
     #[arg(long)]
     after: Option<PathBuf>,
     #[command(flatten)]
+    server: CuriaFlags,
+    /// Flags of the baseline's servers, instead of --flags.
+    #[arg(long, allow_hyphen_values = true)]
+    before_flags: Option<Flags>,
+    /// Flags of the servers under test, instead of --flags.
+    #[arg(long, allow_hyphen_values = true)]
+    after_flags: Option<Flags>,
+    #[command(flatten)]
     shape: ShapeOptions,
+    /// Different first path segments of the keys, up to 255. With one, all keys are in the same shard.
+    #[arg(long, default_value = "1")]
+    prefixes: NonZeroU8,
     #[command(flatten)]
     ladder: LadderOptions,
     /// Servers of each cluster.
@@ -55,7 +67,24 @@ struct Row {
     before: f64,
     after: f64,
     ratio: f64,
+    before_figures: Figures,
+    after_figures: Figures,
 }
+
+const COLUMNS: &[&str] = &[
+    "in flight",
+    "before per s",
+    "after per s",
+    "median ratio",
+    "least",
+    "greatest",
+    "before CPU µs",
+    "after CPU µs",
+    "CPU ratio",
+    "before p50 ms",
+    "after p50 ms",
+    "generator µs",
+];
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
@@ -63,61 +92,44 @@ pub fn run(options: &Options) -> Result<()> {
     if options.pairs == 0 {
         return Err(Error::Usage("--pairs must be at least 1".into()));
     }
-    let product = |path: Option<&PathBuf>| -> Result<Product> {
-        let path = match path {
-            Some(path) => path.clone(),
-            None => crate::harness::command::beside_us("curia")?,
-        };
-        match path.is_file() {
-            true => Ok(Product::Curia(path)),
-            false => Err(Error::Usage(format!(
-                "there is no curia executable at {}",
-                path.display()
-            ))),
-        }
+    let after = match &options.after {
+        Some(path) => curia_at("--after", path)?,
+        None => curia_at("--after", &beside_us("curia")?)?,
     };
-    let products = [
-        product(Some(&options.before))?,
-        product(options.after.as_ref())?,
-    ];
+    let before = match &options.before {
+        Some(path) => curia_at("--before", path)?,
+        None => after.clone(),
+    };
+    let flags = [&options.before_flags, &options.after_flags]
+        .map(|own| own.as_ref().unwrap_or(&options.server.flags));
     let site = options.common.site()?;
     let mut report = options.common.report("pairs", &site);
     let mut progress = Progress::new();
     let mut subjects = Vec::new();
-    for (at, product) in products.into_iter().enumerate() {
+    for (at, product) in [before, after].into_iter().enumerate() {
         progress.say(format!("start cluster {}", at + 1));
-        let mut place = site.place();
-        place.network[2] = place.network[2].wrapping_add(at as u8);
-        let data_dir = site.data_dir().join(["before", "after"][at]);
-        std::fs::create_dir_all(&data_dir).map_err(|e| Error::Usage(e.to_string()))?;
-        place.data_dir = &data_dir;
-        let mut subject = Subject::start(
+        let mut subject = Subject::start_with(
             product,
+            flags[at],
             options.protocol,
             options.servers,
             options.shape.shape(),
-            &place,
+            &site.place().beside(at),
         )?;
+        subject.ledger().set_prefixes(options.prefixes);
         subject.fill(&mut progress)?;
         subjects.push(subject);
     }
-    let mut table = Table::new(
-        format!(
-            "{:?} over {}, {} servers, {} pairs: after to before",
-            options.ladder.op,
-            options.protocol.name(),
-            options.servers,
-            options.pairs
-        ),
-        &[
-            "in flight",
-            "before per s",
-            "after per s",
-            "median ratio",
-            "least",
-            "greatest",
-        ],
+    let title = format!(
+        "{:?} over {}, {} servers, {} pairs: after ({}) to before ({})",
+        options.ladder.op,
+        options.protocol.name(),
+        options.servers,
+        options.pairs,
+        flags[1],
+        flags[0],
     );
+    let mut table = Table::new(title, COLUMNS);
     for &in_flight in &options.ladder.in_flight {
         let rows = turns(options, in_flight, &mut subjects, &mut progress)?;
         for row in &rows {
@@ -127,6 +139,10 @@ pub fn run(options: &Options) -> Result<()> {
     }
     progress.clear();
     report.table(table);
+    report.note(
+        "Figures are medians over the pairs. CPU time is per operation: of all servers together, and \
+         of the load generator in the runs after.",
+    );
     options.common.finish(&report)
 }
 
@@ -143,23 +159,23 @@ fn turns(
     let mut rows = Vec::new();
     for pair in 0..options.pairs {
         progress.say(format!("{in_flight} in flight, pair {}", pair + 1));
-        let mut rates = [0.0; 2];
+        let mut figures = [Figures::default(); 2];
         let order = if pair % 2 == 0 { [0, 1] } else { [1, 0] };
         for at in order {
-            let outcome = subjects[at].drive(&rung, &mut Unwatched)?;
-            if outcome.failed() > 0 {
-                let what = format!("requests failed: {:?}", outcome.errors);
-                return Err(subjects[at].cluster().failure(&what));
-            }
-            rates[at] = outcome.rate();
+            let subject = &mut subjects[at];
+            let start = Usage::of(subject.cluster())?;
+            let outcome = subject.drive_without_failure(&rung, &mut Unwatched)?;
+            figures[at] = Figures::new(&outcome, Usage::of(subject.cluster())? - start);
         }
-        let [before, after] = rates;
+        let [before, after] = figures;
         rows.push(Row {
             in_flight,
             pair,
-            before,
-            after,
-            ratio: after / before,
+            before: before.rate,
+            after: after.rate,
+            ratio: after.rate / before.rate,
+            before_figures: before,
+            after_figures: after,
         });
     }
     Ok(rows)
@@ -167,13 +183,20 @@ fn turns(
 
 fn cells(in_flight: usize, rows: &[Row]) -> Vec<String> {
     let ratios = sorted(rows.iter().map(|row| row.ratio));
+    let middle = |figure: fn(&Row) -> f64| number(median(&sorted(rows.iter().map(figure))));
     vec![
         in_flight.to_string(),
-        number(median(&sorted(rows.iter().map(|row| row.before)))),
-        number(median(&sorted(rows.iter().map(|row| row.after)))),
+        middle(|row| row.before),
+        middle(|row| row.after),
         format!("{:.3}", median(&ratios)),
         format!("{:.3}", ratios.first().copied().unwrap_or_default()),
         format!("{:.3}", ratios.last().copied().unwrap_or_default()),
+        middle(|row| row.before_figures.cpu_us),
+        middle(|row| row.after_figures.cpu_us),
+        middle(|row| row.after_figures.cpu_us / row.before_figures.cpu_us),
+        middle(|row| row.before_figures.p50_ms),
+        middle(|row| row.after_figures.p50_ms),
+        middle(|row| row.after_figures.generator_cpu_us),
     ]
 }
 

@@ -30,6 +30,7 @@ use crate::{
         command::{Common, CuriaBinary, Progress},
         guard::{ChildGuard, Scratch},
         http,
+        process::raise_descriptor_limit,
         report::table::{Table, ms},
     },
     measure::load::new_histogram,
@@ -363,24 +364,4 @@ impl Started<'_> {
             thread::sleep(LOOK);
         }
     }
-}
-
-/// Raises this process's descriptor limit to the maximum, since each blocking query needs a connection.
-/// Returns the limit.
-pub(crate) fn raise_descriptor_limit() -> usize {
-    let mut limit = libc::rlimit {
-        rlim_cur: libc::RLIM_INFINITY,
-        rlim_max: libc::RLIM_INFINITY,
-    };
-    // SAFETY: the kernel fills the pointed-to local, and then reads it.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
-            let before = limit.rlim_cur;
-            limit.rlim_cur = limit.rlim_max;
-            if libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) != 0 {
-                limit.rlim_cur = before;
-            }
-        }
-    }
-    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
 }

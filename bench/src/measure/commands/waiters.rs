@@ -19,13 +19,12 @@ use wire::{
     limits,
 };
 
-use super::starts::raise_descriptor_limit;
 use crate::{
     Context, Result,
     harness::{
         cluster::curia,
         command::{Common, CuriaBinary, Progress, ShapeOptions},
-        process::resident_bytes,
+        process::{raise_descriptor_limit, resident_bytes},
         report::table::{Table, number},
     },
     measure::{

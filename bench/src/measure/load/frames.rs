@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use bytes::{Bytes, BytesMut};
 use wire::{
     Frame, FrameDecoder, FrameKind, Hello, Index, KvCommand, KvVerb, Query, QueryBody, ReadMode,
-    Reply, ReplyBody, RequestId, Role, ShardId, Token, encode_propose_frame, limits,
+    Reply, ReplyBody, RequestId, Role, ShardId, Token, encode_propose_frame, limits, shard_of,
 };
 
 use super::{
@@ -22,7 +22,7 @@ const SLOTS_PER_CONNECTION: usize = 64;
 /// Most connections.
 const CONNECTIONS_MAX: usize = 4;
 
-/// The native protocol, to clusters of one shard.
+/// The native protocol.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Frames;
 
@@ -33,6 +33,7 @@ impl Sessions for Frames {
         FrameSession {
             decoder: FrameDecoder::new(limits::FRAME_BYTES_MAX),
             greeted: false,
+            shards: 1,
         }
     }
 
@@ -45,19 +46,23 @@ impl Sessions for Frames {
 pub struct FrameSession {
     decoder: FrameDecoder,
     greeted: bool,
+    shards: u16,
 }
 
 impl FrameSession {
     fn push(kind: FrameKind, request: RequestId, payload: Bytes, out: &mut BytesMut) {
-        let frame = Frame {
+        Self::frame(kind, request, payload).encode(out);
+    }
+
+    fn frame(kind: FrameKind, request: RequestId, payload: Bytes) -> Frame {
+        Frame {
             kind,
             shard: ShardId(0),
             request,
             flags: 0,
             payload,
             blob: Bytes::new(),
-        };
-        frame.encode(out);
+        }
     }
 }
 
@@ -82,7 +87,8 @@ impl Session for FrameSession {
             index: 0,
             session: &[],
         };
-        encode_propose_frame(ShardId(0), request_id(slot), &command, &Token::none(), out);
+        let shard = shard_of(key, self.shards);
+        encode_propose_frame(shard, request_id(slot), &command, &Token::none(), out);
     }
 
     fn get(&mut self, slot: u32, key: &[u8], consistency: Consistency, out: &mut BytesMut) {
@@ -98,7 +104,11 @@ impl Session for FrameSession {
                 key: Bytes::copy_from_slice(key),
             },
         };
-        Self::push(FrameKind::Query, request_id(slot), query.encode(), out);
+        let frame = Frame {
+            shard: shard_of(key, self.shards),
+            ..Self::frame(FrameKind::Query, request_id(slot), query.encode())
+        };
+        frame.encode(out);
     }
 
     fn space(&mut self) -> &mut [u8] {
@@ -120,6 +130,7 @@ impl Session for FrameSession {
                     return Err(format!("the server speaks protocol {}", hello.protocol));
                 }
                 self.greeted = true;
+                self.shards = hello.shards.max(1);
                 Ok(Some(Event::Ready))
             }
             (FrameKind::Reply, true) => {

@@ -9,6 +9,8 @@
 //! Values differ on every write, because a write that changes nothing is cheaper for some
 //! products (Consul does not move the modify index).
 
+use std::num::NonZeroU8;
+
 use crate::{Error, Result};
 
 /// Sizes of what is written.
@@ -49,6 +51,7 @@ pub struct Ledger {
     entries: Vec<Entry>,
     random: u64,
     fill_next: Option<u32>,
+    prefixes: NonZeroU8,
 }
 
 impl Ledger {
@@ -70,7 +73,14 @@ impl Ledger {
             entries: vec![Entry::default(); shape.keys],
             random: 0x9E37_79B9_7F4A_7C15,
             fill_next: None,
+            prefixes: NonZeroU8::MIN,
         })
+    }
+
+    /// Gives the keys this many different first path segments, which select the shard. Call it before the
+    /// first write.
+    pub fn set_prefixes(&mut self, prefixes: NonZeroU8) {
+        self.prefixes = prefixes;
     }
 
     /// Sizes.
@@ -168,6 +178,12 @@ impl Ledger {
     pub fn key(&self, key: u32, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(b"bench/");
+        if self.prefixes > NonZeroU8::MIN {
+            // Hashed, because a slot writes only the keys of one residue class.
+            let prefix = (key.wrapping_mul(0x9E37_79B9) >> 16) % u32::from(self.prefixes.get());
+            out[start + 3] = b'a' + (prefix / 16) as u8;
+            out[start + 4] = b'a' + (prefix % 16) as u8;
+        }
         out.resize(start + self.shape.key_bytes, b'0');
         let mut digits = key;
         let mut at = start + self.shape.key_bytes;
@@ -184,12 +200,14 @@ impl Ledger {
         hex8(ticket.key, out);
         hex8(ticket.sequence, out);
         let mut filler = u64::from(ticket.key) << 32 | u64::from(ticket.sequence) | 1;
+        // Each step gives sixteen letters from A to P, without a loop over bytes.
+        let letters = |bits: u64| (bits & 0x0f0f_0f0f_0f0f_0f0f) + 0x4141_4141_4141_4141;
         while out.len() < end {
             filler = xorshift(filler);
-            let chunk = filler.to_le_bytes().map(|b| b'A' + (b & 0x0f));
-            let take = chunk.len().min(end - out.len());
-            out.extend_from_slice(&chunk[..take]);
+            out.extend_from_slice(&letters(filler).to_le_bytes());
+            out.extend_from_slice(&letters(filler >> 4).to_le_bytes());
         }
+        out.truncate(end);
     }
 
     /// Keys that hold something acknowledged, which must therefore be found.
@@ -290,6 +308,22 @@ mod tests {
         );
         assert_eq!(value(&l, a).len(), 256);
         assert_ne!(value(&l, a), value(&l, b));
+    }
+
+    #[test]
+    fn prefixes_spread_the_keys_over_two_shards() {
+        let mut l = ledger(1);
+        let in_shard_0 = |l: &Ledger| {
+            let is_in = |key: &u32| {
+                let mut name = Vec::new();
+                l.key(*key, &mut name);
+                wire::shard_of(&name, 2).0 == 0
+            };
+            (0..1000).filter(is_in).count()
+        };
+        assert!([0, 1000].contains(&in_shard_0(&l)));
+        l.set_prefixes(NonZeroU8::MAX);
+        assert!((400..=600).contains(&in_shard_0(&l)));
     }
 
     #[test]

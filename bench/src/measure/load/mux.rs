@@ -166,9 +166,10 @@ impl<P: Sessions> Mux<P> {
     fn send_all(&mut self, run: &mut Run<'_>) {
         let mut kept = 0;
         let due = run.watch.due();
+        let now = Instant::now();
         for n in 0..self.free.len() {
             let slot = self.free[n];
-            if !run.may_send() {
+            if !run.may_send_at(now) {
                 break;
             }
             let connection = slot % self.connections.len();
@@ -390,10 +391,14 @@ impl<P: Sessions> Load for Mux<P> {
 
 impl Run<'_> {
     fn may_send(&self) -> bool {
+        self.may_send_at(Instant::now())
+    }
+
+    fn may_send_at(&self, now: Instant) -> bool {
         !self.stopping
             && !self.exhausted
             && match self.rung.until {
-                Until::Time(limit) => self.started.elapsed() < limit,
+                Until::Time(limit) => now - self.started < limit,
                 Until::Requests(n) => self.sent < n,
             }
     }

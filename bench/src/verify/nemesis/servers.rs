@@ -242,6 +242,7 @@ impl Servers {
     fn command(&self, position: usize) -> Command {
         let server = &self.all[position];
         let mut plain = curia::command(&self.binary, &server.node, &self.nodes[..self.size]);
+        plain.arg(curia::Flags::ONE_EXECUTOR);
         plain.args(SMALL_LIMITS).env("RUST_BACKTRACE", "1");
         if server.ahead_s == 0 {
             return plain;

@@ -1,0 +1,249 @@
+//! `curia-bench discovery`: measures health and catalog reads and blocking queries beside Consul.
+//!
+//! Every cluster is started once and holds the same catalog. Each scenario runs in slices that alternate
+//! between the clusters, in an order that reverses from round to round.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, ValueEnum, builder::RangedU64ValueParser};
+use serde::Serialize;
+
+use crate::{
+    Error, Result,
+    harness::{
+        cluster::{Product, curia::Flags},
+        command::{Common, CuriaBinary, Peer, PeerBinary, Progress, curia_at},
+        process::raise_descriptor_limit,
+        report::table::{Table, number},
+    },
+    measure::{
+        discovery::{Amount, Catalog, Reads, Registry, Scenario},
+        usage::Figures,
+    },
+};
+
+/// Options of the subcommand.
+#[derive(Args, Debug)]
+pub struct Options {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    curia: CuriaBinary,
+    /// Flags for each curia server, separated by spaces; `default` passes none, as users run it.
+    #[arg(long, default_value = "default", allow_hyphen_values = true)]
+    flags: Flags,
+    /// Also measure this older curia executable.
+    #[arg(long)]
+    before: Option<PathBuf>,
+    #[command(flatten)]
+    peer_binary: PeerBinary,
+    /// Do not measure Consul.
+    #[arg(long, conflicts_with = "peer_binary")]
+    no_peer: bool,
+    /// Scenarios to run [default: all].
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<Scenario>,
+    /// Servers of each cluster.
+    #[arg(long, default_value_t = 1)]
+    servers: usize,
+    /// Sizes of the catalog, in multiples of 2,000 nodes and 10,000 instances, up to 100. Each size has
+    /// its own clusters; the services that are read keep their sizes.
+    #[arg(long, value_delimiter = ',', default_value = "1", value_parser = up_to(100))]
+    scale: Vec<usize>,
+    /// Concurrent readers where the answer does not change.
+    #[arg(long, default_value_t = 8, value_parser = up_to(10_000))]
+    in_flight: usize,
+    /// Blocking queries.
+    #[arg(long, default_value_t = 1000, value_parser = up_to(10_000))]
+    waiters: usize,
+    /// Seconds to measure each scenario on each cluster.
+    #[arg(long, default_value_t = 2.0)]
+    seconds: f64,
+    /// Slices per scenario and cluster, after one to warm up. A slice of blocking queries is one change.
+    #[arg(long, default_value_t = 5, value_parser = up_to(1000))]
+    rounds: usize,
+}
+
+fn up_to(max: u64) -> RangedU64ValueParser<usize> {
+    (1..=max).into()
+}
+
+/// One product at one scale.
+struct Subject {
+    name: &'static str,
+    scale: usize,
+    registry: Registry,
+}
+
+#[derive(Serialize)]
+struct Row {
+    scenario: Scenario,
+    subject: &'static str,
+    scale: usize,
+    servers: usize,
+    answer_bytes: usize,
+    #[serde(flatten)]
+    figures: Figures,
+}
+
+impl Row {
+    fn label(&self) -> String {
+        match self.scale {
+            1 => self.subject.into(),
+            scale => format!("{} at {scale}×", self.subject),
+        }
+    }
+}
+
+const NOTES: [&str; 3] = [
+    "With a change before every read, one client writes and reads in turn, and every read has a higher \
+     index than the one before. The latency is the read's; rate and CPU time include the write.",
+    "For blocking queries, an operation runs from sending one change to the last complete answer.",
+    "No answer is compressed. The kernel discards measured bodies (MSG_TRUNC); their status, index and \
+     length are checked, and one answer is parsed before each slice.",
+];
+
+/// Runs it.
+pub fn run(options: &Options) -> Result<()> {
+    if !(options.seconds > 0.0 && options.seconds <= 86_400.0) {
+        return Err(Error::Usage(
+            "--seconds must be above 0 and at most a day".into(),
+        ));
+    }
+    let products = products(options)?;
+    let site = options.common.site()?;
+    let mut report = options.common.report("discovery", &site);
+    let mut progress = Progress::new();
+    raise_descriptor_limit();
+    let mut subjects = Vec::new();
+    for &scale in &options.scale {
+        for (name, product) in &products {
+            let catalog = Catalog::new(scale);
+            progress.say(format!("{name}: register {} instances", catalog.instances));
+            let place = site.place().beside(subjects.len());
+            let cluster = place.start(product.clone(), &options.flags, options.servers)?;
+            let registry = Registry::load(cluster, catalog, &mut progress)?;
+            subjects.push(Subject {
+                name,
+                scale,
+                registry,
+            });
+        }
+    }
+    let scenarios = match options.only.is_empty() {
+        true => Scenario::value_variants(),
+        false => &options.only,
+    };
+    let mut rows = Vec::new();
+    for &scenario in scenarios {
+        let sums = in_turns(options, scenario, &mut subjects, &mut progress)?;
+        for (subject, reads) in subjects.iter().zip(sums) {
+            let row = Row {
+                scenario,
+                subject: subject.name,
+                scale: subject.scale,
+                servers: options.servers,
+                answer_bytes: reads.answer_bytes,
+                figures: Figures::new(&reads.outcome, reads.usage),
+            };
+            let tag = format!("{}-{}-x{}", row.subject, scenario.name(), row.scale);
+            report.histogram(tag, &reads.outcome.latency);
+            report.raw(&row);
+            rows.push(row);
+        }
+    }
+    progress.clear();
+    report.table(figures(options, &rows));
+    if subjects.len() > 1 {
+        report.table(ratios(&rows));
+    }
+    for (name, product) in &products {
+        report.note(format!("{name}: {}.", product.version()));
+    }
+    report.note(format!("curia ran with {}.", options.flags));
+    for note in NOTES {
+        report.note(note);
+    }
+    options.common.finish(&report)
+}
+
+/// What is measured, by name; the peer comes last.
+fn products(options: &Options) -> Result<Vec<(&'static str, Product)>> {
+    let mut products = vec![("curia", options.curia.product()?)];
+    if let Some(path) = &options.before {
+        products.push(("before", curia_at("--before", path)?));
+    }
+    if !options.no_peer {
+        products.push(("consul", options.peer_binary.product(Peer::Consul)?));
+    }
+    Ok(products)
+}
+
+fn in_turns(
+    options: &Options,
+    scenario: Scenario,
+    subjects: &mut [Subject],
+    progress: &mut Progress,
+) -> Result<Vec<Reads>> {
+    let amount = Amount {
+        time: Duration::from_secs_f64(options.seconds / options.rounds as f64),
+        readers: options.in_flight,
+        waiters: options.waiters,
+    };
+    let mut sums = vec![Reads::default(); subjects.len()];
+    let mut order: Vec<usize> = (0..subjects.len()).collect();
+    for round in 0..=options.rounds {
+        for &at in &order {
+            let subject = &mut subjects[at];
+            progress.say(format!(
+                "{}, round {round}: {}",
+                scenario.name(),
+                subject.name
+            ));
+            let reads = subject.registry.measure(scenario, amount)?;
+            // Round 0 warms up.
+            if round > 0 {
+                sums[at].merge(&reads);
+            }
+        }
+        order.reverse();
+    }
+    Ok(sums)
+}
+
+fn figures(options: &Options, rows: &[Row]) -> Table {
+    let title = format!(
+        "Service discovery over HTTP: {} servers, {} readers, {} blocking queries",
+        options.servers, options.in_flight, options.waiters
+    );
+    let columns = [&["scenario", "subject", "answer bytes"], Figures::COLUMNS].concat();
+    let mut table = Table::new(title, &columns);
+    for row in rows {
+        let mut cells = vec![
+            row.scenario.name(),
+            row.label(),
+            number(row.answer_bytes as f64),
+        ];
+        cells.extend(row.figures.cells());
+        table.row(cells);
+    }
+    table
+}
+
+/// Each product to those after it at the same scale, and each scale to the smaller ones.
+fn ratios(rows: &[Row]) -> Table {
+    let columns = [&["scenario", "ratio"], Figures::RATIO_COLUMNS].concat();
+    let mut table = Table::new("Ratios: above 1 more, below 1 less", &columns);
+    for (i, a) in rows.iter().enumerate() {
+        for (j, b) in rows.iter().enumerate() {
+            let products = a.scale == b.scale && i < j;
+            let scales = a.subject == b.subject && a.scale > b.scale;
+            if a.scenario == b.scenario && (products || scales) {
+                let mut cells = vec![a.scenario.name(), format!("{} ÷ {}", a.label(), b.label())];
+                cells.extend(a.figures.ratio_cells(&b.figures));
+                table.row(cells);
+            }
+        }
+    }
+    table
+}
