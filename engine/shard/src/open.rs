@@ -222,7 +222,8 @@ fn open_shard(
         uncommitted_bytes_max: settings.uncommitted_bytes_max,
         restarted: settings.restarted,
     };
-    let replica = Replica::with_peer_set(config, peers, store, applied, now_ns);
+    let mut replica = Replica::with_peer_set(config, peers, store, applied, now_ns);
+    replica.set_own_address(&settings.membership.profile.address);
     let election_ns = settings.election_ticks as u64 * settings.tick_ns;
     let membership = Membership::new(
         &replica,

@@ -102,6 +102,8 @@ struct Unpersisted {
 pub struct Replica {
     config: ReplicaConfig,
     configuration: Configuration,
+    /// This server's address, which `configuration` shows even while `peers` has an earlier one.
+    own_address: Option<String>,
     peers: PeerSet,
     /// `peers` has changed since it was last put into the log's checkpoint.
     peers_unsaved: bool,
@@ -228,6 +230,7 @@ impl Replica {
             },
             config,
             configuration,
+            own_address: None,
             peers,
             peers_unsaved: false,
             last_change,

@@ -121,6 +121,22 @@ impl Replica {
         });
     }
 
+    /// Shows this server at `address` in [`Self::configuration`]. After a move, the peer set has the old address
+    /// until a change is committed, and clients must not be sent there.
+    #[doc(hidden)]
+    pub fn set_own_address(&mut self, address: &str) {
+        self.own_address = Some(address.to_owned());
+        self.show_own_address();
+    }
+
+    fn show_own_address(&mut self) {
+        let mut members = self.configuration.members.iter_mut();
+        let own = members.find(|member| member.raft_id == self.config.id);
+        if let Some((member, address)) = own.zip(self.own_address.as_ref()) {
+            member.address.clone_from(address);
+        }
+    }
+
     fn switch_to(&mut self, peers: PeerSet) {
         // raft-rs would go on leading without a vote, and abort when it next looks for its own progress. It
         // also aborts if a candidate becomes the only voter before its log is durable.
@@ -158,6 +174,7 @@ impl Replica {
             self.voters = peers.voters().map(|member| member.raft_id.0).collect();
         }
         self.configuration = Configuration::of(&peers);
+        self.show_own_address();
         let conf_state = self.configuration.conf_state();
         self.node.mut_store().set_conf_state(conf_state);
         self.may_campaign |= !peers.is_recovering();
