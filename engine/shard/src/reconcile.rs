@@ -47,6 +47,8 @@ const SERVICE: &str = "consul";
 pub struct Contact<'m> {
     /// The server. `voter` is false only for a read replica, as in the meta of Consul's service.
     pub member: &'m Member,
+    /// Whether the server has reported the name in `member`. Otherwise its node keeps the name that it has.
+    pub reported: bool,
     /// Whether the server is the leader itself.
     pub own: bool,
     /// Newest stamp of the leader's clock that the server echoed in this term, ns.
@@ -143,26 +145,34 @@ impl Reconciler {
                 _ => Some(true),
             };
             if let Some(alive) = alive {
-                ops.extend(self.registration(contact.member, alive, tables));
+                ops.extend(self.registration(contact, alive, tables));
             }
         }
         ops
     }
 
     /// The catalog update that a server needs, if any.
-    fn registration(&self, member: &Member, alive: bool, tables: &Tables) -> Option<RecordOp> {
+    fn registration(&self, contact: Contact<'_>, alive: bool, tables: &Tables) -> Option<RecordOp> {
+        let member = contact.member;
         let id = member.node_id.to_string();
         let known = node_of(member, tables);
         if known.is_none() && !alive {
             // Nothing depends on a node that was never registered.
             return None;
         }
-        let name = known.as_ref().map_or(&member.name, |node| &node.node);
+        // The agent's rename may be in the log already, and a command with the old name would undo it.
+        let is_free = node_named(tables, &member.name).is_none();
+        let name = match &known {
+            Some(node) if !(contact.reported && is_free) => &node.node,
+            _ => &member.name,
+        };
         let (address, port) = member.address.rsplit_once(':')?;
         let address = address.trim_matches(['[', ']']);
         let service = service(name, port, member.voter);
         let check = check(name, alive);
-        let here = known.as_ref().is_some_and(|node| node.address == address);
+        let here = known
+            .as_ref()
+            .is_some_and(|node| node.address == address && node.node == *name);
         let as_wanted = here
             // A failed server's service is updated once it is back: it may run an earlier version.
             && held_service(tables, name).is_some_and(|held| !alive || same_service(&held, &service))
@@ -181,19 +191,20 @@ impl Reconciler {
             node_meta: node.meta,
             service: alive.then_some(service),
             check: Some(check),
+            // Also those of a registration that is in the log and not yet applied.
+            skip_node_update: here || node_named(tables, name).is_none(),
             ..RegisterRequest::default()
         }))
     }
 }
 
 /// The commands that deregister the nodes of these servers, which have left the peer set. That also ends their
-/// sessions. A node that is no longer a server's is left alone.
+/// sessions. A node may lack the service `consul`: the server's agent registers it before the leader adds that.
 pub(crate) fn deregistrations<'m>(
     gone: impl Iterator<Item = &'m Member>,
     tables: &Tables,
 ) -> Vec<RecordOp> {
     let nodes = gone.filter_map(|member| node_of(member, tables));
-    let nodes = nodes.filter(|node| held_service(tables, &node.node).is_some());
     let deregister = |node: Node| {
         RecordOp::Deregister(DeregisterRequest {
             node: node.node,
@@ -209,6 +220,12 @@ fn node_of(member: &Member, tables: &Tables) -> Option<Node> {
     let found = tables.nodes.first(&NODES_UUID, &[Arg::Uuid(&id)]);
     let found = found.expect("the query fits the index");
     found.map(|row| Node::clone(&row))
+}
+
+fn node_named<'t>(tables: &'t Tables, name: &str) -> Option<&'t Node> {
+    let mut key = Key::default();
+    key.lower(name);
+    tables.nodes.get(key.as_bytes()).map(|row| &**row)
 }
 
 fn key(node: &str, id: &str) -> Key {
@@ -284,12 +301,27 @@ mod tests {
         }
     }
 
+    /// What the agent of `member` registers.
+    fn by_agent(member: &Member) -> RegisterRequest {
+        RegisterRequest {
+            datacenter: "dc1".into(),
+            id: member.node_id.to_string(),
+            node: member.name.clone(),
+            address: member.address.replace(":8300", ""),
+            node_meta: [("of".to_owned(), member.name.clone())].into(),
+            ..RegisterRequest::default()
+        }
+    }
+
     /// A leader, its catalog and the echoes of two peers.
     struct Cluster {
         reconciler: Reconciler,
         store: Store,
         members: Vec<Member>,
         echoed: [Option<u64>; 2],
+        reported: bool,
+        /// An agent's registration that is applied between the next look and its commands.
+        in_flight: Option<RegisterRequest>,
         index: u64,
         now_ns: u64,
     }
@@ -301,6 +333,8 @@ mod tests {
                 store: Store::default(),
                 members: (1..=3).map(member).collect(),
                 echoed: [None; 2],
+                reported: false,
+                in_flight: None,
                 index: 10,
                 now_ns: 100 * SECOND,
             }
@@ -311,6 +345,7 @@ mod tests {
             let echoed = self.echoed;
             let contacts = self.members.iter().enumerate().map(|(at, member)| Contact {
                 member,
+                reported: self.reported,
                 own: at == 0,
                 echoed_ns: at.checked_sub(1).and_then(|peer| echoed[peer]),
             });
@@ -318,16 +353,23 @@ mod tests {
             let ops = self
                 .reconciler
                 .look(self.now_ns, last_heard, contacts, tables);
+            if let Some(request) = self.in_flight.take() {
+                self.register(&request);
+            }
             for op in &ops {
                 let RecordOp::Register(request) = op else {
                     panic!("{op:?}");
                 };
-                self.index += 1;
-                let mut txn = self.store.begin();
-                catalog::register(&mut txn, Index(self.index), request).unwrap();
-                txn.commit();
+                self.register(request);
             }
             ops.len()
+        }
+
+        fn register(&mut self, request: &RegisterRequest) {
+            self.index += 1;
+            let mut txn = self.store.begin();
+            catalog::register(&mut txn, Index(self.index), request).unwrap();
+            txn.commit();
         }
 
         fn pass(&mut self, ns: u64, alive: [bool; 2]) -> usize {
@@ -432,6 +474,44 @@ mod tests {
         assert_eq!((&*node.node, &*node.address), ("another name", "10.0.0.1"));
         assert_eq!(node.meta["rack"], "7");
         assert_eq!(cluster.look(None), 0);
+    }
+
+    #[test]
+    fn an_agents_registration_in_flight_is_not_undone() {
+        let mut cluster = Cluster::new();
+        cluster.reported = true;
+        for (name, address) in [("s1", "10.0.0.1"), ("renamed", "10.9.9.9")] {
+            let own = &mut cluster.members[0];
+            (own.name, own.address) = (name.to_owned(), format!("{address}:8300"));
+            cluster.in_flight = Some(by_agent(own));
+            assert_eq!(cluster.look(None), 1);
+            let node = node_of(&member(1), cluster.store.tables()).unwrap();
+            assert_eq!(
+                [&node.node, &node.address, &node.meta["of"]],
+                [name, address, name]
+            );
+            assert_eq!(cluster.look(None), 0);
+        }
+    }
+
+    #[test]
+    fn the_name_of_another_node_is_not_taken() {
+        let mut cluster = Cluster::new();
+        cluster.reported = true;
+        cluster.pass(SECOND, [true, true]);
+        cluster.members[0].name = "s2".to_owned();
+        assert_eq!(cluster.pass(SECOND, [true, true]), 0);
+    }
+
+    #[test]
+    fn a_server_that_left_before_the_leader_registered_it_is_deregistered() {
+        let mut cluster = Cluster::new();
+        cluster.register(&by_agent(&member(3)));
+        let ops = deregistrations(cluster.members.iter(), cluster.store.tables());
+        assert!(
+            matches!(&ops[..], [RecordOp::Deregister(it)] if it.node == "s3"),
+            "{ops:?}"
+        );
     }
 
     /// A new leader registers servers early, so that a session created through a follower in the first

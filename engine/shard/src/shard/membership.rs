@@ -355,6 +355,7 @@ impl Shard {
         let current: Vec<Member> = current.into_iter().map(reported).collect();
         let contacts = current.iter().map(|member| Contact {
             member,
+            reported: self.membership.roster.profile(member.raft_id).is_some(),
             own: member.raft_id == replica.id(),
             echoed_ns: replica.echoed_ns(member.raft_id),
         });
