@@ -48,6 +48,8 @@ fn the_standby_of_a_redundancy_zone_takes_the_vote_of_a_failed_server() {
     assert!([0, 1].iter().any(waited));
     group[0].wait_for_members(&[("s1", 1), ("s2", 1), ("s3", 4), ("s4", 1)]);
 
+    // Each server counts the silence itself, and logs a return only after a failure.
+    group[standby].wait_for_event("failed", &group[voter]);
     group[voter].start();
     for observer in [0, 1, standby] {
         group[observer].wait_for_event("returned", &group[voter]);

@@ -34,12 +34,12 @@ fn run(server: &Server, line: &str) -> Outcome {
     finish(command, "")
 }
 
-/// Runs a command until no election interrupts it. Returns its outcome, and whether it was repeated.
+/// Runs a command until no election or timeout interrupts it. Returns its outcome, and whether it was repeated.
 fn run_through_elections(server: &Server, line: &str) -> (Outcome, bool) {
     let mut repeated = false;
     wait_for(line, || {
         let outcome = run(server, line);
-        let causes = ["leadership lost", "No cluster leader"];
+        let causes = ["leadership lost", "No cluster leader", "try again"];
         if causes.iter().any(|cause| outcome.err.contains(cause)) {
             repeated = true;
             return Err(outcome.err);

@@ -416,6 +416,10 @@ mod tests {
     use std::{
         io::{Read, Write},
         net::TcpListener,
+        sync::{
+            Once,
+            atomic::{AtomicBool, Ordering},
+        },
     };
 
     use bytes::BytesMut;
@@ -622,6 +626,8 @@ mod tests {
     /// Every slot of the rung hangs: only a slot from the reserve can see that service resumed.
     #[test]
     fn slots_in_reserve_are_brought_in_when_the_watcher_asks() {
+        static SWALLOWED: AtomicBool = AtomicBool::new(false);
+        static STOPPED: Once = Once::new();
         struct Probing(u64);
         impl Watch for Probing {
             fn reserve(&self) -> usize {
@@ -631,6 +637,7 @@ mod tests {
                 if self.0 < 5 {
                     Flow::AddSlot
                 } else {
+                    STOPPED.call_once(|| {});
                     Flow::Stop
                 }
             }
@@ -638,16 +645,15 @@ mod tests {
                 self.0 += 1;
             }
         }
-        // The first connection's requests are never answered: that server only reads.
-        let deaf = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = deaf.local_addr().unwrap();
-        std::thread::spawn(move || {
-            let open: Vec<_> = deaf.incoming().take(1).collect();
-            drop(deaf);
-            std::thread::sleep(Duration::from_millis(300));
-            drop(open);
-        });
-        let mut load = Mux::new(Http(Plain), vec![address, server(|_| Some(OK))]).unwrap();
+        // The first request is never answered. Its connection is closed once the rung is over.
+        let script = |_| {
+            if SWALLOWED.swap(true, Ordering::Relaxed) {
+                return Some(OK);
+            }
+            STOPPED.wait();
+            None
+        };
+        let mut load = Mux::new(Http(Plain), vec![server(script)]).unwrap();
         let mut probing = Probing(0);
         let rung = puts(1, Until::Time(Duration::from_secs(600)));
         let outcome = load.run(&rung, &mut ledger(100, 16), &mut probing).unwrap();

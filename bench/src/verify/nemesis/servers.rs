@@ -433,6 +433,8 @@ mod tests {
         let hosts = || -> Vec<u8> { addresses.get().iter().map(|ip| ip.octets()[3]).collect() };
         assert_eq!(hosts(), [1, 2, 3]);
         servers.add_spare().unwrap();
+        // `true` exits at once, which must not count as a crash.
+        servers.at(3).leaving = true;
         assert!(servers.has_grown());
         assert_eq!(hosts(), [1, 2, 3, 4]);
 
