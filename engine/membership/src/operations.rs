@@ -28,7 +28,8 @@ pub enum Decision {
 const SHARDS_LAG: &str = "other shards have not yet followed the previous change of the peer set";
 
 /// Decides an operation. Except for `State` and `StepDown`, every server of `view` must have responded since
-/// the operation arrived or be silent: one that died just before would otherwise count towards the quorum.
+/// the operation arrived, or be silent or starting: one that died just before would otherwise count towards the
+/// quorum.
 pub fn decide(view: &View, term: u64, operation: &Operation) -> Decision {
     let decided = match operation {
         Operation::Join(candidate) => Ok(join(view, candidate)),
@@ -152,6 +153,11 @@ fn force_leave(view: &View, name: &str, prune: bool) -> Decision {
     let departed = view.peers.departed.iter().filter(|it| is_named(&it.member));
     if let Some(server) = members.clone().find(|it| it.silent) {
         attempt(view, Change::Remove(server.id()), &what, false)
+    } else if members.clone().any(|it| it.starting) {
+        Decision::Refuse(format!(
+            "cannot {what}: it is a new member and may still be starting; wait until it counts as failed, or \
+             use `curia operator raft remove-peer`"
+        ))
     } else if let Some(left) = departed.clone().find(|it| prune && !it.pruned) {
         attempt(view, Change::Prune(left.member.raft_id), &what, false)
     } else if members.count() + departed.count() == 0 {

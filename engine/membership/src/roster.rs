@@ -38,6 +38,8 @@ struct Peer {
     /// Its last report, without profile and peer set.
     report: Option<Report>,
     report_age_ns: u64,
+    /// Time since it entered this roster.
+    listed_ns: u64,
     /// Time since any message from it.
     silent_ns: u64,
     /// The connection to it broke after its last message.
@@ -180,6 +182,7 @@ impl Roster {
             let Some(peer) = self.peers.get_mut(&member.raft_id) else {
                 continue;
             };
+            peer.listed_ns += passed_ns;
             peer.silent_ns += passed_ns;
             peer.report_age_ns += passed_ns;
             // Followers of the first release send nothing to each other.
@@ -271,7 +274,10 @@ impl Roster {
         config: &AutopilotConfig,
     ) -> Server {
         let unanswered_ns = progress.silent_ns.unwrap_or(now_ns - self.elected_ns);
-        let silent = unanswered_ns >= self.patience_ns;
+        let starting = !member.voter
+            && progress.silent_ns.is_none()
+            && peer.listed_ns < self.settings.failed_after_ns;
+        let silent = !starting && unanswered_ns >= self.patience_ns;
         let responded_within = |limit_ns| progress.silent_ns.is_some_and(|ns| ns <= limit_ns);
         let healthy = responded_within(config.last_contact_threshold)
             && progress.matched != 0
@@ -290,6 +296,7 @@ impl Roster {
             profile: peer.profile.clone(),
             reporting: report.is_some_and(|report| report.stamp == peer.profile_stamp),
             alive: progress.silent_ns.is_some() && !silent && !peer.disconnected,
+            starting,
             silent,
             failed,
             expired: failed && peer.silent_ns >= self.settings.reconnect_timeout_ns,

@@ -18,7 +18,9 @@ pub struct Server {
     pub reporting: bool,
     /// Whether it has responded to the leader within two election timeouts.
     pub alive: bool,
-    /// Whether it has had two election timeouts to respond, and has not.
+    /// Whether it is a new non-voter that has not responded yet, and may still be creating its logs.
+    pub starting: bool,
+    /// Whether it has had two election timeouts to respond, and has not. A starting server is not silent.
     pub silent: bool,
     /// Whether it has been silent for so long that it counts as failed.
     pub failed: bool,
@@ -217,16 +219,34 @@ impl View {
     }
 }
 
-/// Orders versions such as `v1.10.2-rc1+build` by their numbers. A pre-release precedes its release.
+/// Orders versions such as `v1.10.2-rc1+build` by their numbers. A pre-release precedes its release, and
+/// the numbers within it count by value: `rc2` precedes `rc10`.
 pub(crate) fn compare_versions(a: &str, b: &str) -> Ordering {
-    fn key(version: &str) -> (Vec<u64>, bool, &str) {
+    fn key(version: &str) -> (Vec<u64>, bool, Vec<Run<'_>>) {
         let version = version.trim_start_matches('v');
         let version = version.split('+').next().unwrap_or_default();
         let (release, pre_release) = version.split_once('-').unwrap_or((version, ""));
         let numbers = release.split('.').map(|part| part.parse().unwrap_or(0));
         let mut numbers: Vec<u64> = numbers.collect();
         while numbers.pop_if(|number| *number == 0).is_some() {}
-        (numbers, pre_release.is_empty(), pre_release)
+        (numbers, pre_release.is_empty(), runs(pre_release))
     }
     key(a).cmp(&key(b))
+}
+
+/// A part of a pre-release. As in Semantic Versioning, numbers precede text.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Run<'v> {
+    Number(u64),
+    Text(&'v [u8]),
+}
+
+/// Splits a pre-release at its dots, and between digits and other characters.
+fn runs(pre_release: &str) -> Vec<Run<'_>> {
+    let same_kind = |a: &u8, b: &u8| a.is_ascii_digit() == b.is_ascii_digit();
+    let parts = pre_release.split('.');
+    let runs = parts.flat_map(|part| part.as_bytes().chunk_by(same_kind));
+    let number = |run| str::from_utf8(run).ok()?.parse().ok();
+    runs.map(|run| number(run).map_or(Run::Text(run), Run::Number))
+        .collect()
 }

@@ -228,7 +228,20 @@ fn failure_tolerance_counts_healthy_voters() {
 
 #[test]
 fn versions_are_ordered_by_their_numbers() {
-    let rising = ["", "0.9", "1.0.0-rc1", "1.0.0-rc2", "1", "v1.2", "1.10.0"];
+    let rising = [
+        "",
+        "0.9",
+        "1.0.0-9",
+        "1.0.0-beta",
+        "1.0.0-beta.2",
+        "1.0.0-beta.11",
+        "1.0.0-rc1",
+        "1.0.0-rc2",
+        "1.0.0-rc10",
+        "1",
+        "v1.2",
+        "1.10.0",
+    ];
     for pair in rising.windows(2) {
         assert_eq!(
             compare_versions(pair[0], pair[1]),

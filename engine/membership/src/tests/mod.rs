@@ -63,6 +63,10 @@ fn server(text: &str) -> Server {
                 (it.reporting, it.alive, it.healthy, it.stable) = (false, false, false, false);
                 (it.silent, it.failed, it.expired) = (true, word != "silent", word == "expired");
             }
+            ("starting", _) => {
+                (it.reporting, it.alive, it.healthy, it.stable) = (false, false, false, false);
+                (it.starting, it.member.voter) = (true, false);
+            }
             ("unreported", _) => it.reporting = false,
             ("stopping", _) => it.stopping = true,
             ("full", _) => it.disk.full = true,

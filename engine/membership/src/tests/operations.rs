@@ -134,6 +134,8 @@ fn force_leave_removes_only_silent_servers() {
     table(&[
         ("c: a leader; b; c silent", "remove c, done"),
         ("c: a leader; b; c", "done"),
+        ("c: a leader; b; c starting", "cannot remove server c: it is a new member and may still be starting"),
+        ("c: a leader; b; c silent; c' starting", "remove c, cannot remove server c: it is a new member and may still be starting"),
         ("c: a leader; b; c silent; c' nonvoter", "remove c, done"),
         ("x: a leader", "agent: No node found with name 'x'"),
     ], on(|name| force_leave(name, false)));

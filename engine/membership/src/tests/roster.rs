@@ -142,3 +142,25 @@ fn a_report_expires_and_a_broken_connection_counts_at_once() {
     a.count_silence(2 * SECOND, &set, 2);
     assert_eq!((seen(&a).level(), seen(&a).disk.full), (None, false));
 }
+
+#[test]
+fn a_new_member_is_starting_until_it_responds_or_has_failed() {
+    let (before, set) = (peers("a"), peers("a; b nonvoter"));
+    let mut a = roster("a", &before, 10);
+    a.count_silence(60 * SECOND, &before, 2);
+    a.set_members(&set);
+    let flags = |a: &Roster, silent_ns| {
+        let progress = |_| Progress {
+            silent_ns,
+            matched: 0,
+        };
+        let view = a.view(100 * SECOND, &set, &AutopilotConfig::default(), progress);
+        let b = &view.servers[1];
+        [b.starting, b.silent, b.failed]
+    };
+    a.count_silence(10 * SECOND - 1, &set, 2);
+    assert_eq!(flags(&a, None), [true, false, false]);
+    assert_eq!(flags(&a, Some(SECOND)), [false, true, false]);
+    a.count_silence(1, &set, 2);
+    assert_eq!(flags(&a, None), [false, true, true]);
+}

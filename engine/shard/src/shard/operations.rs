@@ -99,7 +99,9 @@ impl Shard {
         let view = self.may_step().then(|| self.view(now_ns))?;
         let is_known = view.servers.iter().all(|server| {
             let echoed_ns = self.replica.echoed_ns(server.id());
-            server.member.leader || server.silent || echoed_ns >= Some(queued.arrived_ns)
+            // A starting server has no vote, and must not hold up operations.
+            let is_exempt = server.member.leader || server.silent || server.starting;
+            is_exempt || echoed_ns >= Some(queued.arrived_ns)
         });
         is_known.then(|| decide(&view, self.replica.term().0, &queued.operation))
     }
