@@ -35,6 +35,7 @@ pub struct Directory {
     own: ServerId,
     process: u64,
     sets: PeerSets,
+    /// The addresses of members that have moved: at most [`wire::limits::MEMBERS_MAX`] for each shard.
     hints: BTreeMap<ServerId, String>,
     generation: u64,
 }
@@ -81,7 +82,14 @@ impl Directory {
         {
             *known = Some(peers.clone());
             self.generation += 1;
+            self.prune_hints();
         }
+    }
+
+    fn prune_hints(&mut self) {
+        let sets = || self.sets.iter().flatten();
+        self.hints
+            .retain(|id, _| sets().any(|set| set.member(*id).is_some()));
     }
 
     /// The members of all shards, the system shard's first. A server appears once per shard.
@@ -199,6 +207,8 @@ impl Directory {
             ));
         }
         self.hints.insert(hello.raft_id, hello.address.clone());
+        // The server may have been removed while its old address was asked.
+        self.prune_hints();
         self.generation += 1;
         Ok(())
     }

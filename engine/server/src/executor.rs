@@ -540,7 +540,9 @@ impl Executor {
                 self.router.set_shards(system.shards);
                 *self.cluster.borrow_mut() = Some(*system);
             }
-            CoreMessage::Seed(name) => self.bootstrap_state.add_seed(name),
+            CoreMessage::Seed(name) => self
+                .bootstrap_state
+                .add_seed(&name, self.config.retry_interval),
             CoreMessage::Left => {
                 glommio::spawn_local(Rc::clone(self).stop_after_leave()).detach();
             }

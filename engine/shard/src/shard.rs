@@ -15,6 +15,8 @@ use curia_query::RecordQuery;
 use curia_state::schema::Change;
 use curia_wal::{Log, LogError};
 pub(crate) use membership::Membership;
+#[cfg(test)]
+pub(crate) use operations::OPERATIONS_QUEUED_MAX;
 use raft::eraftpb::{Entry, EntryType, MessageType};
 use wire::{
     Command, EntriesFetch, Failure, FailureKind, Index, PeerSet, PeerSetChange, Query, QueryBody,

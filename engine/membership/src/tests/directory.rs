@@ -125,3 +125,17 @@ fn a_peer_of_any_shard_is_admitted_and_a_joiner_waits_for_all_shards() {
     assert_eq!(admits(&a), Some(vec![system, followed]));
     assert_eq!(a.address_of(id("b")), None);
 }
+
+#[test]
+fn addresses_are_kept_only_for_members() {
+    let set = peers("a; b; c");
+    let moved = |label| greeting(&format!("{label} address=new:1"), 2, &set);
+    let mut a = directory("a", 1, &set);
+    a.verified(&moved("b"), None).unwrap();
+    a.learn(ShardId(0), &peers("a; c; set index=5"));
+    a.learn(ShardId(0), &peers("a; b; set index=6"));
+    assert_eq!(a.address_of(id("b")), Some("b:8300"));
+    a.verified(&moved("c"), None).unwrap();
+    a.learn(ShardId(0), &peers("a; b; c; set index=7"));
+    assert_eq!(a.address_of(id("c")), Some("c:8300"));
+}

@@ -25,7 +25,7 @@ use futures_lite::{FutureExt, future::yield_now};
 use glommio::timer::sleep;
 use wire::{Failure, FailureKind, RaftEnvelope, ServerId, ShardId, encode_raft_frame};
 
-use super::{mailbox::Mailbox, status::StatusCache};
+use super::{leader_changes::LeaderChanges, mailbox::Mailbox, status::StatusCache};
 use crate::{
     reply::native::NativeResponder,
     transport::{
@@ -61,15 +61,11 @@ pub struct EventLoop {
     untold: Cell<bool>,
     /// The generation of the directory that the links and the core have been told of.
     directory_generation: Cell<u64>,
-    /// Counts the changes of `leaders`.
-    leader_changes: Cell<u64>,
-    leader_waiters: RefCell<Vec<Waker>>,
+    /// The changes of `leaders`.
+    pub leader_changes: LeaderChanges,
     /// This server has handed leadership over and is about to stop: native clients are sent to the new leader.
     pub draining: Cell<bool>,
 }
-
-/// Most tasks that a change of leader wakes at once. Further ones find out after their next pause.
-const LEADER_WAITERS_MAX: usize = 4096;
 
 /// Who leads a shard, as this executor knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,8 +91,7 @@ impl EventLoop {
             status_cache,
             untold: Cell::new(false),
             directory_generation: Cell::new(0),
-            leader_changes: Cell::new(0),
-            leader_waiters: RefCell::default(),
+            leader_changes: LeaderChanges::default(),
             draining: Cell::new(false),
         })
     }
@@ -170,26 +165,6 @@ impl EventLoop {
     /// Whether the core has begun to take requests.
     pub fn is_running(&self) -> bool {
         !self.leaders.borrow().is_empty()
-    }
-
-    /// A number that rises whenever a shard of this executor changes its leader.
-    pub fn leader_changes(&self) -> u64 {
-        self.leader_changes.get()
-    }
-
-    /// Waits until [`Self::leader_changes`] is no longer `seen`. The caller must also have a timeout.
-    pub async fn leader_changed(&self, seen: u64) {
-        poll_fn(|cx| {
-            if self.leader_changes.get() != seen {
-                return Poll::Ready(());
-            }
-            let mut waiters = self.leader_waiters.borrow_mut();
-            if waiters.len() < LEADER_WAITERS_MAX {
-                waiters.push(cx.waker().clone());
-            }
-            Poll::Pending
-        })
-        .await;
     }
 
     /// The process's directory of peers.
@@ -353,8 +328,7 @@ impl EventLoop {
             }
         }
         if changed {
-            self.leader_changes.set(self.leader_changes.get() + 1);
-            self.leader_waiters.take().into_iter().for_each(Waker::wake);
+            self.leader_changes.record();
         }
         changed |= !effects.notices.is_empty();
         self.take_notices(effects);

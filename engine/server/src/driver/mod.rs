@@ -2,6 +2,7 @@
 
 pub(crate) mod devices;
 pub(crate) mod event_loop;
+mod leader_changes;
 mod mailbox;
 mod raft_metrics;
 pub(crate) mod status;

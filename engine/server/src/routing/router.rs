@@ -336,14 +336,14 @@ impl Router {
             if let Some(why) = self.0.event_loop.refusal() {
                 return Err(Failure::new(FailureKind::NotMember, why));
             }
-            let leader_changes = self.0.event_loop.leader_changes();
+            let leader_changes = self.0.event_loop.leader_changes.count();
             if let Attempt::Settled(result) = attempt().await {
                 return result;
             }
             if Instant::now() + pause > deadline.get() {
                 return Err(Failure::new(FailureKind::NoLeader, "No cluster leader"));
             }
-            let changed = self.0.event_loop.leader_changed(leader_changes);
+            let changed = self.0.event_loop.leader_changes.after(leader_changes);
             changed.or(sleep(pause)).await;
             pause = (pause * 2).min(HOLD_PAUSE_MAX);
         }

@@ -6,6 +6,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::VecDeque,
     net::SocketAddr,
     rc::Rc,
     time::{Duration, Instant},
@@ -43,6 +44,8 @@ const ROUND_UNLISTED: Duration = Duration::from_millis(500);
 const SAY_AGAIN_ROUNDS: u32 = 100;
 /// Between two lines of log about proposals that this server has refused.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(10);
+/// Most addresses of `curia join` that are probed. A further one replaces the oldest.
+const JOIN_SEEDS_MAX: usize = 32;
 
 /// What this server knows while it has no cluster.
 pub struct BootstrapState {
@@ -52,7 +55,7 @@ pub struct BootstrapState {
     /// The `-bootstrap-expect` that it has taken over, and when it last heard of it, ns.
     inherited: Cell<(u16, u64)>,
     /// The addresses of `curia join`, which are probed like those of `-retry-join`.
-    added_seeds: RefCell<Vec<String>>,
+    added_seeds: RefCell<VecDeque<Rc<Seed>>>,
     /// The address of a member that has just been heard from, and that knows a leader.
     contact: Cell<Option<SocketAddr>>,
     /// The peer sets of a cluster that has admitted this server to all its shards.
@@ -83,9 +86,16 @@ impl BootstrapState {
         })
     }
 
-    /// Probes this `host:port` too from now on.
-    pub fn add_seed(&self, name: String) {
-        self.added_seeds.borrow_mut().push(name);
+    /// Probes this `host:port` too from now on. Its problems are logged once in `interval`.
+    pub fn add_seed(&self, name: &str, interval: Duration) {
+        let mut seeds = self.added_seeds.borrow_mut();
+        if seeds.iter().any(|seed| seed.name == name) {
+            return;
+        }
+        if seeds.len() == JOIN_SEEDS_MAX {
+            seeds.pop_front();
+        }
+        seeds.push_back(seed(name, interval));
     }
 
     /// This server, with the `-bootstrap-expect` that it has or has taken over.
@@ -235,17 +245,15 @@ pub async fn find_cluster(
 ) -> Formed {
     let mut said = String::new();
     let mut rounds = 0u32;
-    let mut seeds = seeds(config);
+    let configured = seeds(config);
     let joined = |peer_sets| Formed {
         peer_sets,
         proposed: None,
     };
     loop {
-        for name in bootstrap_state.added_seeds.take() {
-            if seeds.iter().all(|seed| seed.name != name) {
-                seeds.push(seed(&name, config.retry_interval));
-            }
-        }
+        let added = bootstrap_state.added_seeds.borrow().clone().into_iter();
+        let added = added.filter(|seed| !config.retry_join.contains(&seed.name));
+        let seeds: Vec<_> = configured.iter().cloned().chain(added).collect();
         let (asked, unknown) = probe_all(config, bootstrap_state, greeter, &seeds).await;
         if unknown.is_none() {
             bootstrap_state.asked_all.set(true);
@@ -547,6 +555,18 @@ mod tests {
             shards: 1,
             members: [1, 2, 3].map(member).to_vec(),
         }
+    }
+
+    #[test]
+    fn the_last_join_seeds_max_addresses_are_probed() {
+        let state = bootstrap_state();
+        let name = |port: usize| format!("127.0.0.1:{port}");
+        for port in (0..=JOIN_SEEDS_MAX).chain([1]) {
+            state.add_seed(&name(port), Duration::ZERO);
+        }
+        let seeds = state.added_seeds.borrow();
+        let names: Vec<_> = seeds.iter().map(|seed| seed.name.clone()).collect();
+        assert_eq!(names, (1..=JOIN_SEEDS_MAX).map(name).collect::<Vec<_>>());
     }
 
     /// A promise ends when the proposer's machine vanishes. Otherwise the servers that promised would

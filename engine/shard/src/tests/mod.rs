@@ -8,6 +8,7 @@
 
 mod blocking;
 mod full;
+mod operations;
 mod reads;
 mod repairing;
 mod watching;
