@@ -146,6 +146,15 @@ pub struct ServerInfo {
     pub buckets: Arc<Buckets>,
 }
 
+/// Why [`Gateway::join`] failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JoinError {
+    /// No server answered at the address.
+    Unreachable(String),
+    /// The two servers cannot join each other.
+    Refused(String),
+}
+
 /// The way from a request handler into the cluster. One per executor, cheap to clone.
 pub trait Gateway: Clone + 'static {
     /// Rows of a read.
@@ -201,7 +210,7 @@ pub trait Gateway: Clone + 'static {
 
     /// Contacts the server at `host[:port]`, so that the one of the two that has no cluster joins the other.
     /// Succeeds without a change if both are in one cluster.
-    fn join(&self, address: &str) -> impl Future<Output = Result<(), String>>;
+    fn join(&self, address: &str) -> impl Future<Output = Result<(), JoinError>>;
 
     /// Removes this server from the peer set, and stops it shortly after this returns.
     fn leave(&self) -> impl Future<Output = Result<(), Failure>>;

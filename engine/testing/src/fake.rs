@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_gateway::{Answer, AnswerBody, Gateway, RowStream, ServerInfo, Written};
+use curia_gateway::{Answer, AnswerBody, Gateway, JoinError, RowStream, ServerInfo, Written};
 use curia_query::operator::{Operation, Selector};
 use curia_registry::{
     events::Events,
@@ -587,7 +587,7 @@ impl Gateway for Fake {
         self.0.lock().unwrap().operate(operation)
     }
 
-    async fn join(&self, address: &str) -> Result<(), String> {
+    async fn join(&self, address: &str) -> Result<(), JoinError> {
         self.0.lock().unwrap().membership.join(address)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use curia_gateway::JoinError;
 use curia_query::operator::{ClusterState, Operation, Selector, StopVerdict};
 use wire::{Departed, Failure, FailureKind, Index, Member};
 
@@ -21,6 +22,8 @@ pub struct Membership {
     pub silent: BTreeSet<String>,
     /// The addresses at which a server answers a join.
     pub reachable: BTreeSet<String>,
+    /// The addresses at which a server of another cluster answers.
+    pub foreign: BTreeSet<String>,
     /// The addresses that were joined.
     pub joined: Vec<String>,
     /// The index of the last change of the peer set.
@@ -29,9 +32,16 @@ pub struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn join(&mut self, address: &str) -> Result<(), String> {
+    pub(crate) fn join(&mut self, address: &str) -> Result<(), JoinError> {
+        if self.foreign.contains(address) {
+            return Err(JoinError::Refused(format!(
+                "{address} belongs to another cluster"
+            )));
+        }
         if !self.reachable.contains(address) {
-            return Err(format!("no server answers at {address}"));
+            return Err(JoinError::Unreachable(format!(
+                "no server answers at {address}"
+            )));
         }
         self.joined.push(address.to_owned());
         Ok(())

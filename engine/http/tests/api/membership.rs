@@ -39,6 +39,16 @@ fn join_contacts_the_address() {
 }
 
 #[test]
+fn a_refusal_at_a_members_address_is_an_error() {
+    let server = Server::start();
+    server.state().membership.foreign = ["127.0.0.3".to_owned()].into();
+    assert_eq!(
+        server.put("/v1/agent/join/127.0.0.3", "").outcome(),
+        (500, "127.0.0.3 belongs to another cluster")
+    );
+}
+
+#[test]
 fn a_request_that_changes_nothing_succeeds_under_any_leader() {
     for is_first_release in [false, true] {
         let server = Server::start();

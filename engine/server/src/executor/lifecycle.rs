@@ -7,7 +7,7 @@ use std::{
 };
 
 use curia_cluster::{departure::Departure, identity::DataDir};
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, JoinError};
 use curia_query::operator::{Operation, Selector};
 use futures_lite::FutureExt;
 use glommio::{io::BufferedFile, timer::sleep};
@@ -22,7 +22,10 @@ use crate::{
         recover::create_logs,
         systemd,
     },
-    transport::{cross_core::CoreMessage, greeter::REMOVED},
+    transport::{
+        cross_core::CoreMessage,
+        greeter::{Greeted, REMOVED},
+    },
 };
 
 /// How long a stopping server waits for its shards to hand over leadership, at most.
@@ -44,9 +47,10 @@ impl Control for WeakExecutor {
         Box::pin(async { executor.ok_or(STOPPING)?.read_configuration_again().await })
     }
 
-    fn join(&self, address: String) -> Pending<String> {
+    fn join(&self, address: String) -> Pending<JoinError> {
         let executor = self.0.upgrade();
-        Box::pin(async move { executor.ok_or(STOPPING)?.join_server(&address).await })
+        let stopping = || JoinError::Refused(STOPPING.to_owned());
+        Box::pin(async move { executor.ok_or_else(stopping)?.join_server(&address).await })
     }
 
     fn leave(&self) -> Pending<Failure> {
@@ -115,12 +119,19 @@ impl Executor {
     }
 
     /// Carries out `curia join`.
-    async fn join_server(self: &Rc<Self>, address: &str) -> Result<(), String> {
+    async fn join_server(self: &Rc<Self>, address: &str) -> Result<(), JoinError> {
         if self.place.directory.is_removed() {
-            return Err(REMOVED.to_owned());
+            return Err(JoinError::Refused(REMOVED.to_owned()));
         }
         let name = with_port(address);
-        let greeted = contact(&self.config, &self.greeter, &name).await?;
+        let greeted = contact(&self.config, &self.greeter, &name).await;
+        let greeted = greeted.map_err(JoinError::Unreachable)?;
+        let joined = self.join_greeted(name, greeted).await;
+        joined.map_err(JoinError::Refused)
+    }
+
+    /// Joins with the server that has answered at `name`.
+    async fn join_greeted(self: &Rc<Self>, name: String, greeted: Greeted) -> Result<(), String> {
         let (theirs, own) = (&greeted.theirs, &self.config.datacenter);
         let hello = &theirs.hello;
         if hello.datacenter != *own {

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_gateway::{
-    Answer, Gateway, ServerInfo, Written,
+    Answer, Gateway, JoinError, ServerInfo, Written,
     flow_control::{ReplyStream, Window, may_be_long},
     metrics::{Counted, Meter},
 };
@@ -78,7 +78,7 @@ pub trait Control {
     /// [`Gateway::reload`].
     fn reload(&self) -> Pending<String>;
     /// [`Gateway::join`].
-    fn join(&self, address: String) -> Pending<String>;
+    fn join(&self, address: String) -> Pending<JoinError>;
     /// [`Gateway::leave`].
     fn leave(&self) -> Pending<Failure>;
 }
@@ -518,7 +518,7 @@ impl Gateway for Router {
         self.carry_operation(ShardId(0), &operation).await
     }
 
-    async fn join(&self, address: &str) -> Result<(), String> {
+    async fn join(&self, address: &str) -> Result<(), JoinError> {
         self.control().join(address.to_owned()).await
     }
 

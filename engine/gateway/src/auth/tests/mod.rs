@@ -182,7 +182,7 @@ impl Gateway for Fake {
         Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
     }
 
-    async fn join(&self, _: &str) -> Result<(), String> {
+    async fn join(&self, _: &str) -> Result<(), crate::JoinError> {
         Ok(())
     }
 

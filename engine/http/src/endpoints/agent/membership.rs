@@ -3,7 +3,7 @@
 //! Scripts join servers and force them out without checking first. So a request that would change nothing
 //! succeeds, even if the named server or the leader cannot be asked.
 
-use curia_gateway::{Gateway, ServerInfo};
+use curia_gateway::{Gateway, JoinError, ServerInfo};
 use curia_query::operator::Operation;
 use http::StatusCode;
 use wire::{ClusterStatus, Failure, FailureKind};
@@ -28,21 +28,24 @@ pub(super) async fn join<G: Gateway>(mut call: Call<'_, G>, address: &str) -> Ou
     call.admit(false)?;
     let gateway = &call.context.gateway;
     let target = look_up(&call.context.info, &gateway.status(), address);
-    let joined = match call.params.get("wan").is_some() && !call.params.denies("wan") {
-        true => Err(HttpError::new(
-            StatusCode::NOT_IMPLEMENTED,
-            "WAN federation is not supported: a cluster has one datacenter; join without -wan",
-        )),
+    if call.params.get("wan").is_some() && !call.params.denies("wan") {
+        if !target.is_member {
+            return Err(HttpError::new(
+                StatusCode::NOT_IMPLEMENTED,
+                "WAN federation is not supported: a cluster has one datacenter; join without -wan",
+            ));
+        }
+    } else {
         // Also an address that looks like a member's: a new server may listen at another port of its host.
-        false => gateway
-            .join(&target.address)
-            .await
-            .map_err(HttpError::internal),
-    };
-    match joined {
-        Err(error) if !target.is_member => Err(error),
-        _ => Ok(Reply::new(StatusCode::OK, Content::Empty)),
+        match gateway.join(&target.address).await {
+            Ok(()) => {}
+            Err(JoinError::Unreachable(_)) if target.is_member => {}
+            Err(JoinError::Unreachable(why) | JoinError::Refused(why)) => {
+                return Err(HttpError::internal(why));
+            }
+        }
     }
+    Ok(Reply::new(StatusCode::OK, Content::Empty))
 }
 
 /// `/v1/agent/leave`.
