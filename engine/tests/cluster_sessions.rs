@@ -93,10 +93,10 @@ fn a_lock_outlives_its_leader_and_a_session_two_ttls() {
         let path = format!("/v1/kv/{key}?acquire={id}");
         assert!(insist("a lock", || http.put(&path, b"mine")).is_true());
     }
+    let since = Instant::now();
     let renewed = insist("a renewal", || {
         http.put(&format!("/v1/session/renew/{dying}"), b"")
     });
-    let since = Instant::now();
     assert_eq!(renewed.status, 200);
     group[leader].kill();
     // Whoever leads now knows the locks, and how long the session has been alone.

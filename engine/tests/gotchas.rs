@@ -207,8 +207,8 @@ fn gotchas_10_and_11_a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
     let one = One::start();
     let id = one.session(r#"{"TTL":"10s"}"#);
     let list = one.get("/v1/session/list");
-    let renewed = one.put(&format!("/v1/session/renew/{id}"), "");
     let since = std::time::Instant::now();
+    let renewed = one.put(&format!("/v1/session/renew/{id}"), "");
     assert_eq!(renewed.json()[0]["ID"], json!(id));
     let after = one.get("/v1/session/list");
     assert_eq!(
