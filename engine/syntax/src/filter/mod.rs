@@ -42,6 +42,7 @@ pub mod shapes;
 mod tests;
 
 pub use error::{FilterError, Position};
+pub use evaluate::{Selectable, Selector};
 use serde_json::Value;
 pub use shape::{Field, Kind, Shape};
 
@@ -82,6 +83,11 @@ impl Filter {
 
     /// Whether a row, as Consul's JSON spells it, passes.
     pub fn matches(&self, row: &Value) -> bool {
+        self.selects(row)
+    }
+
+    /// Whether a row passes. Only the fields that the expression names are read.
+    pub fn selects(&self, row: &dyn Selectable) -> bool {
         self.root.as_ref().is_none_or(|root| root.holds(row))
     }
 
