@@ -168,11 +168,11 @@ impl<R> Secondary<R> {
         }
     }
 
-    /// The primary keys under this index key.
-    pub(crate) fn found(&self, key: &[u8]) -> Found {
+    /// The primary keys under an index key. `prefix` is that key, `key_bytes` long, and then their prefix.
+    pub(crate) fn found(&self, prefix: &[u8], key_bytes: usize) -> Found {
         Found {
-            entries: self.entries.view().prefix(key),
-            key_bytes: key.len(),
+            entries: self.entries.view().prefix(prefix),
+            key_bytes,
         }
     }
 

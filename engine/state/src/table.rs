@@ -281,9 +281,21 @@ impl<D: TableDef> Table<D> {
         index: &L,
         query: L::Query<'_>,
     ) -> Result<Found, IndexError> {
+        self.found_within(index, query, &[])
+    }
+
+    /// Like [`Self::found`], for the rows whose primary keys start with `prefix`, which consists of whole fields.
+    pub fn found_within<L: Lookup<D::Row>>(
+        &self,
+        index: &L,
+        query: L::Query<'_>,
+        prefix: &[u8],
+    ) -> Result<Found, IndexError> {
         let mut key = Key::default();
         index.read(query, &mut key)?;
-        Ok(self.secondary(&index.def()).found(key.as_bytes()))
+        let key_bytes = key.len();
+        let prefix = key.raw(prefix).as_bytes();
+        Ok(self.secondary(&index.def()).found(prefix, key_bytes))
     }
 
     /// Calls `each` with the next rows of `found` until it returns false. Returns false at the end. The table
