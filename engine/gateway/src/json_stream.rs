@@ -95,9 +95,8 @@ impl JsonStream {
                 Source::Over => return None,
                 Source::Here(rest) => {
                     let_others_run().await;
-                    let mut text = Vec::new();
-                    let goes_on = rest.next_slice(&mut text);
-                    (Ok(text.into()), goes_on)
+                    let (piece, goes_on) = rest.next_piece();
+                    (Ok(piece), goes_on)
                 }
                 Source::There(pieces) => from_reply(pieces.next().await),
                 Source::Parts(parts) => parts.next().await,

@@ -46,7 +46,7 @@ pub mod usage;
 
 pub use acl::AclQuery;
 pub use agent::{AgentQuery, NodeHealth, NodeRows};
-pub use catalog::CatalogQuery;
+pub use catalog::{CatalogCache, CatalogQuery};
 pub use config::ConfigQuery;
 pub use coordinates::CoordinatesQuery;
 use list::Made;
@@ -216,7 +216,11 @@ fn append(value: &impl Serialize, out: &mut Vec<u8>) {
 /// Escapes, in JSON from `start` on, what Go escapes and serde does not. It stands in strings only.
 fn escape(json: &mut Vec<u8>, start: usize) {
     let is_rare = |byte: &u8| matches!(byte, b'<' | b'>' | b'&' | 0xe2);
-    if !json[start..].iter().any(is_rare) {
+    // Without an early exit the compiler vectorises the scan.
+    if !json[start..]
+        .iter()
+        .fold(false, |any, byte| any | is_rare(byte))
+    {
         return;
     }
     let plain = String::from_utf8(json.split_off(start)).expect("JSON is UTF-8");

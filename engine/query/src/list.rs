@@ -10,7 +10,7 @@
 //!
 //! Invariant: a slice ends after [`SLICE_ROWS`] rows or [`SLICE_BYTES`], whichever comes first.
 
-use std::{fmt, vec};
+use std::{fmt, rc::Rc, vec};
 
 use bytes::Bytes;
 use curia_state::{Tables, index::Lookup, schema::InSchema, table::Found, tree::Cursor};
@@ -22,7 +22,7 @@ use crate::{TooLong, catalog::Near};
 /// slices.)
 pub(crate) const SLICE_ROWS: usize = if cfg!(test) { 2 } else { 512 };
 /// How many other rows one costs that a filter looks at.
-pub(crate) const FILTERED_ROWS: usize = 8;
+pub(crate) const FILTERED_ROWS: usize = 2;
 /// Text that a slice writes, with the records that a filter looks at, bytes; its last row may go beyond.
 pub(crate) const SLICE_BYTES: usize = 64 * 1024;
 
@@ -51,9 +51,26 @@ pub struct Document {
 }
 
 /// What makes the rest of a document, with the state that it was begun from.
-pub struct Rest {
-    tables: Tables,
-    list: Box<dyn Slices>,
+pub struct Rest(Box<dyn Pieces>);
+
+/// The source of a [`Rest`].
+pub(crate) trait Pieces {
+    /// As [`Rest::next_piece`].
+    fn next_piece(&mut self) -> (Bytes, bool);
+}
+
+/// An unfinished list, and the state that it reads.
+pub(crate) struct Unfinished {
+    pub tables: Rc<Tables>,
+    pub list: Box<dyn Slices>,
+}
+
+impl Pieces for Unfinished {
+    fn next_piece(&mut self) -> (Bytes, bool) {
+        let mut text = Vec::new();
+        let goes_on = self.list.next(&self.tables, &mut text);
+        (text.into(), goes_on)
+    }
 }
 
 impl fmt::Debug for Rest {
@@ -63,9 +80,20 @@ impl fmt::Debug for Rest {
 }
 
 impl Rest {
+    pub(crate) fn new(pieces: impl Pieces + 'static) -> Box<Self> {
+        Box::new(Self(Box::new(pieces)))
+    }
+
+    /// The next piece, which may be empty, and whether more follows. Renders at most one slice.
+    pub fn next_piece(&mut self) -> (Bytes, bool) {
+        self.0.next_piece()
+    }
+
     /// Appends the next slice, which may be empty; false if it was the last.
     pub fn next_slice(&mut self, out: &mut Vec<u8>) -> bool {
-        self.list.next(&self.tables, out)
+        let (piece, goes_on) = self.next_piece();
+        out.extend_from_slice(&piece);
+        goes_on
     }
 }
 
@@ -106,8 +134,8 @@ impl Made {
         let mut text = Vec::new();
         let goes_on = list.next(tables, &mut text);
         let rest = goes_on.then(|| {
-            let tables = tables.frozen();
-            Box::new(Rest { tables, list })
+            let tables = Rc::new(tables.frozen());
+            Rest::new(Unfinished { tables, list })
         });
         let text = text.into();
         Ok(Document { text, rest })
@@ -127,12 +155,27 @@ pub(crate) enum Rows<D: InSchema> {
 impl<D: InSchema> Rows<D> {
     /// All rows of a table.
     pub fn all(tables: &Tables) -> Self {
-        Self::Keyed(D::of(tables).view().cursor())
+        Self::within(tables, &[])
+    }
+
+    /// The rows whose primary keys start with `prefix`.
+    pub fn within(tables: &Tables, prefix: &[u8]) -> Self {
+        Self::Keyed(D::of(tables).view().prefix(prefix))
     }
 
     /// The rows under a key of an index, which is not the primary one.
     pub fn under<L: Lookup<D::Row>>(tables: &Tables, index: &L, query: L::Query<'_>) -> Self {
-        let found = D::of(tables).found(index, query);
+        Self::under_within(tables, index, query, &[])
+    }
+
+    /// Those of them whose primary keys start with `prefix`.
+    pub fn under_within<L: Lookup<D::Row>>(
+        tables: &Tables,
+        index: &L,
+        query: L::Query<'_>,
+        prefix: &[u8],
+    ) -> Self {
+        let found = D::of(tables).found_within(index, query, prefix);
         Self::Found(found.expect("the query fits the index"))
     }
 

@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
 use curia_fsm::{Fsm, read_only, restore::restored_index};
-use curia_query::{RecordQuery, TooLong};
+use curia_query::{CatalogCache, RecordQuery, TooLong};
 use curia_state::Store;
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, WatchFrom};
 
@@ -53,17 +53,25 @@ pub struct ReadContext<'a> {
     /// checkpoint is durable.
     applied: Index,
     history: &'a History,
+    catalog_cache: &'a CatalogCache,
 }
 
 impl<'a> ReadContext<'a> {
     /// The state of a shard at this moment.
-    pub fn new(now_ns: u64, replica: &'a Replica, fsm: &'a Fsm, history: &'a History) -> Self {
+    pub fn new(
+        now_ns: u64,
+        replica: &'a Replica,
+        fsm: &'a Fsm,
+        history: &'a History,
+        catalog_cache: &'a CatalogCache,
+    ) -> Self {
         Self {
             now_ns,
             replica,
             store: fsm.store(),
             applied: fsm.applied().0,
             history,
+            catalog_cache,
         }
     }
 }
@@ -417,10 +425,16 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             };
             (read_context.applied, ReadBody::Txn(outcome))
         }
-        QueryBody::Record(question) => {
-            let question = asked_of(question);
-            let index = question.index(store.tables());
-            (index, ReadBody::Document(question.begin(store.tables())?))
+        QueryBody::Record(encoded) => {
+            let (question, tables) = (asked_of(encoded), store.tables());
+            let index = question.index(tables);
+            let document = match question {
+                RecordQuery::Catalog(question) => {
+                    read_context.catalog_cache.begin(encoded, question, tables)
+                }
+                question => question.begin(tables),
+            };
+            (index, ReadBody::Document(document?))
         }
         // Watches for changes were answered earlier: this watch starts with the current rows.
         QueryBody::KvWatch { prefix, .. } => {

@@ -11,7 +11,7 @@ pub(crate) use compaction::descriptor;
 use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
 use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, Watch};
-use curia_query::RecordQuery;
+use curia_query::{CatalogCache, RecordQuery};
 use curia_state::schema::Change;
 use curia_wal::{Log, LogError};
 pub(crate) use membership::Membership;
@@ -45,6 +45,7 @@ pub struct Shard {
     reads: Reads,
     watches: BlockingQueries,
     history: History,
+    catalog_cache: CatalogCache,
     stopping: bool,
     images: Snapshots,
     repairs: Repairs,
@@ -79,6 +80,7 @@ impl Shard {
         Self {
             shard,
             replica,
+            catalog_cache: CatalogCache::new(fsm.store().tables()),
             fsm,
             tickets: Proposals::default(),
             reads: Reads::default(),
@@ -131,6 +133,11 @@ impl Shard {
         &self.history
     }
 
+    /// The rendered results of catalog queries.
+    pub fn catalog_cache(&self) -> &CatalogCache {
+        &self.catalog_cache
+    }
+
     /// Feeds ticks; before the turn's messages (see [`Replica::tick`]).
     pub fn tick(&mut self, ticks: u64, disk_stalled: bool) {
         for _ in 0..ticks {
@@ -170,8 +177,13 @@ impl Shard {
                 if let Some(why) = unreadable_question(&query) {
                     return effects.fail(ticket, Failure::new(FailureKind::Invalid, why));
                 }
-                let read_context =
-                    ReadContext::new(now_ns, &self.replica, &self.fsm, &self.history);
+                let read_context = ReadContext::new(
+                    now_ns,
+                    &self.replica,
+                    &self.fsm,
+                    &self.history,
+                    &self.catalog_cache,
+                );
                 let asked = Asked::new(now_ns, ticket, query);
                 self.reads
                     .take(asked, read_context, &mut self.watches, effects);
@@ -377,7 +389,13 @@ impl Shard {
 
     /// Answers the reads that are ready, then re-evaluates a limited number of woken and timed-out queries.
     fn answer_reads(&mut self, now_ns: u64, effects: &mut Effects) {
-        let read_context = ReadContext::new(now_ns, &self.replica, &self.fsm, &self.history);
+        let read_context = ReadContext::new(
+            now_ns,
+            &self.replica,
+            &self.fsm,
+            &self.history,
+            &self.catalog_cache,
+        );
         self.reads
             .after_apply(read_context, &mut self.watches, effects);
         if self.watches.is_empty() {
@@ -469,17 +487,14 @@ impl Shard {
         if !watches.has_woken() {
             history.wakes_from(run[0].0);
         }
-        let nobody_asks = !somebody_waits && !history.is_on();
         let mut changed = |index, changes: &[Change]| {
             if somebody_waits {
                 watches.changed(changes);
             }
             history.record(index, changes);
+            self.catalog_cache.changed(changes);
         };
-        let watch: Option<Watch<'_>> = match nobody_asks {
-            true => None,
-            false => Some(&mut changed),
-        };
+        let watch: Option<Watch<'_>> = Some(&mut changed);
         let applied = self.fsm.apply_run_watched(&run, &mut self.outcomes, watch);
         if let Err(error) = applied {
             effects.fatal = Some(error.to_string());

@@ -1,9 +1,13 @@
 //! Looks up the rows of each catalog query.
 //!
 //! Each function produces one JSON result. Rows are serialized directly from the tables, without an
-//! intermediate copy, in primary key order: by node, then id.
+//! intermediate copy, in primary key order: by node, then id. The parameter `within` restricts a list to the
+//! node with that primary key; if it is empty, the list is complete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use curia_fsm::catalog::nodes;
 use curia_state::{
@@ -11,14 +15,15 @@ use curia_state::{
     index::{Arg, Lookup},
     records::{Check, Node, Record, Service},
     schema::{
-        CHECKS_NODE, CHECKS_NODE_SERVICE, CHECKS_SERVICE, CHECKS_STATUS, Checks, InSchema, Nodes,
-        SERVICES_CONNECT, SERVICES_NODE, SERVICES_SERVICE, Services,
+        CHECKS_NODE, CHECKS_SERVICE, CHECKS_STATUS, Checks, InSchema, Nodes, SERVICES_CONNECT,
+        SERVICES_NODE, SERVICES_SERVICE, Services,
     },
 };
 use curia_syntax::filter::Filter;
 
 use super::{
     Instances, Narrow,
+    instance::Instance,
     json::{
         ShownCheck, ShownHealth, ShownInstance, ShownNode, ShownNodeServiceList, ShownNodeServices,
         ShownService,
@@ -59,7 +64,7 @@ fn node_by(tables: &Tables, asked: &str) -> Option<RecordRow<Node>> {
 /// [`Narrowed::write`] does.
 fn listed<D: InSchema>(
     tables: &Tables,
-    narrowed: Narrowed,
+    narrowed: Rc<Narrowed>,
     rows: Rows<D>,
     node: fn(&D::Row) -> &str,
     write: impl Fn(&Narrowed, &Tables, &D::Row, &mut Vec<u8>) -> usize + 'static,
@@ -67,16 +72,21 @@ fn listed<D: InSchema>(
     let near = Near::new(tables, &narrowed.narrow.near);
     let cost = narrowed.cost();
     let list = List::new(rows, move |tables, row, out| {
-        match narrowed.has_node(tables, node(row)) {
+        let start = out.len();
+        let looked_at = match narrowed.has_node(tables, node(row)) {
             true => write(&narrowed, tables, row, out),
             false => 0,
+        };
+        if let Some(layout) = &mut *narrowed.layout.borrow_mut() {
+            layout.add(node(row), start..out.len(), looked_at);
         }
+        looked_at
     });
     list.costing(cost).nearest_first(near, node).made()
 }
 
-pub(super) fn nodes(tables: &Tables, narrowed: Narrowed) -> Made {
-    let rows = Rows::<Nodes>::all(tables);
+pub(super) fn nodes(tables: &Tables, narrowed: Rc<Narrowed>, within: &[u8]) -> Made {
+    let rows = Rows::<Nodes>::within(tables, within);
     listed(
         tables,
         narrowed,
@@ -87,7 +97,7 @@ pub(super) fn nodes(tables: &Tables, narrowed: Narrowed) -> Made {
 }
 
 /// The names of all services, each with the tags of its instances.
-pub(super) fn names(tables: &Tables, narrowed: Narrowed) -> Made {
+pub(super) fn names(tables: &Tables, narrowed: Rc<Narrowed>) -> Made {
     Made::Listed(Box::new(Names {
         narrowed,
         rows: Some(Rows::all(tables)),
@@ -97,7 +107,7 @@ pub(super) fn names(tables: &Tables, narrowed: Narrowed) -> Made {
 }
 
 struct Names {
-    narrowed: Narrowed,
+    narrowed: Rc<Narrowed>,
     /// Those that were not looked at yet; `None` once all were.
     rows: Option<Rows<Services>>,
     /// What was not written yet.
@@ -177,12 +187,12 @@ fn note(found: &mut BTreeMap<String, BTreeSet<String>>, service: &Service) {
 }
 
 /// The instances of a service, whatever their tags and their health.
-fn services(tables: &Tables, asked: &Instances) -> Rows<Services> {
+fn services(tables: &Tables, asked: &Instances, within: &[u8]) -> Rows<Services> {
     match asked.connect {
-        true => Rows::<Services>::under(tables, &SERVICES_CONNECT, &asked.service),
+        true => Rows::<Services>::under_within(tables, &SERVICES_CONNECT, &asked.service, within),
         false => {
             let query = [Arg::Text(&asked.service)];
-            Rows::<Services>::under(tables, &SERVICES_SERVICE, &query)
+            Rows::<Services>::under_within(tables, &SERVICES_SERVICE, &query, within)
         }
     }
 }
@@ -194,8 +204,13 @@ fn has_tags(service: &Service, wanted: &[String]) -> bool {
     })
 }
 
-pub(super) fn instances(tables: &Tables, narrowed: Narrowed, asked: Instances) -> Made {
-    let rows = services(tables, &asked);
+pub(super) fn instances(
+    tables: &Tables,
+    narrowed: Rc<Narrowed>,
+    asked: Instances,
+    within: &[u8],
+) -> Made {
+    let rows = services(tables, &asked, within);
     listed(
         tables,
         narrowed,
@@ -213,23 +228,28 @@ pub(super) fn instances(tables: &Tables, narrowed: Narrowed, asked: Instances) -
     )
 }
 
-pub(super) fn health(tables: &Tables, narrowed: Narrowed, asked: Instances) -> Made {
-    let rows = services(tables, &asked);
+pub(super) fn health(
+    tables: &Tables,
+    narrowed: Rc<Narrowed>,
+    asked: Instances,
+    within: &[u8],
+) -> Made {
+    let rows = services(tables, &asked, within);
     listed(
         tables,
         narrowed,
         rows,
         |service| &service.node,
         move |narrowed, tables, service, out| {
+            let instance = Instance::new(tables, service);
             if has_tags(service, &asked.tags)
-                && let Some(row) = with_checks(tables, service)
-                && (!asked.passing || row.2.iter().all(|check| check.status == "passing"))
+                && narrowed.passes(&instance)
+                && (!asked.passing || instance.is_passing())
+                && let Some(node) = instance.node()
             {
-                let of_checks: usize = row.2.iter().map(|check| check.bytes().len()).sum();
-                let bytes = row.0.bytes().len() + row.1.bytes().len() + of_checks;
-                return narrowed.write(&ShownHealth::of(&row), bytes, out);
+                append(&ShownHealth::new(node, service, instance.checks()), out);
             }
-            0
+            narrowed.looked_at(instance.bytes_read())
         },
     )
 }
@@ -239,31 +259,16 @@ pub(crate) type Checked = (RecordRow<Node>, RecordRow<Service>, Vec<RecordRow<Ch
 
 /// The instances that are asked for, whatever their health; of `narrow` only `node_meta` is looked at.
 pub(crate) fn checked(tables: &Tables, narrow: &Narrow, asked: &Instances) -> Vec<Checked> {
-    let narrowed = Narrowed {
-        narrow: narrow.clone(),
-        filter: Filter::default(),
-    };
+    let narrowed = Narrowed::new(narrow.clone(), Filter::default());
     let mut found = Vec::new();
-    let mut rows = services(tables, asked);
+    let mut rows = services(tables, asked, &[]);
     while rows.scan(tables, |service| {
         if has_tags(service, &asked.tags) && narrowed.has_node(tables, &service.node) {
-            found.extend(with_checks(tables, service));
+            found.extend(Instance::new(tables, service).into_checked());
         }
         true
     }) {}
     found
-}
-
-/// An instance with what is shown beside it; `None` for one without its node.
-fn with_checks(tables: &Tables, service: &RecordRow<Service>) -> Option<Checked> {
-    let node = nodes::get(tables, &service.node)?;
-    let checks_of = |id: &str| -> Vec<RecordRow<Check>> {
-        let query = [Arg::Text(&service.node), Arg::Text(id)];
-        found::<Checks, _, _>(tables, &CHECKS_NODE_SERVICE, &query)
-    };
-    let mut checks = checks_of("");
-    checks.extend(checks_of(&service.id));
-    Some((node.clone(), service.clone(), checks))
 }
 
 /// The services on a node that stay.
@@ -301,28 +306,43 @@ pub(super) fn node_services(tables: &Tables, narrowed: &Narrowed, asked: &str) -
     })
 }
 
-pub(super) fn checks_of_node(tables: &Tables, narrowed: Narrowed, node: &str) -> Made {
+pub(super) fn checks_of_node(
+    tables: &Tables,
+    narrowed: Rc<Narrowed>,
+    node: &str,
+    within: &[u8],
+) -> Made {
     let query = [Arg::Text(node)];
-    let rows = Rows::<Checks>::under(tables, &CHECKS_NODE, &query);
+    let rows = Rows::<Checks>::under_within(tables, &CHECKS_NODE, &query, within);
     checks(tables, narrowed, rows)
 }
 
-pub(super) fn checks_of_service(tables: &Tables, narrowed: Narrowed, service: &str) -> Made {
+pub(super) fn checks_of_service(
+    tables: &Tables,
+    narrowed: Rc<Narrowed>,
+    service: &str,
+    within: &[u8],
+) -> Made {
     let query = [Arg::Text(service)];
-    let rows = Rows::<Checks>::under(tables, &CHECKS_SERVICE, &query);
+    let rows = Rows::<Checks>::under_within(tables, &CHECKS_SERVICE, &query, within);
     checks(tables, narrowed, rows)
 }
 
-pub(super) fn checks_in_state(tables: &Tables, narrowed: Narrowed, status: &str) -> Made {
+pub(super) fn checks_in_state(
+    tables: &Tables,
+    narrowed: Rc<Narrowed>,
+    status: &str,
+    within: &[u8],
+) -> Made {
     let query = [Arg::Text(status)];
     let rows = match status {
-        "any" => Rows::<Checks>::all(tables),
-        _ => Rows::<Checks>::under(tables, &CHECKS_STATUS, &query),
+        "any" => Rows::<Checks>::within(tables, within),
+        _ => Rows::<Checks>::under_within(tables, &CHECKS_STATUS, &query, within),
     };
     checks(tables, narrowed, rows)
 }
 
-fn checks(tables: &Tables, narrowed: Narrowed, rows: Rows<Checks>) -> Made {
+fn checks(tables: &Tables, narrowed: Rc<Narrowed>, rows: Rows<Checks>) -> Made {
     listed(
         tables,
         narrowed,

@@ -19,8 +19,11 @@
 //! Rows are [narrowed](Narrow) by `node-meta`, `filter` and the endpoint's own parameters, and sorted
 //! by distance from a node if `near` is given.
 
+mod cache;
 mod dependents;
+mod instance;
 mod json;
+mod layout;
 mod lookup;
 mod select;
 mod subjects;
@@ -28,6 +31,9 @@ mod subjects;
 #[cfg(test)]
 mod tests;
 
+use std::rc::Rc;
+
+pub use cache::{CacheStats, CatalogCache};
 use curia_fsm::catalog::rows::{
     NODE_LAST_EXTINCTION, SERVICE_LAST_EXTINCTION, node_row, service_row,
 };
@@ -194,23 +200,8 @@ impl CatalogQuery {
         let Ok(filter) = self.narrow.filter(self.shape()) else {
             return Made::Whole(b"[]".to_vec());
         };
-        let Self { about, narrow } = self;
-        let narrowed = select::Narrowed { narrow, filter };
-        match about {
-            About::Nodes => lookup::nodes(tables, narrowed),
-            About::Services => lookup::names(tables, narrowed),
-            About::Service(asked) => lookup::instances(tables, narrowed, asked),
-            About::Node { node } => Made::Whole(lookup::node(tables, &narrowed, &node)),
-            About::NodeServices { node } => {
-                Made::Whole(lookup::node_services(tables, &narrowed, &node))
-            }
-            About::Health(asked) => lookup::health(tables, narrowed, asked),
-            About::ChecksOfNode { node } => lookup::checks_of_node(tables, narrowed, &node),
-            About::ChecksOfService { service } => {
-                lookup::checks_of_service(tables, narrowed, &service)
-            }
-            About::ChecksInState { status } => lookup::checks_in_state(tables, narrowed, &status),
-        }
+        let narrowed = Rc::new(select::Narrowed::new(self.narrow, filter));
+        self.about.made(tables, narrowed, &[])
     }
 
     /// All of it.
@@ -218,5 +209,28 @@ impl CatalogQuery {
     fn answer(&self, tables: &Tables) -> Vec<u8> {
         let question = crate::RecordQuery::Catalog(self.clone());
         question.answer(tables).expect("short")
+    }
+}
+
+impl About {
+    /// The result. A `within` that is not empty restricts a list of rows to the node with this primary key.
+    fn made(&self, tables: &Tables, narrowed: Rc<select::Narrowed>, within: &[u8]) -> Made {
+        match self {
+            Self::Nodes => lookup::nodes(tables, narrowed, within),
+            Self::Services => lookup::names(tables, narrowed),
+            Self::Service(asked) => lookup::instances(tables, narrowed, asked.clone(), within),
+            Self::Node { node } => Made::Whole(lookup::node(tables, &narrowed, node)),
+            Self::NodeServices { node } => {
+                Made::Whole(lookup::node_services(tables, &narrowed, node))
+            }
+            Self::Health(asked) => lookup::health(tables, narrowed, asked.clone(), within),
+            Self::ChecksOfNode { node } => lookup::checks_of_node(tables, narrowed, node, within),
+            Self::ChecksOfService { service } => {
+                lookup::checks_of_service(tables, narrowed, service, within)
+            }
+            Self::ChecksInState { status } => {
+                lookup::checks_in_state(tables, narrowed, status, within)
+            }
+        }
     }
 }

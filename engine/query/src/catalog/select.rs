@@ -1,5 +1,7 @@
 //! Filters and sorts the rows of a catalog result.
 
+use std::cell::RefCell;
+
 use curia_fsm::catalog::nodes;
 use curia_state::locality;
 use curia_state::{
@@ -8,9 +10,10 @@ use curia_state::{
     records::{Coord, Coordinate},
     schema::COORDINATES_NODE,
 };
-use curia_syntax::filter::{Filter, FilterError, Shape};
+use curia_syntax::filter::{Filter, FilterError, Selectable, Shape};
 use serde::{Deserialize, Serialize};
 
+use super::layout::Layout;
 use crate::{append, list::FILTERED_ROWS};
 
 /// What narrows and orders an answer.
@@ -34,21 +37,40 @@ impl Narrow {
 pub(super) struct Narrowed {
     pub(super) narrow: Narrow,
     pub(super) filter: Filter,
+    /// Where the rows were written, if the result is to be cached.
+    pub(super) layout: RefCell<Option<Layout>>,
 }
 
 impl Narrowed {
+    pub(super) fn new(narrow: Narrow, filter: Filter) -> Self {
+        Self {
+            narrow,
+            filter,
+            layout: RefCell::default(),
+        }
+    }
+
     /// Whether a row, as it is shown, passes the filter.
-    pub(super) fn passes(&self, row: &impl Serialize) -> bool {
-        self.filter.is_empty()
-            || serde_json::to_value(row).is_ok_and(|row| self.filter.matches(&row))
+    pub(super) fn passes(&self, row: &impl Selectable) -> bool {
+        self.filter.selects(row)
     }
 
     /// Appends a row, as it is shown, if it passes the filter. Returns how much of the `bytes` of its records
     /// the filter had to look at.
-    pub(super) fn write(&self, row: &impl Serialize, bytes: usize, out: &mut Vec<u8>) -> usize {
+    pub(super) fn write(
+        &self,
+        row: &(impl Selectable + Serialize),
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> usize {
         if self.passes(row) {
             append(row, out);
         }
+        self.looked_at(bytes)
+    }
+
+    /// How much of the `bytes` of a row's records the filter has to look at.
+    pub(super) fn looked_at(&self, bytes: usize) -> usize {
         match self.filter.is_empty() {
             true => 0,
             false => bytes,

@@ -164,6 +164,7 @@ impl StatusCache {
                 metrics.extend(gauges);
                 metrics.extend(consul_gauges(member));
                 metrics.extend(usage_gauges(member));
+                metrics.extend(catalog_cache_gauges(member));
                 let pulses = self.pulses.borrow();
                 let committed = pulses.get(shard).map_or(0, RaftMetrics::committed);
                 metrics.insert("consul.raft.commitNumLogs", committed as f64);
@@ -274,6 +275,17 @@ fn consul_gauges(member: &Shard) -> [(&'static str, f64); 8] {
             "consul.state.service_instances",
             tables.services.len() as f64,
         ),
+    ]
+}
+
+fn catalog_cache_gauges(member: &Shard) -> [(&'static str, f64); 5] {
+    let stats = member.catalog_cache().stats();
+    [
+        ("curia.catalog_cache.hits", stats.hits as f64),
+        ("curia.catalog_cache.updates", stats.updates as f64),
+        ("curia.catalog_cache.misses", stats.misses as f64),
+        ("curia.catalog_cache.entries", stats.entries as f64),
+        ("curia.catalog_cache.bytes", stats.bytes as f64),
     ]
 }
 

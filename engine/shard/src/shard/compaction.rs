@@ -62,6 +62,7 @@ impl Shard {
             trace.installed.push((self.shard, name.index));
         }
         self.history.replaced(name.index);
+        self.catalog_cache.replaced(self.fsm.store().tables());
         self.watches.wake_all();
         self.duties.role_changed();
         self.replica.applied(name.index);

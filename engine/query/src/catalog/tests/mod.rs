@@ -1,7 +1,8 @@
 //! Tests of catalog queries: Consul's JSON, and the invariants that blocking queries rely on.
 
 mod documents;
-mod properties;
+mod filters;
+pub(super) mod properties;
 
 use std::collections::BTreeSet;
 
@@ -49,7 +50,7 @@ fn apply_run(fsm: &mut Fsm, ops: &[RecordOp]) -> BTreeSet<Vec<u8>> {
     subjects
 }
 
-fn node(name: &str) -> RegisterRequest {
+pub(super) fn node(name: &str) -> RegisterRequest {
     RegisterRequest {
         node: name.into(),
         address: "10.0.0.1".into(),
@@ -58,7 +59,12 @@ fn node(name: &str) -> RegisterRequest {
     }
 }
 
-fn with_service(request: RegisterRequest, id: &str, name: &str, tags: &[&str]) -> RegisterRequest {
+pub(super) fn with_service(
+    request: RegisterRequest,
+    id: &str,
+    name: &str,
+    tags: &[&str],
+) -> RegisterRequest {
     RegisterRequest {
         service: Some(Service {
             id: id.into(),
@@ -70,7 +76,12 @@ fn with_service(request: RegisterRequest, id: &str, name: &str, tags: &[&str]) -
     }
 }
 
-fn with_check(request: RegisterRequest, id: &str, service: &str, status: &str) -> RegisterRequest {
+pub(super) fn with_check(
+    request: RegisterRequest,
+    id: &str,
+    service: &str,
+    status: &str,
+) -> RegisterRequest {
     RegisterRequest {
         check: Some(Check {
             check_id: id.into(),
@@ -82,14 +93,14 @@ fn with_check(request: RegisterRequest, id: &str, service: &str, status: &str) -
     }
 }
 
-fn ask(about: About) -> CatalogQuery {
+pub(super) fn ask(about: About) -> CatalogQuery {
     CatalogQuery {
         about,
         narrow: Narrow::default(),
     }
 }
 
-fn service(name: &str) -> Instances {
+pub(super) fn service(name: &str) -> Instances {
     Instances {
         service: name.into(),
         ..Instances::default()

@@ -11,7 +11,7 @@ use super::*;
 use crate::RecordQuery;
 
 /// Every kind of query, on a few names.
-fn questions() -> Vec<CatalogQuery> {
+pub(in crate::catalog) fn questions() -> Vec<CatalogQuery> {
     let mut all = vec![
         ask(About::Nodes),
         ask(About::Services),
@@ -81,7 +81,7 @@ fn questions() -> Vec<CatalogQuery> {
     all
 }
 
-fn command() -> impl Strategy<Value = RecordOp> {
+pub(in crate::catalog) fn command() -> impl Strategy<Value = RecordOp> {
     let name = || prop::sample::select(&["a", "b"][..]);
     let status = prop::sample::select(&["passing", "warning", "critical"][..]);
     let of_service = (name(), name(), 0..2u64, prop::bool::weighted(0.2));

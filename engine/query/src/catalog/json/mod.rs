@@ -5,25 +5,32 @@
 //! what the client sent, or Consul's empty form. There is one deviation: a service without a port has
 //! `"Port":0`, where Consul omits the field and breaks strict clients.
 
-use std::{borrow::Cow, collections::BTreeMap};
+mod selectable;
+
+use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
 
 use curia_state::{
-    locality,
+    RecordRow, locality,
     locality::Locality,
     records::{Check, JsonText, Node, Service, ServiceAddress, Weights},
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::Checked;
 
 type Pairs = BTreeMap<String, String>;
 type Addresses = BTreeMap<String, ServiceAddress>;
+type Constant = LazyLock<&'static RawValue>;
 
 /// `Proxy` of a service that is none, as Consul writes it.
-const NO_PROXY: &str = r#"{"Mode":"","MeshGateway":{},"Expose":{}}"#;
+static NO_PROXY: Constant = LazyLock::new(|| raw(r#"{"Mode":"","MeshGateway":{},"Expose":{}}"#));
 /// An object without fields.
-const NOTHING: &str = "{}";
+static NOTHING: Constant = LazyLock::new(|| raw("{}"));
+
+fn raw(json: &'static str) -> &'static RawValue {
+    serde_json::from_str(json).expect("it is JSON")
+}
 
 fn or_null(pairs: &Pairs) -> Option<&Pairs> {
     Some(pairs).filter(|pairs| !pairs.is_empty())
@@ -38,9 +45,16 @@ fn tags_or_null(tags: &[String]) -> Option<&[String]> {
     Some(tags).filter(|tags| !tags.is_empty())
 }
 
-fn json_or<'s>(json: &'s JsonText, default: &'static str) -> &'s RawValue {
-    json.raw()
-        .unwrap_or_else(|| serde_json::from_str(default).expect("it is JSON"))
+/// A field that is stored as JSON text, and the value that is shown if it is empty.
+#[derive(Clone, Copy)]
+struct Embedded<'s>(&'s JsonText, &'static Constant);
+
+impl Serialize for Embedded<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(text, default) = *self;
+        let stored = (!text.is_empty()).then(|| text.raw()).flatten();
+        stored.unwrap_or(**default).serialize(serializer)
+    }
 }
 
 /// A node.
@@ -100,8 +114,8 @@ pub(super) struct ShownInstance<'s> {
     service_port: u64,
     service_socket_path: &'s str,
     service_enable_tag_override: bool,
-    service_proxy: &'s RawValue,
-    service_connect: &'s RawValue,
+    service_proxy: Embedded<'s>,
+    service_connect: Embedded<'s>,
     #[serde(skip_serializing_if = "Option::is_none")]
     service_locality: Option<Locality>,
     create_index: u64,
@@ -128,8 +142,8 @@ impl<'s> ShownInstance<'s> {
             service_port: service.port,
             service_socket_path: &service.socket_path,
             service_enable_tag_override: service.enable_tag_override,
-            service_proxy: json_or(&service.proxy, NO_PROXY),
-            service_connect: json_or(&service.connect, NOTHING),
+            service_proxy: Embedded(&service.proxy, &NO_PROXY),
+            service_connect: Embedded(&service.connect, &NOTHING),
             service_locality: locality::of(&service.meta),
             create_index: service.create_index,
             modify_index: service.modify_index,
@@ -158,8 +172,8 @@ pub(crate) struct ShownService<'s> {
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<Locality>,
-    proxy: &'s RawValue,
-    connect: &'s RawValue,
+    proxy: Embedded<'s>,
+    connect: Embedded<'s>,
     /// Of clusters that share services; empty here.
     peer_name: &'static str,
     create_index: u64,
@@ -181,8 +195,8 @@ impl<'s> ShownService<'s> {
             weights: service.weights,
             enable_tag_override: service.enable_tag_override,
             locality: locality::of(&service.meta),
-            proxy: json_or(&service.proxy, NO_PROXY),
-            connect: json_or(&service.connect, NOTHING),
+            proxy: Embedded(&service.proxy, &NO_PROXY),
+            connect: Embedded(&service.connect, &NOTHING),
             peer_name: "",
             create_index: service.create_index,
             modify_index: service.modify_index,
@@ -218,7 +232,7 @@ pub(crate) struct ShownCheck<'s> {
     interval: &'s str,
     timeout: &'s str,
     exposed_port: u64,
-    definition: &'s RawValue,
+    definition: Embedded<'s>,
     create_index: u64,
     modify_index: u64,
 }
@@ -239,7 +253,7 @@ impl<'s> ShownCheck<'s> {
             interval: &check.interval,
             timeout: &check.timeout,
             exposed_port: check.exposed_port,
-            definition: json_or(&check.definition, NOTHING),
+            definition: Embedded(&check.definition, &NOTHING),
             create_index: check.create_index,
             modify_index: check.modify_index,
         }
@@ -265,6 +279,14 @@ pub(crate) struct ShownHealth<'s> {
 
 impl<'s> ShownHealth<'s> {
     pub(crate) fn of((node, service, checks): &'s Checked) -> Self {
+        Self::new(node, service, checks)
+    }
+
+    pub(super) fn new(
+        node: &'s Node,
+        service: &'s Service,
+        checks: &'s [RecordRow<Check>],
+    ) -> Self {
         Self {
             node: ShownNode::new(node),
             service: ShownService::new(service),

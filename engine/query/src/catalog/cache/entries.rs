@@ -1,0 +1,75 @@
+//! Stores cached results by query, and evicts the least recently used beyond the limits.
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Weak};
+
+use bytes::Bytes;
+
+use super::{rendered::Rendered, rendering::Rendering};
+
+/// Most cached results.
+pub(super) const CACHE_ENTRIES_MAX: usize = 16 * 1024;
+/// Most memory of all cached results with their queries, bytes.
+pub(super) const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Longest result that is cached, bytes.
+pub(super) const RESULT_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// What the cache has for a query.
+#[derive(Debug)]
+pub(super) enum Entry {
+    Complete(Rendered),
+    /// Owned by its readers, so that it releases its view of the state when they have all gone.
+    InProgress(Weak<RefCell<Rendering>>),
+    /// The result was over [`RESULT_BYTES_MAX`] after so many changes. Its readers stream it without buffering.
+    TooLong(u64),
+}
+
+/// The entries, by encoded query.
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    /// Each with its key in `by_use`.
+    by_query: BTreeMap<Bytes, (u64, Entry)>,
+    by_use: BTreeMap<u64, Bytes>,
+    uses: u64,
+    bytes: usize,
+}
+
+impl Entries {
+    pub(super) fn len(&self) -> usize {
+        self.by_query.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Removes an entry and returns it with its key.
+    pub(super) fn take(&mut self, query: &[u8]) -> Option<(Bytes, Entry)> {
+        let (query, (used, entry)) = self.by_query.remove_entry(query)?;
+        self.by_use.remove(&used);
+        self.bytes -= bytes_of(&query, &entry);
+        Some((query, entry))
+    }
+
+    /// Inserts or replaces an entry, as the most recently used.
+    pub(super) fn put(&mut self, query: Bytes, entry: Entry) {
+        self.take(&query);
+        if matches!(&entry, Entry::Complete(result) if result.text.len() > RESULT_BYTES_MAX) {
+            return;
+        }
+        self.uses += 1;
+        self.bytes += bytes_of(&query, &entry);
+        self.by_use.insert(self.uses, query.clone());
+        self.by_query.insert(query, (self.uses, entry));
+        while self.len() > CACHE_ENTRIES_MAX || self.bytes > CACHE_BYTES_MAX {
+            let (_, oldest) = self.by_use.pop_first().expect("there are entries");
+            self.take(&oldest);
+        }
+    }
+}
+
+fn bytes_of(query: &[u8], entry: &Entry) -> usize {
+    match entry {
+        Entry::Complete(result) => query.len() + result.bytes(),
+        Entry::InProgress(_) | Entry::TooLong(_) => query.len(),
+    }
+}

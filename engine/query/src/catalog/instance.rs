@@ -1,0 +1,86 @@
+//! Joins an instance of a service with its node and checks.
+//!
+//! Both are looked up on first use, so an instance that a filter rejects by its own fields costs no lookup.
+
+use std::cell::OnceCell;
+
+use curia_fsm::catalog::nodes;
+use curia_state::{
+    RecordRow, Tables,
+    index::Arg,
+    records::{Check, Node, Service},
+    schema::{CHECKS_NODE_SERVICE, Checks},
+};
+use curia_syntax::filter::{Selectable, Selector};
+
+use super::{Checked, ShownCheck, ShownNode, ShownService, lookup::found};
+
+/// A row of `/v1/health/service/<name>`.
+pub(super) struct Instance<'t> {
+    tables: &'t Tables,
+    service: &'t RecordRow<Service>,
+    node: OnceCell<Option<&'t RecordRow<Node>>>,
+    checks: OnceCell<Vec<RecordRow<Check>>>,
+}
+
+impl<'t> Instance<'t> {
+    pub(super) fn new(tables: &'t Tables, service: &'t RecordRow<Service>) -> Self {
+        Self {
+            tables,
+            service,
+            node: OnceCell::new(),
+            checks: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn node(&self) -> Option<&'t RecordRow<Node>> {
+        *self
+            .node
+            .get_or_init(|| nodes::get(self.tables, &self.service.node))
+    }
+
+    /// The checks of the node, then those of the instance.
+    pub(super) fn checks(&self) -> &[RecordRow<Check>] {
+        self.checks.get_or_init(|| {
+            let checks_of = |id: &str| -> Vec<RecordRow<Check>> {
+                let query = [Arg::Text(&self.service.node), Arg::Text(id)];
+                found::<Checks, _, _>(self.tables, &CHECKS_NODE_SERVICE, &query)
+            };
+            let mut checks = checks_of("");
+            checks.extend(checks_of(&self.service.id));
+            checks
+        })
+    }
+
+    pub(super) fn is_passing(&self) -> bool {
+        self.checks().iter().all(|check| check.status == "passing")
+    }
+
+    /// The size of the records that were looked up so far, bytes.
+    pub(super) fn bytes_read(&self) -> usize {
+        let node = self.node.get().copied().flatten();
+        let checks = self.checks.get().into_iter().flatten();
+        self.service.bytes().len()
+            + node.map_or(0, |node| node.bytes().len())
+            + checks.map(|check| check.bytes().len()).sum::<usize>()
+    }
+
+    /// `None` for an instance without its node.
+    pub(super) fn into_checked(self) -> Option<Checked> {
+        let node = self.node()?.clone();
+        Some((node, self.service.clone(), self.checks().to_vec()))
+    }
+}
+
+impl Selectable for Instance<'_> {
+    fn holds(&self, selector: Selector<'_>) -> bool {
+        match selector.field() {
+            ("Node", within) => self.node().map(|node| ShownNode::new(node)).holds(within),
+            ("Service", within) => ShownService::new(self.service).holds(within),
+            ("Checks", within) => {
+                within.list(self.checks().iter().map(|check| ShownCheck::new(check)))
+            }
+            _ => selector.absent(),
+        }
+    }
+}
