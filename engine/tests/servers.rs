@@ -17,6 +17,7 @@ mod cluster_agent;
 mod cluster_autopilot;
 mod cluster_blocking;
 mod cluster_catalog;
+mod cluster_catalog_cache;
 mod cluster_crowds;
 mod cluster_disk;
 mod cluster_images;

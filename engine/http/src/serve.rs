@@ -87,6 +87,7 @@ impl<G: Gateway> HttpService<G> {
             load,
             stopping: Rc::default(),
             gzip: Gzip::default(),
+            acl_memo: Default::default(),
         }))
     }
 

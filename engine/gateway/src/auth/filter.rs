@@ -189,6 +189,9 @@ impl AclFilter {
         mut text: JsonStream,
         sees_all: bool,
     ) -> Result<(JsonStream, bool), Failure> {
+        if self.hides_nothing(principal) {
+            return Ok((text, false));
+        }
         if self.is_of_one_piece() || text.gather(limits::REPLY_BYTES_MAX).await? {
             let Filtered { json, filtered } = self.apply_acls(principal, text.whole().await?)?;
             return Ok((json.into(), filtered));
@@ -196,6 +199,21 @@ impl AclFilter {
         let principal = principal.clone();
         let text = text.through(move |some| Ok(self.apply_acls(&principal, some)?.json))?;
         Ok((text, !sees_all))
+    }
+
+    /// Whether `principal` may read every catalog result of this form, which then need not be parsed.
+    pub fn hides_nothing(self, principal: &Principal) -> bool {
+        let all = |resource| principal.may_read_all(resource);
+        match self {
+            Self::Nodes => all(Resource::Node),
+            Self::ServiceNames => all(Resource::Service),
+            Self::ServiceRows
+            | Self::NodeServices
+            | Self::NodeServiceList
+            | Self::Checks
+            | Self::CheckedServices => all(Resource::Node) && all(Resource::Service),
+            _ => false,
+        }
     }
 
     /// Whether a document of this form is no plain list, and has to be there as a whole.

@@ -63,6 +63,12 @@ impl Principal {
         self.0.is_none()
     }
 
+    /// Whether both have the same compiled permissions. These are immutable: after a change of any token, policy
+    /// or role, a token resolves to another principal.
+    pub fn is(&self, other: &Self) -> bool {
+        self.0.as_ref().map(Rc::as_ptr) == other.0.as_ref().map(Rc::as_ptr)
+    }
+
     /// Whether it may.
     pub fn may(&self, resource: Resource, name: &[u8], wanted: Access) -> bool {
         match &self.0 {

@@ -178,10 +178,15 @@ impl<G: Gateway> Call<'_, G> {
             return Ok(Bytes::from_static(b"[]").into());
         }
         let sees_all = question.is_some_and(|question| sees_all(&principal, question));
-        self.gather(&mut text).await?;
-        let (text, filtered) = acl_filter
-            .apply_acls_to_stream(&principal, text, sees_all)
-            .await?;
+        let is_whole = self.gather(&mut text).await?;
+        let (text, filtered) = if is_whole && !acl_filter.hides_nothing(&principal) {
+            let json = text.whole().await?;
+            let outcome = self.context.acl_memo.apply(acl_filter, &principal, json)?;
+            (outcome.json.into(), outcome.filtered)
+        } else {
+            let filtering = acl_filter.apply_acls_to_stream(&principal, text, sees_all);
+            filtering.await?
+        };
         let told = filtered && principal.is_told_of_filters();
         self.acl_filtered.set(Some(told));
         Ok(text)

@@ -10,6 +10,7 @@ use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
 use http::request::Parts;
 use wire::QueryBody;
 
+use super::acl_memo::AclMemo;
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
@@ -38,6 +39,7 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) acl_resolver: Option<Rc<AclResolver>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
+    pub(crate) acl_memo: AclMemo,
 }
 
 impl<G: Gateway> Context<G> {

@@ -1,5 +1,6 @@
 //! What endpoints share: the executor context, calls about records, rate limits and cached reads.
 
+pub(crate) mod acl_memo;
 pub(crate) mod cached;
 pub(crate) mod call;
 pub(crate) mod context;

@@ -6,16 +6,21 @@
 //!
 //! Each executor has one compressor (about 300 KiB, allocated on first use). It compresses one slice at a
 //! time and yields in between. A response is sent uncompressed if the compressor is busy with a long one, or
-//! if it does not get shorter. An idle connection costs no extra memory.
+//! if it does not get shorter. An idle connection costs no extra memory. A body that was compressed recently is
+//! not compressed again.
 
 use std::cell::Cell;
 
+use bytes::Bytes;
 use curia_gateway::RowStream;
 use curia_runtime::reactor::let_others_run;
 use flate2::{Compress, CompressError, Compression, Crc, FlushCompress, Status};
 use http::{HeaderMap, HeaderValue, header};
 
-use super::reply::{Content, Reply};
+use super::{
+    memo::Memo,
+    reply::{Content, Reply},
+};
 
 /// Shortest answer that is compressed, bytes. Consul: the same.
 pub const GZIP_BYTES_MIN: usize = 1400;
@@ -29,6 +34,7 @@ const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 3];
 pub(crate) struct Gzip {
     idle: Cell<Option<Box<Compress>>>,
     made: Cell<bool>,
+    recent: Memo<(), Bytes>,
 }
 
 /// The compressor, until it is given back.
@@ -72,19 +78,27 @@ impl Gzip {
         let Content::Whole(body) = &reply.content else {
             return;
         };
-        let Some(mut borrowed) = self.borrow() else {
+        let Some(pressed) = self.compressed(body).await else {
             return;
         };
-        let Some(deflate) = borrowed.deflate.as_deref_mut() else {
-            return;
-        };
-        let pressed = match pressed(deflate, body).await {
-            Ok(pressed) if pressed.len() < body.len() => pressed,
-            _ => return,
-        };
-        reply.content = Content::Whole(pressed.into());
+        reply.content = Content::Whole(pressed);
         let gzip = HeaderValue::from_static("gzip");
         reply.headers.insert(header::CONTENT_ENCODING, gzip);
+    }
+
+    async fn compressed(&self, body: &[u8]) -> Option<Bytes> {
+        if let Some(known) = self.recent.get(body, |()| true) {
+            return Some(known);
+        }
+        let mut borrowed = self.borrow()?;
+        let mut text = pressed(borrowed.deflate.as_deref_mut()?, body).await.ok()?;
+        if text.len() >= body.len() {
+            return None;
+        }
+        text.shrink_to_fit();
+        let text = Bytes::from(text);
+        self.recent.put(body, (), text.clone(), text.len());
+        Some(text)
     }
 
     /// The compressor, as new; `None` while it is busy.

@@ -3,6 +3,7 @@
 pub(crate) mod gzip;
 pub(crate) mod json;
 pub(crate) mod json_body;
+pub(crate) mod memo;
 pub(crate) mod reply;
 pub(crate) mod rows;
 pub(crate) mod sse;
