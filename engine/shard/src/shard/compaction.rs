@@ -118,6 +118,7 @@ impl Shard {
             }
             self.images.begin(view, configuration, effects);
         }
+        self.images.resume(wanted || pinned, effects);
     }
 
     /// A background file operation of this shard ended.

@@ -87,6 +87,10 @@ struct Writing {
     writer: SnapshotWriter,
     name: SnapshotName,
     offset: u64,
+    /// The log or a peer needs this snapshot, so it does not wait for transfers.
+    urgent: bool,
+    /// The next piece waits for a transfer to end.
+    paused: bool,
 }
 
 #[derive(Debug)]
@@ -99,8 +103,12 @@ struct Receiving {
     offset: u64,
     total: u64,
     asked_ns: u64,
-    /// A piece is being written; the transfer does not time out meanwhile, however slow the disk.
-    storing: bool,
+    /// Offset of the next piece to request.
+    requested: u64,
+    /// Length of the last piece, which the following ones are assumed to have. `None`: request one at a time.
+    piece_bytes: Option<u64>,
+    /// Pieces being written; the transfer does not time out meanwhile, however slow the disk.
+    storing: usize,
 }
 
 /// A follower that pulls a snapshot.
@@ -268,8 +276,22 @@ impl Snapshots {
             writer,
             name,
             offset: 0,
+            urgent: false,
+            paused: false,
         });
         self.write_slice(effects);
+    }
+
+    /// Continues a snapshot that waits for a transfer, if that has ended or the snapshot is `needed`. A
+    /// completed snapshot would free the log that the follower needs after the transfer.
+    pub fn resume(&mut self, needed: bool, effects: &mut Effects) {
+        let needed = needed || self.is_in_doubt();
+        if let Some(writing) = &mut self.writing {
+            writing.urgent |= needed;
+            if writing.paused {
+                self.write_slice(effects);
+            }
+        }
     }
 
     fn is_receiving(&self, attempt: u64) -> bool {
@@ -287,6 +309,10 @@ impl Snapshots {
         let Some(writing) = &mut self.writing else {
             return;
         };
+        writing.paused = !writing.urgent && !self.serving.is_empty();
+        if writing.paused {
+            return;
+        }
         let name = writing.name;
         match writing.writer.next_chunk(slice_bytes) {
             Some(bytes) => {
@@ -356,10 +382,12 @@ impl Snapshots {
             }
             (Purpose::Receive(attempt) | Purpose::PublishReceived(attempt), _)
                 if !self.is_receiving(attempt) => {}
-            (Purpose::Receive(_), Ok(_)) if self.loaded.is_some() => {}
-            // Not earlier: a disk slower than the network would fill the background I/O queue, and adding
-            // to a full queue blocks.
-            (Purpose::Receive(_), Ok(_)) => self.ask(now_ns, effects),
+            (Purpose::Receive(_), Ok(_)) => {
+                if let Some(receiving) = &mut self.receiving {
+                    receiving.storing -= 1;
+                }
+                self.ask(now_ns, effects);
+            }
             (Purpose::PublishReceived(_), Ok(_)) => {
                 if let Some(receiving) = self.receiving.take() {
                     return SnapshotEvent::Received(Box::new((receiving.from, receiving.message)));

@@ -1,7 +1,7 @@
 //! Receives a snapshot from the leader.
 //!
-//! Pieces are requested one by one, each after the previous one is stored. Invariant: only a complete,
-//! verified, durable snapshot is given to raft.
+//! Several pieces are requested ahead, so that the leader's disk, the network and the local disk work at
+//! the same time. Invariant: only a complete, verified, durable snapshot is given to raft.
 
 use bytes::Bytes;
 use curia_io::FileOp;
@@ -10,6 +10,11 @@ use wire::{ImageChunk, ImageFetch, Index, RaftEnvelope, ServerId, Term, limits};
 
 use super::{Loaded, Purpose, Receiving, Snapshots, Writing};
 use crate::event::{Effects, Notice, Transfer};
+
+/// Most pieces that are requested and have not arrived. Heartbeats queue behind them on the connection.
+pub(super) const PIECES_REQUESTED_MAX: u64 = 3;
+/// Pieces waiting for the disk at which no more are requested. Bounds memory and the background I/O queue.
+pub(super) const PIECES_STORING_MAX: usize = 16;
 
 impl Snapshots {
     /// Starts to pull the snapshot that `message` names, unless it is already being pulled.
@@ -30,8 +35,9 @@ impl Snapshots {
             // A complete snapshot is being renamed. That operation completes, however slowly, and its
             // completion must not be mistaken for that of another snapshot.
             let whole = self.loaded.is_some();
-            let alive =
-                whole || receiving.storing || now_ns < receiving.asked_ns + self.config.idle_ns_max;
+            let alive = whole
+                || receiving.storing > 0
+                || now_ns < receiving.asked_ns + self.config.idle_ns_max;
             if alive && receiving.name == name && receiving.from == from {
                 receiving.message = message;
                 return;
@@ -61,26 +67,45 @@ impl Snapshots {
             offset: 0,
             total: u64::MAX,
             asked_ns: now_ns,
-            storing: false,
+            requested: 0,
+            piece_bytes: None,
+            storing: 0,
         });
         self.ask(now_ns, effects);
     }
 
+    /// Requests the next pieces, as far as the limits allow.
     pub(super) fn ask(&mut self, now_ns: u64, effects: &mut Effects) {
         let Some(receiving) = &mut self.receiving else {
             return;
         };
         receiving.asked_ns = now_ns;
-        receiving.storing = false;
-        let fetch = ImageFetch {
-            index: receiving.name.index,
-            term: receiving.name.term,
-            offset: receiving.offset,
-            length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
-        };
-        effects
-            .transfers
-            .push((receiving.from, self.shard, Transfer::ImageFetch(fetch)));
+        if receiving.storing >= PIECES_STORING_MAX {
+            return;
+        }
+        let (step, pieces) =
+            (receiving.piece_bytes).map_or((1, 1), |it| (it, PIECES_REQUESTED_MAX));
+        let end = receiving.total.min(receiving.offset + step * pieces);
+        while receiving.requested < end {
+            let fetch = ImageFetch {
+                index: receiving.name.index,
+                term: receiving.name.term,
+                offset: receiving.requested,
+                length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
+            };
+            receiving.requested += step;
+            effects
+                .transfers
+                .push((receiving.from, self.shard, Transfer::ImageFetch(fetch)));
+        }
+    }
+
+    /// Requests the first missing piece again, and no other until it has arrived.
+    fn ask_again(&mut self, now_ns: u64, effects: &mut Effects) {
+        if let Some(receiving) = &mut self.receiving {
+            (receiving.requested, receiving.piece_bytes) = (receiving.offset, None);
+        }
+        self.ask(now_ns, effects);
     }
 
     /// Handles a received piece. A damaged piece is requested again; a damaged snapshot is abandoned, and the
@@ -98,8 +123,16 @@ impl Snapshots {
         };
         let wanted = receiving.from == from
             && (receiving.name.index, receiving.name.term) == (chunk.index, chunk.term)
-            && receiving.offset == chunk.offset;
+            && receiving.offset <= chunk.offset
+            && chunk.offset < receiving.total;
         if !wanted {
+            return;
+        }
+        if chunk.offset > receiving.offset {
+            // An earlier piece was lost, or is being requested again.
+            if receiving.piece_bytes.is_some() {
+                self.ask_again(now_ns, effects);
+            }
             return;
         }
         let name = receiving.name;
@@ -113,7 +146,7 @@ impl Snapshots {
             );
         }
         if crc32c::crc32c(&bytes) != chunk.crc {
-            return self.ask(now_ns, effects);
+            return self.ask_again(now_ns, effects);
         }
         if let Err(error) = receiving.loader.push(&bytes) {
             self.receiving = None;
@@ -125,9 +158,14 @@ impl Snapshots {
             );
         }
         receiving.total = chunk.total;
-        receiving.storing = true;
-        let offset = receiving.offset;
-        receiving.offset += bytes.len() as u64;
+        receiving.storing += 1;
+        let (offset, length) = (receiving.offset, bytes.len() as u64);
+        receiving.offset += length;
+        if receiving.piece_bytes != Some(length) {
+            // The leader chooses the length; requests that assumed another one are void.
+            receiving.piece_bytes = Some(length).filter(|length| *length > 0);
+            receiving.requested = receiving.offset;
+        }
         let whole = receiving.offset >= receiving.total;
         let attempt = receiving.attempt;
         let token = self.token(Purpose::Receive(attempt));
@@ -137,8 +175,9 @@ impl Snapshots {
             bytes,
             token,
         });
-        if whole {
-            self.finish_receiving(now_ns, effects);
+        match whole {
+            true => self.finish_receiving(now_ns, effects),
+            false => self.ask(now_ns, effects),
         }
     }
 
@@ -212,7 +251,7 @@ impl Snapshots {
     /// Gives up a transfer whose leader has fallen silent, so that another may begin.
     pub fn expire(&mut self, now_ns: u64, effects: &mut Effects) {
         let idle = |receiving: &Receiving| {
-            !receiving.storing && now_ns > receiving.asked_ns + self.config.idle_ns_max
+            receiving.storing == 0 && now_ns > receiving.asked_ns + self.config.idle_ns_max
         };
         if self.loaded.is_none() && self.receiving.as_ref().is_some_and(idle) {
             let name = self.receiving.take().map(|receiving| receiving.name);

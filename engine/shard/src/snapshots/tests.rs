@@ -2,7 +2,10 @@
 
 use wire::{ImageFetch, Index, Term};
 
-use super::*;
+use super::{
+    receiving::{PIECES_REQUESTED_MAX, PIECES_STORING_MAX},
+    *,
+};
 
 const BYTES: u64 = 1 << 40;
 
@@ -98,15 +101,14 @@ fn an_image_is_written_when_its_own_name_is_durable() {
     }));
 }
 
-/// The next piece is requested once the last one is stored, so a slow disk must not be taken for a silent
-/// leader.
+/// No piece is requested while many wait for the disk, so a slow disk must not be taken for a silent leader.
 #[test]
 fn a_slow_disk_is_no_silent_leader() {
     let mut images = images(10, 0);
     let mut effects = Effects::default();
     images.receive(0, ServerId(2), RaftEnvelope::default(), &mut effects);
     let receiving = images.receiving.as_mut().expect("just begun");
-    receiving.storing = true;
+    receiving.storing = 1;
     images.expire(60_000_000_000, &mut effects);
     let stored = images.token(Purpose::Receive(images.attempts));
     let done = FileDone {
@@ -260,4 +262,93 @@ fn a_follower_that_pulls_an_image_keeps_the_log_behind_it() {
     assert!(!images.is_due(1000, false, false));
     assert_eq!(images.take_idle(1000 + 6_000_000_000), [ServerId(2)]);
     assert!(images.is_due(6_000_001_100, false, false));
+}
+
+#[test]
+fn a_snapshot_waits_for_a_transfer_unless_it_is_needed() {
+    for needed in [false, true] {
+        let mut images = images(1, 0);
+        let mut effects = Effects::default();
+        images.offered(0, ServerId(2));
+        images.begin(Fsm::new().view(), Bytes::new(), &mut effects);
+        images.resume(false, &mut effects);
+        assert!(effects.files.is_empty());
+        if !needed {
+            images.take_idle(6_000_000_000);
+        }
+        for _ in 0..2 {
+            images.resume(needed, &mut effects);
+            assert!(matches!(effects.files[..], [FileOp::Write { .. }]));
+        }
+    }
+}
+
+/// A follower that pulls a snapshot in pieces of one byte.
+struct Pull {
+    images: Snapshots,
+    file: Bytes,
+    effects: Effects,
+}
+
+impl Pull {
+    fn begin() -> Self {
+        let view = Fsm::new().view();
+        let mut writer = SnapshotWriter::new(view, ClusterId::default(), ShardId(0), Bytes::new());
+        let mut pull = Self {
+            images: images(10, 0),
+            file: writer.next_chunk(1 << 20).unwrap(),
+            effects: Effects::default(),
+        };
+        (pull.images).receive(0, ServerId(2), RaftEnvelope::default(), &mut pull.effects);
+        assert_eq!(pull.requested(), [0]);
+        pull
+    }
+
+    /// Delivers a piece, and returns the offsets that are requested in response.
+    fn deliver(&mut self, offset: u64) -> Vec<u64> {
+        let bytes = self.file.slice(offset as usize..=offset as usize);
+        let chunk = ImageChunk {
+            offset,
+            total: self.file.len() as u64,
+            crc: crc32c::crc32c(&bytes),
+            ..ImageChunk::default()
+        };
+        (self.images).chunk(0, ServerId(2), &chunk, bytes, &mut self.effects);
+        self.requested()
+    }
+
+    fn requested(&mut self) -> Vec<u64> {
+        let offset = |(_, _, transfer)| match transfer {
+            Transfer::ImageFetch(fetch) => fetch.offset,
+            other => panic!("a follower only requests: {other:?}"),
+        };
+        self.effects.transfers.drain(..).map(offset).collect()
+    }
+}
+
+#[test]
+fn pieces_are_requested_ahead_until_too_many_wait_for_the_disk() {
+    let mut pull = Pull::begin();
+    assert_eq!(pull.deliver(0), Vec::from_iter(1..=PIECES_REQUESTED_MAX));
+    let last = PIECES_STORING_MAX as u64 - 1;
+    for offset in 1..last {
+        assert_eq!(pull.deliver(offset), [offset + PIECES_REQUESTED_MAX]);
+    }
+    assert!(pull.deliver(last).is_empty());
+    let FileOp::Write { token, .. } = pull.effects.files[0] else {
+        panic!("pieces are written")
+    };
+    let result = Ok(Bytes::new());
+    (pull.images).file_done(0, FileDone { token, result }, &mut pull.effects);
+    assert_eq!(pull.requested(), [last + PIECES_REQUESTED_MAX]);
+}
+
+#[test]
+fn a_lost_piece_is_requested_again_once() {
+    let mut pull = Pull::begin();
+    pull.deliver(0);
+    assert_eq!(pull.deliver(2), [1]);
+    assert!(pull.deliver(3).is_empty());
+    assert_eq!(pull.deliver(1), [2, 3, 4]);
+    assert!(pull.deliver(1).is_empty());
 }
