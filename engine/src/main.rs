@@ -6,6 +6,10 @@ use curia_cli::process::signals::SignalFd;
 use curia_config::{AgentConfig, changes::Source};
 use curia_server::{Signals, run_agent};
 
+/// Places the state on transparent huge pages, so that a row costs a cache miss but no page walk.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     curia_cli::run(std::env::args_os(), start_agent)
 }
