@@ -15,7 +15,7 @@ use crate::{
     codec::{self, Builder},
     frame::{FrameHead, FrameKind},
     generated::wire as fb,
-    limits,
+    kv_reader, limits,
 };
 
 const WHAT: &str = "command";
@@ -95,6 +95,14 @@ impl<'a> Command<'a> {
     /// and are not marked ignorable.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         codec::at_most(WHAT, bytes.len(), limits::COMMAND_BYTES_MAX)?;
+        match kv_reader::read(bytes) {
+            Some(kv) => Ok(Self::Kv(kv)),
+            None => Self::verify(bytes),
+        }
+    }
+
+    /// Reads any command through the flatbuffers verifier.
+    pub(crate) fn verify(bytes: &'a [u8]) -> Result<Self, WireError> {
         let command = codec::root::<fb::Command>(WHAT, bytes)?;
         match read(bytes, &command) {
             Err(WireError::Malformed { .. }) if command.ignore_unknown() => Ok(Self::Ignorable),

@@ -13,7 +13,7 @@
 
 use std::iter;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use crate::{RequestId, ShardId, WireError, limits};
 
@@ -252,8 +252,9 @@ impl FrameHeader {
         if crc32c::crc32c_append(crc, &whole[HEADER_BYTES..]) != self.crc {
             return Err(WireError::Checksum("frame"));
         }
-        let blob = whole.split_off(HEADER_BYTES + self.payload_bytes);
-        let payload = whole.split_off(HEADER_BYTES);
+        whole.advance(HEADER_BYTES);
+        let blob = whole.split_off(self.payload_bytes);
+        let payload = whole;
         Ok(Frame {
             kind: self.head.kind,
             shard: self.head.shard,

@@ -15,6 +15,7 @@ mod frame;
 mod generated;
 mod hello;
 mod ids;
+mod kv_reader;
 pub mod limits;
 mod members;
 mod peer_set;

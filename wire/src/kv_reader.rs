@@ -1,0 +1,121 @@
+//! Verifies and reads a KV command in one pass.
+//!
+//! Every server decodes every entry, and the general flatbuffers verifier takes longer than the lookup of
+//! the key. Invariant: [`read`] accepts only what that verifier accepts, with the same result. Everything
+//! else, including every error, is left to the verifier.
+
+use crate::{KvCommand, KvVerb, generated::wire as fb, limits};
+
+/// Length of the longest vtable of the two tables, bytes.
+const VTABLE_BYTES_MAX: usize = 16;
+
+/// The KV command in `bytes`; `None` for any other content.
+pub(crate) fn read(bytes: &[u8]) -> Option<KvCommand<'_>> {
+    let command = Table::at(bytes, follow(bytes, 0)?)?;
+    let is_kv = command.scalar(fb::Command::VT_VERSION)? == [limits::COMMAND_VERSION]
+        && command.scalar(fb::Command::VT_IGNORE_UNKNOWN)? == [0]
+        && command.scalar(fb::Command::VT_BODY_TYPE)? == [fb::CommandBody::KvCommand.0];
+    if !is_kv {
+        return None;
+    }
+    let kv = Table::at(bytes, follow(bytes, command.field(fb::Command::VT_BODY)?)?)?;
+    let [verb] = kv.scalar(fb::KvCommand::VT_VERB)?;
+    let read = KvCommand {
+        verb: *KvVerb::ALL.get(usize::from(verb))?,
+        key: kv.vector(fb::KvCommand::VT_KEY)?,
+        value: kv.vector(fb::KvCommand::VT_VALUE)?,
+        flags: u64::from_le_bytes(kv.scalar(fb::KvCommand::VT_FLAGS)?),
+        index: u64::from_le_bytes(kv.scalar(fb::KvCommand::VT_INDEX)?),
+        session: kv.vector(fb::KvCommand::VT_SESSION)?,
+    };
+    let fits = (1..=limits::KEY_BYTES_MAX).contains(&read.key.len())
+        && read.session.len() <= limits::SESSION_BYTES_MAX;
+    fits.then_some(read)
+}
+
+/// The scalar at `at`, which must be aligned to its size.
+fn aligned<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+    let scalar = bytes.get(at..)?.first_chunk()?;
+    at.is_multiple_of(N).then_some(*scalar)
+}
+
+/// The position that the offset at `at` points to.
+fn follow(bytes: &[u8], at: usize) -> Option<usize> {
+    at.checked_add(u32::from_le_bytes(aligned(bytes, at)?) as usize)
+}
+
+struct Table<'a> {
+    bytes: &'a [u8],
+    at: usize,
+    vtable: &'a [u8],
+}
+
+impl<'a> Table<'a> {
+    #[inline]
+    fn at(bytes: &'a [u8], at: usize) -> Option<Self> {
+        let back = i32::from_le_bytes(aligned(bytes, at)?);
+        let start = at.checked_add_signed((back as isize).checked_neg()?)?;
+        let length = usize::from(u16::from_le_bytes(aligned(bytes, start)?));
+        let vtable = bytes.get(start..start + length)?;
+        let is_usual = length.is_multiple_of(2) && length <= VTABLE_BYTES_MAX;
+        is_usual.then_some(Self { bytes, at, vtable })
+    }
+
+    /// The position of a field; `None` if it is absent.
+    fn field(&self, slot: u16) -> Option<usize> {
+        let offset = u16::from_le_bytes(aligned(self.vtable, usize::from(slot))?);
+        (offset != 0).then_some(self.at + usize::from(offset))
+    }
+
+    /// An absent scalar is zero.
+    fn scalar<const N: usize>(&self, slot: u16) -> Option<[u8; N]> {
+        (self.field(slot)).map_or(Some([0; N]), |at| aligned(self.bytes, at))
+    }
+
+    /// An absent vector is empty.
+    #[inline]
+    fn vector(&self, slot: u16) -> Option<&'a [u8]> {
+        let Some(field) = self.field(slot) else {
+            return Some(&[]);
+        };
+        let at = follow(self.bytes, field)?;
+        let length = u32::from_le_bytes(aligned(self.bytes, at)?) as usize;
+        self.bytes.get(at + 4..)?.get(..length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Command;
+
+    #[test]
+    fn any_changed_byte_or_cut_is_refused_or_read_as_by_the_verifier() {
+        let agrees = |bytes: &[u8]| {
+            if let Some(kv) = read(bytes) {
+                assert_eq!(Command::verify(bytes), Ok(Command::Kv(kv)), "{bytes:?}");
+            }
+        };
+        let set = (KvVerb::Set, 0, &b""[..]);
+        for (verb, number, session) in [set, (KvVerb::Lock, 7, b"session")] {
+            let kv = KvCommand {
+                verb,
+                key: b"key",
+                value: b"value",
+                flags: number,
+                index: number,
+                session,
+            };
+            let bytes = Command::Kv(kv).encode();
+            assert_eq!(read(&bytes), Some(kv));
+            for at in 0..bytes.len() {
+                agrees(&bytes[..at]);
+                let mut changed = bytes.to_vec();
+                for byte in 0..=u8::MAX {
+                    changed[at] = byte;
+                    agrees(&changed);
+                }
+            }
+        }
+    }
+}
