@@ -15,7 +15,7 @@ use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits};
 
 use crate::{Outcome, sessions};
 
-/// Applies one KV command at `index`. `scratch` is a buffer that the caller reuses.
+/// Applies one KV command at `index`; a refusal comes before any change. `scratch` is a buffer that the caller reuses.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,

@@ -19,6 +19,7 @@ pub mod config;
 mod digests;
 mod kv;
 pub mod level;
+mod lookahead;
 pub mod queries;
 pub mod records;
 pub mod restore;
@@ -37,6 +38,7 @@ use curia_fault::mutant;
 use curia_state::{Store, TableViews, Txn, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
+use lookahead::{Decoded, Lookahead};
 use records::RecordOp;
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
@@ -192,7 +194,7 @@ impl Fsm {
     /// [`Self::apply_run`] on decoded commands; `None` is an entry without a command.
     fn apply_commands<'a>(
         &mut self,
-        commands: impl Iterator<Item = (Index, Term, Result<Option<Command<'a>>, WireError>)>,
+        commands: impl Iterator<Item = Decoded<'a>>,
         outcomes: &mut Vec<Outcome>,
         mut watch: Option<Watch<'_>>,
     ) -> Result<(), FsmError> {
@@ -208,7 +210,8 @@ impl Fsm {
         let mut result = Ok(());
         // Number of this transaction's changes already reported to `watch`.
         let mut told = 0;
-        for (index, term, command) in commands {
+        let mut commands = Lookahead::new(commands);
+        while let Some((index, term, command)) = commands.next(&txn) {
             assert_eq!(
                 index.0,
                 applied.0 + 1,
@@ -317,14 +320,7 @@ fn apply(
 ) -> Result<Outcome, FsmError> {
     match command {
         None | Some(Command::Ignorable) => Ok(Outcome::Done { ok: true }),
-        Some(Command::Kv(kv)) => {
-            let before = txn.savepoint();
-            let outcome = kv::apply(txn, index, &kv, scratch);
-            if matches!(outcome, Outcome::Refused(_)) {
-                txn.rollback_to(before);
-            }
-            Ok(outcome)
-        }
+        Some(Command::Kv(kv)) => Ok(kv::apply(txn, index, &kv, scratch)),
         Some(Command::Txn(ops)) => {
             let outcome = txn::apply(txn, index, &ops, scratch);
             Ok(Outcome::Txn(Box::new(outcome)))

@@ -16,6 +16,7 @@ pub mod index;
 mod kv;
 pub mod locality;
 pub mod point;
+mod prefetch;
 pub mod records;
 pub mod row;
 pub mod schema;

@@ -11,12 +11,15 @@
 //! also holds removed rows (see [`crate::table`]).
 
 use ahash::RandomState;
+use arrayvec::ArrayVec;
 use hashbrown::{HashTable, hash_table::Entry};
 
-use crate::tree::Keyed;
+use crate::{prefetch::prefetch, tree::Keyed};
 
 /// Number of tables. At 10,000,000 rows the growth of one moves 10,000 rows (about 100 µs).
 const PARTS: usize = 1024;
+/// Keys whose cache misses [`PointIndex::probe`] overlaps.
+const PROBED_TOGETHER: usize = 32;
 
 #[derive(Debug)]
 struct Slot<T> {
@@ -60,6 +63,25 @@ impl<T: Keyed> PointIndex<T> {
         let slot = self.parts[Self::part(hash)]
             .find(hash, |slot| slot.hash == hash && slot.row.key() == key)?;
         Some(&slot.row)
+    }
+
+    /// Calls `each` with the rows that probably have these keys, without reading any row.
+    pub(crate) fn probe(&self, keys: &[&[u8]], mut each: impl FnMut(&T)) {
+        for keys in keys.chunks(PROBED_TOGETHER) {
+            // Short loops, so that the processor has the loads of several keys in flight.
+            let hash = |key: &&[u8]| {
+                let hash = self.hasher.hash_one(*key);
+                let part = &self.parts[Self::part(hash)];
+                prefetch(std::ptr::from_ref(part).cast(), size_of_val(part));
+                (hash, part)
+            };
+            let hashes: ArrayVec<_, PROBED_TOGETHER> = keys.iter().map(hash).collect();
+            let slots: ArrayVec<_, PROBED_TOGETHER> = (hashes.iter())
+                .filter_map(|(hash, part)| part.iter_hash(*hash).next())
+                .inspect(|slot| prefetch(std::ptr::from_ref(*slot).cast(), size_of::<Slot<T>>()))
+                .collect();
+            slots.iter().for_each(|slot| each(&slot.row));
+        }
     }
 
     /// Inserts a row; returns the row it replaced.

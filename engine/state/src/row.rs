@@ -23,7 +23,10 @@ use std::{fmt, rc::Rc};
 use wire::{Index, KvRowRef, limits};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::tree::Keyed;
+use crate::{
+    prefetch::{RC_HEADER_BYTES, prefetch},
+    tree::Keyed,
+};
 
 /// Bytes from a snapshot that are not a valid row of their table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,6 +63,9 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 
 /// Length of the digest in front of a KV row's canonical bytes.
 const DIGEST_BYTES: usize = 8;
+
+/// Most bytes of a row that are prefetched. The processor follows a longer copy by itself.
+const PREFETCH_BYTES_MAX: usize = 512;
 
 const FLAGS: usize = 0;
 const CREATE_INDEX: usize = 8;
@@ -168,6 +174,17 @@ impl KvRow {
             lock_index: self.lock_index(),
             session: self.session(),
         }
+    }
+
+    /// Prefetches the reference count, the header, the key and the start of the value.
+    #[doc(hidden)]
+    #[inline]
+    pub fn prefetch(&self) {
+        let start = self.0.as_ptr().wrapping_sub(RC_HEADER_BYTES);
+        prefetch(
+            start,
+            RC_HEADER_BYTES + self.0.len().min(PREFETCH_BYTES_MAX),
+        );
     }
 
     /// A weak handle, by which a test sees whether the row is still referenced.

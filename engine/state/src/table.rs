@@ -38,6 +38,10 @@ pub trait TableDef: 'static {
     fn primary() -> IndexDef<Self::Row>;
     /// All other indexes.
     fn secondaries() -> Vec<IndexDef<Self::Row>>;
+    /// Whether a row is known to have no key in any of the other indexes, so that a write may skip them.
+    fn is_unindexed(_row: &Self::Row) -> bool {
+        false
+    }
 }
 
 /// Rows of a cut that a write takes out of the point index: a few microseconds.
@@ -89,6 +93,14 @@ impl<D: TableDef> Table<D> {
             }
             _ => self.rows.get(key),
         }
+    }
+
+    /// Prefetches what writing these keys will read. `row` prefetches a row.
+    pub(crate) fn prefetch(&self, keys: &[&[u8]], row: impl FnMut(&D::Row)) {
+        if let Some(point) = &self.point {
+            point.probe(keys, row);
+        }
+        self.rows.prefetch(keys);
     }
 
     /// Number of rows.
@@ -151,12 +163,14 @@ impl<D: TableDef> Table<D> {
             (old, held) => old.is_none() && held.is_none(),
         });
         self.sweep(SWEPT_PER_WRITE);
-        for secondary in &mut self.secondaries {
-            secondary.prepare(old, Some(&row))?;
+        if !(D::is_unindexed(&row) && old.is_none_or(D::is_unindexed)) {
+            for secondary in &mut self.secondaries {
+                secondary.prepare(old, Some(&row))?;
+            }
+            self.secondaries
+                .iter_mut()
+                .for_each(|secondary| secondary.apply(row.key()));
         }
-        self.secondaries
-            .iter_mut()
-            .for_each(|secondary| secondary.apply(row.key()));
         if let Some(point) = &mut self.point {
             point.insert(row.clone());
         }

@@ -15,7 +15,7 @@ use crate::{
     Store,
     index::IndexError,
     records::{Record, RecordError, RecordRow},
-    row::IndexRow,
+    row::{IndexRow, KvRow},
     schema::{Change, InSchema, Indexes, RowChange, Tables},
     tree::Keyed,
 };
@@ -85,6 +85,12 @@ impl<'s> Txn<'s> {
     /// A row by its primary key.
     pub fn get<D: InSchema>(&self, key: &[u8]) -> Option<&D::Row> {
         D::of(&self.store.tables).get(key)
+    }
+
+    /// Prefetches what writing these KV keys will read.
+    #[doc(hidden)]
+    pub fn prefetch_keys(&self, keys: &[&[u8]]) {
+        self.store.tables.kvs.prefetch(keys, KvRow::prefetch);
     }
 
     /// Inserts or replaces a row. On an error nothing is changed.

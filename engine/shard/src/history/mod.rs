@@ -32,6 +32,9 @@ pub const CHANGES_BYTES_MAX: usize = 32 << 10;
 /// Changes that one query examines, including those of other keys: limits its time.
 pub const CHANGES_LOOKED_AT_MAX: usize = 4096;
 
+/// How many evictions ahead a row is prefetched.
+const PREFETCH_DISTANCE: usize = 4;
+
 /// The target of a change.
 #[derive(Clone, Debug)]
 enum What {
@@ -213,6 +216,10 @@ impl History {
             let oldest = self.changes.pop_front().expect("bytes are of changes");
             self.bytes -= oldest.bytes();
             self.begin = oldest.at;
+            // Freeing a row writes to it, and so does the next write, which gets its memory.
+            if let Some(What::Row(row)) = self.changes.get(PREFETCH_DISTANCE).map(|it| &it.what) {
+                row.prefetch();
+            }
         }
     }
 

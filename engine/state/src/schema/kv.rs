@@ -47,6 +47,9 @@ impl TableDef for Kvs {
     fn secondaries() -> Vec<IndexDef<KvRow>> {
         vec![KVS_SESSION.def()]
     }
+    fn is_unindexed(row: &KvRow) -> bool {
+        row.session().is_empty()
+    }
 }
 
 /// What was deleted, and when, so that the index of a listing never falls. Consul: `tombstones`.

@@ -40,6 +40,9 @@ pub use view::{Cursor, View};
 /// writes frees faster than it copies, little enough (about 2 µs) that no write is noticeably slow.
 pub const RELEASED_PER_WRITE: usize = 96;
 
+/// Rows from which a tree's leaves no longer fit a core's cache, so that prefetching repays a second descent.
+const PREFETCH_ROWS_MIN: usize = if cfg!(test) { 0 } else { 32 * 1024 };
+
 /// A row of a tree: a cheap handle on a value that contains its own key.
 pub trait Keyed: Clone {
     /// The key, the same for as long as the row exists.
@@ -91,6 +94,13 @@ impl<T: Keyed> Tree<T> {
     /// The row of this key.
     pub fn get(&self, key: &[u8]) -> Option<&T> {
         self.root.as_ref()?.get(key)
+    }
+
+    /// Prefetches the leaves of these keys.
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+        if let Some(root) = self.root.as_ref().filter(|_| self.len >= PREFETCH_ROWS_MIN) {
+            keys.iter().for_each(|key| root.prefetch(key));
+        }
     }
 
     /// Sum of the rows' digests, modulo 2⁶⁴.

@@ -16,11 +16,12 @@
 //! Separators are the shortest byte strings that separate their neighbours, so they are small. Copies
 //! of a node share them.
 
-use std::{cmp::Ordering, ops::Range, rc::Rc};
+use std::{cmp::Ordering, mem::offset_of, ops::Range, rc::Rc};
 
 use arrayvec::ArrayVec;
 
 use super::{Keyed, common_prefix, summary::Summary};
+use crate::prefetch::{RC_HEADER_BYTES, prefetch};
 
 /// Most rows of a leaf. Tests use small nodes: trees of many levels with few rows.
 pub(super) const LEAF_ROWS_MAX: usize = if cfg!(test) { 8 } else { 64 };
@@ -36,6 +37,7 @@ pub(super) type Fence<'a> = Option<&'a [u8]>;
 
 /// Rows, in key order.
 #[derive(Clone, Debug)]
+#[repr(C)] // A search reads the fields before `rows`, which are prefetched together.
 pub(super) struct Leaf<T> {
     skip: usize,
     heads: ArrayVec<u64, LEAF_ROWS_MAX>,
@@ -412,6 +414,27 @@ impl<T: Keyed> Link<T> {
             match link {
                 Self::Inner(inner) => link = &inner.children[inner.route(key)],
                 Self::Leaf(leaf) => return leaf.find(key).ok().map(|at| &leaf.rows[at]),
+            }
+        }
+    }
+
+    /// Prefetches the heads of the leaf that `key` belongs in, and the summaries on the way.
+    pub(super) fn prefetch(&self, key: &[u8]) {
+        let mut link = self;
+        loop {
+            match link {
+                Self::Inner(inner) => {
+                    let at = inner.route(key);
+                    prefetch(
+                        inner.summaries.as_ptr().wrapping_add(at).cast(),
+                        size_of::<Summary>(),
+                    );
+                    link = &inner.children[at];
+                }
+                Self::Leaf(leaf) => {
+                    let start = Rc::as_ptr(leaf).cast::<u8>().wrapping_sub(RC_HEADER_BYTES);
+                    return prefetch(start, RC_HEADER_BYTES + offset_of!(Leaf<T>, rows) + 8);
+                }
             }
         }
     }
