@@ -114,6 +114,11 @@ impl EntryStore {
 
     /// Appends entries, dropping what conflicts (Raft paper §5.3).
     pub fn append(&mut self, entries: &[Entry]) {
+        self.append_owned(entries.to_vec());
+    }
+
+    /// [`Self::append`] without the copies.
+    pub(crate) fn append_owned(&mut self, entries: Vec<Entry>) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
         };
@@ -130,7 +135,7 @@ impl EntryStore {
             }
             self.last = entry.index;
             self.cache_bytes += entry.data.len() + ENTRY_OVERHEAD_BYTES;
-            self.cache.push_back(entry.clone());
+            self.cache.push_back(entry);
         }
     }
 
@@ -299,8 +304,9 @@ impl EntryStore {
 }
 
 /// At least one entry, and no more than `bytes_max` of payload.
-fn limited<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<Entry> {
-    let mut out = Vec::new();
+fn limited<'a>(entries: impl ExactSizeIterator<Item = &'a Entry>, bytes_max: u64) -> Vec<Entry> {
+    let most = usize::try_from(bytes_max).unwrap_or(usize::MAX) / size_of::<Entry>();
+    let mut out = Vec::with_capacity(entries.len().min(most));
     let mut bytes = 0u64;
     for entry in entries {
         bytes += entry.data.len() as u64;

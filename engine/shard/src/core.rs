@@ -67,6 +67,18 @@ impl Core {
 
     /// Runs one turn: consumes `events` and adds to `effects`. `now_ns` includes suspended time.
     pub fn turn(&mut self, now_ns: u64, events: &mut Vec<Event>, effects: &mut Effects) {
+        self.turn_with(now_ns, events, effects, |_| {});
+    }
+
+    /// [`Self::turn`], calling `start_io` before committed entries are applied. It may take the Raft messages
+    /// and log operations so far out of the effects, so that disk and peers work during the apply.
+    pub fn turn_with(
+        &mut self,
+        now_ns: u64,
+        events: &mut Vec<Event>,
+        effects: &mut Effects,
+        start_io: impl FnOnce(&mut Effects),
+    ) {
         // Strictly later than the turn before: stamps of two turns never compare equal.
         self.now_ns = now_ns.max(self.now_ns + 1);
         let now_ns = self.now_ns;
@@ -78,6 +90,13 @@ impl Core {
         self.describe_disk(now_ns, full.is_some());
         for member in self.members.values_mut() {
             member.propose(now_ns, full.as_deref(), effects);
+            member.replicate(now_ns, &mut self.log, effects);
+        }
+        if effects.fatal.is_none() && self.members.values().any(Shard::has_committed) {
+            self.log.take_ops(now_ns, &mut effects.log);
+            start_io(effects);
+        }
+        for member in self.members.values_mut() {
             member.advance(now_ns, &mut self.log, effects);
         }
         self.log.take_ops(now_ns, &mut effects.log);

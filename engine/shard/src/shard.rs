@@ -357,18 +357,38 @@ impl Shard {
         }
     }
 
-    /// Drains consensus, applies what is committed, answers what may be answered.
-    pub fn advance(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
+    /// Puts new entries into the log and into messages. [`Self::advance`] must follow before any other call.
+    pub fn replicate(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
         self.reads.before_drain(now_ns, &mut self.replica);
+        self.drain(now_ns, log, effects);
+    }
+
+    fn drain(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
+        let mut output = std::mem::take(&mut self.output);
+        self.replica.drain(now_ns, log, &mut output);
+        self.perform(now_ns, &mut output, log, effects);
+        self.output = output;
+    }
+
+    /// Whether [`Self::advance`] has entries to apply.
+    pub fn has_committed(&self) -> bool {
+        !self.output.committed.is_empty()
+    }
+
+    /// Applies what is committed, and answers what may be answered.
+    pub fn advance(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
         loop {
-            let mut output = std::mem::take(&mut self.output);
-            self.replica.drain(now_ns, log, &mut output);
-            self.perform(now_ns, &mut output, log, effects);
-            self.output = output;
+            if !self.output.committed.is_empty() {
+                let mut committed = std::mem::take(&mut self.output.committed);
+                self.apply(now_ns, &committed, effects);
+                committed.clear();
+                self.output.committed = committed;
+            }
             self.advance_transfer(now_ns);
             if !self.replica.has_ready() || effects.fatal.is_some() {
                 break;
             }
+            self.drain(now_ns, log, effects);
         }
         self.announce_peer_set(effects);
         effects.again |= self.membership_is_due(now_ns);
@@ -455,10 +475,6 @@ impl Shard {
         }
         if std::mem::take(&mut output.install) {
             self.install(log, effects);
-        }
-        if !output.committed.is_empty() {
-            self.apply(now_ns, &output.committed, effects);
-            output.committed.clear();
         }
     }
 

@@ -53,9 +53,10 @@ impl Replica {
             if let Some(state) = state.filter(|_| ready.snapshot().is_empty()) {
                 log.put_hard_state(shard, state, false);
             }
-            self.node.mut_store().append(&entries);
-            self.route(now_ns, &mut ready, !entries.is_empty(), log, out);
-            out.committed.extend(ready.take_committed_entries());
+            let has_entries = !entries.is_empty();
+            self.node.mut_store().append_owned(entries);
+            self.route(now_ns, &mut ready, has_entries, log, out);
+            out.committed.append(&mut ready.take_committed_entries());
             self.node.advance_append_async(ready);
             if out.install || !out.committed.is_empty() {
                 // Continue only after the caller has installed the snapshot or applied the committed run, so

@@ -2,7 +2,8 @@
 //!
 //! Tasks that read sockets put events into the [mailbox](Mailbox). In each iteration (a *turn*) the loop
 //! takes a batch of events, passes it to the core, and performs the effects: frames to peers first (they
-//! have the longest latency), then one submission to the log's ring, then answers.
+//! have the longest latency), then the submission to the log's ring, then answers. The first two also
+//! happen before committed entries are applied.
 
 use std::{
     cell::{Cell, RefCell},
@@ -270,7 +271,11 @@ pub async fn run(
             }
         };
         stopping |= events.iter().any(|event| matches!(event, Event::Shutdown));
-        core.turn(boottime_ns(), &mut events, &mut effects);
+        core.turn_with(boottime_ns(), &mut events, &mut effects, |effects| {
+            performer.send_raft(&event_loop, effects);
+            event_loop.links.flush();
+            devices.submit(&mut effects.log, &mut effects.files);
+        });
         if let Some(why) = effects.fatal.take() {
             break Err(why);
         }
