@@ -117,7 +117,8 @@ impl Bell {
     pub fn ring(&self) {
         // Either the count is seen before the executor falls asleep, or its sleep is seen here.
         self.rung.fetch_add(1, Ordering::SeqCst);
-        if self.asleep.load(Ordering::SeqCst) {
+        // Only the first of several messages pays for the system call.
+        if self.asleep.swap(false, Ordering::SeqCst) {
             self.event.ring();
         }
     }

@@ -74,6 +74,10 @@ const WAITERS_PATIENCE: Duration = Duration::from_millis(500);
 /// Between two looks at whether the server is to stop.
 const STOP_LOOK: Duration = Duration::from_millis(20);
 
+/// HTTP connections that the first executor serves before the others get any. A request of another executor
+/// takes two wake-ups more to reach the system shard, which pays only when many are in flight.
+const CONNECTIONS_KEPT: usize = 16;
+
 /// Where a server listens.
 pub struct Listeners {
     /// For servers and native clients: the server port, and the gossip port where there is one.
@@ -567,7 +571,7 @@ impl Executor {
         }
     }
 
-    /// Takes HTTP connections in turn with the other executors.
+    /// Takes the first HTTP connections, and further ones in turn with the other executors.
     fn hand_round(self: Rc<Self>) -> impl Fn(Socket) {
         let next = Cell::new(0);
         move |socket| {
@@ -575,6 +579,9 @@ impl Executor {
                 Ok(ticket) => ticket,
                 Err(TooMany) => return self.turn_away(socket),
             };
+            if self.service.connections() < CONNECTIONS_KEPT {
+                return self.serve_http(socket, ticket);
+            }
             let to = next.get();
             next.set((to + 1) % self.core_channels.count());
             if to == self.core_channels.index() {

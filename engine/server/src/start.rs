@@ -114,7 +114,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends))
         .collect::<Result<Vec<_>, String>>()?;
     watches.run(config.watches.clone());
-    let (executor, watchdog) = make_executor(&config, 0)?;
+    let (executor, watchdog) = make_executor(&config, &place, 0)?;
     let main_config = config.clone();
     let result = executor.run(async move {
         let made = Executor::new(main_config, reload, place, &status_cache, first);
@@ -238,7 +238,7 @@ fn start_worker(
     let status_cache = status_cache.for_executor(index);
     let (tell, told) = mpsc::channel();
     let run = move || {
-        let (executor, watchdog) = match make_executor(&config, usize::from(index)) {
+        let (executor, watchdog) = match make_executor(&config, &place, usize::from(index)) {
             Ok(made) => made,
             // Whoever started the thread waits for this.
             Err(why) => return tell.send(Err(why)).unwrap_or_default(),
@@ -269,19 +269,24 @@ fn start_worker(
 /// An executor of this thread, and what keeps it awake until its main task runs.
 fn make_executor(
     config: &AgentConfig,
+    place: &ExecutorSpec,
     index: usize,
 ) -> Result<(LocalExecutor, StartupWatchdog), String> {
-    let executor = builder(config, index).make().map_err(|error| match error {
-        GlommioError::IoError(error) => host::io_uring_error(&error),
-        error => executor_error(error),
-    })?;
+    let executor = builder(config, place, index)
+        .make()
+        .map_err(|error| match error {
+            GlommioError::IoError(error) => host::io_uring_error(&error),
+            error => executor_error(error),
+        })?;
     let watchdog = StartupWatchdog::new().map_err(executor_error)?;
     Ok((executor, watchdog))
 }
 
-/// As glommio makes it, on a processor of its own where there is one ([`affinity`]).
-fn builder(config: &AgentConfig, index: usize) -> LocalExecutorBuilder {
-    LocalExecutorBuilder::new(affinity::placement(index, config.executors_chosen))
+/// As glommio makes it, on a processor of its own if every executor has shards ([`affinity`]).
+fn builder(config: &AgentConfig, place: &ExecutorSpec, index: usize) -> LocalExecutorBuilder {
+    // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
+    let floats = config.executors_chosen || place.logs() < config.executors;
+    LocalExecutorBuilder::new(affinity::placement(index, floats))
         .name("curia")
         .io_memory(GLOMMIO_IO_MEMORY)
         .ring_depth(GLOMMIO_RING_DEPTH)

@@ -77,8 +77,8 @@ pub(crate) enum Content<R: RowStream> {
 
 impl<R: RowStream> Reply<R> {
     pub(crate) fn new(status: StatusCode, content: Content<R>) -> Self {
-        // Enough for a write. A larger map is over the size that the allocator has at hand.
-        let mut headers = HeaderMap::with_capacity(6);
+        // Enough for a read.
+        let mut headers = HeaderMap::with_capacity(8);
         headers.insert(
             X_CONSUL_DEFAULT_ACL_POLICY,
             HeaderValue::from_static("allow"),

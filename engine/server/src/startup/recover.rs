@@ -13,7 +13,7 @@ use curia_cluster::identity::{Identity, log_path};
 use curia_config::AgentConfig;
 use curia_consensus::LEASE_TICK_NS_MAX;
 use curia_gateway::rate_limit::Buckets;
-use curia_io::{BackgroundLane, Dir, LogRing, RingOptions, private, random::random_u64};
+use curia_io::{BackgroundLane, Dir, Disk, LogRing, RingOptions, private, random::random_u64};
 use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
 use curia_runtime::clock::boottime_ns;
@@ -238,6 +238,11 @@ impl Opened {
             system.keep_servers(&config.datacenter);
         }
         log::info!(target: "agent.server", "state replayed: took_ms={}", began.elapsed().as_millis());
+        // Recovery has read the segments into the page cache. A direct write would have to evict its pages
+        // first, which io_uring leaves to a worker thread.
+        for (name, _) in self.disk.list().map_err(in_dir(&self.path))? {
+            self.disk.drop_cached(&name).map_err(in_dir(&self.path))?;
+        }
         let options = RingOptions {
             require_direct: config.log.require_direct,
         };
