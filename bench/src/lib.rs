@@ -18,6 +18,7 @@
 //! | [`measure::discovery`] | a generated catalog, and readers of its large answers |
 //! | [`measure::floor`] | the hardware limit, with no engine code |
 //! | [`measure::counters`], [`measure::usage`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
+//! | [`measure::plot`] | SVG plots of stored reports |
 //! | [`measure::commands`] | the subcommands that measure |
 //! | [`verify::checker`] | client histories and their linearizability checkers |
 //! | [`verify::storage`] | the engine's storage fault tests, run on every core |

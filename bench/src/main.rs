@@ -41,6 +41,8 @@ enum Mode {
     Waiters(bench::measure::commands::waiters::Options),
     /// Measure: startup and shutdown time.
     Starts(bench::measure::commands::starts::Options),
+    /// Draw the stored reports as SVG plots.
+    Plot(bench::measure::commands::plot::Options),
     /// Verify: recovery from a simulated power cut at every write boundary.
     Images(bench::verify::commands::images::Options),
     /// Verify: detection of every single-bit flip in a log and in a snapshot.
@@ -77,6 +79,7 @@ fn main() -> ExitCode {
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
         Mode::Starts(options) => bench::measure::commands::starts::run(options),
+        Mode::Plot(options) => bench::measure::commands::plot::run(options),
         Mode::Images(options) => bench::verify::commands::images::run(options),
         Mode::Flips(options) => bench::verify::commands::flips::run(options),
         Mode::NthFault(options) => bench::verify::commands::nth_fault::run(options),

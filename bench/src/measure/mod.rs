@@ -5,5 +5,6 @@ pub mod counters;
 pub mod discovery;
 pub mod floor;
 pub mod load;
+pub mod plot;
 pub mod subject;
 pub mod usage;

@@ -9,6 +9,7 @@ pub mod row;
 pub mod table;
 
 use std::{
+    collections::BTreeMap,
     fs,
     fs::File,
     io,
@@ -46,6 +47,7 @@ pub struct Report {
     started: SystemTime,
     tables: Vec<Table>,
     notes: Vec<String>,
+    settings: BTreeMap<&'static str, String>,
     rows: Vec<Value>,
     histograms: Vec<(String, Histogram<u64>)>,
 }
@@ -61,6 +63,7 @@ impl Report {
             started: SystemTime::now(),
             tables: Vec::new(),
             notes: Vec::new(),
+            settings: BTreeMap::new(),
             rows: Vec::new(),
             histograms: Vec::new(),
         }
@@ -82,6 +85,14 @@ impl Report {
         let note = note.into();
         println!("* {note}");
         self.notes.push(note);
+    }
+
+    /// Records what distinguishes the product `name` in this run, its flags or its version, as a note and
+    /// for the legends of plots.
+    pub fn setting(&mut self, name: &'static str, value: impl ToString) {
+        let value = value.to_string();
+        self.note(format!("{name}: {value}."));
+        self.settings.insert(name, value);
     }
 
     /// Adds one row of raw figures.
@@ -109,6 +120,7 @@ impl Report {
             "machine": self.machine,
             "started": humantime::format_rfc3339_seconds(self.started).to_string(),
             "notes": self.notes,
+            "settings": self.settings,
             "rows": self.rows,
         });
         let text = serde_json::to_string_pretty(&raw).expect("plain data");

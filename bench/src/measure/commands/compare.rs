@@ -113,8 +113,8 @@ pub fn run(options: &Options) -> Result<()> {
         report.table(ladder(rows[0].subject.clone(), rows));
     }
     report.table(ratios(&pairs));
-    report.note(format!("Peer: {}.", peer.version()));
-    report.note(format!("curia ran with {}.", options.server.flags));
+    report.setting(peer.name(), peer.version());
+    report.setting("curia", &options.server.flags);
     report.note(format!(
         "Taken in turns, {} slices for each rung, both clusters running; every acknowledged write of \
          both was read back.",

@@ -56,10 +56,13 @@ pub struct Options {
     /// Blocking queries.
     #[arg(long, default_value_t = 1000, value_parser = up_to(10_000))]
     waiters: usize,
+    /// Changes that wake the blocking queries, instead of --seconds and --rounds. Each can take seconds.
+    #[arg(long, default_value_t = 3, value_parser = up_to(1000))]
+    changes: usize,
     /// Seconds to measure each scenario on each cluster.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Slices per scenario and cluster, after one to warm up. A slice of blocking queries is one change.
+    /// Slices per scenario and cluster, after one to warm up.
     #[arg(long, default_value_t = 5, value_parser = up_to(1000))]
     rounds: usize,
 }
@@ -149,6 +152,8 @@ pub fn run(options: &Options) -> Result<()> {
             let tag = format!("{}-{}-x{}", row.subject, scenario.name(), row.scale);
             report.histogram(tag, &reads.outcome.latency);
             report.raw(&row);
+            let (name, rate) = (scenario.name(), number(row.figures.rate));
+            progress.line(format!("{name}, {}: {rate}/s", row.label()));
             rows.push(row);
         }
     }
@@ -192,7 +197,12 @@ fn in_turns(
     };
     let mut sums = vec![Reads::default(); subjects.len()];
     let mut order: Vec<usize> = (0..subjects.len()).collect();
-    for round in 0..=options.rounds {
+    // Round 0 warms up. Blocking queries need no such round, because each runs once before it blocks.
+    let rounds = match scenario {
+        Scenario::Blocking => 1..=options.changes,
+        _ => 0..=options.rounds,
+    };
+    for round in rounds {
         for &at in &order {
             let subject = &mut subjects[at];
             progress.say(format!(
@@ -201,7 +211,6 @@ fn in_turns(
                 subject.name
             ));
             let reads = subject.registry.measure(scenario, amount)?;
-            // Round 0 warms up.
             if round > 0 {
                 sums[at].merge(&reads);
             }
@@ -213,7 +222,7 @@ fn in_turns(
 
 fn figures(options: &Options, rows: &[Row]) -> Table {
     let title = format!(
-        "Service discovery over HTTP: {} servers, {} readers, {} blocking queries",
+        "Service discovery over HTTP: clusters of {}, {} readers, {} blocking queries",
         options.servers, options.in_flight, options.waiters
     );
     let columns = [&["scenario", "subject", "answer bytes"], Figures::COLUMNS].concat();

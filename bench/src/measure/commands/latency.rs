@@ -128,7 +128,7 @@ pub fn run(options: &Options) -> Result<()> {
         report.raw(proof);
     }
     if matches!(product, Product::Curia(_)) {
-        report.note(format!("curia ran with {}.", options.server.flags));
+        report.setting("curia", &options.server.flags);
     }
     notes(options, &rows, &proofs, &mut report);
     options.common.finish(&report)

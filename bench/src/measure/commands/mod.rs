@@ -8,6 +8,7 @@ pub mod latency;
 pub mod membership;
 pub mod memory;
 pub mod pairs;
+pub mod plot;
 pub mod prove;
 pub mod scale;
 pub mod smoke;

@@ -133,7 +133,7 @@ pub fn run(options: &Options) -> Result<()> {
     for table in tables(options, &rows) {
         report.table(table);
     }
-    report.note(format!("curia ran with {}.", options.server.flags));
+    report.setting("curia", &options.server.flags);
     report.note(format!(
         "`load` writes every key once, in order, with {LOAD_IN_FLIGHT} in flight; the clusters are loaded \
          one after the other. `get` and `put` pick existing keys at random, in alternating slices. CPU \

@@ -1,0 +1,8 @@
+//! Plots of stored results: selects their figures and draws them as SVG.
+
+mod axis;
+mod chart;
+pub mod history;
+pub mod reports;
+
+pub use chart::Chart;
