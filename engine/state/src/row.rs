@@ -57,6 +57,7 @@ pub trait Row: Keyed + fmt::Debug + 'static {
 }
 
 /// Reads a little-endian number at a fixed place.
+#[inline]
 pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
@@ -110,10 +111,12 @@ impl KvRow {
     }
 
     /// The canonical bytes, which snapshots store.
+    #[inline]
     fn canonical(&self) -> &[u8] {
         &self.0[DIGEST_BYTES..]
     }
 
+    #[inline]
     fn key_length(&self) -> usize {
         let bytes = self.canonical();
         usize::from(u16::from_le_bytes([
@@ -122,48 +125,57 @@ impl KvRow {
         ]))
     }
 
+    #[inline]
     fn session_length(&self) -> usize {
         usize::from(self.canonical()[SESSION_LENGTH])
     }
 
     /// The key.
+    #[inline]
     pub fn key(&self) -> &[u8] {
         &self.canonical()[HEADER_BYTES..HEADER_BYTES + self.key_length()]
     }
 
     /// Id of the session that holds the lock; empty for none.
+    #[inline]
     pub fn session(&self) -> &[u8] {
         let first = HEADER_BYTES + self.key_length();
         &self.canonical()[first..first + self.session_length()]
     }
 
     /// The value.
+    #[inline]
     pub fn value(&self) -> &[u8] {
         &self.canonical()[HEADER_BYTES + self.key_length() + self.session_length()..]
     }
 
     /// Index of the write that created the row.
+    #[inline]
     pub fn create_index(&self) -> Index {
         Index(u64_at(self.canonical(), CREATE_INDEX))
     }
 
     /// Index of the last write that changed the row.
+    #[inline]
     pub fn modify_index(&self) -> Index {
         Index(u64_at(self.canonical(), MODIFY_INDEX))
     }
 
     /// Number of times the lock was acquired.
+    #[inline]
     pub fn lock_index(&self) -> u64 {
         u64_at(self.canonical(), LOCK_INDEX)
     }
 
     /// Opaque flags set by the client.
+    #[inline]
     pub fn flags(&self) -> u64 {
         u64_at(self.canonical(), FLAGS)
     }
 
     /// The row, borrowed.
     #[allow(clippy::should_implement_trait)] // `KvRowRef` is a value of borrowed fields, which `AsRef` cannot return.
+    #[inline]
     pub fn as_ref(&self) -> KvRowRef<'_> {
         KvRowRef {
             key: self.key(),
@@ -206,12 +218,15 @@ impl fmt::Debug for KvRow {
 }
 
 impl Keyed for KvRow {
+    #[inline]
     fn key(&self) -> &[u8] {
         self.key()
     }
+    #[inline]
     fn stamp(&self) -> u64 {
         self.modify_index().0
     }
+    #[inline]
     fn digest(&self) -> u64 {
         u64_at(&self.0, 0)
     }

@@ -47,6 +47,7 @@ impl TableDef for Kvs {
     fn secondaries() -> Vec<IndexDef<KvRow>> {
         vec![KVS_SESSION.def()]
     }
+    #[inline]
     fn is_unindexed(row: &KvRow) -> bool {
         row.session().is_empty()
     }

@@ -95,6 +95,7 @@ pub(super) fn separator(left: &[u8], right: &[u8]) -> Rc<[u8]> {
     right[..common_prefix(left, right) + 1].into()
 }
 
+#[inline]
 fn head(key: &[u8], skip: usize) -> u64 {
     let rest = key.get(skip..).unwrap_or_default();
     match rest.first_chunk::<8>() {
@@ -107,19 +108,32 @@ fn head(key: &[u8], skip: usize) -> u64 {
     }
 }
 
-/// How many heads are less than `head`.
+/// Heads in a cache line.
+const LINE_HEADS: usize = 8;
+
+/// The number of leading heads for which `before` is true.
 ///
-/// Scans all heads: eight cache lines loaded in parallel arrive sooner than the four dependent loads of a
-/// binary search. Measured: a set at a million keys takes a fifth less time.
-fn rank(heads: &[u64], head: u64) -> usize {
-    heads.iter().map(|&other| usize::from(other < head)).sum()
+/// Reads one head of each cache line, then one line. The loads of each step are independent and arrive
+/// sooner than the dependent loads of a binary search.
+#[inline]
+fn rank(heads: &[u64], before: impl Fn(u64) -> bool) -> usize {
+    let (lines, _) = heads.as_chunks::<LINE_HEADS>();
+    let passed = lines.iter().filter(|line| before(line[LINE_HEADS - 1]));
+    let first = passed.count() * LINE_HEADS;
+    let line = &heads[first..heads.len().min(first + LINE_HEADS)];
+    first + line.iter().filter(|head| before(**head)).count()
 }
 
 /// The heads equal to `head`.
+#[inline]
 fn ties(heads: &[u64], head: u64) -> Range<usize> {
-    let low = rank(heads, head);
-    let same = heads[low..].iter().take_while(|&&other| other == head);
-    low..low + same.count()
+    let low = rank(heads, |other| other < head);
+    let same = match heads[low..] {
+        [first, second, ..] if first == second => rank(&heads[low..], |other| other <= head),
+        [first, ..] => usize::from(first == head),
+        [] => 0,
+    };
+    low..low + same
 }
 
 /// The first position in `range` for which `before` is false; the range must be partitioned by `before`.
