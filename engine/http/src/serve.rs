@@ -6,10 +6,12 @@
 use std::{
     cell::{Cell, RefCell},
     convert::Infallible,
-    future::Future,
+    future::{Future, poll_fn},
     mem::MaybeUninit,
+    pin::Pin,
     rc::Rc,
     sync::Arc,
+    task::Poll,
     time::Instant,
 };
 
@@ -99,9 +101,25 @@ impl<G: Gateway> HttpService<G> {
         *self.0.rules.borrow_mut() = Rc::new(rules);
     }
 
-    /// Serves one connection to its end: spawn it as a task of its own.
-    pub fn serve_connection(&self, stream: Stream) -> impl Future<Output = ()> + 'static {
+    /// Serves one connection to its end: spawn it as a task of its own. Returns the socket instead if the
+    /// connection is [shed](Self::shed).
+    pub fn serve_connection(
+        &self,
+        stream: Stream,
+    ) -> impl Future<Output = Option<Socket>> + 'static {
         connection(self.0.clone(), stream)
+    }
+
+    /// Gives up the next `count` connections that complete a request, for another executor to serve.
+    pub fn shed(&self, count: usize) {
+        self.0.load.connections_to_shed.set(count);
+    }
+
+    /// Whether the connections or the request bodies in flight have reached half their limit.
+    pub fn is_crowded(&self) -> bool {
+        let (load, limits) = (&self.0.load, self.0.limits());
+        load.connections.get() >= limits.connections_max / 2
+            || load.body_bytes.get() >= limits.body_bytes_in_flight_max / 2
     }
 
     /// Tells a client that it has too many connections, and ends this one.
@@ -205,28 +223,48 @@ async fn refuse_connection<G: Gateway>(context: &Context<G>, link: &Connection, 
     }
 }
 
-async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) {
+async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Option<Socket> {
     let link = Rc::new(Connection::new(stream, context.links.clock()));
-    let Some(_registered) = context.links.register(&link) else {
-        return;
-    };
+    let _registered = context.links.register(&link)?;
     if context.load.connections.get() > context.limits().connections_max {
-        return refuse_connection(&context, &link, FULL).await;
+        refuse_connection(&context, &link, FULL).await;
+        return None;
     }
-    let service = service_fn(|request: Request<Incoming>| {
-        let (parts, body) = request.into_parts();
-        respond(context.clone(), link.clone(), parts, body)
-    });
-    let ended = http1::Builder::new()
-        .title_case_headers(true)
-        // A client that has sent its request may close its sending side and still get its answer.
-        .half_close(true)
-        .max_buf_size(BUFFER_BYTES_MAX)
-        .max_header_size(HEADER_BYTES_MAX)
-        .max_headers(HEADERS_MAX)
-        .header_read_timeout(None)
-        .serve_connection(HyperIo(link.clone()), service)
-        .await;
+    let to_shed = &context.load.connections_to_shed;
+    let ended = loop {
+        let service = service_fn(|request: Request<Incoming>| {
+            let (parts, body) = request.into_parts();
+            respond(context.clone(), link.clone(), parts, body)
+        });
+        let mut served = http1::Builder::new()
+            .title_case_headers(true)
+            // A client that has sent its request may close its sending side and still get its answer.
+            .half_close(true)
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .max_header_size(HEADER_BYTES_MAX)
+            .max_headers(HEADERS_MAX)
+            .header_read_timeout(None)
+            .serve_connection(HyperIo(link.clone()), service);
+        let ended = poll_fn(|cx| match Pin::new(&mut served).poll(cx) {
+            Poll::Pending if to_shed.get() > 0 && link.is_at_rest() => Poll::Ready(None),
+            polled => polled.map(Some),
+        });
+        if let Some(ended) = ended.await {
+            break ended;
+        }
+        to_shed.set(to_shed.get() - 1);
+        let unparsed = served.into_parts().read_buf;
+        match unparsed.is_empty().then(|| link.duplicate()).flatten() {
+            Some(socket) => return Some(socket),
+            None => link.unread(&unparsed),
+        }
+    };
+    end_connection(&link, ended).await;
+    None
+}
+
+/// Explains to the client why hyper ended its connection, if there is a reason, and closes it.
+async fn end_connection(link: &Connection, ended: hyper::Result<()>) {
     let mut why = String::new();
     if let Err(error) = ended {
         log::debug!(target: "agent.http", "connection ended: error={error}");

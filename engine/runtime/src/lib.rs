@@ -6,6 +6,7 @@ pub mod accept;
 pub mod affinity;
 pub mod cancellation;
 pub mod clock;
+pub mod cpu_usage;
 pub mod dial;
 pub mod fd_limit;
 pub mod log_throttle;

@@ -3,6 +3,7 @@
 //! The first executor owns the ports, finds the cluster and distributes HTTP connections. Every executor
 //! serves connections, and an executor with a log runs the shards on that log.
 
+mod http_connections;
 mod lifecycle;
 
 use std::{
@@ -28,7 +29,6 @@ use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
     cancellation::Cancels,
     dial, reactor,
-    stream::Stream,
 };
 use curia_shard::{CompactionBounds, Event};
 use curia_state::records::ConfigEntry;
@@ -55,7 +55,7 @@ use crate::{
         systemd,
     },
     transport::{
-        connection_limit::{ClientTicket, Clients, TooMany},
+        connection_limit::Clients,
         cross_core::{ChannelEnds, CoreChannels, CoreMessage, Inbound},
         greeter::Greeter,
         peers::{LinkEvent, PeerPool},
@@ -74,10 +74,6 @@ const WAITERS_PATIENCE: Duration = Duration::from_millis(500);
 /// Between two looks at whether the server is to stop.
 const STOP_LOOK: Duration = Duration::from_millis(20);
 
-/// HTTP connections that the first executor serves before the others get any. A request of another executor
-/// takes two wake-ups more to reach the system shard, which pays only when many are in flight.
-const CONNECTIONS_KEPT: usize = 16;
-
 /// Where a server listens.
 pub struct Listeners {
     /// For servers and native clients: the server port, and the gossip port where there is one.
@@ -95,6 +91,8 @@ pub struct Executor {
     generation: Cell<u64>,
     /// HTTP connections by client; only the first executor counts.
     clients: Clients,
+    /// The executor that was last given an HTTP connection in turn.
+    http_turn: Cell<u16>,
     place: ExecutorSpec,
     core_channels: Rc<CoreChannels>,
     calls: Rc<AgentRpc>,
@@ -154,6 +152,7 @@ impl Executor {
             config,
             reload,
             generation: Cell::new(0),
+            http_turn: Cell::new(u16::MAX),
             place,
             core_channels,
             calls,
@@ -204,12 +203,14 @@ impl Executor {
             let listener = Acceptor::new(listener).map_err(|error| error.to_string())?;
             let service = self.service.clone();
             let refuse = move |socket: &Socket| service.refuse_at_once(socket);
-            let serve = Rc::clone(&self).hand_round();
+            let executor = Rc::clone(&self);
+            let serve = move |socket| executor.accept_http(socket);
             glommio::spawn_local(accept_clients(listener, serve, refuse)).detach();
         }
         glommio::spawn_local(Rc::clone(&self).stop_on(signals.stop, signals.was_interrupted))
             .detach();
         let _reloading = glommio::spawn_local(Rc::clone(&self).reload_on(signals.reload));
+        let _balancing = glommio::spawn_local(Rc::clone(&self).balance_http());
         let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
         let result = self.join_and_serve(data, &port).or(self.stopped()).await;
         port.enter(Phase::Stopping);
@@ -554,52 +555,6 @@ impl Executor {
             CoreMessage::Refuse(why) => self.event_loop.refuse(why),
             CoreMessage::Stop => self.stop(),
             CoreMessage::Fatal(why) => *self.failed.borrow_mut() = Some(why),
-        }
-    }
-
-    fn serve_http(&self, socket: Socket, ticket: Option<ClientTicket>) {
-        match Stream::new(socket) {
-            Ok(stream) => {
-                let served = self.service.serve_connection(stream);
-                glommio::spawn_local(async move {
-                    served.await;
-                    drop(ticket);
-                })
-                .detach();
-            }
-            Err(error) => log::warn!(target: "agent.http", "connection dropped: {error}"),
-        }
-    }
-
-    /// Takes the first HTTP connections, and further ones in turn with the other executors.
-    fn hand_round(self: Rc<Self>) -> impl Fn(Socket) {
-        let next = Cell::new(0);
-        move |socket| {
-            let ticket = match self.clients.ticket(&socket) {
-                Ok(ticket) => ticket,
-                Err(TooMany) => return self.turn_away(socket),
-            };
-            if self.service.connections() < CONNECTIONS_KEPT {
-                return self.serve_http(socket, ticket);
-            }
-            let to = next.get();
-            next.set((to + 1) % self.core_channels.count());
-            if to == self.core_channels.index() {
-                return self.serve_http(socket, ticket);
-            }
-            // An executor that is behind gets no more: this one serves it.
-            let core_message = CoreMessage::Http(socket.into(), ticket);
-            if let Err(CoreMessage::Http(fd, ticket)) =
-                self.core_channels.try_send(to, core_message)
-            {
-                self.serve_http(fd.into(), ticket);
-            }
-        }
-    }
-
-    fn turn_away(&self, socket: Socket) {
-        if let Ok(stream) = Stream::new(socket) {
-            glommio::spawn_local(self.service.turn_away(stream)).detach();
         }
     }
 

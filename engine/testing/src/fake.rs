@@ -24,6 +24,9 @@ use crate::membership::Membership;
 
 /// What the test sees and decides.
 pub struct State {
+    /// Connections that the service is asked to shed at each accept. A shed connection is served again.
+    pub connections_to_shed: usize,
+    pub connections_shed: usize,
     pub rows: BTreeMap<Vec<u8>, KvRow>,
     pub index: u64,
     /// Last index that changed anything, deletions included.
@@ -100,6 +103,8 @@ impl Default for State {
             leader,
         };
         Self {
+            connections_to_shed: 0,
+            connections_shed: 0,
             rows: BTreeMap::new(),
             index: 10,
             table_index: 0,

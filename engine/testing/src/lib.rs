@@ -68,7 +68,7 @@ impl Server {
                     bind_exclusive("127.0.0.1:0".parse().unwrap(), "-http-port").unwrap();
                 ready.send(listener.local_addr().unwrap()).unwrap();
                 let mut acceptor = Acceptor::new(listener).unwrap();
-                let service = HttpService::new(Fake(state), limits);
+                let service = HttpService::new(Fake(state.clone()), limits);
                 loop {
                     let socket = acceptor.accept().await.unwrap();
                     if stop.load(Ordering::Acquire) {
@@ -77,8 +77,18 @@ impl Server {
                     if drain.load(Ordering::Acquire) {
                         service.stop();
                     }
-                    glommio::spawn_local(service.serve_connection(Stream::new(socket).unwrap()))
-                        .detach();
+                    service.shed(state.lock().unwrap().connections_to_shed);
+                    let (service, state) = (service.clone(), state.clone());
+                    glommio::spawn_local(async move {
+                        let mut socket = socket;
+                        while let Some(shed) =
+                            service.serve_connection(Stream::new(socket).unwrap()).await
+                        {
+                            state.lock().unwrap().connections_shed += 1;
+                            socket = shed;
+                        }
+                    })
+                    .detach();
                 }
             })
             .unwrap();

@@ -14,6 +14,8 @@ use crate::error::HttpError;
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     pub(crate) connections: Cell<usize>,
+    /// Connections that are to be given up when they have answered their next request.
+    pub(crate) connections_to_shed: Cell<usize>,
     pub(crate) connections_refused: Cell<u64>,
     pub(crate) requests: Cell<usize>,
     /// Blocking queries, which are not among `requests`.

@@ -21,6 +21,7 @@ use std::{
 use curia_runtime::stream::Stream;
 use futures_lite::future::poll_fn;
 use hyper::rt::{Read, ReadBufCursor, Write};
+use socket2::Socket;
 
 use super::request_target;
 
@@ -57,7 +58,7 @@ pub(crate) struct Connection {
     unreadable: Cell<Option<u16>>,
     /// Something was read.
     begun: Cell<bool>,
-    /// Bytes that were read but did not fit, because escaping lengthened the first line.
+    /// Bytes that were read from the socket and are still to be handed out.
     kept: Cell<Option<Box<[u8]>>>,
 }
 
@@ -139,6 +140,27 @@ impl Connection {
     /// hyper's own answer, which gives no reason, was held back.
     pub(crate) fn unreadable(&self) -> Option<u16> {
         self.unreadable.get()
+    }
+
+    /// Whether a response has been sent completely, and nothing has been read since.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let kept = self.kept.take();
+        let is_drained = kept.is_none();
+        self.kept.set(kept);
+        is_drained && self.begun.get() && self.phase.get() == Phase::Idle && !self.answering.get()
+    }
+
+    /// Another descriptor of the socket; `None` if the process has none left.
+    pub(crate) fn duplicate(&self) -> Option<Socket> {
+        self.stream.borrow().socket().try_clone().ok()
+    }
+
+    /// Returns the start of a request, so that the next read yields it again.
+    pub(crate) fn unread(&self, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.kept.set(Some(bytes.into()));
+            self.enter(Phase::Header);
+        }
     }
 
     fn between_requests(&self) -> bool {

@@ -10,6 +10,7 @@ mod membership;
 mod pages;
 mod records;
 mod registrations;
+mod shedding;
 mod snapshot;
 mod streams;
 mod txn;

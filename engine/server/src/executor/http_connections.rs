@@ -1,0 +1,123 @@
+//! Distributes HTTP connections over the executors.
+//!
+//! A request costs half as much again when it has to cross to its shard's executor. So if all shards are on
+//! the first executor, that one keeps the connections until it is saturated and another processor is idle.
+//! With several logs, or an explicit number of executors, connections go to all executors in turn.
+
+use std::{rc::Rc, time::Duration};
+
+use curia_runtime::{
+    cpu_usage::{Sample, Usage},
+    stream::Stream,
+};
+use glommio::timer::sleep;
+use socket2::Socket;
+
+use super::Executor;
+use crate::transport::{
+    connection_limit::{ClientTicket, TooMany},
+    cross_core::CoreMessage,
+};
+
+/// Connections that the first executor keeps regardless of load. Further ones are distributed, because the
+/// limits on waiting requests are per executor.
+const CONNECTIONS_KEPT_MAX: usize = 512;
+/// Between two measurements of the first executor's load.
+const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
+/// Share of a processor from which the first executor counts as saturated.
+const SATURATED: f64 = 0.85;
+/// Idle processors from which another executor would not just take time from this machine's other work.
+const SPARE: f64 = 0.75;
+
+/// How many of its `connections` the first executor gives up after an interval with this usage.
+fn to_shed(usage: Usage, is_crowded: bool, connections: usize) -> usize {
+    let gains = usage.thread >= SATURATED && usage.idle.is_some_and(|idle| idle >= SPARE);
+    if gains || is_crowded {
+        connections / 4
+    } else {
+        0
+    }
+}
+
+impl Executor {
+    fn keeps_connections(&self) -> bool {
+        !self.config.executors_chosen && self.place.logs() == 1
+    }
+
+    /// On the first executor: serves a new connection, or passes it on.
+    pub(super) fn accept_http(self: &Rc<Self>, socket: Socket) {
+        let ticket = match self.clients.ticket(&socket) {
+            Ok(ticket) => ticket,
+            Err(TooMany) => return self.turn_away(socket),
+        };
+        let is_kept = self.keeps_connections() && self.service.connections() < CONNECTIONS_KEPT_MAX;
+        match is_kept {
+            true => self.serve_http(socket, ticket),
+            false => self.pass_on(0, socket, ticket),
+        }
+    }
+
+    /// Gives a connection to the next executor in turn, of those from `first` on.
+    fn pass_on(self: &Rc<Self>, first: u16, socket: Socket, ticket: Option<ClientTicket>) {
+        let to = (self.http_turn.get().wrapping_add(1) % self.core_channels.count()).max(first);
+        self.http_turn.set(to);
+        // This executor has no channel to itself, and one that is behind has a full one.
+        let sent = (self.core_channels).try_send(to, CoreMessage::Http(socket.into(), ticket));
+        if let Err(CoreMessage::Http(fd, ticket)) = sent {
+            self.serve_http(fd.into(), ticket);
+        }
+    }
+
+    pub(super) fn serve_http(self: &Rc<Self>, socket: Socket, ticket: Option<ClientTicket>) {
+        match Stream::new(socket) {
+            Ok(stream) => {
+                let (executor, served) = (Rc::clone(self), self.service.serve_connection(stream));
+                glommio::spawn_local(async move {
+                    if let Some(shed) = served.await {
+                        executor.pass_on(1, shed, ticket);
+                    }
+                })
+                .detach();
+            }
+            Err(error) => log::warn!(target: "agent.http", "connection dropped: {error}"),
+        }
+    }
+
+    fn turn_away(&self, socket: Socket) {
+        if let Ok(stream) = Stream::new(socket) {
+            glommio::spawn_local(self.service.turn_away(stream)).detach();
+        }
+    }
+
+    /// On the first executor: moves active connections to the others while that helps.
+    pub(super) async fn balance_http(self: Rc<Self>) {
+        if !self.keeps_connections() || self.core_channels.count() == 1 {
+            return;
+        }
+        let mut last = Sample::take(false);
+        loop {
+            sleep(BALANCE_INTERVAL).await;
+            let is_busy = Sample::take(false).since(&last).thread >= SATURATED;
+            let now = Sample::take(is_busy);
+            let (is_crowded, connections) = (self.service.is_crowded(), self.service.connections());
+            self.service
+                .shed(to_shed(now.since(&last), is_crowded, connections));
+            last = now;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_move_only_from_a_saturated_executor_to_a_spare_processor() {
+        let shed = |thread, idle, is_crowded| to_shed(Usage { thread, idle }, is_crowded, 100);
+        assert_eq!(shed(SATURATED, Some(SPARE), false), 25);
+        assert_eq!(shed(SATURATED - 0.01, Some(7.0), false), 0);
+        assert_eq!(shed(1.0, Some(SPARE - 0.01), false), 0);
+        assert_eq!(shed(1.0, None, false), 0);
+        assert_eq!(shed(0.1, None, true), 25);
+    }
+}
