@@ -168,7 +168,7 @@ pub struct AgentConfig {
     pub data_dir: DataDir,
     /// `-executors`: 1 to [`EXECUTORS_MAX`]; without the flag one per processor.
     pub executors: u16,
-    /// Whether `-executors` was given: executors are pinned to processors only if it was not.
+    /// Whether `-executors` was given: then executors are never pinned, and take HTTP connections in turn.
     pub executors_chosen: bool,
     /// `-shards`: 1 to `limits::SHARDS_MAX`, counts only when a cluster is formed. `None`: not
     /// given, so 1 for a new cluster, and whatever an existing one has.

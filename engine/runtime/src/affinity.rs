@@ -1,8 +1,8 @@
 //! Pins executors to processors.
 //!
-//! Each executor is pinned to one of the processors that the process was given by an affinity mask
-//! (`taskset`, `CPUAffinity=`) or by its container's cpuset. These need not be 0 to n − 1: a server that
-//! was given 4 to 7 must not ask for 0.
+//! If every executor has shards, each is pinned to one of the processors that the process was given by an
+//! affinity mask (`taskset`, `CPUAffinity=`) or by its container's cpuset. These need not be 0 to n − 1: a server
+//! that was given 4 to 7 must not ask for 0.
 //!
 //! Nothing is pinned where processors are shared anyway: with an explicit number of executors, and under
 //! a CPU quota of less than the processors' time. There every container of a machine would pin itself to
@@ -44,16 +44,16 @@ fn parse(list: &str) -> Option<Vec<usize>> {
     Some(all)
 }
 
-/// Where an executor runs. `chosen`: the number of executors was.
-pub fn placement(executor: usize, chosen: bool) -> Placement {
-    match pinned(executor, given(), chosen, worth()) {
+/// Where an executor runs. With `floats`, it is not pinned.
+pub fn placement(executor: usize, floats: bool) -> Placement {
+    match pinned(executor, given(), floats, worth()) {
         Some(processor) => Placement::Fixed(processor),
         None => Placement::Unbound,
     }
 }
 
-fn pinned(executor: usize, given: &[usize], chosen: bool, worth: usize) -> Option<usize> {
-    let shared = chosen || worth < given.len();
+fn pinned(executor: usize, given: &[usize], floats: bool, worth: usize) -> Option<usize> {
+    let shared = floats || worth < given.len();
     given.get(executor).copied().filter(|_| !shared)
 }
 

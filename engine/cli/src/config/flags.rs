@@ -297,8 +297,7 @@ pub(crate) struct AgentFlags {
     /// Log level: trace, debug, info, warn or err [default: info]
     #[arg(long, value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
-    /// Number of executors, the threads that own shards and connections [default: one per processor,
-    /// pinned to it]
+    /// Number of executors, the threads that own shards and connections [default: one per processor]
     #[arg(long, value_name = "N")]
     pub(crate) executors: Option<String>,
     /// Number of shards, fixed at bootstrap. More than 1 is experimental [default: 1]
