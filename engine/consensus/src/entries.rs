@@ -20,6 +20,8 @@ use wire::{Index, Term};
 
 /// Memory overhead of an entry, bytes (struct, deque slot, shared-bytes handle).
 const ENTRY_OVERHEAD_BYTES: usize = 128;
+/// Entries that no follower needs take at most the cache's limit divided by this.
+const UNNEEDED_DIVISOR: usize = 16;
 
 /// The snapshot a leader offers to a follower that is behind its log. Opaque to raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +157,16 @@ impl EntryStore {
 
     /// Evicts cached entries up to `applied`, oldest first, until the cache fits its limit.
     pub fn shrink_cache(&mut self, applied: u64) {
-        let bytes_max = buggify!(CacheForgets, 0, self.cache_bytes_max);
+        self.evict(applied, buggify!(CacheForgets, 0, self.cache_bytes_max));
+    }
+
+    /// Evicts applied entries up to `unneeded`, which no follower lacks, until the cache fits a part of its limit.
+    /// New entries then reuse memory that is still in the processor's cache.
+    pub(crate) fn evict_unneeded(&mut self, unneeded: u64) {
+        self.evict(unneeded, self.cache_bytes_max / UNNEEDED_DIVISOR);
+    }
+
+    fn evict(&mut self, applied: u64, bytes_max: usize) {
         while self.cache_bytes > bytes_max
             && !mutant!(CacheUnbounded)
             && (self.cache_first <= applied || mutant!(UnappliedForgotten))
@@ -463,6 +474,17 @@ mod tests {
             (26, 25)
         );
         assert_eq!(store.cache_bytes(), 0);
+    }
+
+    #[test]
+    fn entries_that_no_follower_lacks_take_a_part_of_the_cache() {
+        let mut store = store();
+        store.cache_bytes_max = UNNEEDED_DIVISOR * 2 * 228;
+        store.append(&(6..26).map(|index| entry(index, 2)).collect::<Vec<_>>());
+        store.evict_unneeded(10);
+        assert_eq!(store.cache_bytes(), 15 * 228);
+        store.evict_unneeded(25);
+        assert_eq!(store.cache_bytes(), 2 * 228);
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl Default for LogConfig {
             batch_bytes_max: 1024 * 1024,
             log_bytes_max: 1024 * 1024 * 1024,
             writes_in_flight_max: 2,
-            second_write_bytes_min: 64 * 1024,
+            second_write_bytes_min: 256 * 1024,
             idle_mark_ns: 100_000_000,
             prepare_retry_ns: 500_000_000,
             free_segments_max: 4,

@@ -521,6 +521,9 @@ impl Replica {
             return;
         }
         self.node.advance_apply_to(index.0);
+        let followers = self.node.raft.prs().iter().filter(|_| self.is_leader());
+        let unneeded = followers.fold(index.0, |least, (_, it)| least.min(it.matched));
+        self.node.mut_store().evict_unneeded(unneeded);
         self.node.mut_store().shrink_cache(index.0);
         self.after_input(0);
     }
