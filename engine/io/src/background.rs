@@ -185,10 +185,12 @@ impl Images {
         open.write(true).create(true).truncate(offset == 0);
         let file = open.mode(FILE_MODE).open(self.0.join(name))?;
         file.write_all_at(bytes, offset)?;
-        match (offset + bytes.len() as u64) / FLUSH_BYTES > offset / FLUSH_BYTES {
-            true => file.sync_data(),
-            false => Ok(()),
+        if (offset + bytes.len() as u64) / FLUSH_BYTES > offset / FLUSH_BYTES {
+            file.sync_data()?;
+            // The next pieces reuse these pages, instead of filling the page cache with a copy of the state.
+            self.dir()?.drop_cached(name)?;
         }
+        Ok(())
     }
 
     fn dir(&self) -> io::Result<Dir> {
