@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The check that every commit must pass: format, lints, every unit and process test, third-party
-# clients, the package, and a sample of each long run. scripts/campaign has the long runs.
+# clients, the package, the tracked costs, and a sample of each long run. scripts/campaign has the long runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -44,6 +44,7 @@ command -v clippy-driver >/dev/null || { echo "clippy is needed: rustup componen
 command -v cc >/dev/null || { echo "a C compiler (cc) is needed: apt-get install build-essential" >&2; exit 1; }
 scripts/need shellcheck shellcheck --version
 scripts/need dpkg-dev dpkg-shlibdeps --version
+scripts/need valgrind valgrind --version
 # Only root can inject network faults; for other users nemesis reports which faults it leaves out.
 if [ "$(id -u)" = 0 ]; then
   scripts/need iproute2 ip -V
@@ -69,13 +70,15 @@ mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,Ca
 mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,ChangesOverlap,LeaseKeptInTransfer
 
 stage format cargo fmt --all -- --check
-stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,package,test-package} scripts/packaging/{postinst,prerm,postrm}
+stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,package,test-package,track} scripts/packaging/{postinst,prerm,postrm}
 # The other test programs are built while the process tests run.
 stage build cargo test --locked --workspace --test servers --test harness --no-run
 # First, while the machine is idle: a single election fails it.
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
 stage tests scripts/tests
+# A target folder of its own, or its build would block the other stages' calls of cargo.
+background track env CARGO_TARGET_DIR="$CARGO_TARGET_DIR/track" scripts/track
 # Benchmarks are linted, and not run.
 background benches cargo test --workspace --all-targets --no-run --quiet
 background install-clients scripts/clients --list
@@ -92,5 +95,11 @@ finish install-clients
 stage clients scripts/clients
 finish mutants
 finish simulator
+# Status 3: the baseline is from another compiler or target. A developer is told so; the CI fails.
+except=
+finish track || {
+  [ $? = 3 ] && [ -z "${CURIA_CI:-}" ] || exit 1
+  except=", but track is INCOMPLETE: its baseline is from another compiler or target"
+}
 echo
-echo "all stages passed in $((SECONDS / 60)) min $((SECONDS % 60)) s"
+echo "all stages passed in $((SECONDS / 60)) min $((SECONDS % 60)) s$except"

@@ -281,6 +281,7 @@ fn the_top_level_is_what_it_should_be() {
         ".git",
         ".gitignore",
         ".ci",
+        ".github",
         ".cargo",
         "target",
         "rustfmt.toml",

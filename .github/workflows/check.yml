@@ -1,0 +1,27 @@
+# Runs .ci/run on GitHub Actions.
+name: check
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the compiler that the baseline names
+        run: |
+          version=$(jq -r '.compiler | split(" ")[1]' perf-reports/baseline.json)
+          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
+          rustup default "$version"
+      # As root, the check installs the packages that it needs and injects network faults.
+      - name: Check
+        run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" .ci/run

@@ -1,0 +1,95 @@
+//! Runs one benchmark in a child process under callgrind, and turns its counts into figures.
+
+use std::{
+    env, fs,
+    process::{Command, Stdio},
+};
+
+use crate::{
+    baseline::{Figures, INSTRUCTIONS},
+    counters::{Counter, Measured, STARTS_INSTRUMENTATION, TOGGLES},
+};
+
+/// Keeps glibc's `memcpy` and `memset` in their vector loops at every size. Above thresholds that differ
+/// between versions they would use `rep movsb` and `rep stosb`, which count as one instruction per byte.
+const TUNABLES: &str = "glibc.cpu.x86_rep_movsb_threshold=0x40000000\
+    :glibc.cpu.x86_rep_stosb_threshold=0x40000000\
+    :glibc.cpu.x86_non_temporal_threshold=0x40000000\
+    :glibc.cpu.x86_memset_non_temporal_threshold=0x40000000";
+
+/// The figures of a benchmark. Its profile stays in the folder of this program.
+pub fn run(name: &str) -> Result<Figures, String> {
+    let program = env::current_exe().map_err(|error| format!("this program's path: {error}"))?;
+    let profile = program.with_file_name(format!("{}.callgrind", name.replace('/', "-")));
+    let output = Command::new("valgrind")
+        .env_clear()
+        .envs(env::var_os("PATH").map(|path| ("PATH", path)))
+        .env("GLIBC_TUNABLES", TUNABLES)
+        .args(["--tool=callgrind", "--quiet", "--collect-atstart=no"])
+        .args(STARTS_INSTRUMENTATION.then_some("--instr-atstart=no"))
+        .args(TOGGLES.map(|symbol| format!("--toggle-collect={symbol}")))
+        .arg(format!("--callgrind-out-file={}", profile.display()))
+        .arg(&program)
+        .args(["--run", name])
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|error| format!("valgrind does not start: {error}; install valgrind"))?;
+    let measured = serde_json::from_slice(&output.stdout).ok();
+    let measured = measured
+        .filter(|_| output.status.success())
+        .ok_or_else(|| {
+            let (status, program) = (output.status, program.display());
+            format!("{name} failed ({status}); `{program} --run {name}` runs it without valgrind")
+        })?;
+    let path = profile.display();
+    let text = fs::read_to_string(&profile).map_err(|error| format!("{path}: {error}"))?;
+    let instructions = instructions(&text).ok_or_else(|| {
+        format!("{path} counts no instructions; the program must not be stripped of its symbols")
+    })?;
+    Ok(figures(instructions, measured))
+}
+
+/// The total of a profile; `None` if nothing was collected.
+fn instructions(profile: &str) -> Option<u64> {
+    let total = profile.lines().find_map(|l| l.strip_prefix("totals:"))?;
+    total.trim().parse().ok().filter(|total| *total > 0)
+}
+
+/// The counts per operation, to five significant digits. I/O that a benchmark does not have is left out.
+fn figures(instructions: u64, (operations, counts): Measured) -> Figures {
+    let counted = Counter::ALL.into_iter().zip(counts);
+    counted
+        .filter(|(counter, total)| *total > 0 || !counter.is_io())
+        .map(|(counter, total)| (counter.name(), total))
+        .chain([(INSTRUCTIONS, instructions)])
+        .map(|(name, total)| {
+            let rounded = format!("{:.4e}", total as f64 / operations as f64);
+            (name.to_owned(), rounded.parse().expect("a number"))
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_profile_without_instructions_has_no_total() {
+        assert_eq!(instructions("events: Ir\n\ntotals: 1234\n"), Some(1234));
+        assert_eq!(instructions("events: Ir\n\ntotals: 0\n"), None);
+        assert_eq!(instructions("events: Ir\n"), None);
+    }
+
+    #[test]
+    fn figures_are_per_operation_and_keep_zeros_except_of_io() {
+        let found = figures(1_000_000, (3, [0, 0, 6, 1, 0, 0]));
+        let expected = [
+            ("allocated_bytes", 0.0),
+            ("allocations", 0.0),
+            ("copied_bytes", 2.0),
+            ("flushes", 0.33333),
+            ("instructions", 333_330.0),
+        ];
+        assert_eq!(found, expected.map(|(name, n)| (name.into(), n)).into());
+    }
+}

@@ -1,0 +1,86 @@
+//! Benchmarks of the write path and the read path, on three servers.
+
+use bytes::Bytes;
+use curia_shard::{ReadBody, Reply, Request};
+use wire::{Index, Query, QueryBody, ReadMode, Wait};
+
+use super::{BATCH, KEYS, VALUE, cluster::Cluster, command, key};
+use crate::counters::{Measured, measure};
+
+fn write(cluster: &mut Cluster, commands: Vec<Bytes>, batch: u64) {
+    let mut requests = commands.into_iter().map(Request::Write);
+    while requests.len() > 0 {
+        cluster.ask(requests.by_ref().take(batch as usize), |reply| {
+            assert!(matches!(reply, Reply::Written { ok: true, .. }));
+        });
+    }
+}
+
+fn read(mode: ReadMode, body: QueryBody) -> Request {
+    Request::Read(Query {
+        mode,
+        min_index: Index(0),
+        wait: Wait::default(),
+        body,
+    })
+}
+
+fn body(reply: Reply) -> ReadBody {
+    match reply {
+        Reply::Read(answer) => answer.body,
+        other => panic!("{other:?} does not answer a read"),
+    }
+}
+
+fn filled() -> Cluster {
+    let mut cluster = Cluster::start();
+    write(&mut cluster, (0..KEYS).map(command).collect(), BATCH);
+    cluster
+}
+
+/// Commits `puts` writes, `batch` at a time. Every second one replaces a key; the others add one.
+pub fn put(batch: u64, puts: u64) -> Measured {
+    let mut cluster = filled();
+    // Followers apply a batch when the next arrives, so the one before the region must have the same size.
+    write(&mut cluster, (0..batch).map(command).collect(), batch);
+    let numbers = (0..puts).map(|number| number + number % 2 * KEYS);
+    let mut commands = numbers.map(command).collect();
+    measure(puts, || {
+        write(&mut cluster, std::mem::take(&mut commands), batch);
+    })
+}
+
+/// Reads every key from the leader, [`BATCH`] at a time.
+pub fn get(mode: ReadMode) -> Measured {
+    let mut cluster = filled();
+    let get = |number| read(mode, QueryBody::KvGet { key: key(number) });
+    let mut requests = (0..KEYS).map(get).collect::<Vec<_>>().into_iter();
+    let mut get_batch = || {
+        cluster.ask(requests.by_ref().take(BATCH as usize), |reply| {
+            assert!(matches!(body(reply), ReadBody::Row(Some(_))));
+        });
+    };
+    get_batch();
+    measure(KEYS - BATCH, || (1..KEYS / BATCH).for_each(|_| get_batch()))
+}
+
+/// Lists all keys with their values. An operation is one row.
+pub fn list() -> Measured {
+    let mut cluster = filled();
+    let mut rows = Vec::with_capacity(KEYS as usize);
+    let measured = measure(KEYS, || {
+        let all = QueryBody::KvList {
+            prefix: Bytes::from_static(b"tracked/"),
+            start_after: Bytes::new(),
+            limit: 0,
+        };
+        cluster.ask([read(ReadMode::Default, all)].into_iter(), |reply| {
+            if let ReadBody::List(mut list) = body(reply) {
+                while list.next_rows(512, usize::MAX, &mut rows) {}
+            }
+        });
+    });
+    assert_eq!(rows.len() as u64, KEYS);
+    assert!(rows.iter().all(|row| row.as_ref().value == VALUE));
+    measured
+}
