@@ -41,7 +41,7 @@ pub use view::{Cursor, View};
 pub const RELEASED_PER_WRITE: usize = 96;
 
 /// Rows from which a tree's leaves no longer fit a core's cache, so that prefetching repays a second descent.
-const PREFETCH_ROWS_MIN: usize = if cfg!(test) { 0 } else { 32 * 1024 };
+const PREFETCH_ROWS_MIN: usize = if cfg!(test) { 2 } else { 32 * 1024 };
 
 /// A row of a tree: a cheap handle on a value that contains its own key.
 pub trait Keyed: Clone {
