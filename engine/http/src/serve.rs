@@ -115,13 +115,6 @@ impl<G: Gateway> HttpService<G> {
         self.0.load.connections_to_shed.set(count);
     }
 
-    /// Whether the connections or the request bodies in flight have reached half their limit.
-    pub fn is_crowded(&self) -> bool {
-        let (load, limits) = (&self.0.load, self.0.limits());
-        load.connections.get() >= limits.connections_max / 2
-            || load.body_bytes.get() >= limits.body_bytes_in_flight_max / 2
-    }
-
     /// Tells a client that it has too many connections, and ends this one.
     pub fn turn_away(&self, stream: Stream) -> impl Future<Output = ()> + 'static {
         let context = self.0.clone();

@@ -141,11 +141,6 @@ impl Executor {
             info,
         );
         let service = HttpService::new(router.clone(), config.http);
-        service.configure(
-            config.http,
-            config.http_rules.clone(),
-            config.telemetry.clone(),
-        );
         let executor = Self {
             clients: Clients::new(config.http.client_connections_max),
             entries: Rc::new(RefCell::new(config.config_entries.clone())),
@@ -166,6 +161,7 @@ impl Executor {
             stopping: Rc::default(),
             failed: Rc::default(),
         };
+        executor.configure_http(&executor.config);
         let executor = Rc::new(executor);
         let control = lifecycle::WeakExecutor(Rc::downgrade(&executor));
         executor.router.set_control(Box::new(control));
@@ -468,9 +464,7 @@ impl Executor {
         }
         self.generation.set(in_force.generation);
         let http = in_force.config.http;
-        let (rules, telemetry) = (&in_force.config.http_rules, &in_force.config.telemetry);
-        self.service
-            .configure(http, rules.clone(), telemetry.clone());
+        self.configure_http(&in_force.config);
         self.clients.set_max(http.client_connections_max);
         *self.entries.borrow_mut() = in_force.config.config_entries.clone();
         if let Some(agent) = self.calls.agent().cloned() {

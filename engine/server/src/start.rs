@@ -285,8 +285,8 @@ fn make_executor(
 /// As glommio makes it, on a processor of its own if every executor has shards ([`affinity`]).
 fn builder(config: &AgentConfig, place: &ExecutorSpec, index: usize) -> LocalExecutorBuilder {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
-    let floats = config.executors_chosen || place.logs() < config.executors;
-    LocalExecutorBuilder::new(affinity::placement(index, floats))
+    let unpinned = config.executors_chosen || place.logs() < config.executors;
+    LocalExecutorBuilder::new(affinity::placement(index, unpinned))
         .name("curia")
         .io_memory(GLOMMIO_IO_MEMORY)
         .ring_depth(GLOMMIO_RING_DEPTH)

@@ -133,7 +133,7 @@ impl Core {
             .is_some_and(|issued| now_ns > issued + patience_ns);
         let yields = self.lets_others_lead(now_ns, patience_ns);
         let pinned = self.log.pinned();
-        let durable = self.log.durable_lsn();
+        let (durable, is_full) = (self.log.durable_lsn(), self.is_full());
         for (shard, member) in &mut self.members {
             // Entries still uncommitted by now do not fit on the followers either, so a new leader could
             // commit nothing. A leader that cannot answer reads yields anyway: a successor without those
@@ -142,6 +142,9 @@ impl Core {
             let stuck = replica.reads_ready() && replica.commit() < replica.last_index();
             member.tick(ticks, hangs || yields && !stuck);
             member.tend_images(now_ns, pinned.contains(shard), durable, effects);
+            if is_full {
+                member.images().resume(true, effects);
+            }
             member.compacted(self.log.first_index(*shard));
         }
     }

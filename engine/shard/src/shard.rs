@@ -258,6 +258,7 @@ impl Shard {
                 // A snapshot is being installed in this turn; the leader will offer another.
                 MessageType::MsgSnapshot if self.replica.has_pending_image() => {}
                 MessageType::MsgSnapshot if self.needs_image(&envelope) => {
+                    self.images.shards = self.replica.peer_set().shards;
                     self.images.receive(now_ns, from, envelope, effects);
                 }
                 _ => self.replica.step(now_ns, from, envelope),

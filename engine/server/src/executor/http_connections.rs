@@ -1,11 +1,12 @@
 //! Distributes HTTP connections over the executors.
 //!
-//! A request costs half as much again when it has to cross to its shard's executor. So if all shards are on
+//! A request costs more when it has to cross to its shard's executor. So if all shards are on
 //! the first executor, that one keeps the connections until it is saturated and another processor is idle.
 //! With several logs, or an explicit number of executors, connections go to all executors in turn.
 
 use std::{rc::Rc, time::Duration};
 
+use curia_config::{AgentConfig, http_limits::HttpLimits};
 use curia_runtime::{
     cpu_usage::{Sample, Usage},
     stream::Stream,
@@ -30,16 +31,28 @@ const SATURATED: f64 = 0.85;
 const SPARE: f64 = 0.75;
 
 /// How many of its `connections` the first executor gives up after an interval with this usage.
-fn to_shed(usage: Usage, is_crowded: bool, connections: usize) -> usize {
+fn to_shed(usage: Usage, connections: usize) -> usize {
     let gains = usage.thread >= SATURATED && usage.idle.is_some_and(|idle| idle >= SPARE);
-    if gains || is_crowded {
-        connections / 4
-    } else {
-        0
-    }
+    if gains { connections / 4 } else { 0 }
+}
+
+/// The limits that a few connections can reach, for one executor that stands in for all `executors`.
+fn pooled(mut limits: HttpLimits, executors: usize) -> HttpLimits {
+    limits.archives_max *= executors;
+    limits.body_bytes_in_flight_max *= executors;
+    limits
 }
 
 impl Executor {
+    /// Applies the configuration to this executor's HTTP service.
+    pub(super) fn configure_http(&self, config: &AgentConfig) {
+        let limits = match self.keeps_connections() && self.core_channels.index() == 0 {
+            true => pooled(config.http, usize::from(self.core_channels.count())),
+            false => config.http,
+        };
+        (self.service).configure(limits, config.http_rules.clone(), config.telemetry.clone());
+    }
+
     fn keeps_connections(&self) -> bool {
         !self.config.executors_chosen && self.place.logs() == 1
     }
@@ -99,9 +112,8 @@ impl Executor {
             sleep(BALANCE_INTERVAL).await;
             let is_busy = Sample::take(false).since(&last).thread >= SATURATED;
             let now = Sample::take(is_busy);
-            let (is_crowded, connections) = (self.service.is_crowded(), self.service.connections());
-            self.service
-                .shed(to_shed(now.since(&last), is_crowded, connections));
+            let connections = self.service.connections();
+            self.service.shed(to_shed(now.since(&last), connections));
             last = now;
         }
     }
@@ -113,11 +125,20 @@ mod tests {
 
     #[test]
     fn connections_move_only_from_a_saturated_executor_to_a_spare_processor() {
-        let shed = |thread, idle, is_crowded| to_shed(Usage { thread, idle }, is_crowded, 100);
-        assert_eq!(shed(SATURATED, Some(SPARE), false), 25);
-        assert_eq!(shed(SATURATED - 0.01, Some(7.0), false), 0);
-        assert_eq!(shed(1.0, Some(SPARE - 0.01), false), 0);
-        assert_eq!(shed(1.0, None, false), 0);
-        assert_eq!(shed(0.1, None, true), 25);
+        let shed = |thread, idle| to_shed(Usage { thread, idle }, 100);
+        assert_eq!(shed(SATURATED, Some(SPARE)), 25);
+        assert_eq!(shed(SATURATED - 0.01, Some(7.0)), 0);
+        assert_eq!(shed(1.0, Some(SPARE - 0.01)), 0);
+        assert_eq!(shed(1.0, None), 0);
+    }
+
+    #[test]
+    fn an_executor_that_keeps_connections_has_the_limits_of_all() {
+        let (each, all) = (HttpLimits::default(), pooled(HttpLimits::default(), 3));
+        assert_eq!(all.archives_max, 3 * each.archives_max);
+        assert_eq!(
+            all.body_bytes_in_flight_max,
+            3 * each.body_bytes_in_flight_max
+        );
     }
 }

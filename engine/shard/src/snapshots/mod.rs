@@ -136,6 +136,8 @@ pub struct Loaded {
 #[derive(Debug)]
 pub struct Snapshots {
     shard: ShardId,
+    /// Number of shards in the cluster, which share the limits of transfers.
+    pub(crate) shards: u16,
     cluster_id: ClusterId,
     config: SnapshotConfig,
     purposes: BTreeMap<u64, Purpose>,
@@ -182,6 +184,7 @@ impl Snapshots {
         let image_bytes = kept.last().map_or(0, |(_, bytes)| *bytes);
         Self {
             shard,
+            shards: 1,
             cluster_id,
             config,
             purposes: BTreeMap::new(),

@@ -80,11 +80,14 @@ impl Snapshots {
             return;
         };
         receiving.asked_ns = now_ns;
-        if receiving.storing >= PIECES_STORING_MAX {
+        // All shards may catch up at once, through one connection and one queue.
+        let shards = self.shards.max(1);
+        if receiving.storing >= PIECES_STORING_MAX.div_ceil(usize::from(shards)) {
             return;
         }
-        let (step, pieces) =
-            (receiving.piece_bytes).map_or((1, 1), |it| (it, PIECES_REQUESTED_MAX));
+        let (step, pieces) = (receiving.piece_bytes).map_or((1, 1), |it| {
+            (it, PIECES_REQUESTED_MAX.div_ceil(u64::from(shards)))
+        });
         let end = receiving.total.min(receiving.offset + step * pieces);
         while receiving.requested < end {
             let fetch = ImageFetch {

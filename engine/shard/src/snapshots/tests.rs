@@ -344,6 +344,14 @@ fn pieces_are_requested_ahead_until_too_many_wait_for_the_disk() {
 }
 
 #[test]
+fn many_shards_request_one_piece_each() {
+    let mut pull = Pull::begin();
+    pull.images.shards = 8;
+    assert_eq!(pull.deliver(0), [1]);
+    assert!(pull.deliver(1).is_empty());
+}
+
+#[test]
 fn a_lost_piece_is_requested_again_once() {
     let mut pull = Pull::begin();
     pull.deliver(0);

@@ -34,6 +34,9 @@ use wire::limits::REPLY_BYTES_MAX;
 use super::{About, CatalogQuery};
 use crate::{Document, TooLong, list::Made};
 
+/// Most long lists that are rendered for the cache at once. Each has a buffer of up to [`entries::RESULT_BYTES_MAX`].
+const RENDERINGS_MAX: usize = 8;
+
 /// The cached results of one shard.
 #[derive(Debug)]
 pub struct CatalogCache {
@@ -41,6 +44,8 @@ pub struct CatalogCache {
     changes: ChangeLog,
     names: RefCell<Names>,
     stats: Cell<CacheStats>,
+    /// Each rendering in progress holds a clone.
+    permits: Rc<()>,
 }
 
 /// Counters and gauges of a [`CatalogCache`].
@@ -74,6 +79,7 @@ impl CatalogCache {
             changes: ChangeLog::default(),
             names: RefCell::new(Names::new(tables)),
             stats: Cell::default(),
+            permits: Rc::default(),
         }
     }
 
@@ -182,7 +188,9 @@ impl CatalogCache {
         question: CatalogQuery,
         tables: &Tables,
     ) -> Result<Document, TooLong> {
-        let Some(narrowed) = recording(&question, question.narrow.clone()) else {
+        let has_room = Rc::strong_count(&self.permits) <= RENDERINGS_MAX;
+        let Some(narrowed) = recording(&question, question.narrow.clone()).filter(|_| has_room)
+        else {
             return question.made(tables).begin(tables);
         };
         let seen = self.changes.count();
@@ -213,6 +221,7 @@ impl CatalogCache {
             seen,
             entries: Rc::downgrade(&self.entries),
             progress: Progress::Running(list, text),
+            _permit: Rc::clone(&self.permits),
         }));
         entries.put(key, Entry::InProgress(Rc::downgrade(&rendering)));
         Ok(Reader::join(rendering))

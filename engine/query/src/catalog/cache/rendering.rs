@@ -36,6 +36,7 @@ pub(super) struct Rendering {
     /// Where the result goes, unless the state was replaced meanwhile.
     pub(super) entries: Weak<RefCell<Entries>>,
     pub(super) progress: Progress,
+    pub(super) _permit: Rc<()>,
 }
 
 pub(super) enum Progress {

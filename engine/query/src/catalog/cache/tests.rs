@@ -186,6 +186,20 @@ fn concurrent_readers_share_one_rendering() {
 }
 
 #[test]
+fn lists_beyond_the_limit_of_renderings_are_not_cached() {
+    let cached = Cached::web(9, 0);
+    let begin_other = |number| {
+        let mut question = health();
+        question.narrow.filter = format!("Node.Node != \"other{number}\"");
+        cached.begin(&question)
+    };
+    let mut unfinished: Vec<_> = (0..RENDERINGS_MAX).map(begin_other).collect();
+    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "miss"]);
+    unfinished.pop();
+    assert_eq!([(); 2].map(|()| cached.read(&health())), ["miss", "hit"]);
+}
+
+#[test]
 fn an_abandoned_rendering_is_not_kept() {
     let cached = Cached::web(9, 0);
     drop(cached.begin(&health()));
