@@ -181,7 +181,7 @@ impl FrameHead {
         for part in blob {
             out.extend_from_slice(part);
         }
-        // After the copy: the checksum of one long slice is three times as fast as that of many short ones.
+        // After the copy: the checksum of one long slice is faster than that of many short ones.
         let (written, content) = out[start..].split_at_mut(HEADER_BYTES);
         let crc = crc32c::crc32c_append(crc32c::crc32c(&header[..CRC_AT]), content);
         written[CRC_AT..].copy_from_slice(&crc.to_le_bytes());

@@ -2,7 +2,7 @@
 //!
 //! A short result is available at once. A long list is produced from this server's state one slice at a time,
 //! or arrives in pieces from elsewhere. The consumer sees no difference and holds at most one piece in
-//! memory. Other tasks run between slices.
+//! memory, besides what it shares with the catalog cache. Other tasks run between slices.
 //!
 //! A list may be cut at any byte. [`JsonStream::through`] gives complete elements to code that inspects them.
 

@@ -24,8 +24,8 @@ use crate::{
     Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, perform, private::FILE_MODE, publish,
 };
 
-/// Most requests of each kind that may be queued. The log has one under way and each shard's snapshot work
-/// a few; a caller that sends more blocks.
+/// Most requests of each kind that may be queued. The log has one under way and snapshot work a few
+/// for each shard and transfer; a caller that sends more blocks.
 pub const LANE_OPS_MAX: usize = 256;
 
 /// A snapshot is flushed each time that so many bytes more were written, or the last flush would hold up
@@ -188,7 +188,8 @@ impl Images {
         if (offset + bytes.len() as u64) / FLUSH_BYTES > offset / FLUSH_BYTES {
             file.sync_data()?;
             // The next pieces reuse these pages, instead of filling the page cache with a copy of the state.
-            self.dir()?.drop_cached(name)?;
+            // The data is durable whether or not this succeeds.
+            let _ = self.dir().and_then(|dir| dir.drop_cached(name));
         }
         Ok(())
     }
