@@ -125,6 +125,7 @@ fn a_second_long_write_may_overtake_and_durability_advances_in_order() {
         segment_bytes: 1024 * 1024,
         batch_bytes_max: 128 * 1024,
         log_bytes_max: 16 * 1024 * 1024,
+        second_write_bytes_min: 64 * 1024,
         ..small()
     };
     let mut rig = Rig::new(config);

@@ -408,6 +408,7 @@ fn row_10_followers_in_flight_are_dropped_with_a_torn_batch() {
         segment_bytes: 1024 * 1024,
         batch_bytes_max: 128 * 1024,
         log_bytes_max: 16 * 1024 * 1024,
+        second_write_bytes_min: 64 * 1024,
         ..small()
     };
     for header_written in [false, true] {
