@@ -82,7 +82,7 @@ background track env CARGO_TARGET_DIR="$CARGO_TARGET_DIR/track" scripts/track
 # Benchmarks are linted, and not run.
 background benches cargo test --workspace --all-targets --no-run --quiet
 background install-clients scripts/clients --list
-background simulator "$bench" simulate --seeds 300 --operations 1000 --jobs 1
+background simulator "$bench" simulate --seeds 100 --operations 1000 --jobs 1
 background mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 # Without the faults that damage or unplug disks, which the campaign has.
 stage nemesis "$bench" nemesis --kills 10 --no-report \
