@@ -97,8 +97,8 @@ fn clients_that_do_not_read_cost_no_server_more_than_their_windows() {
         let grown = settled(server).saturating_sub(idle);
         // What waits to be taken, the piece that is being taken, and one in the making.
         let window = (limits::REPLY_WINDOW_PIECES + 2) * limits::REPLY_BYTES_MAX;
-        // A half more for the allocator.
-        let bound = CLIENTS * window * 3 / 2;
+        // As much again for the allocator, which commits memory in huge pages.
+        let bound = CLIENTS * window * 2;
         assert!(
             bound < CLIENTS * ROWS * VALUE_BYTES / 2,
             "a test that can fail"
