@@ -9,7 +9,7 @@ use super::{Node, curia};
 use crate::{Error, Result, harness::http};
 
 /// The feature level from which the peer set can change.
-pub const FEATURE_LEVEL: u64 = 2;
+pub const FEATURE_LEVEL: u64 = 3;
 /// Timeout of a change: longer than a server holds a request while there is no leader.
 pub const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Timeout of a read.
