@@ -904,6 +904,7 @@ fn membership_and_autopilot_keys_are_read() {
     .unwrap();
     assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     let expected = MembershipOptions {
+        is_client: false,
         read_replica: true,
         leave_on_terminate: true,
         leave_on_interrupt: true,

@@ -14,7 +14,7 @@ const MODULE_ORDER: [(&str, &str); 3] = [
     ),
     (
         "http",
-        "error connection request auth response handler endpoints validate dispatch serve fuzz",
+        "error connection request link auth response handler endpoints validate dispatch serve serve_link fuzz",
     ),
     (
         "cli",

@@ -24,6 +24,7 @@ mod cluster_images;
 mod cluster_input;
 mod cluster_kills;
 mod cluster_life;
+mod cluster_link;
 mod cluster_listings;
 mod cluster_membership;
 mod cluster_monitor;

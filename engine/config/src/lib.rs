@@ -225,9 +225,19 @@ impl AgentConfig {
             })
     }
 
+    /// Whether this is a client agent, and not a server.
+    ///
+    /// A client agent starts as a server does: `run_agent` opens its ports, and `Executor::run_first` starts
+    /// its listeners, agent and `HttpService` on a single executor. It has no server port, and keeps a link to a
+    /// server instead of opening shards. Its `Gateway` serves only the agent's own needs. Other requests go over
+    /// the link with their token (`Router::upstream`, `curia_http::link::exchange`).
+    pub fn is_client(&self) -> bool {
+        self.raft.membership.is_client
+    }
+
     /// Whether there is a port for servers and native clients.
     pub fn listens_for_servers(&self) -> bool {
-        self.server_bind.port() != 0
+        self.server_bind.port() != 0 && !self.is_client()
     }
 }
 

@@ -63,6 +63,8 @@ impl Default for AutopilotOptions {
 /// How this server takes part in the peer set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipOptions {
+    /// `server = false`: it is a client agent, which has no part in the peer set.
+    pub is_client: bool,
     /// `read_replica`, `non_voting_server`: it never becomes a voter.
     pub read_replica: bool,
     /// `leave_on_terminate`: SIGTERM removes it from the peer set before it stops.
@@ -78,6 +80,7 @@ pub struct MembershipOptions {
 impl Default for MembershipOptions {
     fn default() -> Self {
         Self {
+            is_client: false,
             read_replica: false,
             leave_on_terminate: false,
             leave_on_interrupt: false,

@@ -132,6 +132,8 @@ pub struct ServerInfo {
     pub acl: curia_config::acl::AclOptions,
     /// What autopilot's configuration begins as.
     pub autopilot: curia_config::AutopilotOptions,
+    /// Whether it is a client agent, and not a server.
+    pub is_client: bool,
     /// Whether it is configured never to vote (`read_replica`).
     pub read_replica: bool,
     /// Its own tokens, where they may change while it runs; otherwise those of `acl`.
@@ -170,6 +172,16 @@ pub trait Gateway: Clone + 'static {
     /// As [`write`](Self::write), for an encoded command about records, which live in the system
     /// shard. `SpansShards` for what works in a cluster of one shard only.
     fn record(&self, command: Bytes) -> impl Future<Output = Result<Written, Failure>>;
+
+    /// As [`record`](Self::record), for anti-entropy. A client agent sends along `tokens`, those of the
+    /// registrations in the command, because its server authorizes the command again.
+    fn sync(
+        &self,
+        command: Bytes,
+        _tokens: Vec<String>,
+    ) -> impl Future<Output = Result<Written, Failure>> {
+        self.record(command)
+    }
 
     /// As [`record`](Self::record), for a command that answers with a document.
     fn record_with_answer(

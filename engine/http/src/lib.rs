@@ -7,12 +7,14 @@
 //! ```text
 //! connection/   TCP and Unix listeners, sockets, timeouts, admission, the access log
 //! request/      path, route, parameters, body, read options, tenants, http_config rules
+//! link/         HTTP/2 to a server port, for forwarded requests
 //! auth/         the request's token, and the permission that each route requires
 //! response/     headers, JSON, streamed listings, server-sent events, gzip
 //! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads
 //! endpoints/    one module per family below /v1/
 //!
 //! serve         connection -> requests -> responses
+//! serve_link    the same for the requests of a link
 //! dispatch      a request about records -> its endpoint family
 //! error         status codes and error texts
 //! validate      the endpoints' validation, applied to commands of native clients
@@ -27,6 +29,7 @@
 mod connection;
 mod endpoints;
 mod handler;
+pub mod link;
 mod request;
 mod response;
 
@@ -36,6 +39,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzz;
 mod serve;
+mod serve_link;
 mod validate;
 
 pub use connection::{

@@ -39,7 +39,8 @@ use crate::{
     dispatch,
     endpoints::{kv, raft, txn},
     error::HttpError,
-    handler::{context::Context, rate_limit},
+    handler::{context::Context, forward, rate_limit},
+    link::{LinkPeer, LinkRoutes, Links, LocalFuture},
     request::{
         body::Upload,
         host,
@@ -53,7 +54,7 @@ use crate::{
         gzip::Gzip,
         reply::{Content, Reply, ReplyBody, X_CONSUL_DEFAULT_ACL_POLICY, not_allowed},
     },
-    validate,
+    serve_link, validate,
 };
 
 /// One executor's HTTP service. Cheap to clone.
@@ -90,6 +91,7 @@ impl<G: Gateway> HttpService<G> {
             stopping: Rc::default(),
             gzip: Gzip::default(),
             acl_memo: Default::default(),
+            upstream: Default::default(),
         }))
     }
 
@@ -108,6 +110,25 @@ impl<G: Gateway> HttpService<G> {
         stream: Stream,
     ) -> impl Future<Output = Option<Socket>> + 'static {
         connection(self.0.clone(), stream)
+    }
+
+    /// Serves the requests of a link whose Hello exchange is complete, until it closes.
+    pub fn serve_link(
+        &self,
+        stream: Stream,
+        peer: LinkPeer,
+        routes: Rc<dyn LinkRoutes>,
+    ) -> LocalFuture<'static, ()> {
+        serve_link::serve(self.0.clone(), stream, peer, routes)
+    }
+
+    /// Makes this the service of a client agent, which forwards all requests except those about itself.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn forward_to(&self, servers: Rc<dyn Links>) {
+        let is_first = (self.0.upstream.set(forward::Destination::new(servers))).is_ok();
+        assert!(is_first, "the upstream is set once");
     }
 
     /// Gives up the next `count` connections that complete a request, for another executor to serve.
@@ -276,7 +297,7 @@ async fn end_connection(link: &Connection, ended: hyper::Result<()>) {
     link.close(LINGER_BYTES_MAX).await;
 }
 
-async fn respond<G: Gateway>(
+pub(crate) async fn respond<G: Gateway>(
     context: Rc<Context<G>>,
     link: Rc<Connection>,
     parts: Parts,
@@ -290,8 +311,14 @@ async fn respond<G: Gateway>(
     let mut goes_on = parts.method != Method::GET || read_to_its_end(&mut body, &link).await;
     let mut admitted = None;
     let rules = context.rules.borrow().clone();
-    let let_in = host::check(&parts)
-        .and_then(|()| rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip()));
+    let let_in = host::check(&parts).and_then(|()| {
+        rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip()).or_else(
+            |refusal| match link.origin() {
+                Some(origin) if origin.is_authenticated => Ok(()),
+                _ => Err(refusal),
+            },
+        )
+    });
     let route = path::parse(parts.uri.path());
     let served = routes::place_of(&route);
     let answered = match let_in {
@@ -368,6 +395,12 @@ pub(crate) async fn answer<G: Gateway>(
     }
     if let Some(rated) = rate_limit::rated(method, &route) {
         rate_limit::admit(context, rated)?;
+    }
+    if let Some(servers) = context.upstream.get()
+        && !route.is_local()
+    {
+        let relay = forward::relay(context, servers, link, parts, body, admitted);
+        return Box::pin(relay).await;
     }
     // A connection keeps room for the largest of these as long as it lives: the rare and the large
     // are in boxes.

@@ -23,7 +23,7 @@ mod view;
 
 pub use change::{Change, Step, describe_changes};
 pub use directory::{Admission, Directory, PeerSets};
-pub use messages::{Details, Disk, Greeting, Profile, Report};
+pub use messages::{Details, Disk, Greeting, LinkDetails, Profile, Report};
 pub use roster::{Progress, Roster, Settings};
 pub use view::{Server, View};
 

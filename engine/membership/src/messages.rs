@@ -96,6 +96,21 @@ pub struct Details {
     pub peer_sets: Vec<ByteBuf>,
     /// In an answer: why the connection is refused.
     pub refusal: Option<String>,
+    /// The connection is a link for HTTP requests. In an answer: the link is accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<LinkDetails>,
+}
+
+/// What one end of a link claims to be.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LinkDetails {
+    /// Whether it is a server, and not a client agent.
+    pub is_server: bool,
+    /// Its node name.
+    pub node: String,
+    /// Its datacenter.
+    pub datacenter: String,
 }
 
 impl Details {
@@ -141,6 +156,12 @@ impl Greeting {
     /// The sender's process number; 0 if it has sent none.
     pub fn process(&self) -> u64 {
         self.details.as_ref().map_or(0, |details| details.process)
+    }
+
+    /// What the sender claims to be, if the connection is a link.
+    pub fn link(&self) -> Option<&LinkDetails> {
+        let details = self.details.as_ref()?;
+        (details.link.as_ref()).filter(|_| self.hello.role == wire::Role::Probe)
     }
 
     /// The sender as a server that asks to join.

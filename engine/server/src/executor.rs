@@ -643,6 +643,7 @@ fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {
         executors: config.executors,
         hold: config.rpc_hold_timeout,
         acl: config.acl.clone(),
+        is_client: config.is_client(),
         read_replica: config.raft.membership.read_replica,
         tokens: Some(Arc::clone(&place.tokens)),
         data_dir: place.path.clone(),

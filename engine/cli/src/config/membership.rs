@@ -37,6 +37,7 @@ pub(super) fn membership(
         ));
     }
     MembershipOptions {
+        is_client: false,
         read_replica,
         leave_on_terminate: layer.is_on("leave_on_terminate"),
         leave_on_interrupt: layer

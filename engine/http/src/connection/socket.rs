@@ -12,10 +12,11 @@ use std::{
     io,
     io::IoSlice,
     mem::MaybeUninit,
-    net::{IpAddr, Shutdown},
+    net::{IpAddr, Shutdown, SocketAddr},
     pin::Pin,
     rc::Rc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use curia_runtime::stream::Stream;
@@ -43,9 +44,24 @@ pub(crate) enum Phase {
     Linger,
 }
 
-/// One client's socket.
+/// Where a request comes from that arrived over a link.
+pub(crate) struct LinkOrigin {
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) is_authenticated: bool,
+    /// The node of the agent that received the request.
+    pub(crate) node: Option<String>,
+    /// How long the next piece of the body may take. The sweeper does not see the requests of a link.
+    pub(crate) body_timeout: Duration,
+}
+
+enum Transport {
+    Socket(RefCell<Stream>),
+    Link(LinkOrigin),
+}
+
+/// One client's socket, or one request of a link.
 pub(crate) struct Connection {
-    stream: RefCell<Stream>,
+    transport: Transport,
     clock: Rc<Cell<Tick>>,
     phase: Cell<Phase>,
     since: Cell<Tick>,
@@ -66,8 +82,17 @@ impl Connection {
     pub(crate) fn new(stream: Stream, clock: Rc<Cell<Tick>>) -> Self {
         // Answers are small and whole; Nagle's delay would only hold them back.
         let _ = stream.socket().set_tcp_nodelay(true);
+        Self::on(Transport::Socket(RefCell::new(stream)), clock)
+    }
+
+    /// Stands in for the socket of a request that arrived over a link.
+    pub(crate) fn of_link(origin: LinkOrigin, clock: Rc<Cell<Tick>>) -> Self {
+        Self::on(Transport::Link(origin), clock)
+    }
+
+    fn on(transport: Transport, clock: Rc<Cell<Tick>>) -> Self {
         Self {
-            stream: RefCell::new(stream),
+            transport,
             since: Cell::new(clock.get()),
             clock,
             phase: Cell::new(Phase::Idle),
@@ -81,6 +106,35 @@ impl Connection {
         }
     }
 
+    fn stream(&self) -> &RefCell<Stream> {
+        match &self.transport {
+            Transport::Socket(stream) => stream,
+            Transport::Link(_) => unreachable!("HTTP/2 does the I/O of a link"),
+        }
+    }
+
+    /// Where the request comes from, if it arrived over a link.
+    pub(crate) fn origin(&self) -> Option<&LinkOrigin> {
+        match &self.transport {
+            Transport::Socket(_) => None,
+            Transport::Link(origin) => Some(origin),
+        }
+    }
+
+    /// The node of the agent that received the request: `own`, unless another agent has forwarded it.
+    pub(crate) fn origin_node<'a>(&'a self, own: &'a str) -> &'a str {
+        let node = self.origin().and_then(|origin| origin.node.as_deref());
+        node.unwrap_or(own)
+    }
+
+    fn address(&self) -> Option<SocketAddr> {
+        let address = match &self.transport {
+            Transport::Socket(stream) => stream.borrow().socket().peer_addr().ok()?.as_socket(),
+            Transport::Link(origin) => origin.address,
+        };
+        address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()))
+    }
+
     /// Enters a phase now.
     pub(crate) fn enter(&self, phase: Phase) {
         if phase == Phase::Serving {
@@ -92,16 +146,12 @@ impl Connection {
 
     /// The client's address; none over a socket of the file system.
     pub(crate) fn client_ip(&self) -> Option<IpAddr> {
-        let address = self.stream.borrow().socket().peer_addr().ok()?;
-        Some(address.as_socket()?.ip().to_canonical())
+        self.address().map(|address| address.ip())
     }
 
     /// The client's address and port, for the log.
     pub(crate) fn client(&self) -> String {
-        let address = self.stream.borrow().socket().peer_addr().ok();
-        let address = address.and_then(|address| address.as_socket());
-        let address =
-            address.map(|at| std::net::SocketAddr::new(at.ip().to_canonical(), at.port()));
+        let address = self.address();
         address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
     }
 
@@ -128,12 +178,12 @@ impl Connection {
     /// Cuts off a late client's sending side; its task wakes and reads an end-of-stream.
     pub(crate) fn cut_reading(&self) {
         self.late_in.set(Some(self.phase.get()));
-        let _ = self.stream.borrow().socket().shutdown(Shutdown::Read);
+        let _ = self.stream().borrow().socket().shutdown(Shutdown::Read);
     }
 
     /// Cuts off a client that does not take its answer.
     pub(crate) fn cut(&self) {
-        let _ = self.stream.borrow().socket().shutdown(Shutdown::Both);
+        let _ = self.stream().borrow().socket().shutdown(Shutdown::Both);
     }
 
     /// Status with which a request was refused that could not be read. It is still to be answered:
@@ -152,7 +202,7 @@ impl Connection {
 
     /// Another descriptor of the socket; `None` if the process has none left.
     pub(crate) fn duplicate(&self) -> Option<Socket> {
-        self.stream.borrow().socket().try_clone().ok()
+        self.stream().borrow().socket().try_clone().ok()
     }
 
     /// Returns the start of a request, so that the next read yields it again.
@@ -198,7 +248,7 @@ impl Connection {
         if let Some(kept) = self.kept.take() {
             return Poll::Ready(Ok(self.hand_out(&kept, buf)));
         }
-        let read = ready!(self.stream.borrow_mut().poll_read_into(cx, buf))?;
+        let read = ready!(self.stream().borrow_mut().poll_read_into(cx, buf))?;
         if read == 0 {
             self.ended.set(true);
         } else if self.phase.get() == Phase::Idle {
@@ -226,7 +276,7 @@ impl Connection {
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let sent = self.stream.borrow_mut().poll_write(cx, bufs);
+        let sent = self.stream().borrow_mut().poll_write(cx, bufs);
         if sent.is_ready() {
             self.write_blocked_since.set(None);
         } else if self.write_blocked_since.get().is_none() {
@@ -235,9 +285,14 @@ impl Connection {
         sent
     }
 
-    /// Waits until the client has closed its sending side or is gone.
+    /// Waits until the client has closed its sending side or is gone. A link drops the future of a cancelled
+    /// request instead.
     pub(crate) async fn ended(&self) {
-        poll_fn(|cx| self.stream.borrow_mut().poll_ended(cx)).await;
+        poll_fn(|cx| match &self.transport {
+            Transport::Socket(stream) => stream.borrow_mut().poll_ended(cx),
+            Transport::Link(_) => Poll::Pending,
+        })
+        .await;
     }
 
     /// Sends all of `bytes`.
@@ -253,7 +308,7 @@ impl Connection {
     /// then at most `bytes_max` of what it still sends are thrown away. Closing a socket with
     /// unread input would reset it, and the answer would be lost.
     pub(crate) async fn close(&self, bytes_max: usize) {
-        let _ = self.stream.borrow().socket().shutdown(Shutdown::Write);
+        let _ = self.stream().borrow().socket().shutdown(Shutdown::Write);
         self.enter(Phase::Linger);
         let mut dropped = 0;
         while !self.ended.get() && dropped < bytes_max {

@@ -125,7 +125,7 @@ fn passing<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
 async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
     let params = &call.params;
     let near = match params.get("near").unwrap_or_default() {
-        "_agent" => &call.context.info.node_name,
+        "_agent" => call.agent_node(),
         node => node,
     };
     let pairs = params.all("node-meta").map(|pair| {

@@ -68,6 +68,11 @@ impl<G: Gateway> Call<'_, G> {
         not_allowed(&self.parts.method, allowed)
     }
 
+    /// The node of the agent that received the request, which may have forwarded it to this server.
+    pub(crate) fn agent_node(&self) -> &str {
+        self.link.origin_node(&self.context.info.node_name)
+    }
+
     /// The answer to a path that names nothing in its family.
     pub(crate) fn unknown(&self) -> Outcome<G> {
         Err(HttpError::no_endpoint())

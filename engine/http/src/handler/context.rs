@@ -1,7 +1,7 @@
 //! The state that all HTTP handlers of one executor share.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     rc::Rc,
 };
 
@@ -10,7 +10,7 @@ use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
 use http::request::Parts;
 use wire::QueryBody;
 
-use super::acl_memo::AclMemo;
+use super::{acl_memo::AclMemo, forward::Destination};
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
@@ -40,6 +40,8 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
     pub(crate) acl_memo: AclMemo,
+    /// On a client agent: the servers that answer all requests except local ones.
+    pub(crate) upstream: OnceCell<Destination>,
 }
 
 impl<G: Gateway> Context<G> {

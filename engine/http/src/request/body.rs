@@ -4,18 +4,20 @@
 //! that was refused for its parameters) is read and discarded up to a limit, as Go's server does. Beyond that
 //! limit the connection is closed after the response.
 
-use std::pin::Pin;
+use std::{pin::Pin, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use curia_config::http_limits::UNWANTED_BYTES_MAX;
-use futures_lite::future::poll_fn;
+use futures_lite::{FutureExt, future::poll_fn};
 use http::{HeaderMap, header};
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body, Frame, Incoming};
 
 use crate::{
     connection::socket::{Connection, Phase},
     error::HttpError,
 };
+
+const LATE: &str = "Request body was not received in time";
 
 /// A request's body, until it was read or thrown away.
 pub(crate) struct Upload {
@@ -98,10 +100,25 @@ impl Upload {
     }
 }
 
+async fn next_within(
+    body: &mut Incoming,
+    timeout: Duration,
+) -> Result<Option<hyper::Result<Frame<Bytes>>>, HttpError> {
+    let late = async {
+        glommio::timer::sleep(timeout).await;
+        Err(HttpError::timeout(LATE))
+    };
+    let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx).map(Ok));
+    frame.or(late).await
+}
+
 /// The next piece; trailers are skipped.
 async fn next(body: &mut Incoming, link: &Connection) -> Result<Option<Bytes>, HttpError> {
     loop {
-        let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
+        let frame = match link.origin() {
+            None => poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await,
+            Some(origin) => Box::pin(next_within(body, origin.body_timeout)).await?,
+        };
         match frame {
             None => return Ok(None),
             Some(Ok(frame)) => {
@@ -110,7 +127,7 @@ async fn next(body: &mut Incoming, link: &Connection) -> Result<Option<Bytes>, H
                 }
             }
             Some(Err(_)) if link.late_in() == Some(Phase::Body) => {
-                return Err(HttpError::timeout("Request body was not received in time"));
+                return Err(HttpError::timeout(LATE));
             }
             Some(Err(error)) => {
                 let text = format!("Request body is incomplete or malformed: {error}");

@@ -40,6 +40,22 @@ pub(crate) enum Route<'p> {
     BadEscape(String),
 }
 
+impl Route<'_> {
+    /// Whether only the agent that receives the request can answer it. Others may be forwarded over a link.
+    pub(crate) fn is_local(&self) -> bool {
+        match self {
+            // These two concern the cluster.
+            Self::Family(Family::Agent, rest) => {
+                rest != "members" && !rest.starts_with("force-leave/")
+            }
+            Self::Family(Family::Event, rest) => rest == "list",
+            Self::Fixed(endpoint) => *endpoint == Endpoint::Reload,
+            Self::Kv(_) | Self::Txn | Self::Family(..) => false,
+            _ => true,
+        }
+    }
+}
+
 /// Endpoints whose path is always the same, and that know one method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {

@@ -26,6 +26,7 @@ use super::{
 use crate::{
     connection::{access_log::AccessLogLine, admission::Admitted, socket::Serving},
     error::HttpError,
+    link::{Broken, LinkBody},
 };
 
 const X_CONSUL_INDEX: HeaderName = HeaderName::from_static("x-consul-index");
@@ -73,6 +74,7 @@ pub(crate) enum Content<R: RowStream> {
     Rows(RowsBody<R>),
     Text(JsonBody),
     Events(EventsBody),
+    Forwarded(Box<LinkBody>),
 }
 
 impl<R: RowStream> Reply<R> {
@@ -234,6 +236,9 @@ impl<R: RowStream> Body for ReplyBody<R> {
             Content::Events(events) => events
                 .poll_piece(cx)
                 .map(|piece| piece.map(|piece| piece.map(Frame::data))),
+            Content::Forwarded(body) => Pin::new(&mut **body)
+                .poll_frame(cx)
+                .map_err(|Broken(why)| Incomplete(why)),
             Content::Whole(bytes) => {
                 let bytes = std::mem::take(bytes);
                 self.content = Content::Empty;
@@ -250,6 +255,7 @@ impl<R: RowStream> Body for ReplyBody<R> {
         match &self.content {
             Content::Empty => SizeHint::with_exact(0),
             Content::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Content::Forwarded(body) => body.size_hint(),
             Content::Rows(_) | Content::Text(_) | Content::Events(_) => SizeHint::default(),
         }
     }

@@ -1,17 +1,19 @@
 //! Serves the connections of the server port.
 //!
 //! The first frame identifies the other side: a *probe* (a server that looks for its cluster), a *peer*
-//! (another server of the cluster) or a *client*. Malformed input closes only the connection it came on,
+//! (another server of the cluster), a *link* (an agent that forwards HTTP requests) or a *client*.
+//! Malformed input closes only the connection it came on,
 //! with a reason where the protocol still allows one.
 
 use std::{
     cell::RefCell,
+    net::SocketAddr,
     rc::Rc,
     time::{Duration, Instant},
 };
 
 use curia_gateway::{Gateway, flow_control::Windows};
-use curia_membership::Greeting;
+use curia_membership::{Greeting, LinkDetails};
 use curia_query::operator::Operation;
 use curia_runtime::{
     cancellation::Cancels,
@@ -31,7 +33,8 @@ use wire::{
 
 use super::{
     dispatch::{Dispatcher, Sender, refuse},
-    slots::{CLIENTS_MAX, STRANGERS_MAX, Slot, Slots},
+    link,
+    slots::{CLIENTS_MAX, LINKS_MAX, STRANGERS_MAX, Slot, Slots},
 };
 use crate::{
     reply::forwarded::{over_bounds, plain},
@@ -104,7 +107,7 @@ enum End {
     Wire(#[from] wire::WireError),
     #[error("{0}")]
     Refused(String),
-    /// A server that knows already of the cluster that this one is about to learn of.
+    /// A server that knows already of the cluster that this one is about to learn of, or a refused link.
     #[error("{0}")]
     Forming(String),
     /// This process has dialled a member whose address it now has.
@@ -140,7 +143,7 @@ impl RpcListener {
         let Err(end) = self.converse(socket).await else {
             return;
         };
-        let peer = peer.map(|p| std::net::SocketAddr::new(p.ip().to_canonical(), p.port()));
+        let peer = peer.map(|p| SocketAddr::new(p.ip().to_canonical(), p.port()));
         let peer = peer.map_or_else(|| "?".to_owned(), |p| p.to_string());
         match end {
             // They come and go.
@@ -194,7 +197,8 @@ impl RpcListener {
         }
         let theirs = Greeting::decode(&first)?;
         let hello = &theirs.hello;
-        let (answer, admitted) = self.answer(&theirs).await;
+        let (mut answer, admitted) = self.answer(&theirs).await;
+        let link = (theirs.link()).map(|_| self.admit_link(&stream, &mut place, &mut answer));
         push(&outbox, &answer.frame());
         outbox.flush();
         if hello.protocol != limits::PROTOCOL_VERSION {
@@ -203,6 +207,16 @@ impl RpcListener {
                 hello.protocol,
                 limits::PROTOCOL_VERSION
             )));
+        }
+        if let Some(admitted) = link {
+            // The outbox has a descriptor of its own, and a link may stay for years.
+            drop((outbox, decoder));
+            end_with_machine(stream.socket())?;
+            let address = stream.socket().peer_addr()?.as_socket();
+            let address = address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
+            // Nothing in the Hello exchange proves what the caller claims to be.
+            let is_authenticated = false;
+            return Ok(link::serve(admitted?, stream, address, is_authenticated).await?);
         }
         let dispatcher = Dispatcher {
             outbox: Rc::clone(&outbox),
@@ -232,6 +246,35 @@ impl RpcListener {
         dispatcher.waiting.cancel_all();
         outbox.close();
         result
+    }
+
+    /// Decides on a link, and writes the decision into `answer`.
+    fn admit_link(
+        &self,
+        stream: &Stream,
+        place: &mut Slot<Rc<Outbox>>,
+        answer: &mut Greeting,
+    ) -> Result<Serving, End> {
+        let admitted = match self.phase() {
+            _ if !fd_limit::suffice_for_client(stream.socket()) => Err(
+                "this server is out of file descriptors; raise its limit (ulimit -n)".to_owned(),
+            ),
+            Phase::Serving(serving) => match serving.router.accepts_clients() {
+                Ok(()) if place.link() => Ok(serving),
+                Ok(()) => Err(format!("this server has {LINKS_MAX} links; add servers")),
+                Err(failure) => Err(failure.message),
+            },
+            phase => Err(not_serving(&phase).to_owned()),
+        };
+        let details = answer.details.get_or_insert_default();
+        details.refusal = admitted.as_ref().err().cloned();
+        details.link = admitted.is_ok().then(|| LinkDetails {
+            is_server: true,
+            node: answer.hello.name.clone(),
+            datacenter: answer.hello.datacenter.clone(),
+        });
+        // The dialler logs the refusal.
+        admitted.map_err(End::Forming)
     }
 
     /// Learns from a greeting. Returns the answer, and whether the other side is a peer.

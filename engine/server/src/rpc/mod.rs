@@ -2,5 +2,6 @@
 
 mod authorize;
 pub(crate) mod dispatch;
+pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod slots;

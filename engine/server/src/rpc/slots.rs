@@ -18,6 +18,8 @@ use wire::ServerId;
 pub const STRANGERS_MAX: usize = 1024;
 /// Introduced native clients.
 pub const CLIENTS_MAX: usize = 4096;
+/// Links of client agents and of servers in other datacenters.
+pub const LINKS_MAX: usize = 16_384;
 /// Connections of one other server: twice the greatest number of its executors.
 pub const PEER_CONNECTIONS_MAX: usize = 2 * curia_config::EXECUTORS_MAX as usize;
 
@@ -47,6 +49,7 @@ pub struct Slots<C> {
     next: Cell<u64>,
     strangers: RefCell<ByArrival<C>>,
     clients: Cell<usize>,
+    links: Cell<usize>,
     peers: RefCell<BTreeMap<ServerId, ByArrival<C>>>,
     crowd: Episode,
     full: Episode,
@@ -56,6 +59,7 @@ pub struct Slots<C> {
 enum Kind {
     Stranger,
     Client,
+    Link,
     Peer(ServerId),
     Trusted,
 }
@@ -91,6 +95,7 @@ impl<C> Slots<C> {
             next: Cell::new(0),
             strangers: RefCell::default(),
             clients: Cell::new(0),
+            links: Cell::new(0),
             peers: RefCell::default(),
             crowd: Episode::default(),
             full: Episode::default(),
@@ -136,6 +141,17 @@ impl<C> Slot<C> {
         Ok(())
     }
 
+    /// The stranger is a link. Returns `false` if there are too many; then it is still a stranger.
+    pub fn link(&mut self) -> bool {
+        let links = self.places.links.get();
+        if links < LINKS_MAX {
+            self.leave();
+            self.places.links.set(links + 1);
+            self.kind = Kind::Link;
+        }
+        links < LINKS_MAX
+    }
+
     /// The stranger is a server of this cluster.
     pub fn peer(&mut self, server: ServerId) -> Option<C> {
         let connection = self.leave()?;
@@ -170,6 +186,10 @@ impl<C> Slot<C> {
                 places.full.look(places.clients.get(), CLIENTS_MAX);
                 None
             }
+            Kind::Link => {
+                places.links.set(places.links.get() - 1);
+                None
+            }
             Kind::Peer(server) => {
                 let mut peers = places.peers.borrow_mut();
                 let of_server = peers.get_mut(&server)?;
@@ -193,6 +213,23 @@ impl<C> Drop for Slot<C> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn links_have_their_own_limit() {
+        let places = Slots::new();
+        let mut links: Vec<_> = (0..LINKS_MAX)
+            .map(|_| {
+                let mut place = places.arrive(()).0;
+                assert!(place.link());
+                place
+            })
+            .collect();
+        let mut another = places.arrive(()).0;
+        assert!(!another.link());
+        assert!(places.arrive(()).0.client().is_ok());
+        links.pop();
+        assert!(another.link());
+    }
 
     /// Idle connections must not take all slots, or a restarted server could neither be reached nor reach
     /// the others until they have gone.

@@ -2,5 +2,6 @@
 
 pub(crate) mod connection_limit;
 pub mod cross_core;
-pub(crate) mod greeter;
+pub mod greeter;
+pub mod link;
 pub(crate) mod peers;

@@ -236,7 +236,7 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         asked: name.to_owned(),
         connect: connect(&call)?,
         near: near(&call),
-        agent: call.context.info.node_name.clone(),
+        agent: call.agent_node().to_owned(),
         ip: source_ip(&call),
         // What may not be seen does not count, and is known only here.
         limit: if guarded { 0 } else { limit },
@@ -307,7 +307,7 @@ fn connect<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
 
 fn near<G: Gateway>(call: &Call<'_, G>) -> String {
     match call.params.get("near").unwrap_or_default() {
-        "_agent" => call.context.info.node_name.clone(),
+        "_agent" => call.agent_node().to_owned(),
         node => node.to_owned(),
     }
 }

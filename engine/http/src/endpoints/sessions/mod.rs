@@ -120,20 +120,18 @@ async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let body = call.body().await?;
     let mut session = parse(&body)?;
     if session.node.is_empty() {
-        session.node = call.context.info.node_name.clone();
+        session.node = call.agent_node().to_owned();
     }
     validate(&mut session, call.context.limits().session_ttl_min)?;
     let id = random_uuid()?;
     session.id = id.clone();
-    let own = session
-        .node
-        .eq_ignore_ascii_case(&call.context.info.node_name);
+    let own = session.node.eq_ignore_ascii_case(call.agent_node());
     let mut written = write(&mut call, SessionVerb::Create, session.clone()).await;
     if own && written.as_ref().is_err_and(is_decided) {
         // Whoever asks right after the start asks too early for a check that this server has not
         // got yet.
         let (gateway, info) = (&call.context.gateway, &call.context.info);
-        if node_health::wait(gateway, &info.node_name, info.hold).await? {
+        if node_health::wait(gateway, call.agent_node(), info.hold).await? {
             written = write(&mut call, SessionVerb::Create, session).await;
         }
     }

@@ -1,0 +1,251 @@
+//! Forwards a received request over a link, and relays the response.
+//!
+//! The request leaves with the token that it brought, or else this agent's default token. The server that
+//! answers it authorizes it and filters the result.
+
+use std::{
+    net::IpAddr,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use curia_config::http_limits::HttpLimits;
+use curia_gateway::{Gateway, RowStream, ServerInfo};
+use futures_channel::mpsc;
+use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, header, request::Parts};
+
+use super::{call::RECORD_BODY_BYTES_MAX, context::Context, shared_queries::SharedQueries};
+use crate::{
+    auth,
+    connection::{
+        admission::{Admitted, Load},
+        socket::{Connection, Phase},
+    },
+    error::HttpError,
+    link::{Broken, LinkBody, LinkError, LinkRequest, Links, exchange},
+    request::{
+        body::Upload,
+        params::Params,
+        path::{self, Family, Route},
+    },
+    response::reply::{Content, Reply},
+};
+
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+
+/// The request headers that endpoints read, except those with a token.
+const FORWARDED_HEADERS: [&str; 7] = [
+    "accept",
+    "cache-control",
+    "content-type",
+    "last-event-id",
+    "x-consul-namespace",
+    "x-consul-partition",
+    "x-forwarded-for",
+];
+
+/// The servers to which requests are forwarded.
+pub(crate) struct Destination {
+    links: Rc<dyn Links>,
+    shared: SharedQueries,
+}
+
+impl Destination {
+    pub(crate) fn new(links: Rc<dyn Links>) -> Self {
+        Self {
+            links,
+            shared: SharedQueries::default(),
+        }
+    }
+}
+
+/// Answers a request with the response of a server of `destination`.
+pub(crate) async fn relay<G: Gateway>(
+    context: &Context<G>,
+    destination: &Destination,
+    link: &Connection,
+    parts: &Parts,
+    body: &mut Upload,
+    admitted: &mut Option<Admitted>,
+) -> Result<Reply<G::Rows>, HttpError> {
+    let relay = Relay {
+        info: &context.info,
+        load: &context.load,
+        limits: context.limits(),
+        destination,
+        connection: link,
+    };
+    Ok(reply(relay.run(parts, body, admitted).await?))
+}
+
+fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {
+    let (mut head, body) = response.into_parts();
+    head.headers.remove(header::CONTENT_LENGTH);
+    Reply {
+        status: head.status,
+        headers: head.headers,
+        content: match body.complete() {
+            Some(bytes) if bytes.is_empty() => Content::Empty,
+            Some(bytes) => Content::Whole(bytes),
+            None => Content::Forwarded(Box::new(body)),
+        },
+    }
+}
+
+/// One forwarded request.
+struct Relay<'r> {
+    info: &'r ServerInfo,
+    load: &'r Rc<Load>,
+    limits: HttpLimits,
+    destination: &'r Destination,
+    connection: &'r Connection,
+}
+
+impl Relay<'_> {
+    async fn run(
+        &self,
+        parts: &Parts,
+        body: &mut Upload,
+        admitted: &mut Option<Admitted>,
+    ) -> Result<Response<LinkBody>, HttpError> {
+        let (load, limits) = (self.load, &self.limits);
+        let params = Params::parse(parts.uri.query())?.within(limits);
+        let route = path::parse(parts.uri.path());
+        let mut request = self.request(parts, &params, &route);
+        if matches!(route, Route::Family(Family::Snapshot, _)) {
+            *admitted = Some(Admitted::archive(load, limits)?);
+            if !request.is_read {
+                return self.upload(request, parts, body).await;
+            }
+        } else if !request.is_read {
+            let bytes_max = match route {
+                Route::Kv(_) => limits.value_bytes_max,
+                Route::Txn => limits.txn_bytes_max,
+                _ => RECORD_BODY_BYTES_MAX,
+            };
+            let named = |error: HttpError| match route {
+                Route::Kv(_) => error.limited_by("kv_max_value_size"),
+                Route::Txn => error.limited_by("txn_max_req_len"),
+                _ => error,
+            };
+            let announced = body.announced(bytes_max).map_err(named)?;
+            *admitted = Some(Admitted::new(load, limits, announced)?);
+            self.connection.enter(Phase::Body);
+            request.body = body.read(self.connection, bytes_max).await.map_err(named)?;
+            self.connection.enter(Phase::Serving);
+        } else if params.watch {
+            *admitted = Some(Admitted::watching(load, limits)?);
+        } else if let wait_ms @ 1.. = params.wait().map_or(0, |wait| wait.ms) {
+            *admitted = Some(Admitted::waiting(load, limits)?);
+            request.wait_until = Some(Instant::now() + Duration::from_millis(wait_ms.into()));
+            return Ok(self.wait(request, &params).await?);
+        } else {
+            *admitted = Some(Admitted::new(load, limits, 0)?);
+        }
+        Ok(exchange(&*self.destination.links, &request, self.info.hold).await?)
+    }
+
+    fn request(&self, parts: &Parts, params: &Params<'_>, route: &Route<'_>) -> LinkRequest {
+        let target = parts.uri.path_and_query().map_or("/", |it| it.as_str());
+        let node = self.connection.origin_node(&self.info.node_name);
+        let mut request = LinkRequest::new(parts.method.clone(), target.to_owned()).with_node(node);
+        copy_headers(&parts.headers, &mut request.headers);
+        // `?near=_ip` of a prepared query means the address of the application.
+        if matches!(route, Route::Family(Family::Query, _))
+            && let Some(ip) = self.connection.client_ip().as_ref().map(IpAddr::to_string)
+            && let Ok(ip) = HeaderValue::try_from(ip)
+        {
+            request.headers.entry(X_FORWARDED_FOR).or_insert(ip);
+        }
+        if let Some(token) = auth::brought(&parts.headers, params.get("token")) {
+            return request.with_token(token);
+        }
+        match (self.info.tokens.as_ref()).and_then(|tokens| tokens.now().default) {
+            Some(token) => request.with_token(token.expose()),
+            None => request,
+        }
+    }
+
+    /// Runs a blocking query for as long as its client waits.
+    async fn wait(
+        &self,
+        mut request: LinkRequest,
+        params: &Params<'_>,
+    ) -> Result<Response<LinkBody>, LinkError> {
+        let (Destination { links, shared }, hold) = (self.destination, self.info.hold);
+        // A shared result may have been read just before this request arrived.
+        let is_consistent =
+            (params.freshness()).is_ok_and(|it| it.mode == wire::ReadMode::Consistent);
+        let answered = async {
+            Some(match is_consistent {
+                true => exchange(&**links, &request, hold).await,
+                false => shared.exchange(links, &request, hold).await,
+            })
+        };
+        let gone = async {
+            self.connection.ended().await;
+            None
+        };
+        if let Some(answered) = answered.or(gone).await {
+            return answered;
+        }
+        // The client may have closed only its sending side, and then gets the current result.
+        request.wait_until = Some(Instant::now());
+        exchange(&**links, &request, hold).await
+    }
+
+    /// Sends a request whose body is too long to be kept, and which therefore cannot be sent again.
+    async fn upload(
+        &self,
+        mut request: LinkRequest,
+        parts: &Parts,
+        body: &mut Upload,
+    ) -> Result<Response<LinkBody>, HttpError> {
+        let deadline = Instant::now() + self.info.hold;
+        let link = self.destination.links.link(deadline).await;
+        let link = link.map_err(HttpError::internal)?;
+        if let Some(length) = parts.headers.get(header::CONTENT_LENGTH)
+            && parts.method == Method::PUT
+        {
+            (request.headers).insert(header::CONTENT_LENGTH, length.clone());
+        }
+        // `None` marks the end. A channel that closes without it must not pass for a complete body.
+        let (mut pieces, received) = mpsc::channel::<Option<Bytes>>(0);
+        let received = received
+            .map(Ok)
+            .chain(stream::once(Err(Broken("the upload ended early".into()))))
+            .map_while(Result::transpose);
+        let pump = async {
+            loop {
+                self.connection.enter(Phase::Body);
+                let piece = body.next_piece(self.connection).await?;
+                self.connection.enter(Phase::Serving);
+                let is_last = piece.is_none();
+                let is_open = poll_fn(|cx| pieces.poll_ready(cx)).await.is_ok();
+                if !is_open || pieces.start_send(piece).is_err() || is_last {
+                    return std::future::pending().await;
+                }
+            }
+        };
+        let sent = link.send_streamed(&request, LinkBody::streamed(received));
+        let response = async { Ok(sent.await?) }.or(pump).await;
+        self.connection.enter(Phase::Serving);
+        response
+    }
+}
+
+fn copy_headers(from: &HeaderMap, to: &mut HeaderMap) {
+    for name in FORWARDED_HEADERS {
+        for value in from.get_all(name) {
+            to.append(name, value.clone());
+        }
+    }
+}
+
+impl From<LinkError> for HttpError {
+    fn from(error: LinkError) -> Self {
+        Self::internal(error.to_string())
+    }
+}

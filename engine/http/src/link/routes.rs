@@ -1,0 +1,130 @@
+//! Internal routes: requests between agents that are not part of Consul's API, and exist only on links.
+//!
+//! Their paths are `/link/NAME`, and their errors are [`Failure`]s. Anyone who reaches the server port can call
+//! them, so each route authorizes its caller by the token and by [`LinkCall::admit_as`].
+
+use std::{net::SocketAddr, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use curia_config::http_rules::HttpRules;
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
+use wire::{Failure, FailureKind, limits};
+
+use super::{
+    body::{Broken, LinkBody},
+    latch::Latch,
+    request::{LinkRequest, Links, LocalFuture, exchange},
+    sender::Link,
+};
+use crate::request::rules;
+
+pub(crate) const ROUTES_PREFIX: &str = "/link/";
+/// In the response of an internal route: the number of its failure's kind.
+const X_CURIA_FAILURE: HeaderName = HeaderName::from_static("x-curia-failure");
+
+/// The dialling end of a link, as the server sees it.
+#[derive(Clone, Default)]
+pub struct LinkPeer {
+    /// Its address.
+    pub address: Option<SocketAddr>,
+    /// Whether it has proved to be an agent of this cluster. Such an agent has applied its own `http_config`
+    /// rules, so those of this server do not apply.
+    pub is_authenticated: bool,
+    /// Set when the link has closed; setting it closes the link.
+    pub closed: Latch,
+}
+
+/// A request to an internal route.
+pub struct LinkCall {
+    /// The route: the path without `/link/`.
+    pub name: String,
+    /// The caller's ACL token; the anonymous token if it sent none.
+    pub token: String,
+    /// The request's body.
+    pub body: LinkBody,
+    /// The caller.
+    pub peer: LinkPeer,
+    pub(crate) rules: Rc<HttpRules>,
+}
+
+impl LinkCall {
+    /// Refuses the call if `http_config` would refuse this equivalent request of the HTTP API.
+    pub fn admit_as(&self, method: &Method, path: &str) -> Result<(), Failure> {
+        if self.peer.is_authenticated {
+            return Ok(());
+        }
+        let ip = || self.peer.address.map(|address| address.ip());
+        rules::admit(&self.rules, method, path, ip)
+            .map_err(|refusal| Failure::new(FailureKind::Forbidden, refusal.text))
+    }
+
+    /// Reads the whole body, which must not exceed `bytes_max`.
+    pub async fn payload(&mut self, bytes_max: usize) -> Result<Bytes, Failure> {
+        let whole = self.body.whole(bytes_max).await;
+        whole.map_err(|Broken(why)| Failure::new(FailureKind::Invalid, why))
+    }
+}
+
+/// A server's internal routes.
+pub trait LinkRoutes {
+    /// Answers a call. The future is dropped if the caller cancels.
+    fn answer(self: Rc<Self>, call: LinkCall) -> LocalFuture<'static, Result<LinkBody, Failure>>;
+}
+
+impl LinkRequest {
+    /// A request to the internal route `name`.
+    pub fn internal(name: &str, body: Bytes, is_read: bool) -> Self {
+        Self {
+            body,
+            is_read,
+            ..Self::new(Method::POST, format!("{ROUTES_PREFIX}{name}"))
+        }
+    }
+}
+
+/// Calls an internal route with the retries of [`exchange`], and returns its whole result.
+pub async fn call(
+    links: &dyn Links,
+    request: &LinkRequest,
+    hold: Duration,
+) -> Result<Bytes, Failure> {
+    let mut body = result_of(exchange(links, request, hold).await?).await?;
+    body.whole(limits::DOCUMENT_BYTES_MAX).await.map_err(lost)
+}
+
+/// Calls an internal route once, with a streamed body in each direction.
+pub async fn open(link: &Link, request: &LinkRequest, body: LinkBody) -> Result<LinkBody, Failure> {
+    result_of(link.send_streamed(request, body).await?).await
+}
+
+pub(crate) fn internal_response(result: Result<LinkBody, Failure>) -> Response<LinkBody> {
+    match result {
+        Ok(body) => Response::new(body),
+        Err(failure) => {
+            let mut response = Response::new(Bytes::from(failure.message).into());
+            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+            let kind = HeaderValue::from(failure.kind as u16);
+            response.headers_mut().insert(X_CURIA_FAILURE, kind);
+            response
+        }
+    }
+}
+
+async fn result_of(response: Response<LinkBody>) -> Result<LinkBody, Failure> {
+    let (head, mut body) = response.into_parts();
+    if head.status.is_success() {
+        return Ok(body);
+    }
+    let number = head.headers.get(X_CURIA_FAILURE);
+    let number = number.and_then(|number| number.to_str().ok()?.parse::<usize>().ok());
+    let kind = number.and_then(|number| FailureKind::ALL.get(number).copied());
+    let message = body.whole(limits::REPLY_BYTES_MAX).await.map_err(lost)?;
+    Err(Failure::new(
+        kind.unwrap_or(FailureKind::Internal),
+        String::from_utf8_lossy(&message),
+    ))
+}
+
+fn lost(Broken(why): Broken) -> Failure {
+    Failure::new(FailureKind::OutcomeUnknown, why)
+}

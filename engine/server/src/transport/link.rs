@@ -1,0 +1,65 @@
+//! Dials a [link](curia_http::link) to a server port.
+//!
+//! ```text
+//!  dialler                                              server (rpc/link.rs)
+//!     ── Hello: anonymous Probe, Details::link ──────────►
+//!     ◄─ Hello: Details::link, or Details::refusal ───────
+//!     ── one byte, START ────────────────────────────────►
+//!     ◄──────────────────── HTTP/2 ──────────────────────►
+//! ```
+//!
+//! An older server answers the probe without `Details::link`, and the dialler closes the connection. The
+//! server speaks HTTP/2 only after `START`, so none of it ends up in the dialler's frame decoder.
+
+use std::net::SocketAddr;
+
+use curia_http::link::Link;
+use curia_membership::{Details, Greeting, LinkDetails};
+use futures_lite::AsyncWriteExt;
+use wire::{Hello, Role, limits};
+
+use super::greeter::Greeter;
+
+/// The byte that ends the Hello exchange of a link.
+pub(crate) const START: u8 = b'L';
+
+/// Opens a link, and returns it with the server's greeting, which has its datacenter, peer set and leader.
+///
+/// # Errors
+/// If no server answers at `address`, or it refuses the link. No request has been sent then.
+pub async fn dial(
+    greeter: &Greeter,
+    address: SocketAddr,
+    own: LinkDetails,
+) -> Result<(Link, Greeting), String> {
+    let greeting = Greeting {
+        hello: Hello {
+            protocol: limits::PROTOCOL_VERSION,
+            role: Role::Probe,
+            ..Hello::default()
+        },
+        details: Some(Details {
+            link: Some(own),
+            ..Details::default()
+        }),
+    };
+    let greeted = greeter.greet(address, &greeting).await;
+    let mut greeted = greeted.map_err(|error| error.to_string())?;
+    let (theirs, stream) = (greeted.theirs, &mut greeted.stream);
+    if let Some(why) = theirs.details.as_ref().and_then(|it| it.refusal.clone()) {
+        return Err(why);
+    }
+    let name = &theirs.hello.name;
+    if theirs.link().is_none() {
+        return Err(format!(
+            "server {name} runs a release of curia without client agents and datacenters; upgrade it"
+        ));
+    }
+    let started = async {
+        stream.write_all(&[START]).await?;
+        stream.flush().await
+    };
+    started.await.map_err(|error| error.to_string())?;
+    let link = Link::over(greeted.stream, format!("{name} at {address}")).await?;
+    Ok((link, theirs))
+}

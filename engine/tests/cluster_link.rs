@@ -1,0 +1,70 @@
+//! Tests the link to a real server: what it serves, and what it must not let through.
+
+use std::{net::Ipv4Addr, rc::Rc};
+
+use curia_http::link::{Link, LinkError, LinkRequest};
+use curia_membership::{Directory, LinkDetails};
+use curia_server::transport::{
+    greeter::{Greeter, SharedDirectory},
+    link::dial,
+};
+use http::Method;
+use serde_json::json;
+use wire::{Hello, ServerId};
+
+use crate::cluster::acl::{ROOT, configured};
+
+async fn send(link: &Link, method: Method, target: &str, token: &str) -> (u16, String) {
+    let request = LinkRequest::new(method, target.to_owned()).with_token(token);
+    let mut response = link.send(&request.with_node("s1")).await.unwrap();
+    let body = response.body_mut().whole(1 << 20).await.unwrap();
+    let text = String::from_utf8_lossy(&body).into_owned();
+    (response.status().as_u16(), text)
+}
+
+#[test]
+fn a_link_serves_the_api_with_the_callers_rights_only() {
+    let tokens = json!({"initial_management": ROOT, "default": ROOT});
+    let config = json!({
+        "acl": {"enabled": true, "default_policy": "deny", "tokens": tokens},
+        "http_config": {"block_endpoints": ["/v1/kv/blocked"]},
+    });
+    let group = configured(1, &config);
+    let greeter = Greeter {
+        directory: SharedDirectory::new(Directory::new(ServerId(0), 0)),
+        bind: Ipv4Addr::UNSPECIFIED.into(),
+        hello: Rc::new(Hello::default),
+    };
+    glommio::LocalExecutor::default().run(async {
+        let dialled = dial(&greeter, group[0].server_address(), LinkDetails::default());
+        let (link, theirs) = dialled.await.unwrap();
+        assert_eq!(theirs.hello.members.len(), 1);
+        for (method, target, token, status, text) in [
+            (Method::PUT, "/v1/kv/a", ROOT, 200, "true"),
+            (Method::GET, "/v1/kv/?keys", ROOT, 200, "[\"a\"]"),
+            (Method::PUT, "/v1/kv/a", "", 403, "anonymous token"),
+            (Method::GET, "/v1/kv/blocked", ROOT, 403, "is blocked"),
+            (Method::PUT, "/v1/agent/leave", ROOT, 403, "own HTTP"),
+            (Method::PUT, "/v1/%61gent/reload", ROOT, 403, "own HTTP"),
+            (Method::POST, "/link/other", ROOT, 500, "no internal route"),
+        ] {
+            let answer = send(&link, method, target, token).await;
+            assert!(
+                answer.0 == status && answer.1.contains(text),
+                "{target}: {answer:?}"
+            );
+        }
+
+        let blocking = LinkRequest::new(Method::GET, "/v1/kv/a?index=999999".into());
+        let blocking = blocking.with_token(ROOT);
+        let close = async {
+            // The second request follows the first on the connection, so the first has left.
+            send(&link, Method::GET, "/v1/status/leader", "").await;
+            link.close();
+        };
+        let (sent, ()) = futures_lite::future::zip(link.send(&blocking), close).await;
+        assert!(matches!(sent, Err(LinkError::OutcomeUnknown(_))));
+        let unsent = link.send(&blocking).await;
+        assert!(matches!(unsent, Err(LinkError::NotActedOn(_))));
+    });
+}
