@@ -106,6 +106,10 @@ pub struct Local {
     pub(super) node: String,
     pub(super) services: BTreeMap<String, Service>,
     pub(super) checks: BTreeMap<String, Check>,
+    /// The ids of the checks, by the id of their service.
+    check_ids: BTreeMap<String, BTreeSet<String>>,
+    /// The ids of the alias checks.
+    alias_ids: BTreeSet<String>,
     pub(super) timers: Timers,
     pub(super) dirty: BTreeSet<Place>,
     pub(super) version: u64,
@@ -220,8 +224,8 @@ impl Local {
         };
         if self.services.get(&id) != Some(&service) {
             // The catalog shows name and tags with each of them.
-            for (check_id, check) in &mut self.checks {
-                if check.definition.service_id == id {
+            for check_id in self.check_ids.get(&id).into_iter().flatten() {
+                if let Some(check) = self.checks.get_mut(check_id) {
                     check.service_name.clone_from(&service.definition.name);
                     check.service_tags.clone_from(&service.definition.tags);
                     self.unsynced.insert(Item::Check(check_id.clone()));
@@ -307,7 +311,7 @@ impl Local {
             ),
             None => Default::default(),
         };
-        let before = self.checks.remove(&id);
+        let before = self.remove_check(&id);
         let same = before
             .as_ref()
             .is_some_and(|before| before.definition == definition && before.origin == origin);
@@ -343,20 +347,39 @@ impl Local {
         if deadline_ms.is_some() {
             self.dirty.insert(Place::Status(id.clone()));
         }
-        self.checks.insert(
-            id.clone(),
-            Check {
-                deadline_ms,
-                ..check
-            },
-        );
+        self.insert_check(Check {
+            deadline_ms,
+            ..check
+        });
         if !same {
             self.touch(Place::Check(id));
         }
     }
 
+    fn insert_check(&mut self, check: Check) {
+        let CheckDefinition { id, service_id, .. } = &check.definition;
+        let siblings = self.check_ids.entry(service_id.clone()).or_default();
+        siblings.insert(id.clone());
+        if matches!(check.definition.kind, CheckKind::Alias { .. }) {
+            self.alias_ids.insert(id.clone());
+        }
+        self.checks.insert(id.clone(), check);
+    }
+
+    fn remove_check(&mut self, id: &str) -> Option<Check> {
+        let check = self.checks.remove(id)?;
+        let service_id = &check.definition.service_id;
+        let siblings = self.check_ids.get_mut(service_id).expect("it is indexed");
+        siblings.remove(id);
+        if siblings.is_empty() {
+            self.check_ids.remove(service_id);
+        }
+        self.alias_ids.remove(id);
+        Some(check)
+    }
+
     pub(super) fn drop_check(&mut self, id: &str) {
-        if let Some(check) = self.checks.remove(id) {
+        if let Some(check) = self.remove_check(id) {
             self.timers.set(id, check.deadline_ms, None);
             self.touch(Place::Check(id.to_owned()));
             self.dirty.insert(Place::Status(id.to_owned()));
@@ -556,9 +579,8 @@ impl Local {
 
     /// Checks of a service; with an empty id, those of the node.
     pub fn checks_of<'a>(&'a self, service_id: &'a str) -> impl Iterator<Item = &'a Check> {
-        self.checks
-            .values()
-            .filter(move |check| check.definition.service_id == service_id)
+        let ids = self.check_ids.get(service_id).into_iter().flatten();
+        ids.map(|id| &self.checks[id])
     }
 
     pub(super) fn touch(&mut self, place: Place) {
@@ -580,8 +602,9 @@ impl Local {
     /// looked at once, so that two of each other end.
     fn refresh_aliases(&mut self) {
         let news: Vec<_> = self
-            .checks
+            .alias_ids
             .iter()
+            .map(|id| (id, &self.checks[id]))
             .filter_map(|(id, check)| match &check.definition.kind {
                 CheckKind::Alias { service_id } => {
                     let (status, mut output) = self.aliased(service_id);
