@@ -17,7 +17,7 @@ use futures_lite::AsyncWriteExt;
 use glommio::timer::sleep;
 use socket2::Socket;
 
-use crate::stream::Stream;
+use crate::{reactor::let_others_run, stream::Stream};
 
 /// A refusal to buffer more for a peer that does not read.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub struct Outbox {
     buffer: RefCell<BytesMut>,
     /// A task is waiting for the kernel to take more.
     waiting: Cell<bool>,
+    /// A task will flush after the others have run.
+    flush_scheduled: Cell<bool>,
     closed: Cell<bool>,
     bytes_max: usize,
 }
@@ -41,6 +43,7 @@ impl Outbox {
             socket: socket.try_clone()?,
             buffer: RefCell::default(),
             waiting: Cell::new(false),
+            flush_scheduled: Cell::new(false),
             closed: Cell::new(false),
             bytes_max,
         }))
@@ -93,6 +96,20 @@ impl Outbox {
         if buffer.capacity() > BUFFER_KEPT_BYTES_MAX {
             *buffer = BytesMut::new();
         }
+    }
+
+    /// Flushes after the tasks that are ready have run, so that their frames share one system call.
+    pub fn flush_soon(self: &Rc<Self>) {
+        if self.flush_scheduled.replace(true) {
+            return;
+        }
+        let outbox = Rc::clone(self);
+        glommio::spawn_local(async move {
+            let_others_run().await;
+            outbox.flush_scheduled.set(false);
+            outbox.flush();
+        })
+        .detach();
     }
 
     async fn wait(self: Rc<Self>) {

@@ -221,7 +221,7 @@ impl ReplySink for OutboxSink {
         {
             self.outbox.close();
         }
-        self.outbox.flush();
+        self.outbox.flush_soon();
         if reply.more {
             let_others_run().await;
         }

@@ -250,7 +250,7 @@ impl PeerPool {
             _waiting: waiting,
         };
         link.asked.borrow_mut().insert(request, asked);
-        outbox.flush();
+        outbox.flush_soon();
         Ok(pieces)
     }
 
