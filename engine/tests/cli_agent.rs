@@ -73,7 +73,7 @@ fn one_dash_or_two_equals_or_space() {
     assert!(
         parse(&["-dev=false"])
             .unwrap_err()
-            .contains("-server is missing")
+            .contains("-data-dir is missing")
     );
     assert_eq!(parsed(&["-dev", "-http-port", "-1"]).http_addresses, []);
 }
@@ -188,8 +188,8 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
             "flag -node needs a value: -node=VALUE; see curia agent -help",
         ),
         (
-            &[],
-            "-server is missing: curia has no client agents. Add -server, or -dev to try it out",
+            &["-bootstrap", "-bind=10.0.0.1"],
+            "-bootstrap needs a server, and this is a client agent: add -server (server = true), or remove it",
         ),
         (
             &["-server", "-bind=10.0.0.1"],

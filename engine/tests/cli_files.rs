@@ -415,8 +415,9 @@ fn validate_and_agent_agree() {
     let watch = r#"watches = [{ type = "nodes" args = ["true"] }]"#;
     for (more, valid) in [
         ("server = true", true),
-        ("", false),
-        ("server = false", false),
+        ("", true),
+        ("server = false", true),
+        ("bootstrap_expect = 3", false),
         (r#"server = true advertise_addr = "x""#, false),
         (r#"server = true advertise_addr = "0.0.0.0""#, false),
         ("server = true ports { server = -1 }", false),

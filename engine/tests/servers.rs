@@ -18,6 +18,7 @@ mod cluster_autopilot;
 mod cluster_blocking;
 mod cluster_catalog;
 mod cluster_catalog_cache;
+mod cluster_clients;
 mod cluster_crowds;
 mod cluster_disk;
 mod cluster_images;

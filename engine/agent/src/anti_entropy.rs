@@ -111,7 +111,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 Err(failure) => {
                     self.seen = None;
                     log::debug!(target: "agent", "cannot sync the catalog: {}", failure.message);
-                    sleep(pause).await;
+                    self.agent.retry.rung().or(sleep(pause)).await;
                     pause = (pause * 2).min(RETRY_LONGEST);
                 }
             }
@@ -213,7 +213,7 @@ impl<G: Gateway> AntiEntropy<G> {
         };
         let command = telling.command();
         let told = match Command::decode(&command).err() {
-            None => self.gateway.record(command).await,
+            None => self.gateway.sync(command, self.tokens(&telling)).await,
             // Nobody would take it, now or later: it is too long.
             Some(error) => Err(Failure::new(FailureKind::Refused, error.to_string())),
         };
@@ -221,7 +221,9 @@ impl<G: Gateway> AntiEntropy<G> {
             Ok(_) => {
                 log::debug!(target: "agent", "synced: {:?}", telling.items);
             }
-            Err(failure) if failure.kind == FailureKind::Refused => {
+            Err(failure)
+                if matches!(failure.kind, FailureKind::Refused | FailureKind::Forbidden) =>
+            {
                 log::warn!(
                     target: "agent",
                     "the catalog refuses a local registration: {:?}: {}",
@@ -244,6 +246,18 @@ impl<G: Gateway> AntiEntropy<G> {
             });
         }
         Ok(())
+    }
+
+    /// The tokens with which the items of a command were registered.
+    fn tokens(&self, telling: &Telling) -> Vec<String> {
+        self.agent.with_local(|local| {
+            let tokens = telling.items.iter().filter_map(|item| match item {
+                Item::Service(id) => Some(&local.services().get(id)?.definition.token),
+                Item::Check(id) => Some(&local.checks().get(id)?.definition.token),
+            });
+            let tokens: BTreeSet<_> = tokens.filter(|token| !token.is_empty()).collect();
+            tokens.into_iter().cloned().collect()
+        })
     }
 
     /// What of it the tokens allow that it is told with. The rest is said in the log, in Consul's words.

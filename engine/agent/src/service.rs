@@ -70,6 +70,8 @@ pub struct Agent {
     status_files: Signal,
     /// Rung whenever the catalog may have to be told something.
     pub(crate) changed: Signal,
+    /// Ends the pause after a failed sync.
+    pub(crate) retry: Signal,
     seen_version: Cell<u64>,
     /// Up to which version of what is registered the catalog was told; all of it while it cannot be told,
     /// or nobody does.
@@ -145,6 +147,7 @@ impl Agent {
             timers: Signal::default(),
             status_files: Signal::default(),
             changed: Signal::default(),
+            retry: Signal::default(),
             seen_version: Cell::new(0),
             told_version: Cell::new(u64::MAX),
             told_news: News::default(),
@@ -164,8 +167,15 @@ impl Agent {
     }
 
     /// Who this node is.
-    pub(crate) fn own(&self) -> OwnNode {
+    pub fn own(&self) -> OwnNode {
         self.own.borrow().clone()
+    }
+
+    /// Has everything compared with the catalog at once, even during the pause after a failed sync.
+    pub fn resync_now(&self) {
+        self.resync.set(true);
+        self.changed.ring();
+        self.retry.ring();
     }
 
     /// Whether the catalog must be compared with everything, asked once.

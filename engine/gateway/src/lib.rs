@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
-use curia_query::operator::Operation;
+use curia_query::{client_nodes::ClientNodes, operator::Operation};
 use curia_registry::{
     request::{AgentReply, AgentRequest},
     tokens::Tokens,
@@ -229,6 +229,11 @@ pub trait Gateway: Clone + 'static {
 
     /// The newest peer set of the system shard that this server knows; empty before it has a cluster.
     fn peer_set(&self) -> PeerSet;
+
+    /// The client agents in this server's catalog, at once. They may be a moment out of date.
+    fn client_nodes(&self) -> Arc<ClientNodes> {
+        Arc::default()
+    }
 
     /// The cluster's feature level, as far as this server has applied the log, at once.
     fn feature_level(&self) -> u32 {

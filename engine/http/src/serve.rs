@@ -398,6 +398,7 @@ pub(crate) async fn answer<G: Gateway>(
     }
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
+        && Box::pin(servers.takes(&route)).await
     {
         let relay = forward::relay(context, servers, link, parts, body, admitted);
         return Box::pin(relay).await;

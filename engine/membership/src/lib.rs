@@ -3,7 +3,8 @@
 //! Servers send each other [`Report`]s. A [`Roster`] keeps them, and gives the leader a [`View`] of the
 //! cluster. Pure functions turn a view into the next single [`Step`]: [`autopilot`] by itself,
 //! [`operations`] for an operator, [`handover`] when the leader should give way. The [`Directory`] decides
-//! which connections are those of peers, and [`recovery`] forces a peer set after an outage.
+//! which connections are those of peers, and [`recovery`] forces a peer set after an outage. [`clients`]
+//! decides which client agents are alive.
 //!
 //! Invariant: a change adds or removes at most one voter, and leaves a quorum of live voters.
 //!
@@ -11,6 +12,7 @@
 
 pub mod autopilot;
 mod change;
+pub mod clients;
 mod directory;
 pub mod handover;
 mod messages;

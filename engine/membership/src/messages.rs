@@ -188,12 +188,15 @@ fn decode_peer_set(bytes: &ByteBuf) -> Option<PeerSet> {
     PeerSet::decode(&Bytes::copy_from_slice(bytes)).ok()
 }
 
-fn pack(message: &impl Serialize) -> Bytes {
+pub(crate) fn pack(message: &impl Serialize) -> Bytes {
     let packed = rmp_serde::to_vec_named(message);
     packed.expect("a message is plain data").into()
 }
 
-fn unpack<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, WireError> {
+pub(crate) fn unpack<T: DeserializeOwned>(
+    what: &'static str,
+    bytes: &[u8],
+) -> Result<T, WireError> {
     rmp_serde::from_slice(bytes).map_err(|error| WireError::Malformed {
         what,
         why: error.to_string(),

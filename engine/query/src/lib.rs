@@ -32,6 +32,7 @@ pub mod acl;
 pub mod agent;
 pub mod archive;
 pub mod catalog;
+pub mod client_nodes;
 pub mod config;
 pub mod config_entry;
 pub mod coordinates;

@@ -3,11 +3,12 @@
 //! The first executor owns the ports, finds the cluster and distributes HTTP connections. Every executor
 //! serves connections, and an executor with a log runs the shards on that log.
 
+mod client;
 mod http_connections;
 mod lifecycle;
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     io::Read,
     os::fd::{AsRawFd, OwnedFd},
     rc::Rc,
@@ -50,6 +51,7 @@ use crate::{
     signals::Signals,
     startup::{
         bootstrap::BootstrapState,
+        connector::Connector,
         discovery, host,
         recover::{ExecutorSpec, Opened, RepairTransport, image_config, profile, tick},
         systemd,
@@ -109,6 +111,8 @@ pub struct Executor {
     /// Blocking queries of other executors, by requester and request id.
     waiting: Cancels<(u16, u64)>,
     stopping: Rc<Cell<bool>>,
+    /// Only on a client agent.
+    connector: OnceCell<Connector>,
     /// Why another executor cannot go on.
     failed: Rc<RefCell<Option<String>>>,
 }
@@ -141,6 +145,10 @@ impl Executor {
             info,
         );
         let service = HttpService::new(router.clone(), config.http);
+        if let Some(upstream) = router.upstream() {
+            service.forward_to(upstream.clone());
+            event_loop.refuse(Some("a client agent has no state of its own".to_owned()));
+        }
         let executor = Self {
             clients: Clients::new(config.http.client_connections_max),
             entries: Rc::new(RefCell::new(config.config_entries.clone())),
@@ -159,6 +167,7 @@ impl Executor {
             cluster: RefCell::default(),
             waiting: Cancels::default(),
             stopping: Rc::default(),
+            connector: OnceCell::new(),
             failed: Rc::default(),
         };
         executor.configure_http(&executor.config);
@@ -208,7 +217,10 @@ impl Executor {
         let _reloading = glommio::spawn_local(Rc::clone(&self).reload_on(signals.reload));
         let _balancing = glommio::spawn_local(Rc::clone(&self).balance_http());
         let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
-        let result = self.join_and_serve(data, &port).or(self.stopped()).await;
+        let result = match self.router.upstream() {
+            Some(upstream) => self.serve_as_client(upstream).await,
+            None => self.join_and_serve(data, &port).or(self.stopped()).await,
+        };
         port.enter(Phase::Stopping);
         if let Some(agent) = self.calls.agent() {
             agent.after_sync().await;
@@ -228,11 +240,12 @@ impl Executor {
         let mut own = OwnNode::new(id, &config.node_name, &address, &config.datacenter);
         own.set_meta(&config.node_meta);
         own.set_addresses(config.wan_advertise, &config.tagged_addresses);
-        let event_loop = Rc::clone(&self.event_loop);
+        let router = self.router.clone();
         let tell_peers = Box::new(move |event: &UserEvent| {
             let mut frame = dial::frame(FrameKind::Event, Bytes::new());
             frame.blob = event.encode().into();
-            event_loop.links.tell_all(&frame);
+            router.links().tell_all(&frame);
+            router.client_agents().broadcast(&frame.blob);
         });
         let data = self.place.path.clone();
         let tokens = Arc::clone(&self.place.tokens);
@@ -354,6 +367,7 @@ impl Executor {
                 self.keep_acl();
             }
             self.keep_entries();
+            self.keep_clients();
             log::info!(
                 target: "agent.server",
                 "serving: cluster={} servers={} quorum={} shards={}",
@@ -387,6 +401,15 @@ impl Executor {
         glommio::spawn_local(config_entries::keep(self.router.clone(), wanted, leads)).detach();
     }
 
+    /// Tracks the liveness of client agents.
+    fn keep_clients(&self) {
+        let (router, timeout) = (
+            self.router.clone(),
+            self.config.raft.membership.reconnect_timeout,
+        );
+        glommio::spawn_local(async move { router.client_agents().run(timeout).await }).detach();
+    }
+
     /// Blocking queries were ended by the shards' last turn: lets their answers leave.
     async fn waiters_answered(&self) {
         let mut waited = Duration::ZERO;
@@ -417,7 +440,8 @@ impl Executor {
     async fn report_ready(self: Rc<Self>) {
         let has_leader = || {
             let leader = self.event_loop.leader(ShardId(0));
-            leader.here || leader.server.is_some()
+            let is_admitted = self.router.upstream().is_some_and(|it| it.is_admitted());
+            leader.here || leader.server.is_some() || is_admitted
         };
         systemd::report_ready(has_leader, || self.stopping.get()).await;
     }
@@ -475,7 +499,7 @@ impl Executor {
             let all = Configured::of(&in_force.config);
             glommio::spawn_local(async move { agent.configure(&meta, all).await }).detach();
         }
-        if self.core_channels.index() >= self.place.logs() {
+        if self.core_channels.index() >= self.place.logs() || self.config.is_client() {
             return;
         }
         self.event_loop.post(Event::Profile(Box::new(Profile {
@@ -563,11 +587,15 @@ impl Executor {
             true => "disabled".to_owned(),
             false => http.join(","),
         };
+        let server = match self.config.is_client() {
+            true => "false".to_owned(),
+            false => self.config.server_bind.to_string(),
+        };
         log::info!(
             target: "agent",
-            "curia {}: Consul agent running! node={} node_id={} datacenter={} server={} http={http} executors={} data_dir={}",
+            "curia {}: Consul agent running! node={} node_id={} datacenter={} server={server} http={http} executors={} data_dir={}",
             env!("CARGO_PKG_VERSION"), self.config.node_name, self.place.identity.node_id, self.config.datacenter,
-            self.config.server_bind, self.core_channels.count(), self.place.path.display(),
+            self.core_channels.count(), self.place.path.display(),
         );
     }
 }

@@ -62,6 +62,9 @@ const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 /// sentence for the operator.
 pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
     let descriptors = getrlimit(Resource::Nofile);
+    if config.is_client() {
+        host::use_small_pages();
+    }
     host::prepare(config.executors)?;
     only_what_is_built(&config)?;
     let as_read = config.clone();
@@ -76,8 +79,14 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         .map_err(|error| format!("-data-dir: {error}"))?;
     data.hold_until_exit()
         .map_err(|error| format!("-data-dir: {}: {error}", path.display()))?;
+    if config.is_client() && data.identity().cluster_id.is_some() {
+        return Err(format!(
+            "-data-dir: {} holds the data of a server; add -server, or give this client agent another -data-dir",
+            path.display()
+        ));
+    }
     prepare_rejoin(&mut data, &mut config).map_err(|why| format!("-data-dir: {why}"))?;
-    if temporary.is_none() {
+    if temporary.is_none() && !config.is_client() {
         host::check_file_system(&path);
     }
     let logs = data.identity().logs.len();
@@ -109,7 +118,9 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         buckets: Arc::default(),
         directory: SharedDirectory::new(Directory::new(data.identity().server_id(), random_u64())),
     };
-    apply_peers_file(&config, &place)?;
+    if !config.is_client() {
+        apply_peers_file(&config, &place)?;
+    }
     let workers = ends
         .map(|ends| start_worker(&config, &reload, &place, &status_cache, ends))
         .collect::<Result<Vec<_>, String>>()?;
@@ -180,7 +191,10 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
 /// server that joins by it finds this one anyway (`startup::discovery`). A port in use does not fail the
 /// start.
 fn listen_for_gossip(config: &AgentConfig) -> Option<TcpListener> {
-    let address = SocketAddr::new(config.server_bind.ip(), config.gossip_port?);
+    let address = SocketAddr::new(
+        config.server_bind.ip(),
+        config.gossip_port.filter(|_| !config.is_client())?,
+    );
     match bind_after_others(address, "-serf-lan-port") {
         Ok(listener) => Some(listener),
         Err(error) => {
@@ -285,7 +299,7 @@ fn make_executor(
 /// As glommio makes it, on a processor of its own if every executor has shards ([`affinity`]).
 fn builder(config: &AgentConfig, place: &ExecutorSpec, index: usize) -> LocalExecutorBuilder {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
-    let unpinned = config.executors_chosen || place.logs() < config.executors;
+    let unpinned = config.executors_chosen || config.is_client() || place.logs() < config.executors;
     LocalExecutorBuilder::new(affinity::placement(index, unpinned))
         .name("curia")
         .io_memory(GLOMMIO_IO_MEMORY)

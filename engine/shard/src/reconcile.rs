@@ -19,6 +19,7 @@ use curia_fsm::{
     catalog::{DeregisterRequest, RegisterRequest},
     records::RecordOp,
 };
+use curia_query::client_nodes::{SERVER_SERVICE as SERVICE, serf_health};
 use curia_state::{
     Tables,
     index::{Arg, Key},
@@ -39,8 +40,6 @@ pub const FIRST_LOOKS_NS: u64 = 100_000_000;
 pub const LOOK_NS_MAX: u64 = 2 * LOOK_INTERVAL_NS;
 /// Minimum time that a new leader waits to hear from a server before marking it critical, ns.
 pub const HEARING_NS: u64 = 2 * LOOK_INTERVAL_NS;
-
-const SERVICE: &str = "consul";
 
 /// What a leader knows of a server.
 #[derive(Clone, Copy, Debug)]
@@ -169,7 +168,7 @@ impl Reconciler {
         let (address, port) = member.address.rsplit_once(':')?;
         let address = address.trim_matches(['[', ']']);
         let service = service(name, port, member.voter);
-        let check = check(name, alive);
+        let check = serf_health(name, alive);
         let here = known
             .as_ref()
             .is_some_and(|node| node.address == address && node.node == *name);
@@ -262,21 +261,6 @@ fn service(node: &str, port: &str, voter: bool) -> Service {
         port: port.parse().unwrap_or_default(),
         meta: meta.map(|(name, value)| (name.to_owned(), value)).into(),
         ..Service::default()
-    }
-}
-
-fn check(node: &str, alive: bool) -> Check {
-    let (status, output) = match alive {
-        true => ("passing", "Agent alive and reachable"),
-        false => ("critical", "Agent not live or unreachable"),
-    };
-    Check {
-        node: node.to_owned(),
-        check_id: SERF_HEALTH.to_owned(),
-        name: "Serf Health Status".to_owned(),
-        status: status.to_owned(),
-        output: output.to_owned(),
-        ..Check::default()
     }
 }
 

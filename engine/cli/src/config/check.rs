@@ -38,7 +38,7 @@ use super::{
     definitions::{Findings, check_meta, definitions},
     entries::entries,
     layer::{Layer, Sourced},
-    membership::membership,
+    membership::{check_client, is_client, membership},
     options::{acl, autopilot, http_rules, log_file, outputs, telemetry},
     watches::watches,
 };
@@ -98,7 +98,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     // What kind of server it is decides what else it needs: without that, no more is said.
     // Nor is a key missed that may be in a file, or have a value, that could not be read.
     let all_read = out.errors.is_empty();
-    let role = check_role(layer, purpose, all_read);
+    let role = check_role(layer, all_read);
     let role_known = role.is_ok();
     out.or(role, ());
     let bootstrap = bootstrap(layer, dev, &mut out.warnings);
@@ -136,7 +136,11 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
              addresses.http"
         ));
     }
-    let joined = out.or(retry_join(layer, server_port.max(1)), Vec::new());
+    let join_port = match server_port {
+        0 if is_client(layer) => curia_config::SERVER_PORT,
+        port => port.max(1),
+    };
+    let joined = out.or(retry_join(layer, join_port), Vec::new());
     let can_join = !joined.is_empty() && server_port != 0;
     let membership = membership(layer, &mut bootstrap, can_join, &mut out.warnings);
     let gossip_port = out.or(gossip_port(layer), None);
@@ -218,27 +222,18 @@ fn wan_advertise(layer: &Layer) -> Result<Option<IpAddr>, ConfigError> {
 }
 
 /// What kind of agent this is, and what that excludes.
-fn check_role(layer: &Layer, purpose: Purpose, all_read: bool) -> Result<(), ConfigError> {
+fn check_role(layer: &Layer, all_read: bool) -> Result<(), ConfigError> {
     let dev = layer.dev;
-    match layer.flag("server") {
-        Some(server) if !server.value && dev => err(format!(
+    if let Some(server) = layer.flag("server").filter(|server| dev && !server.value) {
+        return err(format!(
             "-dev runs a server, but {} is false: remove one of them",
             server.origin
-        )),
-        Some(server) if !server.value && purpose == Purpose::Validate => err(format!(
-            "{}: curia has no client agents: it must be true",
-            server.origin
-        )),
-        None if dev || !all_read => Ok(()),
-        None if purpose == Purpose::Validate => {
-            err("server is missing: curia has no client agents. Set server = true".into())
-        }
-        Some(server) if server.value => Ok(()),
-        _ => err(
-            "-server is missing: curia has no client agents. Add -server, or -dev to try it out"
-                .into(),
-        ),
-    }?;
+        ));
+    }
+    // `server` may be in a file that could not be read.
+    if is_client(layer) && all_read {
+        return check_client(layer);
+    }
     if !dev {
         return Ok(());
     }
@@ -306,7 +301,7 @@ fn server_port(
 ) -> Result<u16, ConfigError> {
     let given = layer.number("ports.server");
     match port(given.clone(), "-server-port", 8300, false)? {
-        -1 if bootstrap == BootstrapMode::Alone || !all_read => Ok(0),
+        -1 if bootstrap == BootstrapMode::Alone || !all_read || is_client(layer) => Ok(0),
         -1 => err(format!(
             "{}: -1 disables the port that other servers connect to: this is allowed only for a \
              single server (-dev, -bootstrap)",
@@ -676,6 +671,11 @@ fn data_dir(
             Ok(DataDir::At(path))
         }
         None if purpose == Purpose::Validate => err("data_dir cannot be empty".into()),
+        None if is_client(layer) => err(
+            "-data-dir is missing: name a directory for this client agent's data, or use -dev to try \
+             curia out with temporary data"
+                .into(),
+        ),
         None => err(
             "-data-dir is missing: name a directory for this server's data, or use -dev to try curia \
              out with temporary data"
@@ -686,6 +686,7 @@ fn data_dir(
 
 fn executors(layer: &Layer) -> Result<(u16, bool), ConfigError> {
     match range(layer.number("executors"), 1, EXECUTORS_MAX.into())? {
+        _ if is_client(layer) => Ok((1, false)),
         Some(executors) => Ok((executors as u16, true)),
         None => {
             // As it was at the start: a reload is read by a thread that is pinned.

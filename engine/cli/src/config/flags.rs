@@ -234,7 +234,8 @@ pub(crate) struct AgentFlags {
     /// in a temporary directory and deleted on exit.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) dev: Option<bool>,
-    /// Runs as a server. Required, except with -dev: curia has no client agents.
+    /// Runs as a server. Without this flag and without -dev, the agent is a client that forwards requests to
+    /// the servers of -retry-join.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL")]
     pub(crate) server: Option<bool>,
     /// Creates a single-server cluster if this server has no data yet. Use it on at most one server of

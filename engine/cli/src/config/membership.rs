@@ -1,4 +1,4 @@
-//! Validates the keys that decide how a server takes part in the peer set.
+//! Validates the keys that decide whether an agent is a server, and how it takes part in the peer set.
 //!
 //! An unusable value is a warning, not an error: the first release starts with any value of these keys.
 
@@ -6,10 +6,42 @@ use std::time::Duration;
 
 use curia_config::{BootstrapMode, MembershipOptions};
 
-use super::layer::{Layer, Sourced};
+use super::{
+    ConfigError,
+    layer::{Layer, Sourced},
+};
 
 /// Shortest `reconnect_timeout`: the silence after which a server counts as failed.
 const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+
+/// Keys that only a server acts on. Fleets share files between servers and clients, so they are no errors.
+const SERVER_NUMBERS: [&str; 7] = [
+    "executors",
+    "shards",
+    "reconnect_timeout",
+    "session_ttl_min",
+    "raft_snapshot_threshold",
+    "raft_snapshot_interval",
+    "raft_trailing_logs",
+];
+
+/// Whether the configuration is that of a client agent.
+pub(super) fn is_client(layer: &Layer) -> bool {
+    !layer.dev && !layer.is_on("server")
+}
+
+/// Refuses the keys that show that a server was meant.
+pub(super) fn check_client(layer: &Layer) -> Result<(), ConfigError> {
+    let on = |key| layer.flag(key).filter(|it| it.value).map(|it| it.origin);
+    let expect = layer.number("bootstrap_expect").filter(|it| it.value != 0);
+    let expect = expect.map(|it| it.origin);
+    match on("bootstrap").or(expect).or(on("read_replica")) {
+        Some(origin) => Err(ConfigError(format!(
+            "{origin} needs a server, and this is a client agent: add -server (server = true), or remove it"
+        ))),
+        None => Ok(()),
+    }
+}
 
 /// Reads the options. A read replica cannot create a cluster, so it gives up `bootstrap` if it `can_join` one.
 pub(super) fn membership(
@@ -18,6 +50,11 @@ pub(super) fn membership(
     can_join: bool,
     warnings: &mut Vec<String>,
 ) -> MembershipOptions {
+    let is_client = is_client(layer);
+    if is_client {
+        let given = SERVER_NUMBERS.iter().filter_map(|key| layer.number(key));
+        warnings.extend(given.map(|it| format!("{}: has no effect on a client agent", it.origin)));
+    }
     let mut read_replica = layer.is_on("read_replica");
     if let Some(Sourced {
         value: true,
@@ -37,12 +74,14 @@ pub(super) fn membership(
         ));
     }
     MembershipOptions {
-        is_client: false,
+        is_client,
         read_replica,
-        leave_on_terminate: layer.is_on("leave_on_terminate"),
+        leave_on_terminate: layer
+            .flag("leave_on_terminate")
+            .map_or(is_client, |it| it.value),
         leave_on_interrupt: layer
             .flag("skip_leave_on_interrupt")
-            .is_some_and(|skip| !skip.value),
+            .map_or(is_client, |skip| !skip.value),
         rejoin_after_leave: layer.is_on("rejoin_after_leave"),
         reconnect_timeout: reconnect_timeout(layer, warnings),
     }

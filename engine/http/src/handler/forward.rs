@@ -59,6 +59,13 @@ impl Destination {
             shared: SharedQueries::default(),
         }
     }
+
+    /// Whether a request that is not local is forwarded. A client agent without a server lists itself as the
+    /// only member.
+    pub(crate) async fn takes(&self, route: &Route<'_>) -> bool {
+        !matches!(route, Route::Family(Family::Agent, rest) if rest == "members")
+            || self.links.link(Instant::now()).await.is_ok()
+    }
 }
 
 /// Answers a request with the response of a server of `destination`.

@@ -43,6 +43,9 @@ pub enum Responder {
     Native(NativeResponder),
 }
 
+/// Reads the core between two turns.
+type Inspection = Box<dyn FnOnce(&Core)>;
+
 /// What one executor's tasks share with its loop.
 pub struct EventLoop {
     ring: Rc<Ring>,
@@ -50,6 +53,7 @@ pub struct EventLoop {
     waker: RefCell<Option<Waker>>,
     askers: RefCell<AHashMap<u64, Responder>>,
     next_ticket: Cell<u64>,
+    inspections: RefCell<Vec<Inspection>>,
     /// For each shard here: whether it leads, and who does.
     leaders: RefCell<BTreeMap<ShardId, Leader>>,
     /// Why this server serves nothing at all.
@@ -86,6 +90,7 @@ impl EventLoop {
             waker: RefCell::default(),
             askers: RefCell::default(),
             next_ticket: Cell::new(0),
+            inspections: RefCell::default(),
             leaders: RefCell::default(),
             refusal: RefCell::default(),
             links,
@@ -152,6 +157,14 @@ impl EventLoop {
                 "this server is shutting down",
             ))
         })
+    }
+
+    /// Reads the core after its next turn, which follows within a tick. `read` must be brief.
+    pub async fn inspect<T: 'static>(&self, read: impl FnOnce(&Core) -> T + 'static) -> Option<T> {
+        let (sender, receiver) = oneshot::channel();
+        let inspection = move |core: &Core| drop(sender.send(read(core)));
+        self.inspections.borrow_mut().push(Box::new(inspection));
+        receiver.await.ok()
     }
 
     /// Who leads a shard of this executor.
@@ -339,6 +352,9 @@ impl EventLoop {
         self.take_notices(effects);
         self.status_cache.note_acl(core);
         self.status_cache.update(core, changed);
+        if !self.inspections.borrow().is_empty() {
+            (self.inspections.take().into_iter()).for_each(|inspect| inspect(core));
+        }
     }
 
     /// Logs the notices of a turn, and passes its peer sets to the directory.

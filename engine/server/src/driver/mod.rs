@@ -1,5 +1,6 @@
 //! Drives an executor's sans-io core: the event loop, its mailbox, devices and cached status.
 
+pub(crate) mod client_agents;
 pub(crate) mod devices;
 pub(crate) mod event_loop;
 mod leader_changes;

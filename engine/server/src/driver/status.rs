@@ -18,6 +18,7 @@ use curia_fsm::{
     usage::{BILLABLE_INSTANCES, CONFIG_KINDS, CONNECT_KINDS, SERVICE_NAMES},
 };
 use curia_gateway::metrics::{Meter, Meters};
+use curia_query::client_nodes::ClientNodes;
 use curia_shard::{Core, Shard, status};
 use wire::{ClusterStatus, ShardId};
 
@@ -41,6 +42,7 @@ pub struct StatusCache {
 
 #[derive(Debug, Default)]
 struct Shared {
+    client_nodes: Arc<ClientNodes>,
     status: BTreeMap<ShardId, ClusterStatus>,
     /// By executor.
     metrics: BTreeMap<u16, BTreeMap<&'static str, f64>>,
@@ -99,6 +101,18 @@ impl StatusCache {
     /// The system shard's feature level, as far as this server has applied its log.
     pub fn feature_level(&self) -> u32 {
         self.feature_level.load(Ordering::Acquire).max(1)
+    }
+
+    /// The client agents that the last scan of the catalog has found.
+    pub fn client_nodes(&self) -> Arc<ClientNodes> {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(&shared.client_nodes)
+    }
+
+    /// Publishes the result of a scan.
+    pub fn set_client_nodes(&self, nodes: ClientNodes) {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        shared.client_nodes = Arc::new(nodes);
     }
 
     /// Copies what changed; `at_once` for a change of leader or peer set.

@@ -120,6 +120,9 @@ impl Executor {
 
     /// Carries out `curia join`.
     async fn join_server(self: &Rc<Self>, address: &str) -> Result<(), JoinError> {
+        if let Some(connector) = self.connector.get() {
+            return self.join_as_client(connector, address).await;
+        }
         if self.place.directory.is_removed() {
             return Err(JoinError::Refused(REMOVED.to_owned()));
         }
@@ -177,6 +180,10 @@ impl Executor {
 
     /// Removes this server from the peer set. `rejoin`: its next start joins again.
     async fn leave(&self, rejoin: bool) -> Result<(), Failure> {
+        if let (Some(connector), Some(upstream)) = (self.connector.get(), self.router.upstream()) {
+            self.leave_as_client(connector, upstream).await;
+            return Ok(());
+        }
         let (directory, own) = (&self.place.directory, self.place.identity.server_id());
         let peers = self.router.peer_set();
         // The only member has nothing to leave, and keeps its data for its next start.
@@ -213,6 +220,7 @@ impl Executor {
     /// Stops the server after `curia leave`, once the answer has had time to go out.
     pub(super) async fn stop_after_leave(self: Rc<Self>) {
         self.announce_stop();
+        self.router.client_agents().send_on();
         sleep(DRAIN).await;
         self.stop();
     }
@@ -236,6 +244,9 @@ impl Executor {
             log::error!(target: "agent", "cannot wait for signals, so stopping: {error}");
         }
         self.announce_stop();
+        if self.router.client_agents().send_on() {
+            sleep(DRAIN).await;
+        }
         let options = &self.config.raft.membership;
         let leaves = match was_interrupted() {
             true => options.leave_on_interrupt,

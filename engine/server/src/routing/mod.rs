@@ -4,3 +4,4 @@ pub mod agent_rpc;
 pub(crate) mod operations;
 mod placement;
 pub(crate) mod router;
+pub mod upstream;

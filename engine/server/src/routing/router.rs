@@ -10,6 +10,7 @@ use std::{
     collections::BTreeMap,
     pin::Pin,
     rc::Rc,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -19,7 +20,7 @@ use curia_gateway::{
     flow_control::{ReplyStream, Window, may_be_long},
     metrics::{Counted, Meter},
 };
-use curia_query::operator::Operation;
+use curia_query::{client_nodes::ClientNodes, operator::Operation};
 use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},
@@ -32,9 +33,9 @@ use wire::{
     Reply as WireReply, ReplyBody, ShardId, TxnResult, shard_of,
 };
 
-use super::{agent_rpc::AgentRpc, operations::operation, placement::Placement};
+use super::{agent_rpc::AgentRpc, operations::operation, placement::Placement, upstream::Upstream};
 use crate::{
-    driver::event_loop::EventLoop,
+    driver::{client_agents::ClientAgents, event_loop::EventLoop},
     reply::{
         forwarded::{
             Attempt, ReplySink, WriteResult, ends_wait, garbled, local_answer, over_bounds, plain,
@@ -68,6 +69,9 @@ pub(super) struct Inner {
     hold: Duration,
     info: ServerInfo,
     control: OnceCell<Box<dyn Control>>,
+    client_agents: ClientAgents,
+    /// Only on a client agent.
+    upstream: Option<Rc<Upstream>>,
 }
 
 /// The result of a [`Control`] request.
@@ -122,7 +126,11 @@ impl Router {
         hold: Duration,
         info: ServerInfo,
     ) -> Self {
+        let upstream = (info.tokens.clone().filter(|_| info.is_client))
+            .map(|tokens| Rc::new(Upstream::new(tokens, hold)));
         Self(Rc::new(Inner {
+            client_agents: ClientAgents::new(Rc::clone(&event_loop)),
+            upstream,
             event_loop,
             core_channels,
             calls,
@@ -134,8 +142,19 @@ impl Router {
         }))
     }
 
+    /// The servers of a client agent; `None` on a server.
+    pub fn upstream(&self) -> Option<&Rc<Upstream>> {
+        self.0.upstream.as_ref()
+    }
+
+    /// This server's client agents. Only the first executor has any.
+    pub(crate) fn client_agents(&self) -> &ClientAgents {
+        &self.0.client_agents
+    }
+
     /// Another server has fired a user event.
     pub fn user_event(&self, bytes: &[u8]) {
+        self.client_agents().broadcast(bytes);
         // One of a later version is not understood here, and nothing hangs on it.
         if let (Some(agent), Ok(event)) = (self.0.calls.agent(), UserEvent::decode(bytes)) {
             agent.hear(event);
@@ -485,6 +504,13 @@ impl Gateway for Router {
         self.write(shard, command).await
     }
 
+    async fn sync(&self, command: Bytes, tokens: Vec<String>) -> Result<Written, Failure> {
+        match self.upstream() {
+            Some(upstream) => upstream.sync(command, tokens).await,
+            None => self.record(command).await,
+        }
+    }
+
     async fn record_with_answer(&self, command: Bytes) -> Result<(Index, Bytes), Failure> {
         self.placed().await?;
         let shard = self.placement().of_command(&command)?;
@@ -505,6 +531,9 @@ impl Gateway for Router {
 
     async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
         self.0.event_loop.status_cache.meter().count(Counted::Query);
+        if let Some(upstream) = self.upstream() {
+            return Box::pin(upstream.read(query)).await;
+        }
         self.placed().await?;
         let shard = self.placement().of_query(&query)?;
         self.hold_read(shard, query).await
@@ -536,15 +565,31 @@ impl Gateway for Router {
     }
 
     fn status(&self) -> ClusterStatus {
-        self.0.event_loop.status_cache.status(ShardId(0))
+        match self.upstream() {
+            Some(upstream) => ClusterStatus {
+                leader: upstream.cluster(|cluster| cluster.leader.clone()),
+                ..ClusterStatus::default()
+            },
+            None => self.0.event_loop.status_cache.status(ShardId(0)),
+        }
+    }
+
+    fn client_nodes(&self) -> Arc<ClientNodes> {
+        self.0.event_loop.status_cache.client_nodes()
     }
 
     fn acl_index(&self) -> u64 {
-        self.0.event_loop.status_cache.acl_index()
+        match self.upstream() {
+            Some(upstream) => upstream.cluster(|cluster| cluster.acl_index),
+            None => self.0.event_loop.status_cache.acl_index(),
+        }
     }
 
     fn feature_level(&self) -> u32 {
-        self.0.event_loop.status_cache.feature_level()
+        match self.upstream() {
+            Some(upstream) => upstream.cluster(|cluster| cluster.feature_level.max(1)),
+            None => self.0.event_loop.status_cache.feature_level(),
+        }
     }
 
     fn is_behind(&self) -> bool {

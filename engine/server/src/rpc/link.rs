@@ -4,17 +4,27 @@
 
 use std::{io, net::SocketAddr, rc::Rc};
 
-use curia_gateway::{AnswerBody, Gateway};
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_fsm::{catalog::RegisterRequest, records, records::RecordOp};
+use curia_gateway::{
+    AnswerBody, Gateway,
+    auth::{Principal, check_command},
+};
 use curia_http::link::{LinkBody, LinkCall, LinkPeer, LinkRoutes, LocalFuture};
-use curia_query::{AclQuery, RecordQuery};
+use curia_membership::clients::CatalogWrite;
+use curia_query::{AclQuery, AgentQuery, RecordQuery};
 use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream};
 use futures_lite::{AsyncReadExt, FutureExt};
 use glommio::timer::sleep;
 use http::Method;
 use wire::{Failure, FailureKind, Query, QueryBody, Wait, limits};
 
-use super::dispatch::Serving;
+use super::{dispatch::Serving, heartbeat};
 use crate::transport::link::START;
+
+/// Tokens with one write of a client agent: those of a service and of its checks, and the agent's own.
+const SYNC_TOKENS_MAX: usize = 16;
 
 /// Serves a link whose Hello was accepted, until it closes.
 pub(super) async fn serve(
@@ -47,6 +57,8 @@ impl LinkRoutes for Serving {
         Box::pin(async move {
             // The table of internal routes. Each is boxed, so that none keeps room for another.
             match call.name.as_str() {
+                "heartbeat" => Box::pin(heartbeat::answer(self, call)).await,
+                "sync" => Box::pin(sync(&self, call)).await,
                 "query" => Box::pin(query(&self, call)).await,
                 name => Err(invalid(format!(
                     "this server has no internal route {name:?}; upgrade it"
@@ -69,11 +81,88 @@ async fn query(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failur
         RecordQuery::Acl(AclQuery::Resolve { .. }) => {
             call.admit_as(&Method::GET, "/v1/acl/token/self")?;
         }
+        RecordQuery::Agent(AgentQuery::Node { node }) => {
+            call.admit_as(&Method::GET, &format!("/v1/catalog/node/{node}"))?;
+            call.admit_as(&Method::GET, &format!("/v1/health/node/{node}"))?;
+            let principal = serving.principal(&call.token).await?;
+            principal.must(Resource::Node, node.as_bytes(), Access::Write)?;
+        }
         _ => return Err(invalid("a link does not take this query")),
     }
     match serving.router.read(query).await?.body {
         AnswerBody::Document(text) => Ok(text.whole().await?.into()),
         _ => Err(invalid("the query has no JSON result")),
+    }
+}
+
+/// Carries out a client agent's registration or deregistration, and answers with its index.
+async fn sync(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failure> {
+    let payload = call.payload(limits::CLIENT_FRAME_BYTES_MAX).await?;
+    let write = CatalogWrite::decode(&payload).map_err(invalid)?;
+    if write.tokens.len() > SYNC_TOKENS_MAX {
+        return Err(invalid(format!("more than {SYNC_TOKENS_MAX} tokens")));
+    }
+    let command = Bytes::from(write.command.into_vec());
+    // As on a server, an invalid registration must not hold up the agent's others.
+    let refused = |failure: Failure| Failure::new(FailureKind::Refused, failure.message);
+    let (path, parts) = match serving.check_sent(&command).map_err(refused)? {
+        Some(RecordOp::Register(request)) => ("/v1/catalog/register", parts(request)),
+        Some(op @ RecordOp::Deregister(_)) => ("/v1/catalog/deregister", vec![op]),
+        _ => return Err(invalid("a link does not take this command")),
+    };
+    call.admit_as(&Method::PUT, path)?;
+    for part in &parts {
+        authorize(serving, &write.tokens, part).await?;
+    }
+    let written = serving.router.record(command).await?;
+    Ok(Bytes::copy_from_slice(&written.index.0.to_be_bytes()).into())
+}
+
+/// Splits a registration into one per check, because each check may have a token of its own.
+fn parts(mut request: RegisterRequest) -> Vec<RecordOp> {
+    let checks = std::mem::take(&mut request.checks);
+    if checks.is_empty() {
+        return vec![RecordOp::Register(request)];
+    }
+    let with_check = |check| RegisterRequest {
+        checks: vec![check],
+        ..request.clone()
+    };
+    (checks.into_iter().map(with_check).map(RecordOp::Register)).collect()
+}
+
+/// Refuses a command that none of the tokens allows, with the reason of the first.
+async fn authorize(serving: &Serving, tokens: &[String], op: &RecordOp) -> Result<(), Failure> {
+    let mut refusal = None;
+    for token in tokens {
+        let allowed = match serving.principal(token).await {
+            Ok(principal) => check_command(&serving.router, &principal, op).await,
+            Err(failure) => Err(failure),
+        };
+        match allowed {
+            Err(failure) if failure.kind == FailureKind::Forbidden => {
+                refusal.get_or_insert(failure);
+            }
+            decided => return decided,
+        }
+    }
+    Err(refusal.unwrap_or_else(|| invalid("the write has no token")))
+}
+
+impl Serving {
+    /// The rights of a link's caller.
+    pub(crate) async fn principal(&self, token: &str) -> Result<Principal, Failure> {
+        match &self.acl_resolver {
+            Some(acl_resolver) => acl_resolver.bearer_of(&self.router, token).await,
+            None => Ok(Principal::ANYONE),
+        }
+    }
+
+    /// Validates a command that comes from outside, and decodes it if it is about records.
+    pub(super) fn check_sent(&self, command: &[u8]) -> Result<Option<RecordOp>, Failure> {
+        let (command, op) = records::check_sent(command).map_err(invalid)?;
+        self.service.check_sent(&command, op.as_ref())?;
+        Ok(op)
     }
 }
 

@@ -13,7 +13,10 @@ use std::{
 };
 
 use curia_gateway::{Gateway, flow_control::Windows};
-use curia_membership::{Greeting, LinkDetails};
+use curia_membership::{
+    Greeting, LinkDetails,
+    clients::{FLAG_PRESENCE, PresenceMessage},
+};
 use curia_query::operator::Operation;
 use curia_runtime::{
     cancellation::Cancels,
@@ -555,6 +558,10 @@ fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> 
                     messages,
                 },
             );
+        }
+        FrameKind::Event if frame.flags & FLAG_PRESENCE != 0 => {
+            let message = PresenceMessage::decode(&frame.payload)?;
+            router.client_agents().receive(from, message);
         }
         kind => match Transfer::from_frame(&frame)? {
             Some(transfer) => router.to_shard(shard, transfer.into_event(from, shard)),

@@ -2,6 +2,7 @@
 
 mod authorize;
 pub(crate) mod dispatch;
+mod heartbeat;
 pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod slots;

@@ -1,9 +1,11 @@
 //! What precedes serving: cluster bootstrap, recovery and repair.
 
 pub(crate) mod bootstrap;
+pub mod connector;
 pub(crate) mod discovery;
 pub(crate) mod host;
 pub(crate) mod outage;
 pub(crate) mod recover;
-mod retry_join;
+pub mod retry_join;
+pub mod server_search;
 pub(crate) mod systemd;

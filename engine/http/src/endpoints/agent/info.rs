@@ -190,7 +190,7 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("SerfAdvertiseAddrLAN", json!(server_address)),
         ("SerfAdvertiseAddrWAN", json!(server_address)),
         ("ServerAddr", json!(info.server_address)),
-        ("ServerMode", json!(true)),
+        ("ServerMode", json!(!info.is_client)),
         ("ServerPort", json!(port(server_port))),
         ("Shards", json!(info.shards)),
         ("TaggedAddresses", json!({ "lan": ip, "wan": wan })),
@@ -220,71 +220,74 @@ pub(crate) fn this(
         true => "0".to_owned(),
         false => format!("{last_contact_ms:.3}ms"),
     };
-    document(
-        &json!({
-            "Config": {
-                "Datacenter": info.datacenter,
-                "PrimaryDatacenter": info.datacenter,
-                "NodeName": info.node_name,
-                "NodeID": info.node_id,
-                "Revision": info.revision,
-                "Server": true,
-                "Version": CONSUL_VERSION,
+    let mut this = json!({
+        "Config": {
+            "Datacenter": info.datacenter,
+            "PrimaryDatacenter": info.datacenter,
+            "NodeName": info.node_name,
+            "NodeID": info.node_id,
+            "Revision": info.revision,
+            "Server": !info.is_client,
+            "Version": CONSUL_VERSION,
+        },
+        "DebugConfig": debug_config(info),
+        "Coord": Value::Null,
+        "Member": MemberRow::own(info, status, peer_set),
+        "Stats": {
+            "agent": {
+                "check_monitors": counts.monitors.to_string(),
+                "check_ttls": counts.ttls.to_string(),
+                "checks": counts.checks.to_string(),
+                "services": counts.services.to_string(),
             },
-            "DebugConfig": debug_config(info),
-            "Coord": Value::Null,
-            "Member": MemberRow::own(info, status, peer_set),
-            "Stats": {
-                "agent": {
-                    "check_monitors": counts.monitors.to_string(),
-                    "check_ttls": counts.ttls.to_string(),
-                    "checks": counts.checks.to_string(),
-                    "services": counts.services.to_string(),
-                },
-                "build": {
-                    "curia": info.version,
-                    "revision": info.revision,
-                    "version": CONSUL_VERSION,
-                },
-                "consul": {
-                    "acl": if info.acl.enabled { "enabled" } else { "disabled" },
-                    "bootstrap": (info.bootstrap == BootstrapMode::Alone).to_string(),
-                    "known_datacenters": "1",
-                    "leader": leads.to_string(),
-                    "leader_addr": status.leader,
-                    "server": "true",
-                },
-                "raft": {
-                    "applied_index": status.applied.to_string(),
-                    "commit_index": status.commit.to_string(),
-                    "fsm_pending": status.commit.0.saturating_sub(status.applied.0).to_string(),
-                    "last_contact": last_contact,
-                    "last_log_index": status.last.0.to_string(),
-                    "last_log_term": status.last.1.to_string(),
-                    "last_snapshot_index": status.image.0.to_string(),
-                    "last_snapshot_term": status.image.1.to_string(),
-                    "latest_configuration": configuration_text(status),
-                    "latest_configuration_index": peer_set.index.to_string(),
-                    "num_peers": num_peers.to_string(),
-                    "protocol_version": RAFT_PROTOCOL,
-                    "protocol_version_max": RAFT_PROTOCOL,
-                    "protocol_version_min": RAFT_PROTOCOL,
-                    "snapshot_version_max": "1",
-                    "snapshot_version_min": "0",
-                    "state": if leads { "Leader" } else { "Follower" },
-                    "term": status.term.to_string(),
-                },
-                "runtime": {
-                    "arch": std::env::consts::ARCH,
-                    "cpu_count": affinity::given().len().to_string(),
-                    "os": std::env::consts::OS,
-                },
+            "build": {
+                "curia": info.version,
+                "revision": info.revision,
+                "version": CONSUL_VERSION,
             },
-            "Meta": locality::without(&info.node_meta),
-            "xDS": Value::Null,
-        }),
-        style,
-    )
+            "consul": {
+                "acl": if info.acl.enabled { "enabled" } else { "disabled" },
+                "bootstrap": (info.bootstrap == BootstrapMode::Alone).to_string(),
+                "known_datacenters": "1",
+                "leader": leads.to_string(),
+                "leader_addr": status.leader,
+                "server": (!info.is_client).to_string(),
+            },
+            "raft": {
+                "applied_index": status.applied.to_string(),
+                "commit_index": status.commit.to_string(),
+                "fsm_pending": status.commit.0.saturating_sub(status.applied.0).to_string(),
+                "last_contact": last_contact,
+                "last_log_index": status.last.0.to_string(),
+                "last_log_term": status.last.1.to_string(),
+                "last_snapshot_index": status.image.0.to_string(),
+                "last_snapshot_term": status.image.1.to_string(),
+                "latest_configuration": configuration_text(status),
+                "latest_configuration_index": peer_set.index.to_string(),
+                "num_peers": num_peers.to_string(),
+                "protocol_version": RAFT_PROTOCOL,
+                "protocol_version_max": RAFT_PROTOCOL,
+                "protocol_version_min": RAFT_PROTOCOL,
+                "snapshot_version_max": "1",
+                "snapshot_version_min": "0",
+                "state": if leads { "Leader" } else { "Follower" },
+                "term": status.term.to_string(),
+            },
+            "runtime": {
+                "arch": std::env::consts::ARCH,
+                "cpu_count": affinity::given().len().to_string(),
+                "os": std::env::consts::OS,
+            },
+        },
+        "Meta": locality::without(&info.node_meta),
+        "xDS": Value::Null,
+    });
+    if info.is_client
+        && let Some(stats) = this["Stats"].as_object_mut()
+    {
+        stats.remove("raft");
+    }
+    document(&this, style)
 }
 
 /// `/v1/agent/version`.

@@ -1,4 +1,4 @@
-//! `/v1/agent/members`: the servers, in the shape of Consul's gossip members.
+//! `/v1/agent/members`: the servers and client agents, in the shape of Consul's gossip members.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,7 +31,7 @@ const FAILED: u8 = 4;
 /// How long the list waits for the leader to name the read replicas. It must also work during an outage.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A server as Consul's gossip would show it.
+/// An agent as Consul's gossip would show it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct MemberRow {
@@ -109,8 +109,22 @@ impl MemberRow {
         row
     }
 
-    /// This server, also before a cluster lists it and after its removal.
+    /// A client agent. It listens on no port, and the catalog does not record its version.
+    fn client(info: &ServerInfo, id: &str, name: &str, ip: &str, status: u8) -> Self {
+        let mut row = Self::new(info, id, name, &format!("{ip}:0"), status);
+        for tag in ["bootstrap", "curia", "expect", "port", "raft_vsn"] {
+            row.tags.remove(tag);
+        }
+        row.tags.insert("role", "node".to_owned());
+        row
+    }
+
+    /// This agent, also before a cluster lists it and after its removal.
     pub(super) fn own(info: &ServerInfo, status: &ClusterStatus, peer_set: &PeerSet) -> Self {
+        if info.is_client {
+            let (ip, _) = super::membership::split(&info.server_address);
+            return Self::client(info, &info.node_id, &info.node_name, ip, ALIVE);
+        }
         let is_own = |member: &&Member| member.node_id.to_string() == info.node_id;
         let mut departed = peer_set.departed.iter().map(|departed| &departed.member);
         let mut row = match (status.members.iter().rfind(is_own), departed.rfind(is_own)) {
@@ -123,7 +137,7 @@ impl MemberRow {
     }
 }
 
-/// One row per node: the members with their health in the catalog, then the servers that have left.
+/// One row per node: the members with their health in the catalog, the servers that have left, and the clients.
 pub(super) async fn list<G: Gateway>(context: &Context<G>, filter: &Filter, style: Style) -> Bytes {
     let info = &context.info;
     let (status, peer_set) = (context.gateway.status(), context.gateway.peer_set());
@@ -155,6 +169,16 @@ pub(super) async fn list<G: Gateway>(context: &Context<G>, filter: &Filter, styl
     if rows.is_empty() {
         rows.push(MemberRow::own(info, &status, &peer_set));
     }
+    for (id, node) in context.gateway.client_nodes().iter() {
+        let (id, status) = (id.to_string(), if node.is_alive { ALIVE } else { FAILED });
+        rows.push(MemberRow::client(
+            info,
+            &id,
+            &node.name,
+            &node.address,
+            status,
+        ));
+    }
     rows.retain(|row| {
         filter.is_empty() || serde_json::to_value(row).is_ok_and(|row| filter.matches(&row))
     });
@@ -184,6 +208,9 @@ pub(super) async fn healths<G: Gateway>(
     context: &Context<G>,
     status: &ClusterStatus,
 ) -> Vec<Option<NodeHealth>> {
+    if status.members.is_empty() {
+        return Vec::new();
+    }
     let members = status.members.iter();
     let question = RecordQuery::Agent(AgentQuery::Health {
         nodes: members.map(|member| member.node_id.0).collect(),

@@ -3,6 +3,7 @@
 //! Scripts join servers and force them out without checking first. So a request that would change nothing
 //! succeeds, even if the named server or the leader cannot be asked.
 
+use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{Gateway, JoinError, ServerInfo};
 use curia_query::operator::Operation;
 use http::StatusCode;
@@ -60,6 +61,16 @@ pub(super) async fn leave<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 pub(super) async fn force_leave<G: Gateway>(mut call: Call<'_, G>, node: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
+    if let Some((_, client)) = context.gateway.client_nodes().named(node) {
+        if !client.is_alive {
+            let op = RecordOp::Deregister(DeregisterRequest {
+                node: client.name.clone(),
+                ..DeregisterRequest::default()
+            });
+            context.gateway.record(op.encode()).await?;
+        }
+        return Ok(Reply::new(StatusCode::OK, Content::Empty));
+    }
     let name = node_name(context, node);
     let operation = Operation::ForceLeave {
         name: name.to_owned(),

@@ -1,0 +1,76 @@
+//! Decides whether a client agent may have the node that it claims.
+//!
+//! The state machine has the last word on a name. These rules spare the log the registrations that it would
+//! refuse, and also keep a second process from renaming a live node with the same id.
+
+use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
+use curia_query::client_nodes::{ClientNodes, serf_health};
+use curia_state::records::Node;
+use wire::{Member, NodeId};
+
+/// What the catalog needs before a client's heartbeats count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Nothing: it shows the node as alive.
+    Nothing,
+    /// A [`registration`] of the node that it has already, which has failed or has another address.
+    Update,
+    /// A [`registration`] of a new node.
+    Registration,
+}
+
+/// Compares a client's claim with the catalog and the peer set.
+///
+/// # Errors
+/// If the name or the id belongs to a server or to another live client. The text is for the operator.
+pub fn need(
+    id: NodeId,
+    node: &Node,
+    catalog: &ClientNodes,
+    servers: &[Member],
+) -> Result<Need, String> {
+    let name = &node.node;
+    let name_taken = |holder: NodeId, address: &str| {
+        format!(
+            "Node name {name} is reserved by node {holder} ({address}), which is alive; choose another -node"
+        )
+    };
+    let id_taken = |holder: &str, address: &str| {
+        format!(
+            "node id {id} belongs to node {holder} ({address}), which is alive; give each agent its own -data-dir and -node-id"
+        )
+    };
+    for server in servers {
+        if server.name.eq_ignore_ascii_case(name) {
+            return Err(name_taken(server.node_id, &server.address));
+        }
+        if server.node_id == id {
+            return Err(id_taken(&server.name, &server.address));
+        }
+    }
+    match (catalog.named(name), catalog.get(id)) {
+        (Some((holder, held)), _) if holder == id => {
+            Ok(match held.is_alive && held.address == node.address {
+                true => Need::Nothing,
+                false => Need::Update,
+            })
+        }
+        (Some((holder, held)), _) if held.is_alive => Err(name_taken(holder, &held.address)),
+        (_, Some(held)) if held.is_alive => Err(id_taken(&held.name, &held.address)),
+        _ => Ok(Need::Registration),
+    }
+}
+
+/// The command that registers a client's node as alive.
+pub fn registration(node: &Node) -> RecordOp {
+    RecordOp::Register(RegisterRequest {
+        datacenter: node.datacenter.clone(),
+        id: node.id.clone(),
+        node: node.node.clone(),
+        address: node.address.clone(),
+        tagged_addresses: node.tagged_addresses.clone(),
+        node_meta: node.meta.clone(),
+        check: Some(serf_health(&node.node, true)),
+        ..RegisterRequest::default()
+    })
+}

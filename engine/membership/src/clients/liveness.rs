@@ -1,0 +1,146 @@
+//! The leader's judgement of the client agents in the catalog.
+//!
+//! A client is silent while no server reports it as present. Its silence starts at [`ABSENT_AFTER`] if its last
+//! server has reported that much, and otherwise at zero. The state belongs to one term of one leader.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use curia_fsm::{
+    catalog::CatalogVerb,
+    records::RecordOp,
+    txn_catalog::{MixedOp, MixedTxn},
+};
+use curia_query::client_nodes::{ClientNode, ClientNodes, serf_health};
+use curia_state::records::{Check, Node};
+use wire::{NodeId, ServerId, Uuid};
+
+use super::{
+    ABSENT_AFTER, FAILED_AFTER, PresenceMessage, PresenceReport, SERVER_LOST_AFTER, TICK_MAX,
+};
+
+/// What the leader does about a silent client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Makes its `serfHealth` critical, which ends its sessions.
+    Fail(ClientNode),
+    /// Removes its node.
+    Reap(ClientNode),
+}
+
+impl Verdict {
+    /// The command. It has no effect if the client has left or registered again since the catalog was read.
+    pub fn command(&self) -> RecordOp {
+        let (Self::Fail(client) | Self::Reap(client)) = self;
+        let check = Box::new(Check {
+            modify_index: client.check_index,
+            ..serf_health(&client.name, false)
+        });
+        let verb = CatalogVerb::Cas;
+        let mut ops = vec![MixedOp::Check { verb, check }];
+        if matches!(self, Self::Reap(_)) {
+            let node = Box::new(Node {
+                node: client.name.clone(),
+                ..Node::default()
+            });
+            let verb = CatalogVerb::Delete;
+            ops.push(MixedOp::Node { verb, node });
+        }
+        RecordOp::Txn(MixedTxn { ops })
+    }
+}
+
+#[derive(Debug)]
+struct Reporter {
+    sequence: u64,
+    silence: Duration,
+    present: BTreeSet<NodeId>,
+}
+
+#[derive(Debug)]
+struct Client {
+    silence: Duration,
+    /// The modify index of its `serfHealth` at the last tick.
+    check_index: u64,
+}
+
+/// What a leader knows of the clients.
+#[derive(Debug, Default)]
+pub struct Liveness {
+    reporters: BTreeMap<ServerId, Reporter>,
+    clients: BTreeMap<NodeId, Client>,
+    /// Time since this leader's first tick.
+    age: Duration,
+}
+
+impl Liveness {
+    /// Takes a server's report, and returns the answer.
+    pub fn report(&mut self, server: ServerId, report: &PresenceReport) -> PresenceMessage {
+        let mut present = match self.reporters.remove(&server) {
+            _ if report.is_full => BTreeSet::new(),
+            Some(known) if known.sequence + 1 == report.sequence => known.present,
+            _ => return PresenceMessage::Resend,
+        };
+        present.extend(report.present.iter().copied().map(Uuid));
+        for id in report.absent.iter().copied().map(Uuid) {
+            if present.remove(&id)
+                && !is_present(&self.reporters, id)
+                && let Some(client) = self.clients.get_mut(&id)
+            {
+                client.silence = ABSENT_AFTER;
+            }
+        }
+        let reporter = Reporter {
+            sequence: report.sequence,
+            silence: Duration::ZERO,
+            present,
+        };
+        self.reporters.insert(server, reporter);
+        PresenceMessage::Accepted
+    }
+
+    /// Lets time pass, and judges the clients in `catalog`. A verdict is repeated until the catalog shows it.
+    /// A failed client is removed after a silence of `reconnect_timeout`.
+    pub fn tick(
+        &mut self,
+        passed: Duration,
+        catalog: &ClientNodes,
+        reconnect_timeout: Duration,
+    ) -> Vec<Verdict> {
+        let passed = passed.min(TICK_MAX);
+        self.age += passed;
+        self.reporters.retain(|_, reporter| {
+            reporter.silence += passed;
+            reporter.silence <= SERVER_LOST_AFTER
+        });
+        self.clients.retain(|id, _| catalog.get(*id).is_some());
+        let mut verdicts = Vec::new();
+        for (id, node) in catalog.iter() {
+            let client = self.clients.entry(id).or_insert(Client {
+                silence: Duration::ZERO,
+                check_index: 0,
+            });
+            let is_rewritten =
+                std::mem::replace(&mut client.check_index, node.check_index) != node.check_index;
+            // A check that has been written as passing means a registration or a snapshot restore.
+            if is_present(&self.reporters, id) || is_rewritten && node.is_alive {
+                client.silence = Duration::ZERO;
+                continue;
+            }
+            client.silence += passed;
+            let silence = client.silence.min(self.age);
+            match node.is_alive {
+                true if silence >= FAILED_AFTER => verdicts.push(Verdict::Fail(node.clone())),
+                false if silence >= reconnect_timeout => verdicts.push(Verdict::Reap(node.clone())),
+                _ => {}
+            }
+        }
+        verdicts
+    }
+}
+
+fn is_present(reporters: &BTreeMap<ServerId, Reporter>, client: NodeId) -> bool {
+    (reporters.values()).any(|reporter| reporter.present.contains(&client))
+}

@@ -1,0 +1,131 @@
+//! The messages between a client agent and its server, and between that server and the leader.
+//!
+//! A heartbeat request and its response are streams of lines. The request's first line is the client's node as
+//! JSON, and each further line feed is a heartbeat. In the response, an empty line answers a heartbeat, and any
+//! other is [`News`] as JSON. Unknown fields and unknown news are ignored.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use wire::WireError;
+
+use crate::messages::{pack, unpack};
+
+/// Set on an Event frame between servers: the payload is a [`PresenceMessage`].
+pub const FLAG_PRESENCE: u32 = 1 << 8;
+
+/// What a server tells a client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum News {
+    /// The state of the cluster. It is the first line, and is repeated when it changes.
+    Cluster(ClusterNews),
+    /// Whether the client's heartbeats count. `Admitted` is repeated when the node was registered again.
+    Standing(Standing),
+    /// An encoded user event.
+    Event(String),
+}
+
+impl News {
+    /// The line of this news, with its line feed.
+    pub fn line(&self) -> Bytes {
+        let mut line = serde_json::to_vec(self).expect("plain data into memory");
+        line.push(b'\n');
+        line.into()
+    }
+
+    /// Decodes a line; `None` for an empty or unknown one.
+    pub fn parse(line: &[u8]) -> Option<Self> {
+        serde_json::from_slice(line).ok()
+    }
+}
+
+/// The cluster as a client's server sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterNews {
+    /// The addresses of all servers.
+    pub servers: Vec<String>,
+    /// The leader's address; empty if none is known.
+    pub leader: String,
+    /// Whether the leader hears of the client's heartbeats. If not, the client looks for another server.
+    pub reaches_leader: bool,
+    /// Whether this server is stopping or was removed, so that the client must move.
+    pub is_stopping: bool,
+    /// The index of the last change to a token, policy or role.
+    pub acl_index: u64,
+    /// The cluster's feature level.
+    pub feature_level: u32,
+}
+
+/// Whether a client's heartbeats count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// Its node is not registered yet.
+    #[default]
+    Pending,
+    /// Its node is registered as alive.
+    Admitted,
+    /// Its token or the server's `http_config` does not allow it, for this reason. It may still forward requests.
+    Forbidden(String),
+    /// The catalog refuses its node, for this reason.
+    Conflict(String),
+}
+
+/// A client's anti-entropy write.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogWrite {
+    /// The encoded registration or deregistration.
+    pub command: ByteBuf,
+    /// The tokens that authorize its parts.
+    pub tokens: Vec<String>,
+}
+
+impl CatalogWrite {
+    /// Encodes a write.
+    pub fn encode(command: &[u8], tokens: Vec<String>) -> Bytes {
+        let command = ByteBuf::from(command);
+        pack(&Self { command, tokens })
+    }
+
+    /// Decodes a write.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        unpack("catalog write", bytes)
+    }
+}
+
+/// Which clients a server hears.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PresenceReport {
+    /// Counts the server's reports, so that the leader notices a lost one.
+    pub sequence: u64,
+    /// Whether `present` has all clients, and not only the new ones.
+    pub is_full: bool,
+    /// The node ids of clients that the server hears.
+    pub present: Vec<[u8; 16]>,
+    /// The node ids of clients that have been silent for [`ABSENT_AFTER`](super::ABSENT_AFTER).
+    pub absent: Vec<[u8; 16]>,
+}
+
+/// A message between a server and the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PresenceMessage {
+    /// To the leader.
+    Report(PresenceReport),
+    /// From the leader: it has taken the report.
+    Accepted,
+    /// From the leader: it has missed a report, and needs a full one.
+    Resend,
+}
+
+impl PresenceMessage {
+    /// Encodes the message.
+    pub fn encode(&self) -> Bytes {
+        pack(self)
+    }
+
+    /// Decodes a message.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        unpack("presence", bytes)
+    }
+}

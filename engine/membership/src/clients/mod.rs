@@ -1,0 +1,44 @@
+//! The sans-io rules that decide which client agents are alive.
+//!
+//! ```text
+//! client ── heartbeat ──► its server ── changes ──► leader ── Verdict ──► log
+//!                          Presence                 Liveness
+//! ```
+//!
+//! A client's own server registers it as alive, after [`admission`]. The leader only marks clients as failed,
+//! and removes them later.
+//!
+//! Invariant: silence counts only while a server was listening. After a change of leader, the loss of a client's
+//! server or a snapshot restore, the client has the whole of [`FAILED_AFTER`] to reach a server.
+
+pub mod admission;
+mod liveness;
+mod messages;
+mod presence;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use liveness::{Liveness, Verdict};
+pub use messages::{
+    CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport, Standing,
+};
+pub use presence::Presence;
+
+/// The feature level from which all servers take client agents.
+pub const CLIENTS_LEVEL: u32 = 3;
+
+/// Between two heartbeats of a client. It gives up a server that has not answered one by the next.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// Between two calls of [`Presence::tick`] and of [`Liveness::tick`].
+pub const TICK: Duration = Duration::from_millis(500);
+/// Most time between two ticks that counts as silence: a paused server was not listening.
+pub const TICK_MAX: Duration = Duration::from_secs(1);
+/// Silence after which a server reports a client as absent.
+pub const ABSENT_AFTER: Duration = Duration::from_secs(5);
+/// Silence after which a client is marked as failed.
+pub const FAILED_AFTER: Duration = Duration::from_secs(8);
+/// Silence between a server and the leader after which the leader discards the server's reports, and the
+/// server sends its clients on.
+pub const SERVER_LOST_AFTER: Duration = Duration::from_secs(3);

@@ -1,0 +1,284 @@
+//! Tests the liveness of clients in virtual time, with three servers and the real state machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use curia_fsm::{Fsm, catalog::RegisterRequest, records::RecordOp};
+use curia_query::client_nodes::{ClientNodes, Scan};
+use curia_state::records::{Check, Node, catalog::SERF_HEALTH};
+use wire::{Index, Member, ServerId, Term, Uuid};
+
+use super::{admission::Need, *};
+
+const SECOND: Duration = Duration::from_secs(1);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn node(client: u8, name: &str) -> Node {
+    Node {
+        id: Uuid([client; 16]).to_string(),
+        node: name.to_owned(),
+        address: format!("10.0.0.{client}"),
+        ..Node::default()
+    }
+}
+
+struct World {
+    fsm: Fsm,
+    writes: u64,
+    now: Duration,
+    presences: [Presence; 3],
+    leader: usize,
+    liveness: Liveness,
+    /// Servers whose messages to the leader are lost.
+    cut_off: BTreeSet<usize>,
+    /// The server of each client that sends heartbeats.
+    attached: BTreeMap<u8, usize>,
+}
+
+impl World {
+    /// Client 1 on the leader, and client 2 on server 1.
+    fn new() -> Self {
+        let mut world = Self {
+            fsm: Fsm::new(),
+            writes: 0,
+            now: Duration::ZERO,
+            presences: Default::default(),
+            leader: 0,
+            liveness: Liveness::default(),
+            cut_off: BTreeSet::new(),
+            attached: BTreeMap::new(),
+        };
+        for client in [1, 2] {
+            world.register(client);
+            world.attach(client, usize::from(client - 1));
+        }
+        world.run(20 * SECOND);
+        world
+    }
+
+    fn apply(&mut self, op: &RecordOp) {
+        self.writes += 1;
+        let entries = [(Index(self.writes), Term(1), op.encode())];
+        self.fsm.apply_run(&entries, &mut Vec::new()).unwrap();
+    }
+
+    fn register(&mut self, client: u8) {
+        let node = node(client, &format!("c{client}"));
+        self.apply(&admission::registration(&node));
+    }
+
+    fn attach(&mut self, client: u8, server: usize) {
+        self.attached.insert(client, server);
+        self.presences[server].heard(Uuid([client; 16]));
+    }
+
+    fn catalog(&self) -> ClientNodes {
+        let mut scan = Scan::new(self.fsm.store().tables(), Vec::new());
+        std::iter::repeat_with(|| scan.advance())
+            .find_map(|found| found)
+            .unwrap()
+    }
+
+    fn is_alive(&self, client: u8) -> Option<bool> {
+        Some(self.catalog().get(Uuid([client; 16]))?.is_alive)
+    }
+
+    fn tick(&mut self, passed: Duration) {
+        self.now += TICK;
+        for server in 0..3 {
+            let presence = &mut self.presences[server];
+            let report = presence.tick(passed, Some(ServerId(self.leader as u64)));
+            if let Some(report) = report.filter(|_| !self.cut_off.contains(&server)) {
+                match self.liveness.report(ServerId(server as u64), &report) {
+                    PresenceMessage::Resend => presence.resend(),
+                    _ => presence.accepted(),
+                }
+            }
+        }
+        let catalog = self.catalog();
+        for verdict in self.liveness.tick(passed, &catalog, RECONNECT_TIMEOUT) {
+            self.apply(&verdict.command());
+        }
+        if (self.now.as_millis()).is_multiple_of(HEARTBEAT_INTERVAL.as_millis()) {
+            for (client, server) in self.attached.clone() {
+                self.attach(client, server);
+            }
+        }
+    }
+
+    fn run(&mut self, time: Duration) {
+        let end = self.now + time;
+        while self.now < end {
+            self.tick(TICK);
+        }
+    }
+
+    fn time_until(&mut self, client: u8, is_alive: Option<bool>) -> Duration {
+        let begun = self.now;
+        while self.is_alive(client) != is_alive {
+            assert!(self.now - begun < 2 * RECONNECT_TIMEOUT, "it never happens");
+            self.tick(TICK);
+        }
+        self.now - begun
+    }
+}
+
+/// A world at each tick between two heartbeats.
+fn at_each_phase() -> impl Iterator<Item = World> {
+    (0..HEARTBEAT_INTERVAL.div_duration_f64(TICK) as u32).map(|ticks| {
+        let mut world = World::new();
+        world.run(ticks * TICK);
+        world
+    })
+}
+
+#[test]
+fn a_healthy_cluster_writes_nothing_and_reports_no_client_twice() {
+    let mut world = World::new();
+    world.run(600 * SECOND);
+    assert_eq!(world.writes, 2);
+    let report = world.presences[1].tick(TICK, Some(ServerId(0))).unwrap();
+    assert!(!report.is_full && report.present.is_empty() && report.absent.is_empty());
+    assert_eq!(world.presences[2].tick(TICK, Some(ServerId(0))), None);
+}
+
+#[test]
+fn a_silent_client_fails_within_ten_seconds_and_is_removed_after_the_reconnect_timeout() {
+    for mut world in at_each_phase() {
+        world.attached.remove(&2);
+        let failed = world.time_until(2, Some(false));
+        assert!((6 * SECOND..=9 * SECOND).contains(&failed), "{failed:?}");
+        let removed = failed + world.time_until(2, None);
+        assert!(removed >= RECONNECT_TIMEOUT - HEARTBEAT_INTERVAL);
+        assert_eq!((world.is_alive(1), world.writes), (Some(true), 4));
+    }
+}
+
+#[test]
+fn a_client_that_restarts_within_five_seconds_stays_alive_on_any_server() {
+    for server in 0..3 {
+        for mut world in at_each_phase() {
+            world.attached.remove(&2);
+            world.run(5 * SECOND);
+            world.attach(2, server);
+            world.run(30 * SECOND);
+            assert_eq!(world.writes, 2);
+        }
+    }
+}
+
+#[test]
+fn the_clients_of_a_lost_server_are_sent_on_and_have_the_full_time_to_move() {
+    let mut world = World::new();
+    world.cut_off.insert(1);
+    world.run(SERVER_LOST_AFTER);
+    assert!(!world.presences[1].reaches_leader() && world.presences[2].reaches_leader());
+    assert!(world.time_until(2, Some(false)) >= FAILED_AFTER - TICK);
+}
+
+#[test]
+fn a_new_leader_gives_every_client_the_full_time() {
+    let mut world = World::new();
+    world.attached.remove(&2);
+    world.run(4 * SECOND);
+    (world.leader, world.liveness) = (2, Liveness::default());
+    assert_eq!(world.time_until(2, Some(false)), FAILED_AFTER);
+    world.run(30 * SECOND);
+    assert_eq!(world.is_alive(1), Some(true));
+}
+
+#[test]
+fn a_pause_of_the_servers_is_no_silence_of_the_clients() {
+    let mut world = World::new();
+    world.tick(3600 * SECOND);
+    world.run(30 * SECOND);
+    assert_eq!(world.writes, 2);
+}
+
+#[test]
+fn a_lost_report_is_made_up_for() {
+    let mut world = World::new();
+    world.register(3);
+    world.attach(3, 1);
+    world.cut_off.insert(1);
+    world.run(TICK);
+    world.cut_off.clear();
+    world.run(30 * SECOND);
+    assert_eq!(world.writes, 3);
+}
+
+#[test]
+fn a_node_that_appears_or_is_restored_as_alive_has_the_full_time() {
+    let mut world = World::new();
+    for _ in 0..2 {
+        world.register(3);
+        assert!(world.time_until(3, Some(false)) >= FAILED_AFTER);
+        world.run(20 * SECOND);
+    }
+}
+
+#[test]
+fn a_verdict_has_no_effect_on_a_client_that_has_registered_again() {
+    let mut world = World::new();
+    world.attached.remove(&2);
+    world.time_until(2, Some(false));
+    let failed = world.catalog().get(Uuid([2; 16])).unwrap().clone();
+    world.register(2);
+    for verdict in [Verdict::Fail(failed.clone()), Verdict::Reap(failed)] {
+        world.apply(&verdict.command());
+        assert_eq!(world.is_alive(2), Some(true));
+    }
+}
+
+#[test]
+fn external_nodes_are_left_alone() {
+    let mut world = World::new();
+    let own_check = Check {
+        check_id: SERF_HEALTH.into(),
+        name: "checked by a script".into(),
+        status: "passing".into(),
+        ..Check::default()
+    };
+    for (id, check) in [(8, None), (9, Some(own_check))] {
+        let node = node(id, &format!("external{id}"));
+        world.apply(&RecordOp::Register(RegisterRequest {
+            id: node.id,
+            node: node.node,
+            address: node.address,
+            check,
+            ..RegisterRequest::default()
+        }));
+    }
+    world.run(2 * RECONNECT_TIMEOUT);
+    assert_eq!(
+        (world.fsm.store().tables().nodes.len(), world.writes),
+        (4, 4)
+    );
+}
+
+#[test]
+fn a_name_or_id_is_refused_while_its_holder_is_alive() {
+    let mut world = World::new();
+    world.attached.remove(&2);
+    world.time_until(2, Some(false));
+    let servers = [Member {
+        node_id: Uuid([7; 16]),
+        name: "s1".into(),
+        ..Member::default()
+    }];
+    for (client, name, need) in [
+        (1, "c1", Ok(Need::Nothing)),
+        (2, "c2", Ok(Need::Update)),
+        (3, "c3", Ok(Need::Registration)),
+        (3, "c2", Ok(Need::Registration)),
+        (2, "renamed", Ok(Need::Registration)),
+        (3, "C1", Err("Node")),
+        (3, "s1", Err("Node")),
+        (1, "renamed", Err("node")),
+        (7, "c7", Err("node")),
+    ] {
+        let (id, catalog) = (Uuid([client; 16]), world.catalog());
+        let found = admission::need(id, &node(client, name), &catalog, &servers);
+        let found = found.as_ref().cloned().map_err(|why| &why[..4]);
+        assert_eq!(found, need, "{client} {name}");
+    }
+}

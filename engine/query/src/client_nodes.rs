@@ -1,0 +1,143 @@
+//! Finds the nodes of client agents in the catalog.
+//!
+//! Nothing else records which agents are clients, so a node that a snapshot restore brings back counts like
+//! any other. A client's node has an id and the `serfHealth` check that servers write, and no service `consul`.
+//! A node from `/v1/catalog/register` lacks that check, even if it has another with the same id.
+
+use std::collections::BTreeMap;
+
+use curia_state::{
+    RecordRow, Tables,
+    index::Key,
+    records::{Check, Node, Service, catalog::SERF_HEALTH},
+    tree::{Cursor, View},
+};
+use wire::{NodeId, Uuid};
+
+/// The service that the leader registers on the node of each server.
+pub const SERVER_SERVICE: &str = "consul";
+const CHECK_NAME: &str = "Serf Health Status";
+
+/// The `serfHealth` check of an agent, with Consul's texts.
+pub fn serf_health(node: &str, is_alive: bool) -> Check {
+    let (status, output) = serf_status(is_alive);
+    Check {
+        node: node.to_owned(),
+        check_id: SERF_HEALTH.to_owned(),
+        name: CHECK_NAME.to_owned(),
+        status: status.to_owned(),
+        output: output.to_owned(),
+        ..Check::default()
+    }
+}
+
+fn serf_status(is_alive: bool) -> (&'static str, &'static str) {
+    match is_alive {
+        true => ("passing", "Agent alive and reachable"),
+        false => ("critical", "Agent not live or unreachable"),
+    }
+}
+
+/// A client agent, as the catalog shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientNode {
+    /// Its node name.
+    pub name: String,
+    /// Its node's address.
+    pub address: String,
+    /// Whether its `serfHealth` passes.
+    pub is_alive: bool,
+    /// The modify index of its `serfHealth`.
+    pub check_index: u64,
+}
+
+/// The client agents of the catalog at one point in time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientNodes {
+    by_id: BTreeMap<NodeId, ClientNode>,
+    by_name: BTreeMap<String, NodeId>,
+}
+
+impl ClientNodes {
+    /// The client with this node id.
+    pub fn get(&self, id: NodeId) -> Option<&ClientNode> {
+        self.by_id.get(&id)
+    }
+
+    /// The client with this name, in any case.
+    pub fn named(&self, name: &str) -> Option<(NodeId, &ClientNode)> {
+        let id = *self.by_name.get(&name.to_lowercase())?;
+        Some((id, self.get(id)?))
+    }
+
+    /// All clients, in the order of their ids.
+    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &ClientNode)> {
+        self.by_id.iter().map(|(id, node)| (*id, node))
+    }
+}
+
+/// A search of the catalog for client agents, which proceeds in slices of bounded work.
+pub struct Scan {
+    nodes: Cursor<RecordRow<Node>>,
+    services: View<RecordRow<Service>>,
+    checks: View<RecordRow<Check>>,
+    servers: Vec<NodeId>,
+    found: ClientNodes,
+}
+
+impl Scan {
+    /// A value that changes whenever the result of a scan may have changed.
+    pub fn version(tables: &Tables) -> (u64, u64) {
+        (tables.nodes.digest(), tables.checks.digest())
+    }
+
+    /// Starts a scan of the tables as they are now. The nodes of `servers` are left out.
+    pub fn new(tables: &Tables, servers: Vec<NodeId>) -> Self {
+        Self {
+            nodes: tables.nodes.view().cursor(),
+            services: tables.services.view(),
+            checks: tables.checks.view(),
+            servers,
+            found: ClientNodes::default(),
+        }
+    }
+
+    /// Examines the next few nodes. Returns the result after the last one.
+    pub fn advance(&mut self) -> Option<ClientNodes> {
+        let nodes = self.nodes.take(usize::MAX);
+        if nodes.is_empty() {
+            return Some(std::mem::take(&mut self.found));
+        }
+        for node in nodes {
+            let Some(id) = Uuid::parse(&node.id).filter(|id| !self.servers.contains(id)) else {
+                continue;
+            };
+            let Some(check) = self.checks.get(key(&node.node, SERF_HEALTH).as_bytes()) else {
+                continue;
+            };
+            let is_alive = check.status != "critical";
+            let service = key(&node.node, SERVER_SERVICE);
+            if check.name != CHECK_NAME
+                || check.output != serf_status(is_alive).1
+                || self.services.get(service.as_bytes()).is_some()
+            {
+                continue;
+            }
+            let client = ClientNode {
+                name: node.node.clone(),
+                address: node.address.clone(),
+                is_alive,
+                check_index: check.modify_index,
+            };
+            self.found.by_name.insert(node.node.to_lowercase(), id);
+            self.found.by_id.insert(id, client);
+        }
+        None
+    }
+}
+
+fn key(node: &str, id: &str) -> Key {
+    let mut key = Key::default();
+    key.lower(node).lower(id);
+    key
+}

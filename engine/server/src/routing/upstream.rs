@@ -1,0 +1,209 @@
+//! A client agent's way to the servers: its current link, and what it knows of the cluster.
+//!
+//! [`Connector`](crate::startup::connector::Connector) keeps the link. Requests wait for one during a move, and
+//! fail at once when there has been none for the hold time.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use curia_acl::ANONYMOUS_SECRET;
+use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
+use curia_gateway::{Answer, AnswerBody, Written};
+use curia_http::link::{Latch, Link, LinkRequest, Links, LocalFuture, call};
+use curia_membership::clients::{CatalogWrite, ClusterNews, Standing};
+use curia_query::RecordQuery;
+use curia_registry::tokens::Tokens;
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use wire::{Failure, FailureKind, Index, Query, QueryBody};
+
+use crate::reply::rows::Rows;
+
+/// Consul's error for a client without a server.
+const NO_SERVERS: &str = "No known Consul servers";
+
+/// A client agent's servers.
+pub struct Upstream {
+    tokens: Arc<Tokens>,
+    hold: Duration,
+    link: RefCell<Option<Link>>,
+    /// Since when there is no link.
+    lost_at: Cell<Option<Instant>>,
+    /// Why there is no link.
+    problem: RefCell<String>,
+    cluster: RefCell<ClusterNews>,
+    standing: RefCell<Standing>,
+    /// Set and replaced at each change of the above.
+    changed: RefCell<Latch>,
+}
+
+impl Upstream {
+    /// An upstream without a link yet. `hold` is how long requests wait for one.
+    pub fn new(tokens: Arc<Tokens>, hold: Duration) -> Self {
+        Self {
+            tokens,
+            hold,
+            link: RefCell::default(),
+            lost_at: Cell::new(Some(Instant::now())),
+            problem: RefCell::default(),
+            cluster: RefCell::default(),
+            standing: RefCell::default(),
+            changed: RefCell::default(),
+        }
+    }
+
+    /// The token of the agent's own requests: the agent token, else the default token, else the anonymous one.
+    pub fn agent_token(&self) -> String {
+        let tokens = self.tokens.now();
+        let token = tokens.agent.as_ref().or(tokens.default.as_ref());
+        (token.map_or(ANONYMOUS_SECRET, |token| token.expose())).to_owned()
+    }
+
+    /// Reads the last news of the cluster.
+    pub fn cluster<T>(&self, read: impl FnOnce(&ClusterNews) -> T) -> T {
+        read(&self.cluster.borrow())
+    }
+
+    /// Whether the current server counts this agent's heartbeats.
+    pub fn is_admitted(&self) -> bool {
+        *self.standing.borrow() == Standing::Admitted
+    }
+
+    /// Replaces the link, and returns the previous one, retired.
+    pub(crate) fn set_link(&self, link: Option<Link>) -> Option<Link> {
+        let lost_at = self.lost_at.get().unwrap_or_else(Instant::now);
+        self.lost_at.set(link.is_none().then_some(lost_at));
+        self.set_standing(Standing::Pending);
+        self.link.replace(link).inspect(Link::retire)
+    }
+
+    pub(crate) fn set_problem(&self, problem: String) {
+        self.problem.replace(problem);
+    }
+
+    pub(crate) fn set_cluster(&self, cluster: ClusterNews) {
+        self.cluster.replace(cluster);
+        self.changed.take().set();
+    }
+
+    pub(crate) fn set_standing(&self, standing: Standing) {
+        self.standing.replace(standing);
+        self.changed.take().set();
+    }
+
+    /// Ends all reads and refuses further requests. Writes in flight still get their responses.
+    pub(crate) fn stop(&self) {
+        self.set_link(None);
+        self.set_problem("this agent is shutting down".to_owned());
+        self.lost_at.set(Instant::now().checked_sub(self.hold));
+    }
+
+    /// Waits for the next change.
+    pub(crate) async fn changed(&self) {
+        let changed = self.changed.borrow().wait();
+        changed.await;
+    }
+
+    /// Waits for the next change. Returns `false` at once if the time to wait for a link is over.
+    async fn wait(&self, deadline: Instant) -> bool {
+        let given_up = self.lost_at.get().map(|lost_at| lost_at + self.hold);
+        let deadline = given_up.map_or(deadline, |given_up| given_up.min(deadline));
+        let left = deadline.saturating_duration_since(Instant::now());
+        if !left.is_zero() {
+            self.changed().or(sleep(left)).await;
+        }
+        !left.is_zero()
+    }
+
+    fn no_servers(&self) -> String {
+        match &**self.problem.borrow() {
+            "" => NO_SERVERS.to_owned(),
+            problem => format!("{NO_SERVERS}: {problem}"),
+        }
+    }
+
+    /// Waits until the node is this agent's. Before that, the rows under its name may be another agent's.
+    async fn admitted(&self) -> Result<(), Failure> {
+        let deadline = Instant::now() + self.hold;
+        loop {
+            let standing = self.standing.borrow().clone();
+            match standing {
+                Standing::Admitted => return Ok(()),
+                Standing::Forbidden(why) | Standing::Conflict(why) => {
+                    return Err(Failure::new(FailureKind::NotMember, why));
+                }
+                Standing::Pending if self.wait(deadline).await => {}
+                Standing::Pending => {
+                    return Err(Failure::new(FailureKind::NotMember, self.no_servers()));
+                }
+            }
+        }
+    }
+
+    /// Answers one of the agent's own queries: the rules of a token, or the rows of its node.
+    pub(crate) async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
+        if let QueryBody::Record(question) = &query.body
+            && matches!(RecordQuery::decode(question), Ok(RecordQuery::Agent(_)))
+        {
+            self.admitted().await?;
+        }
+        let request = LinkRequest::internal("query", query.encode(), true);
+        let json = call(self, &request.with_token(&self.agent_token()), self.hold).await?;
+        Ok(Answer {
+            index: Index(1),
+            known_leader: self.cluster(|cluster| !cluster.leader.is_empty()),
+            last_contact_ms: 0,
+            body: AnswerBody::Document(json.into()),
+        })
+    }
+
+    /// Writes a registration or deregistration. `tokens` are those of the registrations in it.
+    pub(crate) async fn sync(
+        &self,
+        command: Bytes,
+        mut tokens: Vec<String>,
+    ) -> Result<Written, Failure> {
+        self.admitted().await?;
+        let own = self.tokens.now();
+        let own = [own.config_file_service_registration, own.agent, own.default];
+        tokens.extend(own.iter().flatten().map(|it| it.expose().to_owned()));
+        tokens.push(ANONYMOUS_SECRET.to_owned());
+        let request = LinkRequest::internal("sync", CatalogWrite::encode(&command, tokens), false);
+        let index = call(self, &request, self.hold).await?;
+        let index = index[..].try_into().map_or(0, u64::from_be_bytes);
+        Ok(Written {
+            ok: true,
+            index: Index(index),
+        })
+    }
+
+    /// Removes this agent's node from the catalog, which ends its sessions.
+    pub(crate) async fn deregister(&self, node: &str) -> Result<(), Failure> {
+        let op = RecordOp::Deregister(DeregisterRequest {
+            node: node.to_owned(),
+            ..DeregisterRequest::default()
+        });
+        let write = CatalogWrite::encode(&op.encode(), vec![self.agent_token()]);
+        let request = LinkRequest::internal("sync", write, false);
+        call(self, &request, self.hold).await.map(drop)
+    }
+}
+
+impl Links for Upstream {
+    fn link(&self, deadline: Instant) -> LocalFuture<'_, Result<Link, String>> {
+        Box::pin(async move {
+            loop {
+                if let Some(link) = self.link.borrow().clone().filter(Link::is_usable) {
+                    return Ok(link);
+                }
+                if !self.wait(deadline).await {
+                    return Err(self.no_servers());
+                }
+            }
+        })
+    }
+}

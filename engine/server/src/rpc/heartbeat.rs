@@ -1,0 +1,148 @@
+//! The internal route `heartbeat`: admits a client agent, and counts its heartbeats.
+//!
+//! The request lasts as long as the client stays with this server. Its admission is decided again whenever the
+//! ACLs change or the catalog no longer shows the node as alive, so the token is checked before each registration.
+
+use std::{cell::Cell, rc::Rc};
+
+use curia_acl::{Access, Resource};
+use curia_gateway::{
+    Gateway,
+    auth::{Principal, check_command},
+};
+use curia_http::link::{LinkBody, LinkCall};
+use curia_membership::clients::{
+    CLIENTS_LEVEL, News, Standing,
+    admission::{Need, need, registration},
+};
+use curia_state::records::Node;
+use futures_channel::mpsc;
+use futures_lite::{FutureExt, StreamExt};
+use http::Method;
+use wire::{Failure, FailureKind, NodeId, Uuid};
+
+use super::{dispatch::Serving, link::invalid};
+use crate::{driver::client_agents::Attachment, transport::lines::Lines};
+
+/// Lines that may wait for a client to read them.
+const LINES_QUEUED_MAX: usize = 4096;
+
+/// One client's claim to a node.
+struct Claim {
+    serving: Rc<Serving>,
+    call: LinkCall,
+    id: NodeId,
+    node: Node,
+    /// Whether heartbeats count: the token allows the node, and the catalog has it under this id.
+    counts: Cell<bool>,
+}
+
+/// Starts the heartbeat stream of a client, and returns its news.
+pub(super) async fn answer(serving: Rc<Serving>, mut call: LinkCall) -> Result<LinkBody, Failure> {
+    if serving.router.feature_level() < CLIENTS_LEVEL {
+        let why = "the cluster has no leader yet, or a server that takes no client agents; upgrade all servers";
+        return Err(Failure::new(FailureKind::NotMember, why));
+    }
+    let mut heartbeats = Lines::new(std::mem::take(&mut call.body));
+    let first = heartbeats.next().await.map_err(invalid)?;
+    let node: Node = serde_json::from_slice(&first).map_err(invalid)?;
+    let id = Uuid::parse(&node.id).ok_or_else(|| invalid("the node has no id"))?;
+    if node.datacenter != serving.router.info().datacenter {
+        return Err(invalid("the node belongs to another datacenter"));
+    }
+    let claim = Claim {
+        serving,
+        call,
+        id,
+        node,
+        counts: Cell::new(false),
+    };
+    // A client must not forward anything under the name of another node.
+    if let Err(conflict) = claim.examine().await
+        && conflict.kind == FailureKind::Refused
+    {
+        return Err(conflict);
+    }
+    let (lines, queued) = mpsc::channel(LINES_QUEUED_MAX);
+    let clients = claim.serving.router.client_agents();
+    let attachment = clients.attach(id, lines, claim.call.peer.closed.clone());
+    let attend = async move {
+        let listening = claim.listen(&attachment, heartbeats);
+        listening.or(Box::pin(claim.review(&attachment))).await;
+    };
+    glommio::spawn_local(attend).detach();
+    Ok(LinkBody::streamed(queued.map(Ok)))
+}
+
+impl Claim {
+    /// Counts and answers heartbeats until their stream ends.
+    async fn listen(&self, attachment: &Attachment, mut heartbeats: Lines) {
+        while heartbeats.next().await.is_ok() {
+            attachment.acknowledge();
+            self.count();
+        }
+    }
+
+    fn count(&self) {
+        if self.counts.get() {
+            self.serving.router.client_agents().heard(self.id);
+        }
+    }
+
+    /// Decides on the admission, now and at each request to review it.
+    async fn review(&self, attachment: &Attachment) {
+        loop {
+            let admitted = self.admit().await;
+            let has_registered = admitted == Ok(true);
+            let standing = match admitted {
+                Ok(_) => Standing::Admitted,
+                Err(failure) => match failure.kind {
+                    FailureKind::Forbidden => Standing::Forbidden(failure.message),
+                    FailureKind::Refused | FailureKind::Invalid => {
+                        Standing::Conflict(failure.message)
+                    }
+                    _ => Standing::Pending,
+                },
+            };
+            if matches!(standing, Standing::Forbidden(_) | Standing::Conflict(_)) {
+                self.counts.set(false);
+            }
+            if attachment.standing.replace(standing.clone()) != standing || has_registered {
+                attachment.send(News::Standing(standing).line());
+            }
+            attachment.review_due.rung().await;
+        }
+    }
+
+    /// Authorizes the claim, and compares it with the catalog.
+    async fn examine(&self) -> Result<(Principal, Need), Failure> {
+        let router = &self.serving.router;
+        self.call.admit_as(&Method::PUT, "/v1/catalog/register")?;
+        let principal = self.serving.principal(&self.call.token).await?;
+        principal.must(Resource::Node, self.node.node.as_bytes(), Access::Write)?;
+        let (catalog, servers) = (router.client_agents().catalog(), router.peer_set().members);
+        match need(self.id, &self.node, &catalog, &servers) {
+            Ok(need) => Ok((principal, need)),
+            Err(why) => Err(Failure::new(FailureKind::Refused, why)),
+        }
+    }
+
+    /// Makes the catalog show the node as alive. Returns whether that took a write.
+    async fn admit(&self) -> Result<bool, Failure> {
+        let (principal, need) = self.examine().await?;
+        self.counts.set(need != Need::Registration);
+        self.count();
+        if need == Need::Nothing {
+            return Ok(false);
+        }
+        let (router, op) = (&self.serving.router, registration(&self.node));
+        let command = op.encode();
+        self.serving.check_sent(&command)?;
+        check_command(router, &principal, &op).await?;
+        router.record(command).await?;
+        log::info!(target: "agent.server", "member joined, marking health alive: member={}", self.node.node);
+        self.counts.set(true);
+        self.count();
+        Ok(true)
+    }
+}

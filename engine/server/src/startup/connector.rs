@@ -1,0 +1,293 @@
+//! Keeps a client agent attached to one server.
+//!
+//! The client sends heartbeats and takes the server's news. It moves at once when the link breaks, a heartbeat
+//! goes unanswered or the server stops. From a server that has lost the leader it moves only to one that has
+//! not, because stale reads still work during an outage.
+
+use std::{
+    cell::RefCell,
+    net::SocketAddr,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use curia_http::link::{Latch, Link, LinkBody, LinkRequest, open};
+use curia_io::random::random_u64;
+use curia_membership::clients::{ClusterNews, HEARTBEAT_INTERVAL, News, Standing};
+use curia_runtime::{log_throttle::LogThrottle, notify::Signal};
+use curia_state::records::Node;
+use futures_channel::mpsc;
+use futures_lite::{FutureExt, StreamExt};
+use glommio::timer::sleep;
+
+use super::{
+    retry_join::Seed,
+    server_search::{Dialled, ServerSearch},
+};
+use crate::{routing::upstream::Upstream, transport::lines::Lines};
+
+/// First and longest pause between two searches for a server.
+const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(100);
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Between two log lines about the same problem.
+const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
+/// How long the writes in flight on a retired link may take before it is closed.
+const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);
+
+/// The agent that a [`Connector`] works for.
+pub trait LocalAgent {
+    /// Its node, as the catalog is to show it.
+    fn node(&self) -> Node;
+    /// A server has admitted the node, or registered it again.
+    fn admitted(&self);
+    /// A server has passed on an encoded user event.
+    fn event(&self, event: &[u8]);
+    /// The addresses of the servers have changed.
+    fn servers_changed(&self, servers: &[String]);
+}
+
+/// A link with its heartbeat stream.
+struct Attached {
+    address: SocketAddr,
+    link: Link,
+    token: String,
+    heartbeats: mpsc::UnboundedSender<Bytes>,
+    news: Lines,
+    /// The first news.
+    cluster: ClusterNews,
+}
+
+/// The task that keeps the link of an [`Upstream`].
+pub struct Connector {
+    upstream: Rc<Upstream>,
+    search: ServerSearch,
+    agent: Box<dyn LocalAgent>,
+    /// Ends the pause between two searches.
+    search_now: Signal,
+    stopped: Latch,
+    remembered: RefCell<Vec<String>>,
+    last_complaint: RefCell<String>,
+    complaints: LogThrottle,
+}
+
+impl Connector {
+    /// A connector that does nothing until it is [run](Self::run).
+    pub fn new(upstream: Rc<Upstream>, search: ServerSearch, agent: Box<dyn LocalAgent>) -> Self {
+        Self {
+            upstream,
+            search,
+            agent,
+            search_now: Signal::default(),
+            stopped: Latch::default(),
+            remembered: RefCell::default(),
+            last_complaint: RefCell::default(),
+            complaints: LogThrottle::new(COMPLAINTS_PAUSE),
+        }
+    }
+
+    /// Adds the address of a server, if one answers there.
+    pub(crate) async fn join(&self, seed: Rc<Seed>) -> Result<(), String> {
+        self.search.add(seed).await?;
+        self.search_now.ring();
+        Ok(())
+    }
+
+    /// Ends the heartbeats. The current link stays open.
+    pub(crate) fn stop(&self) {
+        self.stopped.set();
+    }
+
+    /// Runs until it is stopped.
+    pub async fn run(&self) {
+        self.stopped.wait().or(self.stay_attached()).await;
+    }
+
+    async fn stay_attached(&self) {
+        let (mut last, mut pause) = (None, SEARCH_PAUSE_MIN);
+        loop {
+            let begun = Instant::now();
+            let attached = match self.search.any(last).await {
+                Ok(dialled) => {
+                    last = Some(dialled.address);
+                    self.attach(dialled).await
+                }
+                Err(why) => Err(why),
+            };
+            let problem = match attached {
+                Ok(attached) => {
+                    let (address, why) = self.follow_and_move(attached).await;
+                    last = Some(address);
+                    if begun.elapsed() > SEARCH_PAUSE_MAX {
+                        pause = SEARCH_PAUSE_MIN;
+                    }
+                    format!("{address}: {why}")
+                }
+                Err(why) => why,
+            };
+            self.install(None);
+            self.complain(format!("not attached to a server: {problem}"));
+            self.upstream.set_problem(problem);
+            self.search_now.rung().or(sleep(jittered(pause))).await;
+            pause = (2 * pause).min(SEARCH_PAUSE_MAX);
+        }
+    }
+
+    /// Stays attached, to this server or to better ones. Returns the last one, and why it was lost.
+    async fn follow_and_move(&self, mut attached: Attached) -> (SocketAddr, String) {
+        loop {
+            let address = attached.address;
+            log::info!(target: "agent.client", "attached to server {}", attached.link.server());
+            self.install(Some(attached.link.clone()));
+            self.upstream.set_problem(String::new());
+            let lost = async { Err(self.follow(attached).await) };
+            match lost.or(Box::pin(self.better_than(address))).await {
+                Ok(better) => attached = better,
+                Err(why) => return (address, why),
+            }
+        }
+    }
+
+    fn install(&self, link: Option<Link>) {
+        if let Some(retired) = self.upstream.set_link(link) {
+            let close = async move {
+                sleep(RETIRED_LINK_GRACE).await;
+                retired.close();
+            };
+            glommio::spawn_local(close).detach();
+        }
+    }
+
+    /// Opens the heartbeat stream, and waits for the first news.
+    async fn attach(&self, Dialled { address, link, .. }: Dialled) -> Result<Attached, String> {
+        let token = self.upstream.agent_token();
+        let request = LinkRequest::internal("heartbeat", Bytes::new(), false).with_token(&token);
+        let mut node = serde_json::to_vec(&self.agent.node()).expect("plain data into memory");
+        node.push(b'\n');
+        let (heartbeats, queued) = mpsc::unbounded();
+        let body = futures_lite::stream::once(Bytes::from(node)).chain(queued);
+        let opened = async {
+            let news = open(&link, &request, LinkBody::streamed(body.map(Ok))).await;
+            let mut news = Lines::new(news.map_err(|failure| failure.message)?);
+            match News::parse(&news.next().await.map_err(|broken| broken.0)?) {
+                Some(News::Cluster(cluster)) if !cluster.is_stopping => Ok((news, cluster)),
+                _ => Err("it is stopping".to_owned()),
+            }
+        };
+        let late = async {
+            sleep(HEARTBEAT_INTERVAL).await;
+            Err(format!("no answer within {HEARTBEAT_INTERVAL:?}"))
+        };
+        let opened = opened.or(late).await.inspect_err(|_| link.close());
+        let (news, cluster) = opened.map_err(|why| format!("{address}: {why}"))?;
+        Ok(Attached {
+            address,
+            link,
+            token,
+            heartbeats,
+            news,
+            cluster,
+        })
+    }
+
+    /// Sends heartbeats and takes news. Returns why the server is given up.
+    async fn follow(&self, mut attached: Attached) -> String {
+        self.learn(std::mem::take(&mut attached.cluster));
+        let has_answered = std::cell::Cell::new(true);
+        let listen = async {
+            loop {
+                let line = match attached.news.next().await {
+                    Ok(line) => line,
+                    Err(broken) => return format!("the link broke: {broken}"),
+                };
+                has_answered.set(true);
+                if let Some(Err(why)) = News::parse(&line).map(|news| self.take(news)) {
+                    return why;
+                }
+            }
+        };
+        let beat = async {
+            // Clients that have moved together must not keep beating together.
+            sleep(HEARTBEAT_INTERVAL.mul_f64(random_fraction())).await;
+            loop {
+                if !has_answered.replace(false) {
+                    return format!("no answer to a heartbeat within {HEARTBEAT_INTERVAL:?}");
+                }
+                if attached.token != self.upstream.agent_token() {
+                    return "the agent token has changed".to_owned();
+                }
+                // `listen` reports a stream that has ended.
+                let _ = (attached.heartbeats).unbounded_send(Bytes::from_static(b"\n"));
+                sleep(HEARTBEAT_INTERVAL).await;
+            }
+        };
+        let retired = async {
+            attached.link.unusable().await;
+            "the link was closed".to_owned()
+        };
+        listen.or(beat).or(retired).await
+    }
+
+    fn take(&self, news: News) -> Result<(), String> {
+        match news {
+            News::Cluster(cluster) if cluster.is_stopping => return Err("it is stopping".into()),
+            News::Cluster(cluster) => self.learn(cluster),
+            News::Event(event) => self.agent.event(event.as_bytes()),
+            News::Standing(Standing::Conflict(why)) => return Err(why),
+            News::Standing(standing) => {
+                if let Standing::Forbidden(why) = &standing {
+                    self.complain(format!(
+                        "this node is not registered, and its services are not synced: {why}; give the agent \
+                         a token with node:write (acl.tokens.agent), and check the servers' http_config"
+                    ));
+                }
+                self.upstream.set_standing(standing);
+                if self.upstream.is_admitted() {
+                    self.agent.admitted();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn learn(&self, cluster: ClusterNews) {
+        self.search.learn(cluster.servers.iter());
+        if self.remembered.replace(cluster.servers.clone()) != cluster.servers {
+            self.agent.servers_changed(&cluster.servers);
+        }
+        self.upstream.set_cluster(cluster);
+    }
+
+    /// Waits until the current server has lost the leader, and another one has not.
+    async fn better_than(&self, current: SocketAddr) -> Result<Attached, String> {
+        loop {
+            if self.upstream.cluster(|cluster| cluster.reaches_leader) {
+                self.upstream.changed().await;
+                continue;
+            }
+            if let Ok(dialled) = self.search.with_leader(current).await
+                && let Ok(attached) = self.attach(dialled).await
+                && attached.cluster.reaches_leader
+            {
+                return Ok(attached);
+            }
+            sleep(jittered(SEARCH_PAUSE_MAX)).await;
+        }
+    }
+
+    fn complain(&self, text: String) {
+        let is_new = self.last_complaint.replace(text.clone()) != text;
+        if self.complaints.speak(Instant::now()).is_some() || is_new {
+            log::warn!(target: "agent.client", "{text}");
+        }
+    }
+}
+
+/// A random time between half of `pause` and all of it.
+fn jittered(pause: Duration) -> Duration {
+    pause.mul_f64(0.5 + random_fraction() / 2.0)
+}
+
+fn random_fraction() -> f64 {
+    random_u64() as f64 / u64::MAX as f64
+}

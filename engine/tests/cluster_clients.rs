@@ -1,0 +1,336 @@
+//! Tests client agents as real processes: forwarding, moves between servers, liveness, names and ACLs.
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+};
+
+use serde_json::{Value, json};
+
+use crate::cluster::{
+    acl::{self, ROOT},
+    check,
+    group::{Group, STEADY},
+    server::Server,
+    wait_for,
+};
+
+/// A started client agent that knows only the server at `seed`. `slot` picks its address.
+fn client(group: &Group, slot: usize, name: &str, seed: usize, more: &[&str]) -> Server {
+    let (ip, label) = (group.ip(slot), format!("{name}-{slot}"));
+    let mut flags = vec![
+        format!("-node={name}"),
+        format!("-bind={ip}"),
+        format!("-client={ip}"),
+        format!("-data-dir={}", group.home().join(&label).display()),
+        format!("-retry-join={}", group.ip(seed)),
+    ];
+    flags.extend(more.iter().map(|flag| (*flag).to_owned()));
+    let mut client = Server::new(group.home(), &label, ip, flags);
+    client.start();
+    client.wait_for_log("agent running");
+    client
+}
+
+/// Waits until a document satisfies `holds`.
+fn wait_until(agent: &Server, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    wait_for(path, || {
+        let document = agent.document(path)?;
+        check(holds(&document), || document.to_string()).map(|()| document)
+    })
+}
+
+fn wait_for_serf_health(agent: &Server, node: &str, status: &str) {
+    wait_until(agent, &format!("/v1/health/node/{node}"), |checks| {
+        let mut checks = checks.as_array().into_iter().flatten();
+        checks.any(|it| it["CheckID"] == "serfHealth" && it["Status"] == status)
+    });
+}
+
+/// Takes a lock with a new session of the agent's node, and returns the session.
+fn lock(agent: &Server, key: &str) -> String {
+    let session = wait_for("a session", || {
+        let answer = agent.http().put("/v1/session/create", b"").unwrap();
+        check(answer.status == 200, || answer.text())?;
+        Ok(answer.json()["ID"].as_str().unwrap().to_owned())
+    });
+    agent.put_through_elections(&format!("/v1/kv/{key}?acquire={session}"), b"");
+    session
+}
+
+fn holder(agent: &Server, key: &str) -> Value {
+    wait_until(agent, &format!("/v1/kv/{key}"), |_| true)[0]["Session"].clone()
+}
+
+/// The position of the server that a client has attached to last.
+fn server_of(group: &Group, client: &Server) -> usize {
+    let log = client.log_text();
+    let (_, last) = log.rsplit_once("attached to server ").expect("attached");
+    let mut servers = group.servers.iter();
+    servers.position(|it| last.starts_with(&it.name)).unwrap()
+}
+
+/// Sends a request without waiting for its response.
+fn send(agent: &Server, line: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(agent.http_address()).unwrap();
+    let request = format!("{line} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    stream
+}
+
+fn response(mut stream: TcpStream) -> String {
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    text
+}
+
+fn wait_for_waiting(agent: &Server, count: usize) {
+    wait_for("blocking queries", || {
+        let waiting = agent.metric("curia.http.requests_waiting");
+        check(waiting == count as f64, || format!("{waiting} wait"))
+    });
+}
+
+#[test]
+fn a_client_serves_the_api_for_its_own_node() {
+    let group = Group::formed(1, &[]);
+    let (server, mut a) = (&group[0], client(&group, 4, "a", 0, &[]));
+    wait_for_serf_health(&a, "a", "passing");
+    assert_eq!(
+        a.document("/v1/agent/self").unwrap()["Config"]["Server"],
+        false
+    );
+    wait_until(&a, "/v1/agent/members", |members| {
+        members[1]["Name"] == "a" && members[1]["Tags"]["role"] == "node"
+    });
+
+    let service = json!({"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}}).to_string();
+    let registered = a
+        .http()
+        .put("/v1/agent/service/register", service.as_bytes());
+    assert_eq!(registered.unwrap().status, 200);
+    let is_on_a = |rows: &Value| rows[0]["Node"]["Node"] == "a";
+    wait_until(server, "/v1/health/service/web?passing", is_on_a);
+    assert_eq!(server.document("/v1/agent/services").unwrap(), json!({}));
+
+    // Both the node and its service come back after a deregistration by someone else.
+    let deregistered = server
+        .http()
+        .put("/v1/catalog/deregister", br#"{"Node":"a"}"#);
+    assert_eq!(deregistered.unwrap().status, 200);
+    wait_for_serf_health(server, "a", "passing");
+    wait_until(server, "/v1/health/service/web?passing", is_on_a);
+
+    let session = lock(&a, "lock");
+    let info = a.document(&format!("/v1/session/info/{session}")).unwrap();
+    assert_eq!(info[0]["Node"], "a");
+
+    assert_eq!(a.http().put("/v1/event/fire/up", b"").unwrap().status, 200);
+    wait_until(&a, "/v1/event/list", |events| events[0]["Name"] == "up");
+
+    // Longer than a link's window and than the part of a response that is buffered.
+    let value = vec![b'x'; 500_000];
+    for key in 0..7 {
+        a.put_through_elections(&format!("/v1/kv/big/{key}"), &value);
+    }
+    let rows = a.http().get("/v1/kv/big/?recurse&index=1").unwrap().rows();
+    assert_eq!(rows.len(), 7);
+    let too_long = a.http().put("/v1/kv/big/x", &[0; 600_000]).unwrap();
+    assert_eq!(too_long.status, 413);
+    assert!(a.http().delete("/v1/kv/big/?recurse").unwrap().is_true());
+    let archive = a.http().get("/v1/snapshot").unwrap();
+    a.put_through_elections("/v1/kv/later", b"");
+    let restored = a.http().put("/v1/snapshot", &archive.body).unwrap();
+    assert_eq!(restored.status, 200, "{}", restored.text());
+    assert_eq!(a.http().get("/v1/kv/later").unwrap().status, 404);
+    assert_eq!(holder(&a, "lock"), session);
+
+    let mut twin = client(
+        &group,
+        5,
+        "a",
+        0,
+        &["-set=performance.rpc_hold_timeout=100ms"],
+    );
+    twin.wait_for_log("Node name a is reserved by node");
+    let refused = twin.http().put("/v1/session/create", b"").unwrap();
+    assert!(refused.text().contains("is reserved"), "{}", refused.text());
+    assert_eq!(twin.document("/v1/agent/members").unwrap()[0]["Name"], "a");
+    twin.stop();
+    assert_eq!(holder(server, "lock"), session);
+
+    assert_eq!(a.http().put("/v1/agent/leave", b"").unwrap().status, 200);
+    assert!(a.wait_for_exit().success());
+    assert_eq!(holder(server, "lock"), Value::Null);
+    assert_eq!(server.document("/v1/catalog/node/a").unwrap(), Value::Null);
+}
+
+#[test]
+fn equal_blocking_queries_share_a_request_and_a_lost_write_is_not_repeated() {
+    let mut group = Group::formed(1, &[]);
+    let a = client(&group, 4, "a", 0, &[]);
+    wait_for_serf_health(&a, "a", "passing");
+    let index = a
+        .http()
+        .put("/v1/kv/k", b"old")
+        .unwrap()
+        .header("x-consul-index")
+        .to_owned();
+    let equal = format!("GET /v1/kv/k?raw&index={index}");
+    let mut queries: Vec<_> = (0..5).map(|_| send(&a, &equal)).collect();
+    queries.push(send(&a, &format!("{equal}&stale")));
+    let cancelled = send(&a, &format!("{equal}&token=other"));
+    wait_for_waiting(&a, 7);
+    wait_for_waiting(&group[0], 3);
+    drop((cancelled, queries.remove(0)));
+    wait_for_waiting(&a, 5);
+    wait_for_waiting(&group[0], 2);
+
+    // The write reaches the socket of a stopped server, which is then killed.
+    group[0].pause();
+    let write = send(&a, "PUT /v1/kv/lost");
+    wait_for("the write to leave", || {
+        let in_flight = a.metric("curia.http.requests_in_flight");
+        check(in_flight == 2.0, || format!("{in_flight} in flight"))
+    });
+    group[0].kill();
+    group[0].start();
+    let unknown = response(write);
+    assert!(unknown.starts_with("HTTP/1.1 500"), "{unknown}");
+    assert!(unknown.contains("may have acted"), "{unknown}");
+
+    // The blocking queries have survived the restart.
+    a.put_through_elections("/v1/kv/k", b"new");
+    for query in queries {
+        let text = response(query);
+        assert!(text.ends_with("\r\n\r\nnew"), "{text}");
+    }
+    assert_eq!(a.http().get("/v1/kv/lost").unwrap().status, 404);
+}
+
+#[test]
+fn locks_outlive_servers_and_restarts_but_not_their_client() {
+    let mut group = Group::formed(3, &[STEADY]);
+    let (mut a, mut b) = (
+        client(&group, 4, "a", 0, &[]),
+        client(&group, 5, "b", 0, &[]),
+    );
+    let mut c = client(&group, 6, "c", 0, &[]);
+    let sessions = [lock(&a, "a"), lock(&b, "b"), lock(&c, "c")];
+    let index = a
+        .http()
+        .get("/v1/kv/k")
+        .unwrap()
+        .header("x-consul-index")
+        .to_owned();
+    let query = send(&a, &format!("GET /v1/kv/k?raw&index={index}"));
+    wait_for_waiting(&a, 1);
+
+    // A server that hangs keeps its connections open.
+    let hung = server_of(&group, &a);
+    group[hung].pause();
+    wait_for("a move", || {
+        check(server_of(&group, &a) != hung, String::new)
+    });
+    group[hung].resume();
+    for is_leader in [false, true] {
+        let victim = match is_leader {
+            true => group.wait_for_leader(),
+            false => server_of(&group, &a),
+        };
+        group[victim].kill();
+        group.wait_for_leader();
+        group[victim].start();
+    }
+    a.put_through_elections("/v1/kv/k", b"new");
+    assert!(response(query).ends_with("\r\n\r\nnew"));
+
+    // The seed is down at the restart, so the client needs the servers that it has learned.
+    group.wait_for_leader();
+    group[0].stop();
+    a.kill();
+    a.start();
+    b.kill();
+    c.pause();
+    for dead in ["b", "c"] {
+        wait_for_serf_health(&a, dead, "critical");
+        assert_eq!(holder(&a, dead), Value::Null);
+    }
+    assert_eq!(holder(&a, "a"), sessions[0]);
+
+    c.resume();
+    wait_for_serf_health(&a, "c", "passing");
+    wait_for("force-leave", || {
+        a.http().put("/v1/agent/force-leave/b", b"").unwrap();
+        let node = a.document("/v1/catalog/node/b")?;
+        check(node.is_null(), || node.to_string())
+    });
+    c.stop();
+    wait_until(&a, "/v1/catalog/node/c", Value::is_null);
+}
+
+#[test]
+fn with_acls_a_client_needs_node_write_and_callers_keep_their_own_rights() {
+    let tokens = json!({"tokens": {"initial_management": ROOT, "default": ROOT}});
+    let group = acl::guarded(1, tokens);
+    let server = &group[0];
+    let flags = ["-set=acl.enabled=true", "-set=acl.default_policy=deny"];
+    let a = client(&group, 4, "a", 0, &flags);
+    a.wait_for_log("lacks permission 'node:write' on \"a\"");
+    assert_eq!(server.document("/v1/catalog/node/a").unwrap(), Value::Null);
+
+    let writer = acl::bearer(server, "kv", r#"key_prefix "app/" { policy = "write" }"#);
+    assert!(acl::put(&a, "/v1/kv/app/k", &writer, "v").is_true());
+    assert_eq!(acl::put(&a, "/v1/kv/other", &writer, "v").status, 403);
+    // The server's default token is not the caller's.
+    assert_eq!(a.http().put("/v1/kv/app/k", b"v").unwrap().status, 403);
+
+    let agent = acl::bearer(server, "agent", r#"node "a" { policy = "write" }"#);
+    let body = json!({"Token": agent}).to_string();
+    assert_eq!(
+        acl::put(&a, "/v1/agent/token/agent", &writer, &body).status,
+        403
+    );
+    assert_eq!(
+        acl::put(&a, "/v1/agent/token/agent", ROOT, &body).status,
+        200
+    );
+    wait_for_serf_health(server, "a", "passing");
+
+    let web = acl::bearer(server, "web", r#"service "web" { policy = "write" }"#);
+    let register = |token: &str| {
+        let service = r#"{"Name": "web", "Check": {"TTL": "1h"}}"#;
+        acl::put(&a, "/v1/agent/service/register", token, service).status
+    };
+    assert_eq!((register(&writer), register(&web)), (403, 200));
+    wait_until(server, "/v1/health/checks/web", |it| it[0]["Node"] == "a");
+
+    let accessor = acl::accessor(server, &web);
+    assert!(acl::delete(server, &format!("/v1/acl/token/{accessor}"), ROOT).is_true());
+    wait_for("the revocation", || {
+        check(register(&web) == 403, String::new)
+    });
+}
+
+#[test]
+fn a_client_joins_by_command_and_refuses_the_directory_of_a_server() {
+    let mut group = Group::formed(1, &[]);
+    // Nothing listens at its seed.
+    let a = client(&group, 4, "a", 1, &[]);
+    let join = |ip| a.http().put(&format!("/v1/agent/join/{ip}"), b"").unwrap();
+    assert_eq!(join(group.ip(2)).status, 500);
+    assert_eq!(join(group.ip(0)).status, 200);
+    wait_for_serf_health(&group[0], "a", "passing");
+
+    let other = client(&group, 5, "other", 0, &["-datacenter=dc2"]);
+    other.wait_for_log("it is in datacenter dc1, and this agent in dc2");
+
+    group[0].stop();
+    let is_of_server = |flag: &String| flag == "-server" || flag.starts_with("-bootstrap");
+    group[0].flags.retain(|flag| !is_of_server(flag));
+    let (status, said) = group[0].run_to_its_end();
+    assert!(
+        !status.success() && said.contains("holds the data of a server"),
+        "{said}"
+    );
+}
