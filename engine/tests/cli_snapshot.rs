@@ -1,10 +1,17 @@
 //! Tests of `curia snapshot` against a real server: messages and exit codes match Consul's.
 
-use std::{fs, os::unix::fs::PermissionsExt};
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    os::{fd::FromRawFd, unix::fs::PermissionsExt},
+    process::{Command, Stdio},
+    ptr, thread,
+};
 
 use curia_query::archive::container::{Meta, pack};
+use serde_json::{Value, json};
 
-use crate::cli_support::Dev;
+use crate::cli_support::{Dev, curia, finish};
 
 #[test]
 fn what_was_saved_is_inspected_and_restored() {
@@ -43,7 +50,7 @@ fn what_was_saved_is_inspected_and_restored() {
         );
     }
     let json = dev.run(&["snapshot", "inspect", "-format=json", &file]).out;
-    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+    let json: Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json["Meta"]["Index"], index);
 
     // A Consul server has its own lying open, with what is said of them in the same folder.
@@ -137,7 +144,7 @@ fn a_restore_reports_only_the_sessions_that_it_ends() {
 fn mistakes_are_named_and_rights_are_asked_for() {
     let dev = Dev::start_with_acls();
     let file = dev.dir().join("a.snap").display().to_string();
-    for command in ["save", "restore", "inspect"] {
+    for command in ["save", "restore", "inspect", "decode"] {
         dev.run(&["snapshot", command])
             .fails("Missing FILE argument");
         dev.run(&["snapshot", command, "a", "b"])
@@ -152,4 +159,105 @@ fn mistakes_are_named_and_rights_are_asked_for() {
     let refused = dev.run(&["snapshot", "restore", &file]);
     let why = "Error restoring snapshot: Unexpected response code: 403 (Permission denied";
     assert!(refused.err.starts_with(why), "{}", refused.err);
+}
+
+#[test]
+fn an_archive_is_decoded_to_json_lines() {
+    let decode = |file: &str| finish(curia(&["snapshot", "decode", file]), "");
+    let rows = |file: &str| -> Vec<Value> {
+        let decoded = decode(file);
+        assert_eq!((decoded.code, &*decoded.err), (Some(0), ""));
+        decoded
+            .out
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect()
+    };
+    let golden = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/query/golden/archive/consul-1.8.7.snap"
+    );
+    let all = rows(golden);
+    assert_eq!(all[0]["Type"], "SnapshotHeader");
+    let summary = finish(curia(&["snapshot", "inspect", "-format=json", golden]), "");
+    let summary: Value = serde_json::from_str(&summary.out).unwrap();
+    assert_eq!(all[0]["Data"]["Index"], summary["Meta"]["Index"]);
+    for kind in summary["Stats"].as_array().unwrap() {
+        let count = all.iter().filter(|row| row["Type"] == kind["Name"]).count();
+        assert_eq!(kind["Count"], count, "{kind}");
+    }
+    let first = |kind: &str| &all.iter().find(|row| row["Type"] == kind).unwrap()["Data"];
+    assert!(first("ConfigEntry")["Entry"]["Kind"].is_string());
+    assert_eq!(first("ACLToken")["Hash"].as_str().unwrap().len(), 44);
+    assert!(
+        first("ACLToken")["CreateTime"]
+            .as_str()
+            .unwrap()
+            .starts_with("2026-")
+    );
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("a.snap").display().to_string();
+    let state = b"\x81\xa9LastIndex\x05\x02\x82\xa3Key\xa2a\n\xa5Value\xa2\xff\x00";
+    let meta = Meta {
+        size: state.len() as u64,
+        ..Meta::default()
+    };
+    let archive = pack(&meta, 0, &state[..], Vec::new()).unwrap();
+    fs::write(&file, &archive).unwrap();
+    assert_eq!(
+        rows(&file)[1],
+        json!({"Type": "KVS", "Data": {"Key": "a\n", "Value": "/wA="}})
+    );
+    fs::write(&file, &archive[..archive.len() - 1]).unwrap();
+    let refused = decode(&file);
+    assert_eq!((refused.code, &*refused.out), (Some(1), ""));
+}
+
+/// Runs a command to its successful end; what it wrote to standard error, which is a terminal.
+fn on_terminal(mut command: Command) -> String {
+    let (mut screen, mut terminal) = (0, 0);
+    // SAFETY: both pointers are to locals and the others may be null. The new descriptors have no other owner.
+    let [screen, mut terminal] = unsafe {
+        let opened = libc::openpty(
+            &mut screen,
+            &mut terminal,
+            ptr::null_mut(),
+            ptr::null(),
+            ptr::null(),
+        );
+        assert_eq!(opened, 0);
+        [screen, terminal].map(|descriptor| fs::File::from_raw_fd(descriptor))
+    };
+    command.env("TERM", "xterm").stdout(Stdio::null());
+    let mut child = command
+        .stderr(terminal.try_clone().unwrap())
+        .spawn()
+        .unwrap();
+    // The end is marked, because a server that another test starts may inherit the terminal and keep it open.
+    let reader = thread::spawn(move || {
+        let mut shown = Vec::new();
+        BufReader::new(screen).read_until(0, &mut shown).unwrap();
+        shown
+    });
+    assert!(child.wait().unwrap().success());
+    terminal.write_all(&[0]).unwrap();
+    let shown = reader.join().unwrap();
+    String::from_utf8_lossy(&shown).into_owned()
+}
+
+#[test]
+fn save_and_restore_show_their_steps_on_a_terminal() {
+    let dev = Dev::start();
+    let file = dev.dir().join("a.snap").display().to_string();
+    for (command, steps) in [
+        (
+            "save",
+            &["Waiting for the server", "Downloading", "Verifying"][..],
+        ),
+        ("restore", &["Uploading", "Waiting for the servers"]),
+    ] {
+        let shown = on_terminal(dev.command(&["snapshot", command, &file]));
+        assert!(steps.iter().all(|step| shown.contains(step)), "{shown:?}");
+    }
 }

@@ -43,4 +43,5 @@ mod matrix;
 mod native_acl;
 mod planted_faults;
 mod released_client;
+mod snapshot_agent;
 mod tls_support;

@@ -118,16 +118,7 @@ impl Dev {
 
     /// Starts a command that runs on; its output goes to a file.
     pub fn start_command(&self, name: &str, args: &[&str]) -> Running {
-        let log = self.dir().join(format!("{name}.out"));
-        let output = File::create(&log).unwrap();
-        let child = self
-            .command(args)
-            .stdin(Stdio::null())
-            .stdout(output.try_clone().unwrap())
-            .stderr(output)
-            .spawn()
-            .unwrap();
-        Running { child, log }
+        Running::start(self.command(args), self.dir().join(format!("{name}.out")))
     }
 
     /// The value of a key, if it exists.
@@ -185,6 +176,23 @@ pub struct Running {
 }
 
 impl Running {
+    /// Starts a command whose output goes to the file `log`.
+    pub fn start(mut command: Command, log: PathBuf) -> Self {
+        let output = File::create(&log).unwrap();
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(output.try_clone().unwrap())
+            .stderr(output)
+            .spawn()
+            .unwrap();
+        Self { child, log }
+    }
+
+    /// What it has printed so far.
+    pub fn output(&self) -> String {
+        read(&self.log)
+    }
+
     pub fn pid(&self) -> u32 {
         self.child.id()
     }

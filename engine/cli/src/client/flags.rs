@@ -42,17 +42,17 @@ pub(crate) struct ClientFlags {
 pub struct TlsFlags {
     /// With HTTPS: CA certificate to trust, in PEM format [default: the system's CA certificates]
     #[arg(long, value_name = "FILE")]
-    pub(super) ca_file: Option<String>,
+    pub(crate) ca_file: Option<String>,
     /// With HTTPS: directory of CA certificates to trust; ignored if -ca-file is given
     #[arg(long, value_name = "DIR")]
-    pub(super) ca_path: Option<String>,
+    pub(crate) ca_path: Option<String>,
     /// With HTTPS: client certificate to present on request, in PEM format; requires -client-key
     #[arg(long, value_name = "FILE")]
-    pub(super) client_cert: Option<String>,
+    pub(crate) client_cert: Option<String>,
     /// With HTTPS: private key for -client-cert, in PEM format
     #[arg(long, value_name = "FILE")]
-    pub(super) client_key: Option<String>,
+    pub(crate) client_key: Option<String>,
     /// With HTTPS: name to verify the server's certificate against [default: the host in -http-addr]
     #[arg(long, value_name = "NAME")]
-    pub(super) tls_server_name: Option<String>,
+    pub(crate) tls_server_name: Option<String>,
 }

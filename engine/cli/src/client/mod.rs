@@ -177,8 +177,11 @@ impl Client {
     }
 
     /// GETs a document that is too long for memory: its index, and its body once the server has begun it.
+    /// The response timeout also limits each pause within the body.
     pub(crate) fn download(&self, path: &str) -> Result<(u64, impl Read + use<>), CliError> {
-        let called = self.begin(path, &[], self.patience);
+        let request = self.signed(self.agent.get(self.url(path, &[]))).config();
+        let request = request.timeout_recv_response(Some(self.patience));
+        let called = request.timeout_per_read(Some(self.patience)).build().call();
         let response = called.map_err(|error| self.failed(error, self.patience))?;
         match response.status().as_u16() {
             200 => Ok((index_of(&response), response.into_body().into_reader())),
@@ -321,12 +324,14 @@ impl Client {
 
     fn failed(&self, error: ureq::Error, timeout: Duration) -> CliError {
         match error {
-            ureq::Error::Timeout(Timeout::RecvResponse | Timeout::Global) => CliError(format!(
-                "the server at {} accepted the request but did not respond within {} s. If it was \
+            ureq::Error::Timeout(Timeout::RecvResponse | Timeout::PerRead | Timeout::Global) => {
+                CliError(format!(
+                    "the server at {} accepted the request but did not respond within {} s. If it was \
                  a write, it may or may not have happened: check the result before you retry",
-                self.address.name(),
-                timeout.as_secs()
-            )),
+                    self.address.name(),
+                    timeout.as_secs()
+                ))
+            }
             error => match tls::trouble(&error) {
                 Some(why) => CliError(format!(
                     "cannot establish HTTPS with {}: {why}",

@@ -98,6 +98,25 @@ pub(crate) fn files_at(paths: &[String]) -> Result<Vec<String>, ConfigError> {
     Ok(files)
 }
 
+/// The files that a command line names, in order, each with its content. Adds to `warnings`.
+pub(crate) fn documents(
+    given: &flags::Sources,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<(PathBuf, serde_json::Value)>, Vec<ConfigError>> {
+    let format = given.config_format.as_deref().map(Format::parse);
+    let format = format.transpose().map_err(|error| vec![error])?;
+    let (mut documents, mut errors) = (Vec::new(), Vec::new());
+    for named in &given.named {
+        errors.extend(sources::read(named, format, warnings, |path, tree| {
+            documents.push((path.to_owned(), tree.value));
+        }));
+    }
+    match errors.is_empty() {
+        true => Ok(documents),
+        false => Err(errors),
+    }
+}
+
 /// Makes a configuration of the flags and the files that they name, or says all that is wrong.
 pub(crate) fn build(flags: &AgentFlags) -> Result<AgentConfig, Vec<ConfigError>> {
     let mut layer = Layer::default();

@@ -1,4 +1,4 @@
-//! Parses durations on the command line in Go's syntax: `300ms`, `1m30s`, `0`.
+//! Parses and prints durations on the command line in Go's syntax: `300ms`, `1m30s`, `0`.
 
 use std::time::Duration;
 
@@ -6,6 +6,12 @@ use std::time::Duration;
 pub(crate) fn parse(text: &str) -> Option<Duration> {
     let nanos = curia_syntax::durations::parse_duration(text)?;
     Some(Duration::from_nanos(u64::try_from(nanos).ok()?))
+}
+
+/// A duration as Go prints it: `1m30s`.
+pub(crate) fn print(duration: Duration) -> String {
+    let nanos = i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
+    curia_syntax::durations::print_duration(nanos)
 }
 
 #[cfg(test)]

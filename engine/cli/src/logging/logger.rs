@@ -11,7 +11,7 @@ use std::{
 
 use curia_config::{AgentConfig, options::LogFileOptions};
 use curia_runtime::{monitor, monitor::Form};
-use log::{Level, Log, Metadata, Record};
+use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use super::{file::LogFile, writer::LogThread};
 
@@ -35,7 +35,16 @@ pub fn open_file(config: &AgentConfig) -> Result<Option<LogFile>, String> {
 /// # Errors
 /// When the threads that write cannot be started.
 pub fn start(config: &AgentConfig, file: Option<LogFile>) -> Result<(), String> {
-    let form = match config.log_json {
+    start_with(config.log_level, config.log_json, file)
+}
+
+/// As [`start`], for a command that has no server configuration.
+pub(crate) fn start_with(
+    level: LevelFilter,
+    is_json: bool,
+    file: Option<LogFile>,
+) -> Result<(), String> {
+    let form = match is_json {
         true => Form::Json,
         false => Form::Text,
     };
@@ -55,7 +64,7 @@ pub fn start(config: &AgentConfig, file: Option<LogFile>) -> Result<(), String> 
     let logger = Logger { form, output, file };
     // For as long as the process lives. An error means that a logger is there already, which is this one.
     let _ = log::set_logger(Box::leak(Box::new(logger)));
-    monitor::set_level(config.log_level);
+    monitor::set_level(level);
     Ok(())
 }
 

@@ -15,6 +15,7 @@
 mod consul;
 pub mod container;
 mod convert;
+pub mod decode;
 mod export;
 pub mod inspect;
 mod losses;

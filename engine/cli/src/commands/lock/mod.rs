@@ -7,6 +7,7 @@
 //! Invariant: the child never outlives the lock by more than [`GRACE`], which is far below the lock-delay
 //! that keeps other contenders out.
 
+pub(super) mod election;
 mod mutex;
 mod semaphore;
 mod session;
@@ -28,7 +29,7 @@ use signal_hook::consts::{SIGKILL, SIGTERM};
 use self::{
     mutex::Mutex,
     semaphore::Semaphore,
-    session::Session,
+    session::{Session, Terms},
     store::{Failure, Look, Store},
 };
 use crate::{
@@ -333,7 +334,14 @@ impl Holder<'_> {
 
     fn run(&self, wanted: &Wanted, client: &Client) -> Result<ExitCode, CliError> {
         let lost = self.events.clone();
-        let mut session = Session::create(client, &wanted.name, wanted.limit, move |why| {
+        let terms = Terms {
+            name: &wanted.name,
+            ttl: session::TTL,
+            // Each of several holders has a key of its own, which is to go with it.
+            deletes_keys: wanted.limit > 1,
+            lock_delay: None,
+        };
+        let mut session = Session::create(client, &terms, move |why| {
             let _ = lost.send(Event::News(News::Lost(why)));
         })
         .map_err(|CliError(why)| CliError(format!("Lock acquisition failed: {why}")))?;

@@ -17,12 +17,23 @@ use serde_json::json;
 use crate::{
     client::{Client, path_of},
     error::CliError,
+    format::durations,
 };
 
 /// TTL of the session, as in Consul's library.
 pub(super) const TTL: Duration = Duration::from_secs(15);
 /// Between a renewal that failed and the next.
 const RENEW_RETRY: Duration = Duration::from_secs(1);
+
+/// What a session is created with.
+pub(super) struct Terms<'a> {
+    pub(super) name: &'a str,
+    pub(super) ttl: Duration,
+    /// Whether its keys are deleted when it ends, rather than released.
+    pub(super) deletes_keys: bool,
+    /// `None` for the server's default.
+    pub(super) lock_delay: Option<Duration>,
+}
 
 pub(super) struct Session {
     client: Client,
@@ -42,23 +53,29 @@ impl Session {
     /// Makes a session and keeps it; `lost` is told once if that comes to an end.
     pub(super) fn create(
         client: &Client,
-        name: &str,
-        holders: u64,
+        terms: &Terms<'_>,
         lost: impl FnOnce(String) + Send + 'static,
     ) -> Result<Self, CliError> {
         let sent = Instant::now();
-        // Each of several holders has a key of its own, which is to go with it.
-        let behavior = if holders > 1 { "delete" } else { "release" };
-        let ttl = format!("{}s", TTL.as_secs());
-        let body = json!({ "Name": name, "TTL": ttl, "Behavior": behavior }).to_string();
+        let ttl = terms.ttl;
+        let behavior = if terms.deletes_keys {
+            "delete"
+        } else {
+            "release"
+        };
+        let mut body =
+            json!({ "Name": terms.name, "TTL": durations::print(ttl), "Behavior": behavior });
+        if let Some(delay) = terms.lock_delay {
+            body["LockDelay"] = durations::print(delay).into();
+        }
         let created: Created = client
-            .put("/v1/session/create", &[], body.as_bytes())
+            .put("/v1/session/create", &[], body.to_string().as_bytes())
             .and_then(|reply| reply.json())
             .map_err(|CliError(why)| CliError(format!("failed to create session: {why}")))?;
         let (keeper, stop) = mpsc::channel();
         let (renewing, id) = (client.clone(), created.id.clone());
         thread::spawn(move || {
-            if let Some(why) = keep(&renewing, &id, sent, &stop) {
+            if let Some(why) = keep(&renewing, &id, ttl, sent, &stop) {
                 lost(why);
             }
         });
@@ -79,10 +96,16 @@ impl Session {
 }
 
 /// Renews until told to stop (`None`), or until the session is over or may be.
-fn keep(client: &Client, id: &str, created: Instant, stop: &mpsc::Receiver<()>) -> Option<String> {
+fn keep(
+    client: &Client,
+    id: &str,
+    ttl: Duration,
+    created: Instant,
+    stop: &mpsc::Receiver<()>,
+) -> Option<String> {
     let path = path_of("/v1/session/renew", id);
-    let mut good_until = created + TTL;
-    let mut pause = TTL / 2;
+    let mut good_until = created + ttl;
+    let mut pause = ttl / 2;
     let mut trouble = String::new();
     loop {
         let left = good_until.saturating_duration_since(Instant::now());
@@ -95,14 +118,14 @@ fn keep(client: &Client, id: &str, created: Instant, stop: &mpsc::Receiver<()>) 
         if left.is_zero() {
             return Some(format!(
                 "session {id} could not be renewed for {} s: {trouble}",
-                TTL.as_secs()
+                ttl.as_secs_f64()
             ));
         }
         match client.put_within(&path, &[], b"", left) {
             Ok(reply) if reply.status == 404 => return Some(format!("session {id} has ended")),
             Ok(reply) if reply.status == 200 => {
-                good_until = sent + TTL;
-                pause = TTL / 2;
+                good_until = sent + ttl;
+                pause = ttl / 2;
             }
             Ok(reply) => {
                 trouble = reply.refusal().0;

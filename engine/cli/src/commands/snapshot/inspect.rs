@@ -1,22 +1,18 @@
 //! `curia snapshot inspect`: summarizes a snapshot archive, which may come from any cluster.
 
-use std::{
-    ffi::OsStr,
-    fmt::Display,
-    fs,
-    fs::File,
-    io::{BufReader, BufWriter, Seek},
-    path::Path,
-};
+use std::io::BufReader;
 
 use clap::Args;
 use curia_query::archive::{
-    container::{Meta, unpack},
+    container::Meta,
     inspect::{KeyGroups, Stats, survey},
 };
 use serde::Serialize;
 
-use super::{file_of, open};
+use super::{
+    file_of,
+    files::{open_state, reading},
+};
 use crate::{
     error::CliError,
     format::output::{Format, indented, say},
@@ -85,13 +81,7 @@ struct Row {
 
 pub(super) fn run(flags: &Inspect) -> Result<(), CliError> {
     let json = flags.format.json()?;
-    let name = file_of(&flags.args)?;
-    let (file, path) = (open(name)?, Path::new(name));
-    let is_state = |name: &OsStr| name.eq_ignore_ascii_case("state.bin");
-    let (meta, state) = match path.file_name().is_some_and(is_state) {
-        true => (meta_beside(path)?, file),
-        false => unpacked(file)?,
-    };
+    let (meta, state) = open_state(file_of(&flags.args)?)?;
     let groups = flags.kvdetails.then_some(KeyGroups {
         depth: flags.kvdepth,
         filter: &flags.kvfilter,
@@ -106,43 +96,6 @@ pub(super) fn run(flags: &Inspect) -> Result<(), CliError> {
             say(indented(&text, "   "))
         }
     }
-}
-
-fn reading(why: impl Display) -> CliError {
-    CliError(format!("Error reading snapshot: {why}"))
-}
-
-/// What an archive says of itself, and its rows: they are to be believed once it was read to its end.
-fn unpacked(archive: File) -> Result<(Meta, File), CliError> {
-    let mut state = BufWriter::new(tempfile().map_err(reading)?);
-    let meta = unpack(BufReader::new(archive), &mut state).map_err(reading)?;
-    let mut state = state.into_inner().map_err(reading)?;
-    state.rewind().map_err(reading)?;
-    Ok((meta, state))
-}
-
-/// A Consul server keeps its own snapshots unpacked, each in a folder.
-fn meta_beside(state: &Path) -> Result<Meta, CliError> {
-    let wrong = |what: &str, why: &dyn Display| {
-        CliError(format!(
-            "Error {what} meta.json from internal snapshot dir: {why}"
-        ))
-    };
-    let meta = fs::read(state.with_file_name("meta.json"));
-    let meta = meta.map_err(|error| wrong("reading", &error))?;
-    serde_json::from_slice(&meta).map_err(|error| wrong("parsing", &error))
-}
-
-/// A file without a name in the folder for such files.
-fn tempfile() -> Result<File, String> {
-    let name = format!("curia-inspect-{}", std::process::id());
-    let path = std::env::temp_dir().join(name);
-    let mut create = fs::OpenOptions::new();
-    std::os::unix::fs::OpenOptionsExt::mode(&mut create, 0o600);
-    let file = create.read(true).write(true).create_new(true).open(&path);
-    let file = file.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-    fs::remove_file(&path).map_err(|error| error.to_string())?;
-    Ok(file)
 }
 
 impl Shown {

@@ -1,13 +1,16 @@
 //! `curia snapshot`: saves, restores and inspects snapshot archives, in a format shared with Consul.
 
+mod agent;
+mod decode;
+mod files;
 mod inspect;
+mod progress;
 mod restore;
 mod save;
 
-use std::{fs::File, io::IsTerminal, time::Duration};
+use std::{fs::File, time::Duration};
 
 use clap::Subcommand;
-use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::error::CliError;
 
@@ -17,6 +20,8 @@ pub(crate) enum SnapshotCommand {
     Save(save::Save),
     Restore(restore::Restore),
     Inspect(inspect::Inspect),
+    Decode(decode::Decode),
+    Agent(agent::AgentFlags),
 }
 
 pub(crate) fn run(command: &SnapshotCommand) -> Result<(), CliError> {
@@ -24,6 +29,8 @@ pub(crate) fn run(command: &SnapshotCommand) -> Result<(), CliError> {
         SnapshotCommand::Save(flags) => save::run(flags),
         SnapshotCommand::Restore(flags) => restore::run(flags),
         SnapshotCommand::Inspect(flags) => inspect::run(flags),
+        SnapshotCommand::Decode(flags) => decode::run(flags),
+        SnapshotCommand::Agent(flags) => agent::run(flags),
     }
 }
 
@@ -44,22 +51,4 @@ fn file_of(args: &[String]) -> Result<&str, CliError> {
 
 fn open(file: &str) -> Result<File, CliError> {
     File::open(file).map_err(|error| CliError(format!("Error opening snapshot file: {error}")))
-}
-
-/// A bar on standard error, if someone watches. `bytes`: how long it will be, if that is known.
-fn progress(bytes: Option<u64>) -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let (bar, template) = match bytes {
-        Some(bytes) => (
-            ProgressBar::new(bytes),
-            "{bar:40} {bytes}/{total_bytes}, {eta} left",
-        ),
-        None => (ProgressBar::new_spinner(), "{spinner} {bytes}"),
-    };
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
-    bar
 }

@@ -1,8 +1,10 @@
 //! `curia snapshot restore`: replaces the state on all servers with that of a snapshot archive.
 
+use std::io::Read;
+
 use clap::Args;
 
-use super::{PATIENCE, file_of, open, progress};
+use super::{PATIENCE, file_of, open, progress::Progress};
 use crate::{
     client::{Client, flags::ClientFlags},
     error::CliError,
@@ -31,10 +33,11 @@ pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
     let file = open(file_of(&flags.args)?)?;
     let bytes = file.metadata().ok().map(|metadata| metadata.len());
     let client = Client::new(&flags.client)?.with_patience(PATIENCE);
-    let bar = progress(bytes);
-    let mut file = bar.wrap_read(file);
+    let progress = Progress::on_terminal();
+    let file = progress.read("Uploading", bytes, file);
+    let mut file = file.chain(progress.at_end("Waiting for the servers to restore it"));
     let reply = client.upload("/v1/snapshot", &mut file);
-    bar.finish_and_clear();
+    progress.clear();
     let warnings = reply
         .and_then(|reply| match reply.status {
             200 => Ok(reply.warnings),

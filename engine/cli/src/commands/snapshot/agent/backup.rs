@@ -1,0 +1,97 @@
+//! One backup: downloads an archive, verifies it, stores it, and deletes the expired ones.
+//!
+//! Destinations are independent. One that fails loses no archive, and does not keep the others from getting
+//! the new one. Two agents may run a backup at the same time, since each deletes only archives that are
+//! older than its own.
+
+use std::{
+    fs::File,
+    io,
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
+
+use super::{
+    LOG,
+    cancel::{Cancel, Failure},
+    storage::{ArchiveId, Storage, expired},
+};
+use crate::{
+    client::Client,
+    commands::snapshot::{files, progress::Progress},
+};
+
+/// Longest silence of the server, which writes the whole archive to its disk before it responds.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Where archives come from and where they go.
+pub(super) struct Backup {
+    pub(super) client: Client,
+    pub(super) scratch_path: PathBuf,
+    pub(super) destinations: Vec<Box<dyn Storage>>,
+    /// Archives to keep in each destination; 0 keeps all.
+    pub(super) retain: usize,
+}
+
+impl Backup {
+    /// Returns a line that describes the saved archive, or all that failed.
+    pub(super) fn run(&self, cancel: &Cancel) -> Result<String, String> {
+        let id = ArchiveId::at(SystemTime::now());
+        let (archive, index) =
+            cancel.retry(|| self.download(cancel).map_err(Failure::transient))?;
+        let mut failures = Vec::new();
+        for storage in &self.destinations {
+            if let Err(why) = self.store(storage.as_ref(), id, &archive, cancel) {
+                failures.push(format!("{storage}: {why}"));
+            }
+        }
+        match failures.is_empty() {
+            true => Ok(format!("Saved snapshot {} at index {index}", id.0)),
+            false => Err(failures.join("; ")),
+        }
+    }
+
+    /// A verified archive in a file without a name, and its index.
+    fn download(&self, cancel: &Cancel) -> Result<(File, u64), String> {
+        let mut file = files::scratch(&self.scratch_path)?;
+        let client = self.client.clone().with_patience(SERVER_TIMEOUT);
+        let (_, mut body) = client.download("/v1/snapshot").map_err(|error| error.0)?;
+        io::copy(&mut cancel.reader(&mut body), &mut file).map_err(|error| {
+            let folder = self.scratch_path.display();
+            format!("cannot download the snapshot to {folder}: {error}")
+        })?;
+        let meta = files::verify(&file, &Progress::hidden()).map_err(|error| error.0)?;
+        Ok((file, meta.index))
+    }
+
+    fn store(
+        &self,
+        storage: &dyn Storage,
+        id: ArchiveId,
+        archive: &File,
+        cancel: &Cancel,
+    ) -> Result<(), String> {
+        storage.store(id, archive, cancel)?;
+        log::debug!(target: LOG, "Stored and verified snapshot {} in {storage}", id.0);
+        self.delete_expired(storage, id, cancel)
+            .map_err(|why| format!("snapshot {} is saved, but retention failed: {why}", id.0))
+    }
+
+    fn delete_expired(
+        &self,
+        storage: &dyn Storage,
+        saved: ArchiveId,
+        cancel: &Cancel,
+    ) -> Result<(), String> {
+        // Without retention the agent needs no permission to list.
+        if self.retain == 0 {
+            return Ok(());
+        }
+        for id in expired(storage.list(cancel)?, saved, self.retain) {
+            cancel.check()?;
+            storage.delete(id, cancel)?;
+            log::info!(target: LOG, "Deleted snapshot {} from {storage}", id.0);
+        }
+        Ok(())
+    }
+}

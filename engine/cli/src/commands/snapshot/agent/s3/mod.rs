@@ -1,0 +1,300 @@
+//! Stores archives in a bucket of S3-compatible storage.
+//!
+//! S3 shows an object only once all of it has arrived, so an upload needs no temporary name. The object is
+//! then read back and compared, because S3-compatible servers differ in the checksums that they verify.
+
+pub(super) mod credentials;
+mod http;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fmt,
+    fs::File,
+    io,
+    io::{Read, Seek},
+    os::unix::fs::FileExt,
+    time::Duration,
+};
+
+use ring::digest::{Context, SHA256};
+use rusty_s3::{
+    Bucket, Credentials, Method, S3Action,
+    actions::{CreateMultipartUpload, ListObjectsV2},
+};
+
+use self::http::{Header, Http, document};
+use super::{
+    LOG,
+    cancel::{Cancel, Failure},
+    storage::{ArchiveId, Storage},
+};
+
+/// A larger archive is uploaded in parts of this size, each held in memory.
+const PART_BYTES: u64 = 8 << 20;
+/// S3's limit on the parts of an upload. Parts grow to stay within it.
+const PARTS_MAX: u64 = 10_000;
+/// How long a signature is valid: for all tries of one request.
+const SIGNATURE_TTL: Duration = Duration::from_secs(3600);
+/// Asks for encryption with keys that S3 manages (SSE-S3).
+const ENCRYPTION: Header = ("x-amz-server-side-encryption", "AES256");
+
+/// The keys of the archives in a bucket.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Keys {
+    /// This prefix, which is empty or ends with a slash, and the archive's name.
+    Below(String),
+    /// One key that each archive overwrites.
+    Static(String),
+}
+
+pub(super) struct S3 {
+    bucket: Bucket,
+    keys: Keys,
+    encryption: Option<Header>,
+    credentials: credentials::Source,
+    http: Http,
+}
+
+impl S3 {
+    pub(super) fn new(
+        bucket: Bucket,
+        keys: Keys,
+        is_encrypted: bool,
+        credentials: credentials::Source,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            http: Http::new(bucket.base_url())?,
+            bucket,
+            keys,
+            encryption: is_encrypted.then_some(ENCRYPTION),
+            credentials,
+        })
+    }
+
+    fn key(&self, id: ArchiveId) -> String {
+        match &self.keys {
+            Keys::Below(prefix) => format!("{prefix}{}", id.name()),
+            Keys::Static(key) => key.clone(),
+        }
+    }
+
+    /// Signs and sends a request, with retries, and returns its XML document.
+    fn call<'a, A: S3Action<'a>>(
+        &self,
+        mut action: A,
+        header: Option<Header>,
+        body: &[u8],
+        cancel: &Cancel,
+    ) -> Result<String, String> {
+        if let Some((name, value)) = header {
+            action.headers_mut().insert(name, value);
+        }
+        let url = action.sign(SIGNATURE_TTL);
+        cancel.retry(|| document(self.http.send(A::METHOD, &url, header, body)?))
+    }
+
+    fn upload(&self, key: &str, archive: &File, cancel: &Cancel) -> Result<(), String> {
+        let credentials = &self.credentials.current()?;
+        let bytes = archive.metadata().map_err(unreadable)?.len();
+        if bytes <= PART_BYTES {
+            let put = self.bucket.put_object(Some(credentials), key);
+            let body = read_part(archive, 0, bytes)?;
+            return self.call(put, self.encryption, &body, cancel).map(drop);
+        }
+        let create = self.bucket.create_multipart_upload(Some(credentials), key);
+        let created = self.call(create, self.encryption, b"", cancel)?;
+        let created = CreateMultipartUpload::parse_response(&created).map_err(|_| not_s3())?;
+        let upload = Upload {
+            s3: self,
+            credentials,
+            key,
+            id: created.upload_id(),
+        };
+        upload
+            .send(archive, bytes, cancel)
+            .inspect_err(|_| upload.abort())
+    }
+
+    /// Reads an object back. Returns its digest, and whether the server says that it is encrypted.
+    fn read_back(&self, key: &str, cancel: &Cancel) -> Result<(Vec<u8>, bool), String> {
+        let credentials = self.credentials.current()?;
+        let url = self
+            .bucket
+            .get_object(Some(&credentials), key)
+            .sign(SIGNATURE_TTL);
+        cancel.retry(|| {
+            let response = self.http.send(Method::Get, &url, None, b"")?;
+            let is_encrypted = response.headers().contains_key(ENCRYPTION.0);
+            let mut body = response.into_body().into_reader();
+            let digest = digest(&mut cancel.reader(&mut body));
+            let digest = digest.map_err(|error| Failure::transient(error.to_string()))?;
+            Ok((digest, is_encrypted))
+        })
+    }
+
+    /// Deletes an object that is not what was asked for, so that retention never counts it.
+    fn discard(&self, id: ArchiveId) {
+        if let Keys::Below(_) = self.keys
+            && let Err(why) = self.delete(id, &Cancel::default())
+        {
+            log::warn!(target: LOG, "{self}: delete this object, which failed verification: {why}");
+        }
+    }
+}
+
+impl fmt::Display for S3 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Keys::Below(path) | Keys::Static(path)) = &self.keys;
+        write!(f, "s3://{}/{path}", self.bucket.name())
+    }
+}
+
+impl Storage for S3 {
+    fn store(&self, id: ArchiveId, mut archive: &File, cancel: &Cancel) -> Result<(), String> {
+        let key = self.key(id);
+        archive.rewind().map_err(unreadable)?;
+        let expected = digest(&mut cancel.reader(&mut archive)).map_err(unreadable)?;
+        self.upload(&key, archive, cancel)
+            .map_err(|why| format!("cannot upload {key} (s3:PutObject): {why}"))?;
+        let (found, is_encrypted) = self
+            .read_back(&key, cancel)
+            .map_err(|why| format!("cannot read {key} back to verify it (s3:GetObject): {why}"))?;
+        let defect = if found != expected {
+            "differs from the archive that was uploaded; check the S3 server"
+        } else if self.encryption.is_some() && !is_encrypted {
+            "was stored unencrypted; the S3 server ignores -aws-s3-server-side-encryption"
+        } else {
+            return Ok(());
+        };
+        self.discard(id);
+        Err(format!("{key} {defect}"))
+    }
+
+    fn list(&self, cancel: &Cancel) -> Result<Vec<ArchiveId>, String> {
+        let Keys::Below(prefix) = &self.keys else {
+            return Ok(Vec::new());
+        };
+        let credentials = self.credentials.current()?;
+        let failed = |why| format!("cannot list the objects (s3:ListBucket): {why}");
+        let (mut ids, mut token) = (Vec::new(), None::<String>);
+        loop {
+            let mut list = self.bucket.list_objects_v2(Some(&credentials));
+            list.with_prefix(format!("{prefix}consul-"));
+            if let Some(token) = &token {
+                list.with_continuation_token(token.clone());
+            }
+            let page = self.call(list, None, b"", cancel).map_err(failed)?;
+            let page = ListObjectsV2::parse_response(&page).map_err(|_| failed(not_s3()))?;
+            let names = page
+                .contents
+                .iter()
+                .filter_map(|object| object.key.strip_prefix(prefix));
+            ids.extend(names.filter_map(ArchiveId::of_name));
+            match page.next_continuation_token {
+                None => return Ok(ids),
+                next if next == token => return Err(failed("the server repeats a page".into())),
+                next => token = next,
+            }
+        }
+    }
+
+    fn delete(&self, id: ArchiveId, cancel: &Cancel) -> Result<(), String> {
+        let (credentials, key) = (self.credentials.current()?, self.key(id));
+        self.call(
+            self.bucket.delete_object(Some(&credentials), &key),
+            None,
+            b"",
+            cancel,
+        )
+        .map(drop)
+        .map_err(|why| format!("cannot delete {key} (s3:DeleteObject): {why}"))
+    }
+}
+
+/// A multipart upload that has begun.
+struct Upload<'a> {
+    s3: &'a S3,
+    credentials: &'a Credentials,
+    key: &'a str,
+    id: &'a str,
+}
+
+impl Upload<'_> {
+    fn send(&self, archive: &File, bytes: u64, cancel: &Cancel) -> Result<(), String> {
+        let Self {
+            s3,
+            credentials,
+            key,
+            id,
+        } = *self;
+        let part_bytes = part_bytes(bytes);
+        let mut etags = Vec::new();
+        for (offset, number) in (0..bytes).step_by(part_bytes as usize).zip(1..) {
+            let part = read_part(archive, offset, part_bytes.min(bytes - offset))?;
+            let url = s3
+                .bucket
+                .upload_part(Some(credentials), key, number, id)
+                .sign(SIGNATURE_TTL);
+            let response = cancel.retry(|| s3.http.send(Method::Put, &url, None, &part))?;
+            let etag = response
+                .headers()
+                .get("etag")
+                .and_then(|etag| etag.to_str().ok());
+            etags.push(etag.ok_or_else(not_s3)?.to_owned());
+        }
+        let etags = etags.iter().map(String::as_str);
+        let complete = s3
+            .bucket
+            .complete_multipart_upload(Some(credentials), key, id, etags);
+        let body = complete.clone().body();
+        // The caller reads the object back, which proves more than this response.
+        s3.call(complete, None, body.as_bytes(), cancel).map(drop)
+    }
+
+    /// Frees the parts, which S3 would otherwise keep and charge for.
+    fn abort(&self) {
+        let Self {
+            s3,
+            credentials,
+            key,
+            id,
+        } = *self;
+        let abort = s3.bucket.abort_multipart_upload(Some(credentials), key, id);
+        if let Err(why) = s3.call(abort, None, b"", &Cancel::default()) {
+            log::warn!(target: LOG, "{s3}: cannot abort the upload of {key} (s3:AbortMultipartUpload): {why}");
+        }
+    }
+}
+
+fn part_bytes(archive_bytes: u64) -> u64 {
+    PART_BYTES.max(archive_bytes.div_ceil(PARTS_MAX))
+}
+
+fn read_part(archive: &File, offset: u64, bytes: u64) -> Result<Vec<u8>, String> {
+    let mut part = vec![0; bytes as usize];
+    archive
+        .read_exact_at(&mut part, offset)
+        .map_err(unreadable)?;
+    Ok(part)
+}
+
+fn digest(from: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let (mut digest, mut buffer) = (Context::new(&SHA256), vec![0; 64 << 10]);
+    loop {
+        match from.read(&mut buffer) {
+            Ok(0) => return Ok(digest.finish().as_ref().to_vec()),
+            Ok(read) => digest.update(&buffer[..read]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("cannot read the scratch file: {error}")
+}
+
+fn not_s3() -> String {
+    "the response is not that of an S3 server; check -aws-s3-endpoint".into()
+}

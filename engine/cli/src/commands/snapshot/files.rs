@@ -1,0 +1,170 @@
+//! Writes, verifies and opens the files of snapshot archives.
+//!
+//! An archive contains all token secrets, so only its owner can read a file made here. A file gets its final
+//! name only when it is complete, verified and durable.
+
+use std::{
+    env,
+    ffi::OsStr,
+    fmt::Display,
+    fs,
+    fs::{File, OpenOptions},
+    io,
+    io::{BufReader, BufWriter, Read, Seek},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+
+use curia_query::archive::container::{Meta, unpack};
+
+use super::{open, progress::Progress};
+use crate::error::CliError;
+
+/// Creates a file beside `file`, named `FILE.RANDOM.unverified`. An existing file is never used: it would
+/// keep its permissions, and another process may be writing to it.
+fn create_unverified(file: &Path) -> io::Result<(PathBuf, File)> {
+    let random = getrandom::u64().unwrap_or_default();
+    let mut path = file.as_os_str().to_owned();
+    path.push(format!(".{random:016x}.unverified"));
+    let mut create = OpenOptions::new();
+    create.read(true).write(true).create_new(true).mode(0o600);
+    let created = create.open(&path)?;
+    Ok((path.into(), created))
+}
+
+/// The final name of an unverified file; `None` for any other name.
+pub(super) fn final_name(unverified: &str) -> Option<&str> {
+    let (name, random) = unverified.strip_suffix(".unverified")?.rsplit_once('.')?;
+    (random.len() == 16 && random.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(name)
+}
+
+/// A file without a name in `folder`, which vanishes with the process.
+pub(super) fn scratch(folder: &Path) -> Result<File, String> {
+    let failed = |error| format!("cannot create a file in {}: {error}", folder.display());
+    let (path, file) = create_unverified(&folder.join("curia-scratch")).map_err(failed)?;
+    fs::remove_file(path).map_err(failed)?;
+    Ok(file)
+}
+
+/// Writes an archive, verifies it, and then renames it to `file`.
+pub(super) fn keep(
+    archive: &mut dyn Read,
+    file: &Path,
+    progress: &Progress,
+) -> Result<(), CliError> {
+    let (unverified, mut out) = create_unverified(file).map_err(writing)?;
+    let saved = io::copy(archive, &mut out)
+        .and_then(|_| out.sync_all())
+        .map_err(writing)
+        .and_then(|()| verify(&out, progress))
+        .and_then(|_| {
+            fs::rename(&unverified, file).map_err(|error| {
+                CliError(format!(
+                    "Error renaming {unverified:?} to {file:?}: {error}"
+                ))
+            })
+        });
+    if saved.is_err() {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&unverified);
+    }
+    saved?;
+    sync_folder_of(file).map_err(|error| CliError(format!("Error writing {file:?}: {error}")))
+}
+
+fn writing(error: io::Error) -> CliError {
+    CliError(format!("Error writing unverified snapshot file: {error}"))
+}
+
+/// Reads an archive from its start and checks its structure and checksums.
+pub(super) fn verify(mut archive: &File, progress: &Progress) -> Result<Meta, CliError> {
+    let failed = |why: &dyn Display| CliError(format!("Error verifying snapshot file: {why}"));
+    archive.rewind().map_err(|error| failed(&error))?;
+    let bytes = archive.metadata().ok().map(|metadata| metadata.len());
+    let archive = BufReader::new(progress.read("Verifying", bytes, archive));
+    unpack(archive, &mut io::sink()).map_err(|error| failed(&error))
+}
+
+/// Makes the name of a file durable.
+fn sync_folder_of(file: &Path) -> io::Result<()> {
+    let folder = match file.parent() {
+        Some(folder) if !folder.as_os_str().is_empty() => folder,
+        _ => Path::new("."),
+    };
+    // A writable folder need not be readable, and not every file system can sync one.
+    let Ok(folder) = File::open(folder) else {
+        return Ok(());
+    };
+    match folder.sync_all() {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced,
+    }
+}
+
+/// The metadata and the rows of a verified archive, or of the `state.bin` of a Consul server.
+pub(super) fn open_state(name: &str) -> Result<(Meta, File), CliError> {
+    let (file, path) = (open(name)?, Path::new(name));
+    let is_state = |name: &OsStr| name.eq_ignore_ascii_case("state.bin");
+    if path.file_name().is_some_and(is_state) {
+        return Ok((meta_beside(path)?, file));
+    }
+    let mut state = BufWriter::new(scratch(&env::temp_dir()).map_err(reading)?);
+    let meta = unpack(BufReader::new(file), &mut state).map_err(reading)?;
+    let mut state = state.into_inner().map_err(reading)?;
+    state.rewind().map_err(reading)?;
+    Ok((meta, state))
+}
+
+pub(super) fn reading(why: impl Display) -> CliError {
+    CliError(format!("Error reading snapshot: {why}"))
+}
+
+/// A Consul server keeps its own snapshots unpacked, each in a folder.
+fn meta_beside(state: &Path) -> Result<Meta, CliError> {
+    let wrong = |what: &str, why: &dyn Display| {
+        CliError(format!(
+            "Error {what} meta.json from internal snapshot dir: {why}"
+        ))
+    };
+    let meta = fs::read(state.with_file_name("meta.json"));
+    let meta = meta.map_err(|error| wrong("reading", &error))?;
+    serde_json::from_slice(&meta).map_err(|error| wrong("parsing", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use curia_query::archive::container::pack;
+
+    use super::*;
+
+    /// An existing `FILE.unverified` is not reused: its permissions could expose the secrets in the
+    /// archive.
+    #[test]
+    fn a_file_that_is_in_the_way_is_not_written_to() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (file, progress) = (&folder.path().join("a.snap"), Progress::hidden());
+        let planted = folder.path().join("a.snap.unverified");
+        fs::write(&planted, "").expect("a file");
+        fs::set_permissions(&planted, fs::Permissions::from_mode(0o666)).expect("its owner may");
+        let meta = Meta {
+            size: 4,
+            ..Meta::default()
+        };
+        let archive = pack(&meta, 0, &b"rows"[..], Vec::new()).expect("memory takes it");
+
+        assert_eq!(keep(&mut &archive[..], file, &progress), Ok(()));
+        let mode = fs::metadata(file)
+            .expect("it is there")
+            .permissions()
+            .mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert_eq!(fs::read(&planted).expect("it stays"), b"");
+
+        // Half of one takes no name, and leaves nothing.
+        assert!(keep(&mut &archive[..archive.len() / 2], file, &progress).is_err());
+        assert_eq!(fs::read(file).expect("it stays"), archive);
+        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 2);
+    }
+}
