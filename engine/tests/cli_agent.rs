@@ -910,6 +910,7 @@ fn membership_and_autopilot_keys_are_read() {
         leave_on_interrupt: true,
         rejoin_after_leave: false,
         reconnect_timeout: Duration::from_secs(10),
+        wan: Default::default(),
     };
     assert_eq!(config.raft.membership, expected);
     let autopilot = config.autopilot;

@@ -10,11 +10,11 @@ use std::{
 const MODULE_ORDER: [(&str, &str); 3] = [
     (
         "server",
-        "reply transport driver routing rpc startup leader watch_handlers reload signals executor start",
+        "reply transport driver routing wan rpc startup leader watch_handlers reload signals executor start",
     ),
     (
         "http",
-        "error connection request link auth response handler endpoints validate dispatch serve serve_link fuzz",
+        "error connection request link wan auth response handler endpoints validate dispatch serve serve_link fuzz",
     ),
     (
         "cli",

@@ -20,6 +20,7 @@ mod cluster_catalog;
 mod cluster_catalog_cache;
 mod cluster_clients;
 mod cluster_crowds;
+mod cluster_datacenters;
 mod cluster_disk;
 mod cluster_images;
 mod cluster_input;

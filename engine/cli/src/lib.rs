@@ -25,8 +25,8 @@ use std::{ffi::OsString, fmt::Display, process::ExitCode};
 use clap::{CommandFactory, FromArgMatches};
 use commands::{
     acl, autopilot, catalog, config_entries, event, kv, lock, log_tools, log_tools::LogCommand,
-    maint, members, membership, monitor, operator, operator::OperatorCommand, reload, services,
-    session, snapshot, validate,
+    maint, members, membership, monitor, operator, operator::OperatorCommand, reload, replication,
+    services, session, snapshot, validate,
 };
 use curia_config::{AgentConfig, changes::Source};
 use error::CliError;
@@ -105,6 +105,7 @@ pub fn run<E: Display>(
         Command::Operator(OperatorCommand::Autopilot(command)) => {
             return ended(autopilot::run(&command));
         }
+        Command::Operator(OperatorCommand::Replication(command)) => replication::run(&command),
         Command::Log(LogCommand::Inspect(inspect)) => log_tools::inspect(&inspect.dir),
         Command::Log(LogCommand::Repair(repair)) => log_tools::repair(&repair),
         Command::Generate(command) => commands::generate::run(&command, definition()),

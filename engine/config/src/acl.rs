@@ -66,8 +66,6 @@ pub struct AclOptions {
     pub enable_key_list_policy: bool,
     /// `acl.enable_token_persistence`: tokens set by the API are kept in the data directory.
     pub enable_token_persistence: bool,
-    /// `acl.enable_token_replication`.
-    pub enable_token_replication: bool,
     /// `acl.tokens`.
     pub tokens: AclTokens,
 }
@@ -81,7 +79,6 @@ impl Default for AclOptions {
             token_ttl: Duration::from_secs(30),
             enable_key_list_policy: false,
             enable_token_persistence: false,
-            enable_token_replication: false,
             tokens: AclTokens::default(),
         }
     }

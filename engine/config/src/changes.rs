@@ -124,9 +124,16 @@ impl AgentConfig {
         changes.restart("log_json", self.log_json != log_json);
         changes.restart("log_file, log_rotate_*", self.log_file != log_file);
 
+        let wan = &self.raft.membership.wan;
+        changes.restart(
+            "retry_join_wan, retry_interval_wan, reconnect_timeout_wan, ports.serf_wan",
+            *wan != raft.membership.wan,
+        );
+        let mut membership = raft.membership.clone();
+        membership.wan.clone_from(wan);
         changes.restart(
             "read_replica, leave_on_terminate, skip_leave_on_interrupt, rejoin_after_leave, reconnect_timeout",
-            self.raft.membership != raft.membership,
+            self.raft.membership != membership,
         );
         let compaction = RaftOptions {
             multiplier: self.raft.multiplier,

@@ -12,6 +12,7 @@ pub mod definitions;
 pub mod http_limits;
 pub mod http_rules;
 pub mod options;
+pub mod wan;
 
 use std::{
     collections::BTreeMap,

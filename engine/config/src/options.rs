@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use curia_state::records::AutopilotConfig;
 
-use crate::acl::Secret;
+use crate::{acl::Secret, wan::WanOptions};
 
 /// `autopilot`: what a new cluster begins with; later the operator's API decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +75,8 @@ pub struct MembershipOptions {
     pub rejoin_after_leave: bool,
     /// `reconnect_timeout`: as the leader, it removes a server that has been silent for this long.
     pub reconnect_timeout: Duration,
+    /// How it finds the servers of other datacenters.
+    pub wan: WanOptions,
 }
 
 impl Default for MembershipOptions {
@@ -86,6 +88,7 @@ impl Default for MembershipOptions {
             leave_on_interrupt: false,
             rejoin_after_leave: false,
             reconnect_timeout: Duration::from_secs(72 * 3600),
+            wan: WanOptions::default(),
         }
     }
 }

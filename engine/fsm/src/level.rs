@@ -11,6 +11,8 @@ use wire::{Command, RecordCommand, RecordKind, WireError};
 use crate::{
     FEATURE_LEVEL, Outcome,
     records::{RecordOp, packed},
+    replication,
+    replication::Replication,
     txn_catalog::MixedOp,
 };
 
@@ -40,6 +42,9 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
     let Command::Record(record) = Command::decode(command).ok()? else {
         return None;
     };
+    if Replication::decode(&record).is_some() {
+        return Some((replication::LEVEL, "Replication between datacenters"));
+    }
     if !matches!(
         record.kind,
         Register | RecordKind::Txn | AclBootstrap | AclTokenSet | AclRoleSet

@@ -22,6 +22,7 @@ pub mod level;
 mod lookahead;
 pub mod queries;
 pub mod records;
+pub mod replication;
 pub mod restore;
 pub mod sessions;
 pub mod tombstones;
@@ -326,6 +327,9 @@ fn apply(
             Ok(Outcome::Txn(Box::new(outcome)))
         }
         Some(Command::Record(record)) if record.kind == level::KIND => {
+            if let Some(command) = replication::Replication::decode(&record) {
+                return Ok(replication::apply(txn, index, command));
+            }
             level::apply(txn, &record).map_err(|source| FsmError::UnknownCommand { index, source })
         }
         Some(Command::Record(record)) => {

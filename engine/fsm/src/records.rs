@@ -25,6 +25,8 @@ use crate::{
     config::ConfigRequest,
     queries,
     queries::QueryRequest,
+    replication,
+    replication::Replication,
     restore,
     restore::RestoreStep,
     sessions,
@@ -193,9 +195,15 @@ pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireE
 }
 
 /// Like [`check_sent`], for a command that another server has checked and forwarded. Also accepts ignorable
-/// commands and restore steps.
+/// commands, restore steps and the confirmation of replication.
 pub fn check(bytes: &[u8]) -> Result<(), WireError> {
-    check_known(&Command::decode(bytes)?).map(drop)
+    let command = Command::decode(bytes)?;
+    if let Command::Record(record) = &command
+        && let Some(Replication::Follow { .. }) = Replication::decode(record)
+    {
+        return Ok(());
+    }
+    check_known(&command).map(drop)
 }
 
 fn check_known(command: &Command<'_>) -> Result<Option<RecordOp>, WireError> {
@@ -231,6 +239,9 @@ fn leaders_own(what: &str) -> WireError {
 
 /// Applies a command at `index`. A refused command changes nothing.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp) -> Outcome {
+    if let Some(why) = replication::refusal(txn.tables(), op) {
+        return Outcome::Refused(why);
+    }
     if matches!(op, RecordOp::Restore(_)) {
         // A restore reads and writes the index table itself. Settling after the savepoint would let a refusal
         // roll back the index updates of earlier commands in the run, and runs differ between servers.

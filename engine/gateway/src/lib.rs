@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
-use curia_query::{client_nodes::ClientNodes, operator::Operation};
+use curia_query::{acl::Resolved, client_nodes::ClientNodes, operator::Operation};
 use curia_registry::{
     request::{AgentReply, AgentRequest},
     tokens::Tokens,
@@ -108,6 +108,8 @@ pub struct ServerInfo {
     pub node_id: String,
     /// `-datacenter`.
     pub datacenter: String,
+    /// `primary_datacenter`.
+    pub primary_datacenter: String,
     /// Server address `ip:port`.
     pub server_address: String,
     /// How other networks reach it, if not there (`advertise_addr_wan`).
@@ -233,6 +235,11 @@ pub trait Gateway: Clone + 'static {
     /// The client agents in this server's catalog, at once. They may be a moment out of date.
     fn client_nodes(&self) -> Arc<ClientNodes> {
         Arc::default()
+    }
+
+    /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.
+    fn resolve_in_primary(&self, _secret: &str) -> impl Future<Output = Option<Resolved>> {
+        async { None }
     }
 
     /// The cluster's feature level, as far as this server has applied the log, at once.

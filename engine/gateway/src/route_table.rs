@@ -123,6 +123,8 @@ pub static ROUTES: &[Served] = &[
     at("/v1/operator/raft/configuration", GET),
     at("/v1/operator/raft/peer", DELETE),
     at("/v1/operator/raft/transfer-leader", POST),
+    at("/v1/operator/replication", GET),
+    at("/v1/operator/replication/confirm", PUT),
     at("/v1/operator/usage", GET),
     at("/v1/query", GET_POST),
     at("/v1/query/{name}/execute", GET),

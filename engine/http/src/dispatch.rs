@@ -10,12 +10,14 @@ use crate::{
     auth::{AclFilter, Filtered, Permission},
     connection::{admission::Admitted, socket::Connection},
     endpoints::{
-        agent, autopilot, catalog, config, coordinates, queries, sessions, snapshot, usage,
+        agent, autopilot, catalog, config, coordinates, queries, replication, sessions, snapshot,
+        usage,
     },
     error::HttpError,
     handler::{
         call::{Call, Outcome},
         context::Context,
+        datacenters,
     },
     request::{
         body::Upload,
@@ -57,6 +59,9 @@ pub(crate) async fn answer<G: Gateway>(
         body,
         admitted,
     };
+    if matches!(family, Family::Acl | Family::Config) {
+        Box::pin(datacenters::check_write(&mut call, family, rest)).await?;
+    }
     call.check_path().await?;
     // Each future is boxed: a connection keeps room for its largest future as long as it lives, and a blocked
     // query of one family should not pay for the needs of another.
@@ -70,6 +75,7 @@ pub(crate) async fn answer<G: Gateway>(
         Family::Health => Box::pin(catalog::health(call, rest)).await,
         Family::Config => Box::pin(config::answer(call, rest)).await,
         Family::Query => Box::pin(queries::answer(call, rest)).await,
+        Family::Replication => Box::pin(replication::answer(call, rest)).await,
         Family::Session => Box::pin(sessions::answer(call, rest)).await,
         Family::Snapshot => Box::pin(snapshot::answer(call)).await,
         Family::Usage => Box::pin(usage::answer(call)).await,

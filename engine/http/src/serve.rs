@@ -39,7 +39,7 @@ use crate::{
     dispatch,
     endpoints::{kv, raft, txn},
     error::HttpError,
-    handler::{context::Context, forward, rate_limit},
+    handler::{context::Context, datacenters, forward, rate_limit},
     link::{LinkPeer, LinkRoutes, Links, LocalFuture},
     request::{
         body::Upload,
@@ -55,6 +55,7 @@ use crate::{
         reply::{Content, Reply, ReplyBody, X_CONSUL_DEFAULT_ACL_POLICY, not_allowed},
     },
     serve_link, validate,
+    wan::Wan,
 };
 
 /// One executor's HTTP service. Cheap to clone.
@@ -92,6 +93,7 @@ impl<G: Gateway> HttpService<G> {
             gzip: Gzip::default(),
             acl_memo: Default::default(),
             upstream: Default::default(),
+            wan: Default::default(),
         }))
     }
 
@@ -129,6 +131,14 @@ impl<G: Gateway> HttpService<G> {
     pub fn forward_to(&self, servers: Rc<dyn Links>) {
         let is_first = (self.0.upstream.set(forward::Destination::new(servers))).is_ok();
         assert!(is_first, "the upstream is set once");
+    }
+
+    /// Lets this service of a server forward requests to other datacenters.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn set_wan(&self, wan: Rc<Wan>) {
+        assert!(self.0.wan.set(wan).is_ok(), "the WAN is set once");
     }
 
     /// Gives up the next `count` connections that complete a request, for another executor to serve.
@@ -335,7 +345,18 @@ pub(crate) async fn respond<G: Gateway>(
         }
         Err(refusal) => Err(refusal),
     };
-    let mut reply = answered.unwrap_or_else(Reply::refusal);
+    let mut reply = match answered {
+        Ok(reply) => reply,
+        Err(HttpError {
+            datacenter: Some(to),
+            ..
+        }) => {
+            let forward =
+                datacenters::forward(&context, to, &link, &parts, &mut body, &mut admitted);
+            Box::pin(forward).await.unwrap_or_else(Reply::refusal)
+        }
+        Err(refusal) => Reply::refusal(refusal),
+    };
     if let Some(name) = served.and_then(|served| TIMED_ROUTES.name(served, &parts.method)) {
         context.meter.answered(name, begun.elapsed());
     }

@@ -4,7 +4,7 @@
 //! cluster. Pure functions turn a view into the next single [`Step`]: [`autopilot`] by itself,
 //! [`operations`] for an operator, [`handover`] when the leader should give way. The [`Directory`] decides
 //! which connections are those of peers, and [`recovery`] forces a peer set after an outage. [`clients`]
-//! decides which client agents are alive.
+//! decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
 //!
 //! Invariant: a change adds or removes at most one voter, and leaves a quorum of live voters.
 //!
@@ -22,6 +22,7 @@ mod roster;
 #[cfg(test)]
 mod tests;
 mod view;
+pub mod wan;
 
 pub use change::{Change, Step, describe_changes};
 pub use directory::{Admission, Directory, PeerSets};

@@ -75,6 +75,7 @@ fn shown(entry: &ConfigEntry) -> Value {
 pub(crate) fn touched(entry: &ConfigEntry, each: &mut dyn FnMut(Subject)) {
     each(of_entry(&entry.kind, &entry.name));
     each(of_kind(&entry.kind));
+    each(Subject::table(ConfigEntries::ID));
 }
 
 fn of_entry(kind: &str, name: &str) -> Subject {

@@ -44,6 +44,7 @@ pub mod sessions;
 pub mod subjects;
 pub mod txn;
 pub mod usage;
+pub mod wan;
 
 pub use acl::AclQuery;
 pub use agent::{AgentQuery, NodeHealth, NodeRows};

@@ -53,7 +53,7 @@ pub enum TokenKind {
     Default,
     /// Answers to DNS questions. There is no DNS here: it is kept, and without an effect.
     Dns,
-    /// Replication of ACLs. There is one datacenter here: it is kept, and without an effect.
+    /// Replication of ACL objects and config entries from the primary datacenter.
     Replication,
 }
 

@@ -22,7 +22,7 @@ use curia_cluster::{bootstrap::Own, departure::Departure, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, changes::InForce};
 use curia_consensus::Configuration;
 use curia_gateway::{ServerInfo, metrics::Counted};
-use curia_http::HttpService;
+use curia_http::{HttpService, wan::Wan};
 use curia_io::{Interest, Readiness};
 use curia_membership::Profile;
 use curia_registry::{configured::Configured, events::UserEvent};
@@ -62,6 +62,7 @@ use crate::{
         greeter::Greeter,
         peers::{LinkEvent, PeerPool},
     },
+    wan::{probes::Prober, replication},
 };
 
 /// How long a stopping server waits for its log and its answers, at most.
@@ -102,6 +103,7 @@ pub struct Executor {
     router: Router,
     service: HttpService<Router>,
     greeter: Greeter,
+    prober: Rc<Prober>,
     /// What this server knows while it has no cluster; only the first executor uses it.
     bootstrap_state: Rc<BootstrapState>,
     /// On the other executors: the system shard's peer set, once the first executor says to serve.
@@ -136,6 +138,7 @@ impl Executor {
         let event_loop = EventLoop::new(ring, links, status_cache.clone());
         let info = server_info(&config, &place);
         let calls = AgentRpc::new(Rc::clone(&core_channels));
+        let prober = Prober::new(Arc::clone(&place.wan), greeter.clone());
         let router = Router::new(
             Rc::clone(&event_loop),
             Rc::clone(&core_channels),
@@ -143,11 +146,14 @@ impl Executor {
             place.logs(),
             config.rpc_hold_timeout,
             info,
+            Wan::new(Arc::clone(&place.wan), prober.clone()),
         );
         let service = HttpService::new(router.clone(), config.http);
         if let Some(upstream) = router.upstream() {
             service.forward_to(upstream.clone());
             event_loop.refuse(Some("a client agent has no state of its own".to_owned()));
+        } else {
+            service.set_wan(Rc::clone(router.wan()));
         }
         let executor = Self {
             clients: Clients::new(config.http.client_connections_max),
@@ -163,6 +169,7 @@ impl Executor {
             router,
             service,
             greeter,
+            prober,
             bootstrap_state,
             cluster: RefCell::default(),
             waiting: Cancels::default(),
@@ -362,12 +369,14 @@ impl Executor {
                 admission: Admission::new(AdmissionLimits::default()),
                 acl_resolver: self.service.acl_resolver(),
                 service: self.service.clone(),
+                prober: Rc::clone(&self.prober),
             }));
             if self.config.acl.enabled {
                 self.keep_acl();
             }
             self.keep_entries();
             self.keep_clients();
+            self.federate();
             log::info!(
                 target: "agent.server",
                 "serving: cluster={} servers={} quorum={} shards={}",
@@ -408,6 +417,14 @@ impl Executor {
             self.config.raft.membership.reconnect_timeout,
         );
         glommio::spawn_local(async move { router.client_agents().run(timeout).await }).detach();
+    }
+
+    /// Takes part in the WAN pool, and replicates from the primary datacenter while this server leads.
+    fn federate(&self) {
+        glommio::spawn_local(Rc::clone(&self.prober).run(self.place.path.clone())).detach();
+        let event_loop = Rc::clone(&self.event_loop);
+        let leads = move || event_loop.leader(ShardId(0)).here;
+        glommio::spawn_local(replication::keep(self.router.clone(), leads)).detach();
     }
 
     /// Blocking queries were ended by the shards' last turn: lets their answers leave.
@@ -656,6 +673,7 @@ fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {
         node_name: config.node_name.clone(),
         node_id: place.identity.node_id.clone(),
         datacenter: config.datacenter.clone(),
+        primary_datacenter: config.primary_datacenter.clone(),
         server_address: config.server_advertise.to_string(),
         wan_advertise: config.wan_advertise,
         node_meta: config.node_meta.clone(),

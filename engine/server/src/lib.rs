@@ -16,6 +16,7 @@ mod signals;
 mod start;
 pub mod startup;
 pub mod transport;
+mod wan;
 pub mod watch_handlers;
 
 pub use rpc::slots::{CLIENTS_MAX, PEER_CONNECTIONS_MAX, STRANGERS_MAX};

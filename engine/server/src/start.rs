@@ -47,6 +47,7 @@ use crate::{
         cross_core::{ChannelEnds, mesh},
         greeter::SharedDirectory,
     },
+    wan::pool_file,
     watch_handlers::Watches,
 };
 
@@ -66,7 +67,6 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         host::use_small_pages();
     }
     host::prepare(config.executors)?;
-    only_what_is_built(&config)?;
     let as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;
     let path = match (&config.data_dir, &temporary) {
@@ -116,6 +116,11 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         )
         .map_err(|error| format!("-data-dir: {}: {error}", data.path().display()))?,
         buckets: Arc::default(),
+        wan: Arc::new(pool_file::open(
+            &config,
+            &data.identity().node_id,
+            data.path(),
+        )),
         directory: SharedDirectory::new(Directory::new(data.identity().server_id(), random_u64())),
     };
     if !config.is_client() {
@@ -182,7 +187,20 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
             }
         }
     }
-    listeners.server.extend(listen_for_gossip(config));
+    let wan_port = config
+        .raft
+        .membership
+        .wan
+        .port
+        .filter(|port| Some(*port) != config.gossip_port);
+    for (port, flag) in [
+        (config.gossip_port, "-serf-lan-port"),
+        (wan_port, "-serf-wan-port"),
+    ] {
+        listeners
+            .server
+            .extend(listen_for_gossip(config, port, flag));
+    }
     Ok((listeners, files))
 }
 
@@ -190,12 +208,16 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
 /// was configured. The default gossip port is left to a Consul agent that this machine may run, and a
 /// server that joins by it finds this one anyway (`startup::discovery`). A port in use does not fail the
 /// start.
-fn listen_for_gossip(config: &AgentConfig) -> Option<TcpListener> {
+fn listen_for_gossip(
+    config: &AgentConfig,
+    port: Option<u16>,
+    flag: &'static str,
+) -> Option<TcpListener> {
     let address = SocketAddr::new(
         config.server_bind.ip(),
-        config.gossip_port.filter(|_| !config.is_client())?,
+        port.filter(|_| !config.is_client())?,
     );
-    match bind_after_others(address, "-serf-lan-port") {
+    match bind_after_others(address, flag) {
         Ok(listener) => Some(listener),
         Err(error) => {
             let server = config.server_bind;
@@ -206,22 +228,6 @@ fn listen_for_gossip(config: &AgentConfig) -> Option<TcpListener> {
             None
         }
     }
-}
-
-/// Refuses what a configuration asks for and this build does not give, where the server would be
-/// less protected without; says the rest in the log. Each part takes its lines from here when it
-/// reads its options.
-fn only_what_is_built(config: &AgentConfig) -> Result<(), String> {
-    let waiting = [(
-        "acl.enable_token_replication",
-        config.acl.enable_token_replication,
-    )];
-    for (key, given) in waiting {
-        if given {
-            log::warn!(target: "agent", "{key}: accepted, but has no effect in this build of curia");
-        }
-    }
-    Ok(())
 }
 
 /// Prepares a server that has left its cluster to join it again as a new member, if it is meant to.

@@ -3,7 +3,7 @@
 //! A blocking query that was not woken is answered at its deadline, and looks like one for which nothing
 //! changed. Only an observer that sees both the state and the blocked queries can tell them apart.
 
-use curia_query::RecordQuery;
+use curia_query::wan::ShardQuery;
 use curia_state::Tables;
 use wire::{Index, Query, QueryBody};
 
@@ -38,7 +38,7 @@ fn missed(tables: &Tables, query: &Query) -> bool {
             let gone = tables.tombstones.view().max_stamp(prefix);
             Index(rows.max(gone))
         }
-        QueryBody::Record(question) => RecordQuery::decode(question)
+        QueryBody::Record(question) => ShardQuery::decode(question)
             .expect("it was read when the request arrived")
             .index(tables),
         _ => return false,

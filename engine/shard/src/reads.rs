@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
 use curia_fsm::{Fsm, read_only, restore::restored_index};
-use curia_query::{CatalogCache, RecordQuery, TooLong};
+use curia_query::{CatalogCache, RecordQuery, TooLong, wan::ShardQuery};
 use curia_state::Store;
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, WatchFrom};
 
@@ -307,8 +307,8 @@ fn is_of_another_cluster(index: Index, read_context: ReadContext<'_>) -> bool {
 }
 
 /// The record query in a request that was accepted.
-fn asked_of(question: &[u8]) -> RecordQuery {
-    RecordQuery::decode(question).expect("it was read when the request arrived")
+fn asked_of(question: &[u8]) -> ShardQuery {
+    ShardQuery::decode(question).expect("it was read when the request arrived")
 }
 
 /// Answers a read that may be answered, or parks it if it waits for a change.
@@ -429,10 +429,11 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             let (question, tables) = (asked_of(encoded), store.tables());
             let index = question.index(tables);
             let document = match question {
-                RecordQuery::Catalog(question) => {
+                ShardQuery::Record(RecordQuery::Catalog(question)) => {
                     read_context.catalog_cache.begin(encoded, question, tables)
                 }
-                question => question.begin(tables),
+                ShardQuery::Record(question) => question.begin(tables),
+                ShardQuery::Wan(question) => question.begin(tables),
             };
             (index, ReadBody::Document(document?))
         }

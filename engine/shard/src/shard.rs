@@ -11,7 +11,7 @@ pub(crate) use compaction::descriptor;
 use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
 use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, Watch};
-use curia_query::{CatalogCache, RecordQuery};
+use curia_query::{CatalogCache, wan::ShardQuery};
 use curia_state::schema::Change;
 use curia_wal::{Log, LogError};
 pub(crate) use membership::Membership;
@@ -685,7 +685,7 @@ pub(crate) fn peer_sets(entries: &[Entry]) -> Result<Vec<(Index, PeerSet)>, Wire
 /// Why this build cannot answer a record query.
 fn unreadable_question(query: &Query) -> Option<String> {
     match &query.body {
-        QueryBody::Record(question) => RecordQuery::decode(question).err().map(|e| e.to_string()),
+        QueryBody::Record(question) => ShardQuery::decode(question).err().map(|e| e.to_string()),
         _ => None,
     }
 }

@@ -132,6 +132,7 @@ impl Default for State {
             batches_read: 0,
             fail_after_batches: None,
             info: ServerInfo {
+                primary_datacenter: "dc1".into(),
                 node_name: "s1".into(),
                 node_id: NODE_ID.into(),
                 datacenter: "dc1".into(),

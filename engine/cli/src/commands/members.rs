@@ -35,7 +35,7 @@ pub(crate) struct MembersFlags {
     /// regular expression
     #[arg(long, value_name = "REGEXP", default_value = ".*")]
     status: String,
-    /// Lists the WAN members, which in Consul include the servers of other datacenters
+    /// Lists the servers of all datacenters
     #[arg(long)]
     wan: bool,
     /// Lists only members that match this filter expression

@@ -23,8 +23,8 @@ use crate::{
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct JoinFlags {
-    /// Consul's flag for servers of other datacenters
-    #[arg(long, hide = true)]
+    /// Joins the datacenters of these servers to the contacted server's
+    #[arg(long)]
     wan: bool,
     /// Server addresses, HOST or HOST:PORT
     #[arg(value_name = "ADDRESS")]
@@ -61,8 +61,8 @@ pub(crate) struct ForceLeaveFlags {
     /// Also removes the server from the list of members
     #[arg(long)]
     prune: bool,
-    /// Consul's flag for servers of other datacenters
-    #[arg(long, hide = true)]
+    /// The server is in another datacenter, and NODE is its name in `curia members -wan`
+    #[arg(long)]
     wan: bool,
     /// Node name of the server
     #[arg(value_name = "NODE")]

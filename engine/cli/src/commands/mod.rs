@@ -18,6 +18,7 @@ pub(crate) mod monitor;
 pub(crate) mod operator;
 mod recover;
 pub(crate) mod reload;
+pub(crate) mod replication;
 pub(crate) mod services;
 pub(crate) mod session;
 pub(crate) mod snapshot;

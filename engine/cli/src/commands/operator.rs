@@ -131,6 +131,8 @@ pub(crate) enum OperatorCommand {
     Raft(RaftCommand),
     #[command(subcommand)]
     Autopilot(super::autopilot::AutopilotCommand),
+    #[command(subcommand)]
+    Replication(super::replication::ReplicationCommand),
 }
 
 #[derive(Debug, Subcommand)]

@@ -261,8 +261,16 @@ pub(super) fn to_join(layer: &Layer) -> impl Iterator<Item = &Sourced<String>> {
 
 /// `host:port` of the servers to join, each once.
 pub(super) fn retry_join(layer: &Layer, default_port: u16) -> Result<Vec<String>, ConfigError> {
+    addresses_to_join(to_join(layer), default_port)
+}
+
+/// `host:port` of the servers that these values name, each once.
+pub(super) fn addresses_to_join<'a>(
+    given: impl IntoIterator<Item = &'a Sourced<String>>,
+    default_port: u16,
+) -> Result<Vec<String>, ConfigError> {
     let mut addresses: Vec<String> = Vec::new();
-    for Sourced { value, origin } in to_join(layer) {
+    for Sourced { value, origin } in given {
         // A template may give several addresses, with spaces between.
         let listed = match value.contains("{{") {
             true => {

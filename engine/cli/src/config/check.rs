@@ -40,6 +40,7 @@ use super::{
     layer::{Layer, Sourced},
     membership::{check_client, is_client, membership},
     options::{acl, autopilot, http_rules, log_file, outputs, telemetry},
+    wan::wan,
     watches::watches,
 };
 
@@ -142,7 +143,8 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     };
     let joined = out.or(retry_join(layer, join_port), Vec::new());
     let can_join = !joined.is_empty() && server_port != 0;
-    let membership = membership(layer, &mut bootstrap, can_join, &mut out.warnings);
+    let mut membership = membership(layer, &mut bootstrap, can_join, &mut out.warnings);
+    membership.wan = wan(layer, server_port, &mut out.warnings);
     let gossip_port = out.or(gossip_port(layer), None);
     let node_name = node_name(layer, &mut out.warnings);
     AgentConfig {
@@ -627,14 +629,7 @@ fn primary_datacenter(layer: &Layer, own: &str, out: &mut Findings) -> String {
     let Some(given) = given else {
         return own.to_string();
     };
-    let name = out.or(name_of_datacenter(&given), own.to_string());
-    if name != own {
-        out.warnings.push(format!(
-            "{}: {name:?} is not this datacenter, {own:?}: curia does not federate datacenters",
-            given.origin
-        ));
-    }
-    name
+    out.or(name_of_datacenter(&given), own.to_string())
 }
 
 fn data_dir(

@@ -123,7 +123,6 @@ pub(crate) const FOREIGN_FLAGS: &[(&str, &str, bool)] = &[
     ("recursor", "recursors", false),
     ("rejoin", "rejoin_after_leave", true),
     ("retry-interval-wan", "retry_interval_wan", false),
-    ("retry-join-wan", "retry_join_wan", false),
     ("retry-max", "retry_max", false),
     ("retry-max-wan", "retry_max_wan", false),
     ("segment", "segment", false),
@@ -250,6 +249,10 @@ pub(crate) struct AgentFlags {
     /// comma-separated list. The port defaults to this server's -server-port.
     #[arg(long, value_name = "ADDR", action = ArgAction::Append)]
     pub(crate) retry_join: Vec<String>,
+    /// Address of a server in another datacenter, HOST or HOST:PORT, retried until it responds.
+    /// Repeatable, or a comma-separated list.
+    #[arg(long, value_name = "ADDR", action = ArgAction::Append)]
+    pub(crate) retry_join_wan: Vec<String>,
     /// Minimum time between log messages about a -retry-join address that cannot be resolved or does
     /// not respond. The address itself is retried several times a second until a cluster is found
     /// [default: 30s]

@@ -66,6 +66,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("locality.zone", Text),
     ("datacenter", Text),
     ("primary_datacenter", Text),
+    ("retry_join_wan", Texts),
+    ("start_join_wan", Old("retry_join_wan")),
+    ("retry_interval_wan", Duration),
+    ("reconnect_timeout_wan", Duration),
     ("data_dir", Text),
     ("pid_file", Text),
     ("log_level", Text),
@@ -101,7 +105,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("ports.proxy_min_port", Ignored),
     ("ports.rpc", Ignored),
     ("ports.serf_lan", Number),
-    ("ports.serf_wan", Ignored),
+    ("ports.serf_wan", Number),
     ("ports.sidecar_max_port", Ignored),
     ("ports.sidecar_min_port", Ignored),
     ("unix_sockets", Object),
@@ -328,12 +332,9 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("raft_logstore", Ignored),
     ("raft_prevote_disabled", Ignored),
     ("raft_protocol", Ignored),
-    ("reconnect_timeout_wan", Ignored),
     ("recursor", Ignored),
     ("recursors", Ignored),
     ("reporting", Ignored),
-    ("retry_interval_wan", Ignored),
-    ("retry_join_wan", Ignored),
     ("retry_max", Ignored),
     ("retry_max_wan", Ignored),
     ("revision", Ignored),
@@ -351,7 +352,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("server_name", Ignored),
     ("server_rejoin_age_max", Ignored),
     ("snapshot_agent", Ignored),
-    ("start_join_wan", Ignored),
     ("sync_coordinate_interval_min", Ignored),
     ("sync_coordinate_rate_target", Ignored),
     ("syslog_facility", Ignored),
@@ -372,14 +372,18 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
 
 /// Keys for which a value of the wrong type is a warning. The first release accepts any value for them, and its
 /// configuration files must keep working.
-pub(super) const LENIENT: [&str; 8] = [
+pub(super) const LENIENT: &[&str] = &[
     "autopilot.disable_upgrade_migration",
     "autopilot.redundancy_zone_tag",
     "autopilot.upgrade_version_tag",
     "leave_on_terminate",
+    "ports.serf_wan",
     "read_replica",
     "reconnect_timeout",
+    "reconnect_timeout_wan",
     "rejoin_after_leave",
+    "retry_interval_wan",
+    "retry_join_wan",
     "skip_leave_on_interrupt",
 ];
 

@@ -273,6 +273,12 @@ impl Layer {
                     let sourced = texts.into_iter().map(|text| Sourced::new(text, at));
                     self.texts.entry(key).or_default().extend(sourced);
                 }
+                None if LENIENT.contains(&key) => {
+                    self.warn(
+                        key,
+                        format!("{at}: must be a list of strings: the value is ignored"),
+                    );
+                }
                 None => self.wrong(at, "a list of strings", &value),
             },
             Kind::TextMap => {
@@ -492,10 +498,10 @@ mod tests {
 
     #[test]
     fn ports_that_are_not_wanted_are_not_warned_of() {
-        let layer = layer(&[json!({"ports": {"dns": -1, "grpc": -1, "serf_wan": 8302}})]);
+        let layer = layer(&[json!({"ports": {"dns": -1, "grpc": -1, "rpc": 8400}})]);
         assert_eq!(
             layer.warnings,
-            ["0.json: ports.serf_wan: has no effect on a curia server"]
+            ["0.json: ports.rpc: has no effect on a curia server"]
         );
     }
 

@@ -84,6 +84,7 @@ pub(super) fn membership(
             .map_or(is_client, |skip| !skip.value),
         rejoin_after_leave: layer.is_on("rejoin_after_leave"),
         reconnect_timeout: reconnect_timeout(layer, warnings),
+        wan: Default::default(),
     }
 }
 

@@ -35,6 +35,7 @@ mod options;
 mod sources;
 mod templates;
 mod tree;
+mod wan;
 mod watches;
 
 use std::path::{Path, PathBuf};
@@ -222,6 +223,7 @@ fn take_flags(layer: &mut Layer, flags: &AgentFlags) {
     }
     let lists = [
         ("retry_join", "-retry-join", &flags.retry_join),
+        ("retry_join_wan", "-retry-join-wan", &flags.retry_join_wan),
         ("node_meta", "-node-meta", &flags.node_meta),
     ];
     for (key, flag, texts) in lists {

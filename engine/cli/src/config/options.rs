@@ -46,7 +46,6 @@ pub(super) fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
         token_ttl: ttl("acl.token_ttl", default.token_ttl, out),
         enable_key_list_policy: layer.is_on("acl.enable_key_list_policy"),
         enable_token_persistence: layer.is_on("acl.enable_token_persistence"),
-        enable_token_replication: layer.is_on("acl.enable_token_replication"),
         tokens: AclTokens {
             initial_management: secret(layer, "acl.tokens.initial_management"),
             agent: secret(layer, "acl.tokens.agent"),

@@ -33,7 +33,7 @@ pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use keys::{
     Folders, Sees, check_key, list_all, may_hear, must_change, must_read, see_rows, wrong_keys,
 };
-pub use prepared_queries::{executed, found, hides_secrets, must_explain, must_see};
+pub use prepared_queries::{ExecutedParts, executed, found, hides_secrets, must_explain, must_see};
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
 pub use ready::{initial_management, last_bootstrap, wait as wait_for_policies};
 pub use resolver::{AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};

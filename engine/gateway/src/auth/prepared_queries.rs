@@ -122,27 +122,42 @@ pub async fn executed<G: Gateway>(
     })
 }
 
+/// The fields of an execution's result.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ExecutedParts<'a> {
+    /// The service's name.
+    #[serde(borrow)]
+    pub service: &'a RawValue,
+    /// Its instances.
+    #[serde(borrow)]
+    pub nodes: Vec<&'a RawValue>,
+    /// The query's DNS options.
+    #[serde(borrow, rename = "DNS")]
+    pub dns: &'a RawValue,
+    /// The datacenter of the instances.
+    #[serde(borrow)]
+    pub datacenter: &'a RawValue,
+    /// Always empty.
+    #[serde(borrow)]
+    pub peer_name: &'a RawValue,
+    /// How many other datacenters were asked.
+    pub failovers: u64,
+}
+
+impl<'a> ExecutedParts<'a> {
+    /// Parses a result.
+    pub fn of(executed: &'a [u8]) -> Result<Self, Failure> {
+        read(executed)
+    }
+}
+
 /// At most `limit` instances of a result; all for 0.
 fn cut(executed: &Bytes, limit: u64) -> Result<Bytes, Failure> {
-    #[derive(Deserialize, Serialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Parts<'a> {
-        #[serde(borrow)]
-        service: &'a RawValue,
-        #[serde(borrow)]
-        nodes: Vec<&'a RawValue>,
-        #[serde(borrow, rename = "DNS")]
-        dns: &'a RawValue,
-        #[serde(borrow)]
-        datacenter: &'a RawValue,
-        #[serde(borrow)]
-        peer_name: &'a RawValue,
-        failovers: u64,
-    }
     if limit == 0 {
         return Ok(executed.clone());
     }
-    let mut parts: Parts<'_> = read(executed)?;
+    let mut parts = ExecutedParts::of(executed)?;
     parts
         .nodes
         .truncate(usize::try_from(limit).unwrap_or(usize::MAX));

@@ -312,19 +312,28 @@ impl AclResolver {
         }
     }
 
-    /// Resolves a token at the leader, which may still have to create the initial management token.
+    /// Resolves a token at the leader, which may still have to create the initial management token, and then in
+    /// the primary datacenter.
     async fn ask_leader<G: Gateway>(
         &self,
         gateway: &G,
         secret: &str,
         question: &RecordQuery,
     ) -> Result<Option<Resolved>, Failure> {
+        let in_primary = || Box::pin(gateway.resolve_in_primary(secret));
         if !secret.is_empty() && same(secret, ready::initial_management(&self.options)) {
+            // The leader of a secondary datacenter never creates it.
+            if let Some(resolved) = in_primary().await {
+                return Ok(Some(resolved));
+            }
             let (hold, exists) = (gateway.info().hold, |duties: &Duties| !duties.management);
             // Boxed, so that the futures of other requests keep no room for it.
             Box::pin(ready::until(gateway, secret, hold, exists)).await?;
         }
-        ask(gateway, ReadMode::Default, question).await
+        match ask(gateway, ReadMode::Default, question).await? {
+            None => Ok(in_primary().await),
+            resolved => Ok(resolved),
+        }
     }
 
     fn compile(

@@ -59,6 +59,8 @@ pub(crate) fn of<'p>(
         Family::Acl => acl(method, rest),
         Family::Agent => agent(rest, node),
         Family::Autopilot => of_name(Resource::Operator, "", by_method(method)),
+        // Its handler also requires `acl`.
+        Family::Replication => of_name(Resource::Operator, "", by_method(method)),
         Family::Catalog => catalog(rest),
         Family::Config => config(method, rest),
         Family::Coordinate => coordinate(rest),

@@ -33,7 +33,7 @@ use crate::{
     handler::{
         cached,
         cached::Cache,
-        call::{Call, Outcome},
+        call::{Call, Outcome, decode},
     },
     request::reads::ReadOptions,
     response::reply::{Content, Reply},
@@ -179,7 +179,7 @@ fn has_cache(about: &About) -> bool {
 }
 
 fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
-    let document = serde_json::json!([call.context.info.datacenter]).to_string();
+    let document = serde_json::json!(call.context.datacenters()).to_string();
     let document = call.styled(Bytes::from(document));
     let cache = match call.params.cached {
         true => Cache::Hit { age_ms: 0 },
@@ -189,10 +189,11 @@ fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 }
 
 async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let body = call.json::<RegisterBody>().await?;
+    let json = call.body().await?;
+    let mut body: RegisterBody = decode(&json)?;
+    datacenter(&mut call, json, &mut body.datacenter)?;
     let level = call.context.gateway.feature_level();
-    let mut request = body.request(level).map_err(HttpError::internal)?;
-    datacenter(&call, &mut request.datacenter)?;
+    let request = body.request(level).map_err(HttpError::internal)?;
     check_registration(&request).map_err(HttpError::internal)?;
     commit(call, RecordOp::Register(request)).await
 }
@@ -225,8 +226,9 @@ pub(crate) fn check_reserved_meta(node: &str, service: &Service) -> Result<(), S
 }
 
 async fn deregister<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let mut body = call.json::<DeregisterBody>().await?;
-    datacenter(&call, &mut body.datacenter)?;
+    let json = call.body().await?;
+    let mut body: DeregisterBody = decode(&json)?;
+    datacenter(&mut call, json, &mut body.datacenter)?;
     if body.node.is_empty() {
         return Err(HttpError::internal("Must provide node"));
     }
@@ -248,16 +250,21 @@ async fn commit<G: Gateway>(mut call: Call<'_, G>, op: RecordOp) -> Outcome<G> {
     Ok(Reply::written(written.ok, written.index.0, style))
 }
 
-/// The datacenter that a body names must be ours, and is if it names none.
-fn datacenter<G: Gateway>(call: &Call<'_, G>, named: &mut String) -> Result<(), HttpError> {
+/// Sends the request to the datacenter that its `body` names, which is this one if it names none.
+fn datacenter<G: Gateway>(
+    call: &mut Call<'_, G>,
+    body: Bytes,
+    named: &mut String,
+) -> Result<(), HttpError> {
     let ours = &call.context.info.datacenter;
     if named.is_empty() {
         named.clone_from(ours);
     }
-    match named == ours {
-        true => Ok(()),
-        false => Err(HttpError::internal("No path to datacenter")),
+    if named == ours {
+        return Ok(());
     }
+    call.body.unread(body);
+    Err(HttpError::elsewhere(named))
 }
 
 /// What is not known is refused, as in Consul: without a service or a check the whole node goes.

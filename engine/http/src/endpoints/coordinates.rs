@@ -29,12 +29,11 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         "update" => update(call).await,
         "datacenters" => {
             call.admit(false)?;
-            // Servers of one datacenter: there is no distance between datacenters to show.
-            let datacenter = &call.context.info.datacenter;
-            let document = serde_json::json!([
-                {"Datacenter": datacenter, "AreaID": "wan", "Coordinates": []}
-            ]);
-            let document = document.to_string().into();
+            // Servers measure round trips, and compute no coordinates.
+            let row =
+                |name| serde_json::json!({"Datacenter": name, "AreaID": "wan", "Coordinates": []});
+            let rows = call.context.datacenters().into_iter().map(row);
+            let document = serde_json::Value::from_iter(rows).to_string().into();
             Ok(Reply::json(Content::Whole(call.styled(document))))
         }
         "nodes" => {

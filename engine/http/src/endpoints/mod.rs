@@ -9,6 +9,7 @@ pub(crate) mod coordinates;
 pub(crate) mod kv;
 pub(crate) mod queries;
 pub(crate) mod raft;
+pub(crate) mod replication;
 pub(crate) mod sessions;
 pub(crate) mod snapshot;
 pub(crate) mod txn;

@@ -22,6 +22,7 @@ use crate::{
         reads,
     },
     response::{gzip::Gzip, json::Style, streams::Stopping},
+    wan::Wan,
 };
 
 /// What the handlers of one executor share.
@@ -42,6 +43,8 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) acl_memo: AclMemo,
     /// On a client agent: the servers that answer all requests except local ones.
     pub(crate) upstream: OnceCell<Destination>,
+    /// On a server: the other datacenters.
+    pub(crate) wan: OnceCell<Rc<Wan>>,
 }
 
 impl<G: Gateway> Context<G> {

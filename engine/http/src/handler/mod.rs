@@ -4,6 +4,7 @@ pub(crate) mod acl_memo;
 pub(crate) mod cached;
 pub(crate) mod call;
 pub(crate) mod context;
+pub(crate) mod datacenters;
 pub(crate) mod forward;
 pub(crate) mod rate_limit;
 mod shared_queries;

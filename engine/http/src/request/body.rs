@@ -24,18 +24,30 @@ pub(crate) struct Upload {
     incoming: Incoming,
     /// Its client sends it only when asked for it (`Expect: 100-continue`), which reading does.
     waits: bool,
+    /// All of it, if it was read and [put back](Self::unread).
+    unread: Option<Bytes>,
 }
 
 impl Upload {
     pub(crate) fn new(incoming: Incoming, headers: &HeaderMap) -> Self {
         let waits = headers.contains_key(header::EXPECT);
-        Self { incoming, waits }
+        Self {
+            incoming,
+            waits,
+            unread: None,
+        }
+    }
+
+    /// Puts back what [`read`](Self::read) has returned, for the next call.
+    pub(crate) fn unread(&mut self, body: Bytes) {
+        self.unread = Some(body);
     }
 
     /// How many bytes it may turn out to have, for admission. One that announces more than `max` is
     /// refused before a byte of it is read, and before `100 Continue` asks for it.
     pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
-        match self.incoming.size_hint().exact() {
+        let unread = self.unread.as_ref().map(|body| body.len() as u64);
+        match unread.or_else(|| self.incoming.size_hint().exact()) {
             Some(length) if length > max as u64 => Err(HttpError::body_too_large(length, max)),
             Some(length) => Ok(length as usize),
             // Chunked: nobody knows, so it takes as much room as it may.
@@ -45,6 +57,9 @@ impl Upload {
 
     /// Reads all of it. The common case, one that arrived with its header, is not copied.
     pub(crate) async fn read(&mut self, link: &Connection, max: usize) -> Result<Bytes, HttpError> {
+        if let Some(body) = self.unread.take() {
+            return Ok(body);
+        }
         self.waits = false;
         let body = &mut self.incoming;
         let mut whole = match next(body, link).await? {

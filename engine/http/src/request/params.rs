@@ -107,7 +107,7 @@ impl<'q> Params<'q> {
             && !dc.is_empty()
             && dc != datacenter
         {
-            return Err(HttpError::internal("No path to datacenter"));
+            return Err(HttpError::elsewhere(dc));
         }
         if parts.method != Method::GET {
             params.refuse_slips(decisive)?;

@@ -225,6 +225,8 @@ pub(crate) enum Family {
     Health,
     /// `/v1/query`.
     Query,
+    /// `/v1/operator/replication`.
+    Replication,
     /// `/v1/session/`.
     Session,
     /// `/v1/snapshot`.
@@ -244,6 +246,7 @@ impl Family {
         Self::Event,
         Self::Health,
         Self::Query,
+        Self::Replication,
         Self::Session,
         Self::Snapshot,
         Self::Usage,
@@ -261,6 +264,7 @@ impl Family {
             Self::Event => "event",
             Self::Health => "health",
             Self::Query => "query",
+            Self::Replication => "operator/replication",
             Self::Session => "session",
             Self::Snapshot => "snapshot",
             Self::Usage => "operator/usage",
@@ -274,6 +278,10 @@ impl Family {
         }
         if let Some(rest) = path.strip_prefix(b"operator/autopilot/") {
             return Some((Self::Autopilot, rest));
+        }
+        if let Some([] | [b'/', ..]) = path.strip_prefix(b"operator/replication") {
+            let rest = path.get(b"operator/replication/".len()..);
+            return Some((Self::Replication, rest.unwrap_or_default()));
         }
         let slash = path.iter().position(|byte| *byte == b'/');
         let (name, rest) = match slash {

@@ -175,6 +175,7 @@ mod tests {
                 };
                 let operators = match served.pattern {
                     "/v1/agent/force-leave/{node}"
+                    | "/v1/operator/replication/confirm"
                     | "/v1/operator/raft/peer"
                     | "/v1/operator/raft/transfer-leader" => true,
                     "/v1/operator/autopilot/configuration" => *method == Method::PUT,

@@ -26,7 +26,7 @@ const FEATURES: &[(&str, &[&str])] = &[
         &["exported-services", "peering/", "peerings"],
     ),
     (
-        "WAN federation is not supported: a cluster has one datacenter",
+        "WAN federation through mesh gateways is not supported: servers connect directly",
         &["internal/federation-state/", "internal/federation-states/"],
     ),
     (

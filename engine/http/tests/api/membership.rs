@@ -33,8 +33,8 @@ fn join_contacts_the_address() {
     );
     assert_eq!(join("").outcome(), (400, "Missing address to join"));
     let wan = join("127.0.0.9?wan=1");
-    assert_eq!(wan.status, 501);
-    assert!(wan.text().starts_with("WAN federation is not supported"));
+    assert_eq!(wan.status, 500);
+    assert_eq!(wan.text(), "Must be a server to join WAN cluster");
     assert_eq!(server.state().membership.joined, reachable);
 }
 

@@ -10,6 +10,7 @@ mod handover;
 mod operations;
 mod recovery;
 mod roster;
+mod wan;
 
 use std::sync::Arc;
 

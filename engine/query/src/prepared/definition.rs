@@ -105,8 +105,8 @@ pub struct ServiceQuery {
     pub peer: String,
 }
 
-/// Consul: `structs.QueryFailoverOptions`. Stored; there is one datacenter, so none of them is ever
-/// known, and Consul passes over what it does not know.
+/// The datacenters to try if this one has no instance; unknown ones are skipped. Consul:
+/// `structs.QueryFailoverOptions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Failover {

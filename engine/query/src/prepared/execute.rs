@@ -49,7 +49,7 @@ pub(super) struct Executed<'s> {
     datacenter: &'s str,
     /// Of clusters that share services; empty here.
     peer_name: &'static str,
-    /// How many other datacenters were asked: there is none to ask.
+    /// How many other datacenters were asked; the server that asks them sets it.
     failovers: u64,
 }
 

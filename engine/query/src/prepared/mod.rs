@@ -183,6 +183,15 @@ fn execute(tables: &Tables, how: &Execution) -> Vec<u8> {
     }))
 }
 
+/// The [`Outcome`] of a query that another datacenter has rendered.
+pub(crate) fn outcome(tables: &Tables, query: &Definition, how: &Execution) -> Vec<u8> {
+    let found = execute::found(tables, &query.service, how);
+    json(&WithToken {
+        token: query.token.clone(),
+        executed: execute::Executed::new(query, how, &found),
+    })
+}
+
 /// The query that an id or a name stands for, rendered if it is a template.
 fn resolved(
     tables: &Tables,

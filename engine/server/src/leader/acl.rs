@@ -12,6 +12,7 @@ use curia_config::acl::AclOptions;
 use curia_fsm::{
     acl::{Bootstrap, PolicySet, TokenDelete, TokenSet},
     records::RecordOp,
+    replication::Kind,
 };
 use curia_gateway::{
     Gateway,
@@ -23,6 +24,8 @@ use curia_state::records::{AclPolicy, AclToken};
 use glommio::timer::sleep;
 use wire::ReadMode;
 
+use crate::routing::router::Router;
+
 /// Between two looks until everything is there: a server serves within a second of its start.
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
 
@@ -30,7 +33,7 @@ const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Keeps the ACL in order for as long as `leads` says that this server is the leader; for ever.
-pub(crate) async fn keep<G: Gateway>(gateway: G, options: AclOptions, leads: impl Fn() -> bool) {
+pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() -> bool) {
     loop {
         let settled = leads() && look(&gateway, &options).await;
         sleep(if settled { LOOK } else { LOOK_AT_FIRST }).await;
@@ -38,8 +41,13 @@ pub(crate) async fn keep<G: Gateway>(gateway: G, options: AclOptions, leads: imp
 }
 
 /// Looks once, and writes what is missing. True if nothing was.
-async fn look<G: Gateway>(gateway: &G, options: &AclOptions) -> bool {
-    let initial = initial_management(options);
+async fn look(gateway: &Router, options: &AclOptions) -> bool {
+    let initial = match gateway.wan().follows(gateway, Kind::Token).await {
+        Ok(false) => initial_management(options),
+        // Global tokens come from the primary datacenter.
+        Ok(true) => "",
+        Err(_) => return false,
+    };
     let question = RecordQuery::from(AclQuery::Duties {
         now_ns: unix_time_ns(),
         initial_management: initial.to_owned(),

@@ -9,6 +9,7 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 use curia_fsm::{
     config::{ConfigRequest, ConfigVerb},
     records::RecordOp,
+    replication::Kind,
 };
 use curia_gateway::{Gateway, auth::ask};
 use curia_query::{ConfigQuery, RecordQuery};
@@ -16,6 +17,8 @@ use curia_state::records::ConfigEntry;
 use glommio::timer::sleep;
 use serde_json::Value;
 use wire::{Failure, FailureKind, ReadMode};
+
+use crate::routing::router::Router;
 
 /// Between two looks while this server does not lead or some are missing.
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
@@ -25,8 +28,8 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Writes those of `wanted` that are missing when `leads` begins to say that this server is the leader, and
 /// when others are wanted; for ever.
-pub(crate) async fn keep<G: Gateway>(
-    gateway: G,
+pub(crate) async fn keep(
+    gateway: Router,
     wanted: Rc<RefCell<Vec<ConfigEntry>>>,
     leads: impl Fn() -> bool,
 ) {
@@ -43,7 +46,11 @@ pub(crate) async fn keep<G: Gateway>(
     }
 }
 
-async fn write_missing<G: Gateway>(gateway: &G, entries: &[ConfigEntry]) -> Result<(), Failure> {
+async fn write_missing(gateway: &Router, entries: &[ConfigEntry]) -> Result<(), Failure> {
+    if gateway.wan().follows(gateway, Kind::ConfigEntry).await? {
+        log::info!(target: "agent.server", "config_entries.bootstrap is skipped: config entries are replicated from the primary datacenter");
+        return Ok(());
+    }
     for entry in entries {
         let (kind, name) = (entry.kind.clone(), entry.name.clone());
         let question = RecordQuery::Config(ConfigQuery::Get { kind, name });

@@ -20,7 +20,8 @@ use curia_gateway::{
     flow_control::{ReplyStream, Window, may_be_long},
     metrics::{Counted, Meter},
 };
-use curia_query::{client_nodes::ClientNodes, operator::Operation};
+use curia_http::wan::Wan;
+use curia_query::{acl::Resolved, client_nodes::ClientNodes, operator::Operation};
 use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},
@@ -72,6 +73,7 @@ pub(super) struct Inner {
     client_agents: ClientAgents,
     /// Only on a client agent.
     upstream: Option<Rc<Upstream>>,
+    wan: Rc<Wan>,
 }
 
 /// The result of a [`Control`] request.
@@ -125,6 +127,7 @@ impl Router {
         logs: u16,
         hold: Duration,
         info: ServerInfo,
+        wan: Rc<Wan>,
     ) -> Self {
         let upstream = (info.tokens.clone().filter(|_| info.is_client))
             .map(|tokens| Rc::new(Upstream::new(tokens, hold)));
@@ -139,6 +142,7 @@ impl Router {
             hold,
             info,
             control: OnceCell::new(),
+            wan,
         }))
     }
 
@@ -168,6 +172,11 @@ impl Router {
 
     fn control(&self) -> &dyn Control {
         &**self.0.control.get().expect("it is set before any request")
+    }
+
+    /// The other datacenters.
+    pub fn wan(&self) -> &Rc<Wan> {
+        &self.0.wan
     }
 
     /// The connections to the other servers.
@@ -553,6 +562,10 @@ impl Gateway for Router {
 
     async fn leave(&self) -> Result<(), Failure> {
         self.control().leave().await
+    }
+
+    async fn resolve_in_primary(&self, secret: &str) -> Option<Resolved> {
+        self.0.wan.resolve(self, secret).await
     }
 
     fn peer_set(&self) -> PeerSet {

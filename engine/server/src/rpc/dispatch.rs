@@ -33,6 +33,7 @@ use crate::{
         native::{NativeResponder, OutboxSink},
     },
     routing::{operations::operation, router::Router},
+    wan::probes::Prober,
 };
 
 /// Who sends a connection's requests.
@@ -287,4 +288,6 @@ pub struct Serving {
     pub acl_resolver: Option<Rc<AclResolver>>,
     /// The HTTP service, whose limits hold for native clients too.
     pub service: HttpService<Router>,
+    /// Answers the probes of other datacenters.
+    pub(crate) prober: Rc<Prober>,
 }

@@ -18,10 +18,10 @@ use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream};
 use futures_lite::{AsyncReadExt, FutureExt};
 use glommio::timer::sleep;
 use http::Method;
-use wire::{Failure, FailureKind, Query, QueryBody, Wait, limits};
+use wire::{Failure, FailureKind, Query, QueryBody, ReadMode, Wait, limits};
 
 use super::{dispatch::Serving, heartbeat};
-use crate::transport::link::START;
+use crate::{transport::link::START, wan::routes::WanRoutes};
 
 /// Tokens with one write of a client agent: those of a service and of its checks, and the agent's own.
 const SYNC_TOKENS_MAX: usize = 16;
@@ -60,6 +60,14 @@ impl LinkRoutes for Serving {
                 "heartbeat" => Box::pin(heartbeat::answer(self, call)).await,
                 "sync" => Box::pin(sync(&self, call)).await,
                 "query" => Box::pin(query(&self, call)).await,
+                name if name.starts_with("wan/") => {
+                    let routes = WanRoutes {
+                        router: &self.router,
+                        acl_resolver: self.acl_resolver.as_deref(),
+                        prober: &self.prober,
+                    };
+                    Box::pin(routes.answer(call)).await
+                }
                 name => Err(invalid(format!(
                     "this server has no internal route {name:?}; upgrade it"
                 ))),
@@ -76,10 +84,12 @@ async fn query(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failur
     let QueryBody::Record(question) = &query.body else {
         return Err(invalid("a link takes no native query on keys"));
     };
+    let mut token = None;
     match RecordQuery::decode(question).map_err(invalid)? {
         // The secret in the query entitles to the token's rules.
-        RecordQuery::Acl(AclQuery::Resolve { .. }) => {
+        RecordQuery::Acl(AclQuery::Resolve { secret, .. }) => {
             call.admit_as(&Method::GET, "/v1/acl/token/self")?;
+            token = (query.mode != ReadMode::Stale).then_some(secret);
         }
         RecordQuery::Agent(AgentQuery::Node { node }) => {
             call.admit_as(&Method::GET, &format!("/v1/catalog/node/{node}"))?;
@@ -89,10 +99,14 @@ async fn query(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failur
         }
         _ => return Err(invalid("a link does not take this query")),
     }
-    match serving.router.read(query).await?.body {
-        AnswerBody::Document(text) => Ok(text.whole().await?.into()),
-        _ => Err(invalid("the query has no JSON result")),
+    let AnswerBody::Document(text) = serving.router.read(query).await?.body else {
+        return Err(invalid("the query has no JSON result"));
+    };
+    let mut json = text.whole().await?;
+    if let Some(secret) = token.filter(|_| json == "null") {
+        json = curia_query::json(&serving.router.resolve_in_primary(&secret).await).into();
     }
+    Ok(json.into())
 }
 
 /// Carries out a client agent's registration or deregistration, and answers with its index.

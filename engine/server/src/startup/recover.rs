@@ -13,6 +13,7 @@ use curia_cluster::identity::{Identity, log_path};
 use curia_config::AgentConfig;
 use curia_consensus::LEASE_TICK_NS_MAX;
 use curia_gateway::rate_limit::Buckets;
+use curia_http::wan::WanState;
 use curia_io::{BackgroundLane, Dir, Disk, LogRing, RingOptions, private, random::random_u64};
 use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
@@ -333,6 +334,8 @@ pub struct ExecutorSpec {
     pub buckets: Arc<Buckets>,
     /// The server's peers.
     pub directory: SharedDirectory,
+    /// The servers of other datacenters.
+    pub wan: Arc<WanState>,
 }
 
 impl ExecutorSpec {

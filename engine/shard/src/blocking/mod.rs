@@ -35,7 +35,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use curia_fault::mutant;
 use curia_fsm::restore;
-use curia_query::{RecordQuery, catalog::Elsewhere, subjects::touched};
+use curia_query::{catalog::Elsewhere, subjects::touched, wan::ShardQuery};
 use curia_state::{
     KvRow, Tables, name_end,
     schema::{Change, RowChange},
@@ -91,7 +91,7 @@ fn interest(body: &QueryBody) -> Option<(Interest, Bytes)> {
             Some((interest, prefix.clone()))
         }
         QueryBody::Record(question) => {
-            let question = RecordQuery::decode(question).ok()?;
+            let question = ShardQuery::decode(question).ok()?;
             Some((Interest::Subject, question.subject().into_bytes()))
         }
         QueryBody::Status | QueryBody::Txn(_) => None,

@@ -257,6 +257,20 @@ fn itself() -> Vec<Row> {
             .gives(500, "failed to decompress snapshot: gzip: invalid header")
             .writes("acl = \"$A\"", "'acl:write'")
             .refuses("/v1/snapshot?stale", 500, "stale not allowed for restore"),
+        row(
+            "GET",
+            "/v1/operator/replication",
+            "/v1/operator/replication",
+        )
+        .gives(200, "\"State\":\"primary\"")
+        .reads("operator = \"$A\" acl = \"read\"", "'operator:read'"),
+        row(
+            "PUT",
+            "/v1/operator/replication/confirm",
+            "/v1/operator/replication/confirm?id=0",
+        )
+        .gives(400, "dc1 is the primary datacenter")
+        .writes("operator = \"$A\" acl = \"write\"", "'operator:write'"),
         row("GET", "/v1/operator/usage", "/v1/operator/usage")
             .gives(200, "\"Usage\":{")
             .modes()

@@ -85,7 +85,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     let method = call.parts.method.clone();
     match (kind, argument, method) {
         ("bootstrap", ..) => bootstrap(call).await,
-        ("replication", ..) => Ok(Reply::json(Content::Whole(call.styled(NOT_REPLICATING)))),
+        ("replication", ..) => super::replication::acl_status(call).await,
         ("token", "self", _) => own_token(call).await,
         (kind, argument, method) => {
             let principal = call.principal().await?;
@@ -104,13 +104,6 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         }
     }
 }
-
-const NOT_REPLICATING: Bytes = Bytes::from_static(
-    b"{\"Enabled\":false,\"Running\":false,\"SourceDatacenter\":\"\",\"ReplicationType\":\"\",\
-      \"ReplicatedIndex\":0,\"ReplicatedRoleIndex\":0,\"ReplicatedTokenIndex\":0,\
-      \"LastSuccess\":\"0001-01-01T00:00:00Z\",\"LastError\":\"0001-01-01T00:00:00Z\",\
-      \"LastErrorMessage\":\"\"}",
-);
 
 /// How whoever asks sees tokens.
 fn view(principal: &Principal) -> View {

@@ -184,7 +184,7 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("NodeID", json!(info.node_id)),
         ("NodeMeta", json!(locality::without(&info.node_meta))),
         ("NodeName", json!(info.node_name)),
-        ("PrimaryDatacenter", json!(info.datacenter)),
+        ("PrimaryDatacenter", json!(info.primary_datacenter)),
         ("RPCAdvertiseAddr", json!(server_address)),
         ("Revision", json!(info.revision)),
         ("SerfAdvertiseAddrLAN", json!(server_address)),
@@ -205,6 +205,7 @@ pub(crate) fn this(
     status: &ClusterStatus,
     peer_set: &PeerSet,
     counts: &Counts,
+    datacenters: usize,
     last_contact_ms: f64,
     style: Style,
 ) -> Bytes {
@@ -223,7 +224,7 @@ pub(crate) fn this(
     let mut this = json!({
         "Config": {
             "Datacenter": info.datacenter,
-            "PrimaryDatacenter": info.datacenter,
+            "PrimaryDatacenter": info.primary_datacenter,
             "NodeName": info.node_name,
             "NodeID": info.node_id,
             "Revision": info.revision,
@@ -248,7 +249,7 @@ pub(crate) fn this(
             "consul": {
                 "acl": if info.acl.enabled { "enabled" } else { "disabled" },
                 "bootstrap": (info.bootstrap == BootstrapMode::Alone).to_string(),
-                "known_datacenters": "1",
+                "known_datacenters": datacenters.to_string(),
                 "leader": leads.to_string(),
                 "leader_addr": status.leader,
                 "server": (!info.is_client).to_string(),

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use curia_config::BootstrapMode;
 use curia_gateway::{Answer, AnswerBody, Gateway, ServerInfo};
+use curia_membership::wan::WanStatus;
 use curia_query::{
     AgentQuery, NodeHealth, RecordQuery,
     operator::{ClusterState, Operation},
@@ -138,7 +139,13 @@ impl MemberRow {
 }
 
 /// One row per node: the members with their health in the catalog, the servers that have left, and the clients.
-pub(super) async fn list<G: Gateway>(context: &Context<G>, filter: &Filter, style: Style) -> Bytes {
+/// With `wan`, the servers of all datacenters.
+pub(super) async fn list<G: Gateway>(
+    context: &Context<G>,
+    wan: bool,
+    filter: &Filter,
+    style: Style,
+) -> Bytes {
     let info = &context.info;
     let (status, peer_set) = (context.gateway.status(), context.gateway.peer_set());
     let healths = healths(context, &status).await;
@@ -179,10 +186,52 @@ pub(super) async fn list<G: Gateway>(context: &Context<G>, filter: &Filter, styl
             status,
         ));
     }
+    if wan {
+        widen_to_wan(context, &mut rows);
+    }
     rows.retain(|row| {
         filter.is_empty() || serde_json::to_value(row).is_ok_and(|row| filter.matches(&row))
     });
     document(&rows, style)
+}
+
+/// Gives this datacenter's servers their WAN names and addresses, and adds those of other datacenters.
+fn widen_to_wan<G: Gateway>(context: &Context<G>, rows: &mut Vec<MemberRow>) {
+    rows.retain(|row| row.tags["role"] == "consul");
+    for row in rows.iter_mut() {
+        row.name = format!("{}.{}", row.name, context.info.datacenter);
+    }
+    let Some(wan) = context.wan.get() else { return };
+    let pool = wan.state.pool();
+    let members = pool.members().map(|it| (&it.server, it.status));
+    for (server, status) in members.chain([(&wan.state.own, WanStatus::Alive)]) {
+        let name = server.name.to_string();
+        if server.name.datacenter == context.info.datacenter {
+            let row = rows.iter_mut().find(|row| row.name == name);
+            row.into_iter()
+                .for_each(|row| row.addr = server.address.ip().to_string());
+            continue;
+        }
+        let status = match status {
+            WanStatus::Alive => ALIVE,
+            WanStatus::Failed => FAILED,
+            WanStatus::Left => LEFT,
+            WanStatus::Pruned => continue,
+        };
+        let mut info = ServerInfo {
+            datacenter: server.name.datacenter.clone(),
+            version: server.version.clone(),
+            ..ServerInfo::default()
+        };
+        info.acl.enabled = server.acls;
+        rows.push(MemberRow::new(
+            &info,
+            &server.id,
+            &name,
+            &server.address.to_string(),
+            status,
+        ));
+    }
 }
 
 /// The raft ids of the read replicas. The peer set does not tell them from other non-voters; the leader does.

@@ -3,8 +3,10 @@
 //! Scripts join servers and force them out without checking first. So a request that would change nothing
 //! succeeds, even if the named server or the leader cannot be asked.
 
+use curia_config::SERVER_PORT;
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{Gateway, JoinError, ServerInfo};
+use curia_membership::wan::WanName;
 use curia_query::operator::Operation;
 use http::StatusCode;
 use wire::{ClusterStatus, Failure, FailureKind};
@@ -30,11 +32,10 @@ pub(super) async fn join<G: Gateway>(mut call: Call<'_, G>, address: &str) -> Ou
     let gateway = &call.context.gateway;
     let target = look_up(&call.context.info, &gateway.status(), address);
     if call.params.get("wan").is_some() && !call.params.denies("wan") {
+        // Another datacenter may be at another port of a member's host.
+        let joined = join_wan(call.context, address).await;
         if !target.is_member {
-            return Err(HttpError::new(
-                StatusCode::NOT_IMPLEMENTED,
-                "WAN federation is not supported: a cluster has one datacenter; join without -wan",
-            ));
+            joined?;
         }
     } else {
         // Also an address that looks like a member's: a new server may listen at another port of its host.
@@ -47,6 +48,34 @@ pub(super) async fn join<G: Gateway>(mut call: Call<'_, G>, address: &str) -> Ou
         }
     }
     Ok(Reply::new(StatusCode::OK, Content::Empty))
+}
+
+async fn join_wan<G: Gateway>(context: &Context<G>, address: &str) -> Result<(), HttpError> {
+    let wan = context.wan.get();
+    let wan = wan.ok_or_else(|| HttpError::internal("Must be a server to join WAN cluster"))?;
+    let address = match split(address) {
+        (host, "") if host.contains(':') => format!("[{host}]:{SERVER_PORT}"),
+        (host, "") => format!("{host}:{SERVER_PORT}"),
+        _ => address.to_owned(),
+    };
+    wan.control
+        .join(&address)
+        .await
+        .map_err(HttpError::internal)
+}
+
+/// Forces out the server of another datacenter that is named `NODE.DATACENTER`. False if there is none.
+fn force_leave_wan<G: Gateway>(context: &Context<G>, node: &str, prune: bool) -> bool {
+    let Some(mut pool) = context.wan.get().map(|wan| wan.state.pool()) else {
+        return false;
+    };
+    let is_meant =
+        |it: &WanName| it.datacenter != context.info.datacenter && it.to_string() == node;
+    let name = pool
+        .members()
+        .map(|it| it.server.name.clone())
+        .find(is_meant);
+    name.map(|name| pool.force_leave(&name, prune)).is_some()
 }
 
 /// `/v1/agent/leave`.
@@ -71,10 +100,14 @@ pub(super) async fn force_leave<G: Gateway>(mut call: Call<'_, G>, node: &str) -
         }
         return Ok(Reply::new(StatusCode::OK, Content::Empty));
     }
+    let prune = call.params.get("prune").is_some() && !call.params.denies("prune");
+    if force_leave_wan(context, node, prune) {
+        return Ok(Reply::new(StatusCode::OK, Content::Empty));
+    }
     let name = node_name(context, node);
     let operation = Operation::ForceLeave {
         name: name.to_owned(),
-        prune: call.params.get("prune").is_some() && !call.params.denies("prune"),
+        prune,
     };
     match context.gateway.operate(operation).await {
         Ok(_) => {}

@@ -484,6 +484,7 @@ async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
                 &status,
                 &peer_set,
                 &counts,
+                context.datacenters().len(),
                 last_contact_ms,
                 style,
             )
@@ -492,7 +493,8 @@ async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
             let filter = call.params.get("filter").unwrap_or_default();
             let filter = Filter::parse(filter, &shapes::MEMBER)
                 .map_err(|error| HttpError::internal(error.to_string()))?;
-            members::list(context, &filter, style).await
+            let wan = call.params.get("wan").is_some() && !call.params.denies("wan");
+            members::list(context, wan, &filter, style).await
         }
         "version" => info::version(&context.info, style),
         "host" => info::host(&context.info, style),

@@ -244,7 +244,7 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         seed: getrandom::u64().unwrap_or(0),
         datacenter: call.context.info.datacenter.clone(),
     };
-    let question = PreparedQueryRead::Execute(how).into();
+    let question = PreparedQueryRead::Execute(how.clone()).into();
     let (meta, document, asked, cache) = match call.params.cached {
         true => {
             let asking = Box::pin(cached::ask(&mut call, asked, question));
@@ -261,8 +261,15 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     };
     let principal = call.principal().await?;
     let (acl_resolver, gateway) = (call.context.acl_resolver.as_deref(), &call.context.gateway);
-    let Filtered { json, filtered } =
+    let Filtered { mut json, filtered } =
         executed(acl_resolver, gateway, &principal, outcome, limit).await?;
+    if let Some(wan) = call.context.wan.get() {
+        let (how, token) = (
+            Execution { limit, ..how },
+            call.context.token(call.parts, &call.params),
+        );
+        json = Box::pin(wan.fail_over(gateway, &how, asked.mode(), &token, json)).await?;
+    }
     let level = Level::new(&meta, asked.mode()).told(filtered);
     let document = level.after(&json);
     let reply = reply(&call, asked, meta, document)?.filtered(filtered);

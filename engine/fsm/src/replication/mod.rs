@@ -1,0 +1,223 @@
+//! Applies the commands that replicate ACL objects and config entries from the primary datacenter.
+//!
+//! A secondary datacenter stores the [`Source`] that it follows. The source is set by a check-and-set on the
+//! replicated tables, so it covers exactly the objects that were inspected, or confirmed by an operator. While
+//! it is set, only commands that name it change those objects.
+//!
+//! The commands share the kind of the feature level command, because [`wire::RecordKind`] is released and takes
+//! no new variant.
+
+mod object;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use curia_acl::{ANONYMOUS_ACCESSOR, builtin_policy};
+use curia_state::{
+    Tables, Txn,
+    index::Key,
+    records::{AclToken, SystemMetadata},
+    schema::SystemMetadatas,
+};
+pub use object::{Id, Kind, Object};
+pub use plan::{Loss, losses, plan};
+use serde::{Deserialize, Serialize};
+use wire::{Command, Index, RecordCommand};
+
+use crate::{
+    Outcome, acl, level,
+    records::{RecordOp, packed},
+};
+
+/// The feature level from which a datacenter can follow a primary.
+pub const LEVEL: u32 = 3;
+
+/// Key of the source in the system metadata.
+const SOURCE_KEY: &str = "replication-source";
+
+/// The cluster that a datacenter replicates from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct Source {
+    /// Name of the primary datacenter.
+    pub datacenter: String,
+    /// Its cluster id. A primary that was rebuilt is another source.
+    pub cluster: String,
+    /// Whether ACL objects are replicated; config entries always are.
+    pub acls: bool,
+}
+
+impl Source {
+    /// Whether objects of this kind are replicated.
+    pub fn covers(&self, kind: Kind) -> bool {
+        Kind::replicated(self.acls).contains(&kind)
+    }
+}
+
+/// A replication command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum Replication {
+    /// Sets the source. Returns false if a replicated table has changed after `index`.
+    Follow {
+        /// The new source.
+        source: Source,
+        /// The [`tables_index`] at which the datacenter's own objects were inspected.
+        index: u64,
+    },
+    /// Removes the source. The replicated objects become the datacenter's own.
+    Unfollow,
+    /// Deletes and then writes objects. Returns false if a token was skipped because a local token has its
+    /// accessor id or secret.
+    Copy {
+        /// Where the objects come from. Any but the stored source is refused.
+        source: Source,
+        /// Objects that the source lacks.
+        delete: Vec<Id>,
+        /// Objects that are new or changed.
+        put: Vec<Object>,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct Body<T> {
+    replication: T,
+}
+
+impl Replication {
+    /// The encoded [`Command`].
+    pub fn encode(&self) -> Bytes {
+        let (kind, body) = (level::KIND, &packed(&Body { replication: self }));
+        Command::Record(RecordCommand { kind, body }).encode()
+    }
+
+    /// Decodes a record command; `None` if it is another one.
+    pub(crate) fn decode(command: &RecordCommand<'_>) -> Option<Self> {
+        if command.kind != level::KIND {
+            return None;
+        }
+        let body: Body<Self> = rmp_serde::from_slice(command.body).ok()?;
+        Some(body.replication)
+    }
+}
+
+fn source_key() -> Key {
+    let mut key = Key::default();
+    key.lower(SOURCE_KEY);
+    key
+}
+
+/// The source that this datacenter follows.
+pub fn source(tables: &Tables) -> Option<Source> {
+    let row = tables.system_metadata.get(source_key().as_bytes())?;
+    serde_json::from_str(&row.value).ok()
+}
+
+/// Index of the last change to a table with replicated objects.
+pub fn tables_index(tables: &Tables) -> Index {
+    tables.max_index(&Kind::ALL.map(Kind::table))
+}
+
+/// Applies a command at `index`. A refused command changes nothing.
+pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Outcome {
+    if txn.feature_level() < LEVEL {
+        return Outcome::Refused(format!("replication needs feature level {LEVEL}"));
+    }
+    // The check-and-set must see the earlier commands of this run, since runs differ between servers.
+    txn.settle();
+    let before = txn.savepoint();
+    let done = match command {
+        Replication::Follow { index: seen, .. } if tables_index(txn.tables()).0 > seen => Ok(false),
+        Replication::Follow { source, .. } => follow(txn, index, &source),
+        Replication::Unfollow => Ok(txn.remove::<SystemMetadatas>(source_key().as_bytes())),
+        Replication::Copy {
+            source,
+            delete,
+            put,
+        } => copy(txn, index, &source, &delete, put),
+    };
+    match done {
+        Ok(ok) => Outcome::Done { ok },
+        Err(why) => {
+            txn.rollback_to(before);
+            Outcome::Refused(why)
+        }
+    }
+}
+
+fn follow(txn: &mut Txn<'_>, index: Index, source: &Source) -> Result<bool, String> {
+    let row = SystemMetadata {
+        key: SOURCE_KEY.to_owned(),
+        value: serde_json::to_string(source).expect("a source is plain data"),
+        create_index: index.0,
+        modify_index: index.0,
+    };
+    let put = txn.put_record::<SystemMetadatas, _>(row);
+    put.map(|()| true).map_err(|error| error.to_string())
+}
+
+fn copy(
+    txn: &mut Txn<'_>,
+    index: Index,
+    from: &Source,
+    delete: &[Id],
+    put: Vec<Object>,
+) -> Result<bool, String> {
+    if source(txn.tables()).as_ref() != Some(from) {
+        return Err(format!(
+            "this datacenter does not replicate from cluster {} of datacenter {}",
+            from.cluster, from.datacenter
+        ));
+    }
+    for id in delete {
+        id.delete(txn, index)?;
+    }
+    let mut is_complete = true;
+    for object in put {
+        is_complete &= object.put(txn, index)?;
+    }
+    Ok(is_complete)
+}
+
+/// The refusal of an ordinary command that would change a replicated object, which replication would undo.
+#[inline]
+pub(crate) fn refusal(tables: &Tables, op: &RecordOp) -> Option<String> {
+    let kind = replicated_kind(tables, op)?;
+    let primary = source(tables).filter(|source| source.covers(kind))?;
+    Some(format!(
+        "{} objects are replicated from datacenter {}: write them there",
+        kind.name(),
+        primary.datacenter
+    ))
+}
+
+/// Every leader may create the built-in objects and delete expired tokens, also without its primary.
+#[inline]
+fn replicated_kind(tables: &Tables, op: &RecordOp) -> Option<Kind> {
+    let (kind, is_replicated) = match op {
+        RecordOp::ConfigEntry(_) => (Kind::ConfigEntry, true),
+        RecordOp::AclRoleSet(_) | RecordOp::AclRoleDelete(_) => (Kind::Role, true),
+        RecordOp::AclPolicyDelete(_) => (Kind::Policy, true),
+        RecordOp::AclPolicySet(set) => {
+            let mut policies = set.policies.iter();
+            let are_builtin = policies.all(|policy| builtin_policy(&policy.id).is_some());
+            (Kind::Policy, !(set.create && are_builtin))
+        }
+        RecordOp::AclBootstrap(_) => (Kind::Token, true),
+        RecordOp::AclTokenSet(set) => {
+            let is_exempt = |token: &AclToken| {
+                token.local || set.create && token.accessor_id == ANONYMOUS_ACCESSOR
+            };
+            (Kind::Token, !set.tokens.iter().all(is_exempt))
+        }
+        RecordOp::AclTokenDelete(delete) => {
+            let mut tokens = delete.ids.iter().filter_map(|id| acl::token(tables, id));
+            let is_replicated = tokens.any(|token| !token.local && token.expiration_time == 0);
+            (Kind::Token, is_replicated)
+        }
+        _ => return None,
+    };
+    is_replicated.then_some(kind)
+}

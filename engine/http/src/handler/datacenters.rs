@@ -1,0 +1,163 @@
+//! Forwards a request that belongs to another datacenter.
+//!
+//! A handler that finds this out returns [`HttpError::elsewhere`] before it acts, so requests for this datacenter
+//! pay nothing for the check. A request belongs elsewhere if `?dc=` or its body says so, or if it writes an
+//! object that this datacenter replicates from its primary.
+
+use curia_fsm::replication::Kind;
+use curia_gateway::Gateway;
+use curia_query::AclQuery;
+use http::{HeaderValue, Method, StatusCode, request::Parts};
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+
+use super::{
+    call::{Call, Outcome, decode},
+    context::Context,
+    forward::{Destination, relay},
+};
+use crate::{
+    auth,
+    connection::{admission::Admitted, socket::Connection},
+    error::HttpError,
+    link::X_CONSUL_TOKEN,
+    request::{body::Upload, params::Params, path::Family},
+    wan::is_local_token,
+};
+
+/// Answers a request with the response of `datacenter`.
+pub(crate) async fn forward<G: Gateway>(
+    context: &Context<G>,
+    datacenter: Box<str>,
+    link: &Connection,
+    parts: &Parts,
+    body: &mut Upload,
+    admitted: &mut Option<Admitted>,
+) -> Outcome<G> {
+    let Some(wan) = context.wan.get() else {
+        return Err(HttpError::elsewhere(&datacenter));
+    };
+    let destination = Destination::new(wan.links(&datacenter)?);
+    let token = context.token(parts, &Params::parse(parts.uri.query())?);
+    let token = wan.outgoing_token(&context.gateway, &token).await?;
+    let mut token = HeaderValue::from_str(token)
+        .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, "ACL not found"))?;
+    token.set_sensitive(true);
+    let mut parts = parts.clone();
+    parts.headers.insert(X_CONSUL_TOKEN, token);
+    parts.uri = target(parts.uri.path(), parts.uri.query())
+        .parse()
+        .map_err(|error| HttpError::bad(format!("Invalid request path: {error}")))?;
+    relay(context, &destination, link, &parts, body, admitted).await
+}
+
+/// A path with its query, less the parameters that name a datacenter or a token.
+fn target(path: &str, query: Option<&str>) -> String {
+    let is_kept = |pair: &&str| {
+        let name = pair.split('=').next().unwrap_or_default();
+        let name = percent_decode_str(name).decode_utf8_lossy();
+        !matches!(&*name, "" | "dc" | "datacenter" | "token")
+    };
+    let kept: Vec<&str> = query
+        .unwrap_or_default()
+        .split('&')
+        .filter(is_kept)
+        .collect();
+    match kept.is_empty() {
+        true => path.to_owned(),
+        false => format!("{path}?{}", kept.join("&")),
+    }
+}
+
+impl<G: Gateway> Context<G> {
+    /// The token that a request stands for in another datacenter, which may have ACLs even if this one has not.
+    pub(crate) fn token(&self, parts: &Parts, params: &Params<'_>) -> String {
+        let default = || self.info.tokens.as_ref()?.now().default;
+        match auth::brought(&parts.headers, params.get("token")) {
+            Some(token) => token.to_owned(),
+            None => default().map_or(curia_acl::ANONYMOUS_SECRET.to_owned(), |token| {
+                token.expose().to_owned()
+            }),
+        }
+    }
+
+    /// The known datacenters, this one first and the others by distance.
+    pub(crate) fn datacenters(&self) -> Vec<String> {
+        match self.wan.get() {
+            Some(wan) => wan.state.pool().datacenters(),
+            None => vec![self.info.datacenter.clone()],
+        }
+    }
+}
+
+/// Fails with [`HttpError::elsewhere`] if the request writes an object that is replicated from the primary.
+pub(crate) async fn check_write<G: Gateway>(
+    call: &mut Call<'_, G>,
+    family: Family,
+    rest: &str,
+) -> Result<(), HttpError> {
+    let (context, (name, id)) = (call.context, rest.split_once('/').unwrap_or((rest, "")));
+    let kind = match (family, name) {
+        _ if !matches!(call.parts.method, Method::PUT | Method::DELETE) => return Ok(()),
+        (Family::Config, _) => Kind::ConfigEntry,
+        _ if context.acl_resolver.is_none() => return Ok(()),
+        (Family::Acl, "policy") => Kind::Policy,
+        (Family::Acl, "role") => Kind::Role,
+        (Family::Acl, "token" | "bootstrap") => Kind::Token,
+        _ => return Ok(()),
+    };
+    let Some(wan) = context.wan.get() else {
+        return Ok(());
+    };
+    if !wan.follows(&context.gateway, kind).await? {
+        return Ok(());
+    }
+    let primary = &wan.state.own.primary;
+    if family == Family::Acl && name == "bootstrap" {
+        return Err(HttpError::new(
+            StatusCode::FORBIDDEN,
+            format!(
+                "Permission denied: ACLs are bootstrapped in the primary datacenter, {primary}"
+            ),
+        ));
+    }
+    if kind == Kind::Token && writes_local_token(call, id).await? {
+        return Ok(());
+    }
+    wan.state.primary().map_err(HttpError::internal)?;
+    Err(HttpError::elsewhere(primary))
+}
+
+/// Whether a write to `/v1/acl/token/<id>` concerns a local token.
+async fn writes_local_token<G: Gateway>(
+    call: &mut Call<'_, G>,
+    id: &str,
+) -> Result<bool, HttpError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Scope {
+        local: bool,
+    }
+    if !id.is_empty() {
+        let accessor = id.strip_suffix("/clone").unwrap_or(id).to_owned();
+        let query = |view| AclQuery::Token { accessor, view };
+        return Ok(is_local_token(&call.context.gateway, query).await?);
+    }
+    let body = call.body().await?;
+    let scope = decode::<Scope>(&body);
+    call.body.unread(body);
+    // The primary reports a malformed body.
+    Ok(scope.is_ok_and(|scope| scope.local))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_spelling_of_a_token_or_datacenter_stays_in_the_query() {
+        let query = "dc=dc2&raw&%74oken=secret&datacenter=x&&token&cas=1";
+        assert_eq!(target("/v1/kv/a", Some(query)), "/v1/kv/a?raw&cas=1");
+        assert_eq!(target("/v1/kv/a", Some("dc=dc2")), "/v1/kv/a");
+    }
+}

@@ -1,0 +1,174 @@
+//! Queries that servers make for other datacenters: replication, and the failover of prepared queries.
+//!
+//! [`RecordQuery`] is released and takes no new variant. So these queries start with a byte that MessagePack
+//! never uses, and a shard decodes either kind as a [`ShardQuery`]. Native clients cannot send them.
+
+use bytes::Bytes;
+use curia_fsm::{
+    records::packed,
+    replication,
+    replication::{Kind, Object, Source},
+};
+use curia_state::{
+    Tables,
+    schema::{AclPolicies, AclRoles, AclTokens, ConfigEntries, InSchema},
+    table::TableDef,
+};
+use serde::{Deserialize, Serialize};
+use wire::{Index, WireError};
+
+use crate::{
+    Document, RecordQuery, Subject, TooLong, append, json,
+    list::{Made, Rows},
+    prepared,
+    prepared::{Definition, Execution},
+};
+
+/// The first byte of an encoded [`WanQuery`].
+const MARKER: u8 = 0xc1;
+
+/// A query on behalf of another datacenter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WanQuery {
+    /// The [`ReplicationState`]. It never waits.
+    State,
+    /// All replicated objects of a kind, with their secrets: a list of [`Object`].
+    Objects(Kind),
+    /// Executes a prepared query of another datacenter; a [`prepared::Outcome`]. It never waits.
+    Execute(Box<(Definition, Execution)>),
+}
+
+/// What decides whether a datacenter may start to replicate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationState {
+    /// The source that it follows.
+    pub source: Option<Source>,
+    /// The kinds of which it has other objects than the built-in ones and local tokens.
+    pub populated: Vec<Kind>,
+    /// [`replication::tables_index`].
+    pub index: u64,
+}
+
+impl WanQuery {
+    /// The body of a record query.
+    pub fn encode(&self) -> Bytes {
+        [&[MARKER][..], &packed(self)].concat().into()
+    }
+
+    fn subject(&self) -> Subject {
+        Subject::table(match self {
+            Self::Objects(Kind::Policy) => AclPolicies::ID,
+            Self::Objects(Kind::Role) => AclRoles::ID,
+            Self::Objects(Kind::Token) => AclTokens::ID,
+            Self::Objects(Kind::ConfigEntry) | Self::State | Self::Execute(_) => ConfigEntries::ID,
+        })
+    }
+
+    fn index(&self, tables: &Tables) -> Index {
+        match self {
+            Self::Objects(kind) => tables.max_index(&[kind.table()]),
+            Self::State | Self::Execute(_) => replication::tables_index(tables),
+        }
+    }
+
+    /// The result, as far as one slice goes.
+    pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
+        let made = match self {
+            Self::State => Made::Whole(json(&state(tables))),
+            Self::Objects(kind) => objects(tables, kind),
+            Self::Execute(asked) => Made::Whole(prepared::outcome(tables, &asked.0, &asked.1)),
+        };
+        made.begin(tables)
+    }
+}
+
+fn objects(tables: &Tables, kind: Kind) -> Made {
+    match kind {
+        Kind::Policy => Made::of(Rows::<AclPolicies>::all(tables), |_, row, out| {
+            append(&Object::from(&**row), out);
+        }),
+        Kind::Role => Made::of(Rows::<AclRoles>::all(tables), |_, row, out| {
+            append(&Object::from(&**row), out);
+        }),
+        Kind::Token => Made::of(Rows::<AclTokens>::all(tables), |_, row, out| {
+            if !row.local {
+                append(&Object::from(&**row), out);
+            }
+        }),
+        Kind::ConfigEntry => Made::of(Rows::<ConfigEntries>::all(tables), |_, row, out| {
+            append(&Object::from(&**row), out);
+        }),
+    }
+}
+
+fn state(tables: &Tables) -> ReplicationState {
+    let is_populated = |kind: &Kind| match kind {
+        Kind::Policy => any::<AclPolicies>(tables, |row| !Object::from(&**row).is_builtin()),
+        Kind::Role => any::<AclRoles>(tables, |_| true),
+        Kind::Token => any::<AclTokens>(tables, |row| {
+            !row.local && !Object::from(&**row).is_builtin()
+        }),
+        Kind::ConfigEntry => any::<ConfigEntries>(tables, |_| true),
+    };
+    ReplicationState {
+        source: replication::source(tables),
+        populated: Kind::ALL.into_iter().filter(is_populated).collect(),
+        index: replication::tables_index(tables).0,
+    }
+}
+
+fn any<D: InSchema>(tables: &Tables, is_wanted: fn(&D::Row) -> bool) -> bool {
+    let (mut rows, mut found) = (D::of(tables).view().cursor(), false);
+    while !found
+        && rows.scan(|row| {
+            found = is_wanted(row);
+            !found
+        })
+    {}
+    found
+}
+
+/// Any query on records that a shard answers.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "there is one at a time, where it is read"
+)]
+pub enum ShardQuery {
+    /// One that clients can send too.
+    Record(RecordQuery),
+    /// One that only servers send.
+    Wan(WanQuery),
+}
+
+impl ShardQuery {
+    /// Decodes a query, with the errors of [`RecordQuery::decode`].
+    #[inline]
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let [MARKER, body @ ..] = bytes else {
+            return RecordQuery::decode(bytes).map(Self::Record);
+        };
+        let query = rmp_serde::from_slice(body).map_err(|error| WireError::Malformed {
+            what: "question",
+            why: error.to_string(),
+        });
+        query.map(Self::Wan)
+    }
+
+    /// Whose changes can change the result.
+    pub fn subject(&self) -> Subject {
+        match self {
+            Self::Record(query) => query.subject(),
+            Self::Wan(query) => query.subject(),
+        }
+    }
+
+    /// The index of the result.
+    #[inline]
+    pub fn index(&self, tables: &Tables) -> Index {
+        match self {
+            Self::Record(query) => query.index(tables),
+            Self::Wan(query) => query.index(tables),
+        }
+    }
+}

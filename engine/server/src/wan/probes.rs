@@ -1,0 +1,344 @@
+//! Joins other datacenters and probes their servers. [`curia_membership::wan`] has the rules.
+//!
+//! Probes have links of their own, so that a large response does not make a server look failed.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    net::{SocketAddr, ToSocketAddrs},
+    path::PathBuf,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use curia_config::{SERVER_PORT, wan::WAN_GOSSIP_PORT};
+use curia_http::{
+    link::{self, Link, LinkRequest, LocalFuture},
+    wan::{PROBE_INTERVAL, PROBE_TIMEOUT, WanControl, WanState, parse, within},
+};
+use curia_membership::{
+    LinkDetails,
+    wan::{HINTS_MAX, WanReport, WanServer},
+};
+use curia_runtime::{log_throttle::LogThrottle, worker_thread::WorkerThread};
+use glommio::timer::sleep;
+use wire::{Failure, FailureKind, Hello, limits};
+
+use super::pool_file;
+use crate::transport::{greeter::Greeter, link::dial};
+
+/// The internal route that takes a [`WanReport`] and returns one.
+pub(super) const PROBE_ROUTE: &str = "wan/probe";
+/// A server with more members than this probes each of them less often.
+const PROBES_PER_INTERVAL_MAX: u32 = 20;
+/// Between two looks at which probes are due.
+const TICK: Duration = Duration::from_millis(250);
+
+const DISABLED: &str = "WAN federation is disabled on this server by ports.serf_wan = -1";
+const LOG: &str = "agent.server.wan";
+
+/// One executor's means to reach other datacenters. Only the first executor [runs](Self::run) probes.
+pub(crate) struct Prober {
+    pub(super) state: Arc<WanState>,
+    greeter: Greeter,
+    targets: RefCell<BTreeMap<SocketAddr, Target>>,
+    refusals: LogThrottle,
+}
+
+/// An address that is being probed, or was recently.
+struct Target {
+    /// When its last probe ended; `None` during a probe.
+    probed_at: Option<Instant>,
+    link: Option<(Link, Hello)>,
+}
+
+impl Prober {
+    pub(crate) fn new(state: Arc<WanState>, greeter: Greeter) -> Rc<Self> {
+        Rc::new(Self {
+            refusals: LogThrottle::new(state.options.retry_interval),
+            state,
+            greeter,
+            targets: RefCell::default(),
+        })
+    }
+
+    /// Joins the servers of `retry_join_wan` and probes the pool, for ever.
+    pub(crate) async fn run(self: Rc<Self>, data_dir: PathBuf) {
+        for seed in &self.state.options.retry_join {
+            glommio::spawn_local(Rc::clone(&self).retry_join(seed.clone())).detach();
+        }
+        let (state, disk) = (&self.state, WorkerThread::new("curia-wan-file"));
+        let (mut saved, mut saved_at) = (pool_file::content(state), Instant::now());
+        loop {
+            sleep(TICK).await;
+            (state.pool()).reap(state.now(), state.options.reconnect_timeout);
+            self.start_due_probes();
+            if saved_at.elapsed() < PROBE_INTERVAL {
+                continue;
+            }
+            saved_at = Instant::now();
+            let content = pool_file::content(state);
+            if content != saved {
+                saved.clone_from(&content);
+                let (disk, data_dir) = (Rc::clone(&disk), data_dir.clone());
+                let save = async move {
+                    let written = disk.run(move || pool_file::write(&data_dir, &content));
+                    if let Err(why) = written.await.unwrap_or_else(|it| Err(it.to_string())) {
+                        log::warn!(target: LOG, "{why}; after a restart, this server may need `curia join -wan`");
+                    }
+                };
+                glommio::spawn_local(save).detach();
+            }
+        }
+    }
+
+    /// Also after a success: the seed may be the only way to a datacenter whose servers have all moved.
+    async fn retry_join(self: Rc<Self>, seed: String) {
+        let interval = self.state.options.retry_interval;
+        let (warnings, resolver) = (LogThrottle::new(interval), WorkerThread::new("curia-names"));
+        loop {
+            match self.join_by(&resolver, &seed).await {
+                Ok(()) => sleep(interval.max(PROBE_INTERVAL)).await,
+                Err(why) => {
+                    if warnings.speak(Instant::now()).is_some() {
+                        log::warn!(target: LOG, "-retry-join-wan={seed}: {why}; retrying");
+                    }
+                    sleep(PROBE_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    async fn join_by(&self, resolver: &Rc<WorkerThread>, name: &str) -> Result<(), String> {
+        let name = name.to_owned();
+        let mut addresses: Vec<SocketAddr> = match name.parse() {
+            Ok(address) => vec![address],
+            Err(_) => {
+                let resolved = resolver.run(move || name.to_socket_addrs()).await.flatten();
+                let resolved = resolved.map_err(|why| format!("cannot be resolved: {why}"))?;
+                resolved.collect()
+            }
+        };
+        // A server listens at Consul's gossip port only if it was told to.
+        let by_gossip = addresses.iter().filter(|it| it.port() == WAN_GOSSIP_PORT);
+        let usual = by_gossip.map(|it| SocketAddr::new(it.ip(), SERVER_PORT));
+        addresses.extend(usual.collect::<Vec<_>>());
+        let mut result = Err("cannot be resolved".to_owned());
+        for address in addresses {
+            match self.join_at(address).await {
+                // A name may also have the addresses of this datacenter.
+                Ok(false) => result = Ok(()),
+                Ok(true) => return Ok(()),
+                Err(why) => result = result.or(Err(why)),
+            }
+        }
+        result
+    }
+
+    /// Returns whether the server at `address` is of another datacenter.
+    async fn join_at(&self, address: SocketAddr) -> Result<bool, String> {
+        let own = self.report()?.server;
+        let exchanged = self.exchange(address, None, &mut None).await;
+        let (report, round_trip) =
+            exchanged.map_err(|why| format!("cannot join the server at {address}: {why}"))?;
+        let name = &report.server.name;
+        if name.datacenter != own.name.datacenter {
+            return self.admit(address, report, round_trip).map(|_| true);
+        }
+        match report.server.cluster == own.cluster {
+            true => Ok(false),
+            false => Err(format!(
+                "server {name} is in another cluster with this datacenter's name; give each cluster its own"
+            )),
+        }
+    }
+
+    /// The node names and addresses of the peer set, and the cluster id.
+    fn peers(&self) -> Option<(Vec<(String, SocketAddr)>, String)> {
+        self.greeter.directory.with(|directory| {
+            let system = directory.system()?;
+            let members = system.members.iter();
+            let peers = members.filter_map(|it| Some((it.name.clone(), it.address.parse().ok()?)));
+            Some((peers.collect(), system.cluster_id.to_string()))
+        })
+    }
+
+    fn report(&self) -> Result<WanReport, String> {
+        if !self.state.options.enabled {
+            return Err(DISABLED.to_owned());
+        }
+        let peers = self
+            .peers()
+            .filter(|_| !self.greeter.directory.is_removed());
+        let (peers, cluster) =
+            peers.ok_or("this server is in no cluster; form or join one before joining the WAN")?;
+        let server = WanServer {
+            cluster,
+            ..self.state.own.clone()
+        };
+        let peers = peers.into_iter().map(|(node, _)| node).collect();
+        Ok(self.state.pool().report(server, peers))
+    }
+
+    /// Answers a probe of another server.
+    pub(super) fn probed(self: &Rc<Self>, theirs: &WanReport) -> Result<WanReport, Failure> {
+        let own = self.report();
+        let own = own.map_err(|why| Failure::new(FailureKind::Refused, why))?;
+        self.state.pool().probed_by(theirs);
+        let is_new = !own
+            .alive
+            .iter()
+            .any(|(name, _)| *name == theirs.server.name);
+        // Beyond this, hints wait for the next tick, so that callers cannot start any number of dials.
+        if is_new && self.targets.borrow().len() < HINTS_MAX {
+            self.start_due_probes();
+        }
+        Ok(own)
+    }
+
+    fn start_due_probes(self: &Rc<Self>) {
+        let (peers, _) = self.peers().unwrap_or_default();
+        let wanted = self.state.pool().targets(&peers);
+        let interval = PROBE_INTERVAL
+            * (wanted.len() as u32)
+                .div_ceil(PROBES_PER_INTERVAL_MAX)
+                .max(1);
+        let is_due = |target: &Target| target.probed_at.is_some_and(|at| at.elapsed() >= interval);
+        let mut due = Vec::new();
+        let mut targets = self.targets.borrow_mut();
+        targets.retain(|address, target| wanted.contains_key(address) || !is_due(target));
+        for (address, datacenter) in wanted {
+            if targets.get(&address).is_none_or(is_due) {
+                let (probed_at, link) = (None, None);
+                let before = targets.insert(address, Target { probed_at, link });
+                due.push((address, datacenter, before.and_then(|target| target.link)));
+            }
+        }
+        // A task may start at once.
+        drop(targets);
+        for (address, datacenter, link) in due {
+            glommio::spawn_local(Rc::clone(self).probe(address, datacenter, link)).detach();
+        }
+    }
+
+    async fn probe(
+        self: Rc<Self>,
+        address: SocketAddr,
+        datacenter: String,
+        mut link: Option<(Link, Hello)>,
+    ) {
+        let answered = self.exchange(address, Some(&datacenter), &mut link).await;
+        let admitted = answered.and_then(|(report, round_trip)| {
+            self.admit(address, report, round_trip).inspect_err(|why| {
+                if self.refusals.speak(Instant::now()).is_some() {
+                    log::warn!(target: LOG, "server refused: address={address} error={why}");
+                }
+            })
+        });
+        if let Err(why) = &admitted {
+            if let Some((link, _)) = link.take() {
+                link.close();
+            }
+            if let Some(name) = self.state.pool().silent(address) {
+                log::warn!(target: LOG, "server failed: server={name} address={address} error={why}");
+            }
+        }
+        let probed_at = Some(Instant::now());
+        (self.targets.borrow_mut()).insert(address, Target { probed_at, link });
+        if admitted == Ok(true) {
+            self.start_due_probes();
+        }
+    }
+
+    fn admit(&self, at: SocketAddr, report: WanReport, trip: Duration) -> Result<bool, String> {
+        let (name, now) = (report.server.name.clone(), self.state.now());
+        let is_new = self.state.pool().answered(at, report, trip, now)?;
+        if is_new {
+            log::info!(target: LOG, "server joined: server={name} address={at}");
+        }
+        Ok(is_new)
+    }
+
+    /// Exchanges reports over `link`, which is dialled if there is none. Also returns the round trip.
+    async fn exchange(
+        &self,
+        address: SocketAddr,
+        datacenter: Option<&str>,
+        link: &mut Option<(Link, Hello)>,
+    ) -> Result<(WanReport, Duration), String> {
+        let body = Bytes::from(curia_query::json(&self.report()?));
+        let exchange = async {
+            let (link, hello) = match link.take().filter(|(link, _)| link.is_usable()) {
+                Some(open) => link.insert(open),
+                None => link.insert(self.open(address, datacenter).await?),
+            };
+            let (request, sent) = (
+                LinkRequest::internal(PROBE_ROUTE, body, true),
+                Instant::now(),
+            );
+            let opened = link::open(link, &request, request.body.clone().into()).await;
+            let mut answer = opened.map_err(|failure| failure.message)?;
+            let answer = answer.whole(limits::REPLY_BYTES_MAX).await;
+            let report: WanReport =
+                parse(&answer.map_err(|why| why.0)?).map_err(|failure| failure.message)?;
+            let server = &report.server;
+            // The greeting is what the transport has verified.
+            if server.name.datacenter != hello.datacenter
+                || server.cluster != hello.cluster_id.to_string()
+            {
+                return Err("its report contradicts its greeting".to_owned());
+            }
+            Ok((report, sent.elapsed()))
+        };
+        let late = || Err(format!("no answer within {PROBE_TIMEOUT:?}"));
+        within(PROBE_TIMEOUT, exchange).await.unwrap_or_else(late)
+    }
+
+    /// Opens a link to a server of `datacenter`, or of any.
+    async fn open(
+        &self,
+        at: SocketAddr,
+        datacenter: Option<&str>,
+    ) -> Result<(Link, Hello), String> {
+        let own = LinkDetails {
+            is_server: true,
+            node: self.state.own.name.node.clone(),
+            datacenter: self.state.own.name.datacenter.clone(),
+        };
+        let (link, theirs) = dial(&self.greeter, at, own).await?;
+        let hello = theirs.hello;
+        match datacenter {
+            Some(wanted) if wanted != hello.datacenter => Err(format!(
+                "the server there is in datacenter {:?}, not {wanted}",
+                hello.datacenter
+            )),
+            _ => Ok((link, hello)),
+        }
+    }
+}
+
+impl WanControl for Prober {
+    fn dial<'a>(
+        &'a self,
+        address: SocketAddr,
+        datacenter: &'a str,
+        cluster: &'a str,
+    ) -> LocalFuture<'a, Result<Link, String>> {
+        Box::pin(async move {
+            let (link, hello) = self.open(address, Some(datacenter)).await?;
+            match hello.cluster_id.to_string() == cluster {
+                true => Ok(link),
+                false => Err("the server there is in another cluster".to_owned()),
+            }
+        })
+    }
+
+    fn join<'a>(&'a self, address: &'a str) -> LocalFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            self.join_by(&WorkerThread::new("curia-names"), address)
+                .await
+        })
+    }
+}

@@ -1,0 +1,202 @@
+//! The leader task that copies ACL objects and config entries from the primary datacenter.
+//!
+//! Each kind has a blocking query on the primary, whose result is compared with the local objects. Nothing is
+//! kept between rounds, so a new leader needs no handover. [`curia_fsm::replication`] refuses every copy until
+//! the primary is stored as the source, which this task does only if no object is lost by it.
+
+use std::{
+    cell::RefCell,
+    rc::Rc,
+    time::{Duration, Instant, SystemTime},
+};
+
+use curia_fsm::replication::{Kind, Replication, Source, plan};
+use curia_gateway::Gateway;
+use curia_http::wan::{ReplicationStatus, Wan};
+use curia_runtime::log_throttle::LogThrottle;
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use wire::{Failure, FailureKind, ReadMode};
+
+use crate::routing::router::Router;
+
+/// Between two checks of leadership and of the source, and the least time between two rounds of a kind.
+const PAUSE: Duration = Duration::from_millis(250);
+/// Before a failed step is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long an inspection that found losses holds while no local object changes.
+const INSPECTION_TTL: Duration = Duration::from_secs(30);
+/// Between two warnings about one error.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+const LOG: &str = "agent.server.replication";
+
+/// Replicates whenever `leads` says that this server is the leader; for ever.
+pub(crate) async fn keep(router: Router, leads: impl Fn() -> bool) {
+    let replicator = Rc::new(Replicator {
+        wan: Rc::clone(router.wan()),
+        router,
+        warned: RefCell::default(),
+    });
+    let until = async |wanted: bool| {
+        while leads() != wanted {
+            sleep(PAUSE).await;
+        }
+    };
+    loop {
+        until(true).await;
+        replicator.lead().or(until(false)).await;
+        *replicator.wan.state.replication() = ReplicationStatus::default();
+    }
+}
+
+struct Replicator {
+    router: Router,
+    wan: Rc<Wan>,
+    /// The error that was logged last.
+    warned: RefCell<Option<(String, LogThrottle)>>,
+}
+
+impl Replicator {
+    /// Never returns.
+    async fn lead(self: &Rc<Self>) {
+        loop {
+            if let Err(failure) = self.step().await {
+                self.report(&failure);
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn step(self: &Rc<Self>) -> Result<(), Failure> {
+        let (wan, router) = (&self.wan, &self.router);
+        let state = wan.replication_state(router, ReadMode::Default).await?;
+        if let Some(source) = &state.source
+            && source.datacenter != wan.state.own.primary
+        {
+            router.record(Replication::Unfollow.encode()).await?;
+            let former = &source.datacenter;
+            log::warn!(target: LOG, "stopped replication, because primary_datacenter has changed: former={former}");
+            return Ok(());
+        }
+        if !wan.state.is_secondary() {
+            return std::future::pending().await;
+        }
+        let Some(pending) = wan.inspect(router).await? else {
+            // Without a source, an operator's confirmation has arrived in between.
+            if let Some(source) = state.source {
+                self.replicate(source).await;
+            }
+            return Ok(());
+        };
+        if pending.losses.is_empty() {
+            pending.accept(router).await?;
+            return Ok(());
+        }
+        self.note_error(format!(
+            "replication from datacenter {} waits for confirmation, because it would delete or replace {} \
+             objects of this datacenter; run `curia operator replication status`",
+            pending.source.datacenter,
+            pending.losses.len()
+        ));
+        let inspected = Instant::now();
+        while inspected.elapsed() < INSPECTION_TTL
+            && wan.replication_state(router, ReadMode::Stale).await? == state
+        {
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Copies all kinds until another cluster has become the primary.
+    async fn replicate(self: &Rc<Self>, source: Source) {
+        let state = &self.wan.state;
+        let is_current = || (state.primary().ok()).is_none_or(|primary| primary == source);
+        if !is_current() {
+            return sleep(PAUSE).await;
+        }
+        log::info!(target: LOG, "started replication: primary={}", source.datacenter);
+        state.replication().is_running = true;
+        let kinds = Kind::replicated(source.acls).iter();
+        // Dropping a task cancels it.
+        let _tasks: Vec<_> = kinds
+            .map(|kind| glommio::spawn_local(Rc::clone(self).follow(source.clone(), *kind)))
+            .collect();
+        while is_current() {
+            sleep(PAUSE).await;
+        }
+        state.replication().is_running = false;
+    }
+
+    async fn follow(self: Rc<Self>, source: Source, kind: Kind) {
+        let mut index = 0;
+        loop {
+            match self.round(&source, kind, index).await {
+                Ok(reached) => {
+                    index = reached;
+                    sleep(PAUSE).await;
+                }
+                Err(failure) => {
+                    self.report(&failure);
+                    index = 0;
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Waits for a change after `index` in the primary, and copies it. Returns the primary's index.
+    async fn round(&self, source: &Source, kind: Kind, index: u64) -> Result<u64, Failure> {
+        let from = source.clone();
+        let compared = (self.wan).compare(
+            &self.router,
+            source,
+            (kind, index),
+            move |local, primary| {
+                let commands = plan(&from, local, primary);
+                commands.iter().map(Replication::encode).collect::<Vec<_>>()
+            },
+        );
+        let (index, commands) = compared.await?;
+        let mut is_complete = true;
+        for command in commands {
+            is_complete &= self.router.record(command).await?.ok;
+        }
+        if !is_complete {
+            self.note_error(format!(
+                "a global token of datacenter {} is not replicated, because a local token has its AccessorID \
+                 or SecretID; delete one of the two",
+                source.datacenter
+            ));
+            return Ok(index);
+        }
+        let mut status = self.wan.state.replication();
+        status.indexes.insert(kind, index);
+        status.last_success = Some(SystemTime::now());
+        Ok(index)
+    }
+
+    fn report(&self, failure: &Failure) {
+        // In a primary datacenter only the check for a former source can fail, during an election.
+        if !self.wan.state.is_secondary() {
+            return;
+        }
+        let why = match failure.kind {
+            FailureKind::NoLeader => "No cluster leader",
+            _ => &failure.message,
+        };
+        let primary = &self.wan.state.own.primary;
+        self.note_error(format!("cannot replicate from datacenter {primary}: {why}"));
+    }
+
+    fn note_error(&self, error: String) {
+        let mut warned = self.warned.borrow_mut();
+        warned.take_if(|(last, _)| *last != error);
+        let (_, throttle) =
+            warned.get_or_insert_with(|| (error.clone(), LogThrottle::new(WARNING_PAUSE)));
+        if throttle.speak(Instant::now()).is_some() {
+            log::warn!(target: LOG, "{error}");
+        }
+        self.wan.state.replication().last_error = Some((SystemTime::now(), error));
+    }
+}

@@ -1,0 +1,172 @@
+//! Answers the internal routes that servers of other datacenters call.
+//!
+//! A caller is never trusted for being a server. A probe only yields hints, and the routes with data authorize
+//! the caller's token like their counterparts in the HTTP API.
+
+use std::{rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_fsm::replication::Kind;
+use curia_gateway::{
+    Gateway,
+    auth::{AclResolver, Principal, ask, executed},
+};
+use curia_http::{
+    link::{Broken, LinkBody, LinkCall},
+    wan::{
+        EXECUTE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, PING_ROUTE, RESOLVE_ROUTE, RemoteExecution,
+        STATUS_ROUTE, WanState, parse, read,
+    },
+};
+use curia_io::random::random_u64;
+use curia_query::{
+    AclQuery,
+    acl::{Resolved, View},
+    json,
+    prepared::Execution,
+    wan::WanQuery,
+};
+use futures_lite::{StreamExt, stream};
+use http::Method;
+use serde_json::{Value, value::RawValue};
+use wire::{Failure, FailureKind, Index, ReadMode, Wait, limits};
+
+use super::probes::{PROBE_ROUTE, Prober};
+use crate::routing::router::Router;
+
+/// How long a request for objects waits for a change. Each answer is compared anew, which also undoes a restore
+/// in the secondary datacenter.
+const OBJECTS_WAIT: Duration = Duration::from_secs(60);
+
+/// What the routes need.
+pub(crate) struct WanRoutes<'a> {
+    pub(crate) router: &'a Router,
+    pub(crate) acl_resolver: Option<&'a AclResolver>,
+    pub(crate) prober: &'a Rc<Prober>,
+}
+
+fn refused(why: impl Into<String>) -> Failure {
+    Failure::new(FailureKind::Internal, why)
+}
+
+impl WanRoutes<'_> {
+    /// Answers a call to a route below `wan/`.
+    pub(crate) async fn answer(&self, mut call: LinkCall) -> Result<LinkBody, Failure> {
+        let body = call.payload(limits::COMMAND_BYTES_MAX).await?;
+        let answer = match call.name.as_str() {
+            PING_ROUTE => Vec::new(),
+            PROBE_ROUTE => json(&self.prober.probed(&parse(&body)?)?),
+            STATUS_ROUTE => {
+                call.admit_as(&Method::GET, "/v1/acl/replication")?;
+                json(&*self.state().replication())
+            }
+            RESOLVE_ROUTE => json(&self.resolve(&call, &body).await?),
+            EXECUTE_ROUTE => return Ok(self.execute(&call, parse(&body)?).await?.into()),
+            OBJECTS_ROUTE => return self.objects(&call, parse(&body)?).await,
+            name => {
+                return Err(refused(format!(
+                    "this server has no internal route {name:?}; upgrade it"
+                )));
+            }
+        };
+        Ok(Bytes::from(answer).into())
+    }
+
+    fn state(&self) -> &WanState {
+        &self.prober.state
+    }
+
+    async fn principal(&self, call: &LinkCall) -> Result<Principal, Failure> {
+        match self.acl_resolver {
+            Some(resolver) => resolver.bearer_of(self.router, &call.token).await,
+            None => Ok(Principal::ANYONE),
+        }
+    }
+
+    /// The permissions of the caller's token in the caller's datacenter, if it is a global one.
+    async fn resolve(&self, call: &LinkCall, body: &[u8]) -> Result<Option<Resolved>, Failure> {
+        call.admit_as(&Method::GET, "/v1/acl/token/self")?;
+        let (secret, view) = (call.token.clone(), View::default());
+        let query = AclQuery::TokenSelf { secret, view };
+        let token: Value = ask(self.router, ReadMode::Default, &query.into()).await?;
+        if self.acl_resolver.is_none() || token["Local"] != false {
+            return Ok(None);
+        }
+        let query = AclQuery::Resolve {
+            secret: call.token.clone(),
+            datacenter: String::from_utf8_lossy(body).into_owned(),
+        };
+        ask(self.router, ReadMode::Default, &query.into()).await
+    }
+
+    async fn execute(&self, call: &LinkCall, asked: RemoteExecution) -> Result<Bytes, Failure> {
+        call.admit_as(&Method::GET, "/v1/query/")?;
+        let principal = self.principal(call).await?;
+        let how = Execution {
+            connect: asked.connect,
+            // With ACLs, the limit applies to what the token may see.
+            limit: self.acl_resolver.map_or(asked.limit, |_| 0),
+            seed: random_u64(),
+            datacenter: self.state().own.name.datacenter.clone(),
+            ..Execution::default()
+        };
+        let mode = [ReadMode::Default, ReadMode::Stale][usize::from(asked.stale)];
+        let query = WanQuery::Execute(Box::new((asked.query, how)));
+        let (_, outcome) = read(self.router, mode, Wait::default(), &query).await?;
+        let outcome: Box<RawValue> = parse(&outcome.whole().await?)?;
+        let filtered = executed(
+            self.acl_resolver,
+            self.router,
+            &principal,
+            &outcome,
+            asked.limit,
+        );
+        Ok(filtered.await?.json)
+    }
+
+    /// All or nothing: a list that ACLs had filtered would make the secondary delete the rest.
+    async fn objects(&self, call: &LinkCall, asked: ObjectsRequest) -> Result<LinkBody, Failure> {
+        let path = match asked.kind {
+            Kind::Policy => "/v1/acl/policies",
+            Kind::Role => "/v1/acl/roles",
+            Kind::Token => "/v1/acl/tokens",
+            Kind::ConfigEntry => "/v1/config/",
+        };
+        call.admit_as(&Method::GET, path)?;
+        let own = &self.state().own;
+        let is_meant = asked.cluster == self.router.peer_set().cluster_id.to_string();
+        if self.state().is_secondary() || !is_meant {
+            let name = &own.name;
+            return Err(refused(format!(
+                "server {name} is not in the primary cluster"
+            )));
+        }
+        if !Kind::replicated(own.acls).contains(&asked.kind) {
+            return Err(refused(format!(
+                "ACL support disabled in the primary datacenter; set acl.enabled in {}",
+                own.primary
+            )));
+        }
+        let authorize =
+            async || (self.principal(call).await?).must(Resource::Acl, b"", Access::Write);
+        authorize().await?;
+        let wait = match asked.index {
+            0 => Wait::default(),
+            index => Wait {
+                index: Index(index.min(limits::INDEX_MAX)),
+                ms: OBJECTS_WAIT.as_millis() as u32,
+            },
+        };
+        let query = WanQuery::Objects(asked.kind);
+        let (index, list) = read(self.router, ReadMode::Default, wait, &query).await?;
+        // The token may have been revoked during the wait.
+        authorize().await?;
+        let head = Bytes::copy_from_slice(&index.0.max(1).to_le_bytes());
+        let pieces = stream::unfold(list, async |mut list| {
+            let piece = list.next().await?;
+            Some((piece.map_err(|failure| Broken(failure.message)), list))
+        });
+        Ok(LinkBody::streamed(stream::once(Ok(head)).chain(pieces)))
+    }
+}
