@@ -840,14 +840,14 @@ fn validate_says_valid_or_all_that_is_wrong() {
     let good = write(
         dir.path(),
         "good.hcl",
-        "data_dir = \"/nonexistent\"\nserver = true\nbind_addr = \"127.0.0.1\"\nui = true\nservice {\n  name = \"web\"\n}\n",
+        "data_dir = \"/nonexistent\"\nserver = true\nbind_addr = \"127.0.0.1\"\nui_dir = \"x\"\nservice {\n  name = \"web\"\n}\n",
     );
     let good = good.to_str().unwrap();
     let (code, out, error) = said(&curia(&["validate", good]));
     assert_eq!((code, &*out), (Some(0), "Configuration is valid!\n"));
     assert_eq!(
         error,
-        format!("{good}: ui: has no effect on a curia server\n")
+        format!("{good}: ui_dir: has no effect on a curia server\n")
     );
     let (code, out, error) = said(&curia(&["validate", "-quiet", good]));
     assert_eq!((code, &*out, &*error), (Some(0), "", ""));

@@ -615,7 +615,7 @@ fn mistakes_in_files_name_file_and_key() {
 fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
     let dir = TempDir::new().unwrap();
     let text = r#"{
-        "ui": true,
+        "ui_config": {"enabled": true, "content_path": "/consul/"},
         "telemetry": {"statsd_address": "127.0.0.1:8125"},
         "acl": {"enabled": false, "tokens": {"dns": "x"}},
         "verify_incoming": false,
@@ -628,7 +628,7 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
         "acl.tokens.dns",
         "connect",
         "telemetry.statsd_address",
-        "ui",
+        "ui_config.content_path",
     ]
     .iter()
     .map(|key| format!("{path}: {key}: has no effect on a curia server"))
@@ -636,6 +636,40 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
     let mut warnings = config.warnings;
     warnings.sort();
     assert_eq!(warnings, expected);
+}
+
+#[test]
+fn the_dashboard_is_enabled_by_its_keys_its_flag_and_dev() {
+    for (flags, is_enabled, warning) in [
+        (&[][..], false, ""),
+        (&["-ui"], true, ""),
+        (&["-ui=1"], true, ""),
+        (&["-set=ui_config.enabled=true"], true, ""),
+        (&["-set=ui_config.enabled=true", "-ui=false"], false, ""),
+        (&["-set=ui=true"], true, "deprecated"),
+        (&["-set=ui_config=true"], false, "must be an object"),
+        (
+            &["-set=ui_config.enabled=yes"],
+            false,
+            "must be true or false",
+        ),
+        (&["-dev"], true, ""),
+        (&["-dev", "-ui=false"], true, "no effect with -dev"),
+    ] {
+        let config = server(flags).unwrap();
+        assert_eq!(config.http_rules.ui, is_enabled, "{flags:?}");
+        let warnings = config.warnings.iter().filter(|it| it.contains("ui"));
+        let warnings: String = warnings.map(String::as_str).collect();
+        assert!(warnings.contains(warning), "{flags:?}: {warnings}");
+        assert_eq!(warnings.is_empty(), warning.is_empty(), "{warnings}");
+    }
+    let url = parsed(&["-dev", "-client=0.0.0.0"]).ui_url();
+    assert_eq!(url.unwrap(), "http://127.0.0.1:8500/ui/");
+    let changes = server(&[]).unwrap().reload(server(&["-ui"]).unwrap());
+    assert_eq!(
+        (changes.applied, changes.restart),
+        (vec!["ui_config"], vec![])
+    );
 }
 
 #[test]
@@ -880,7 +914,7 @@ fn consuls_flags_are_taken_as_their_keys() {
     ]);
     let meta: Vec<_> = config.node_meta.iter().map(|(k, v)| (&**k, &**v)).collect();
     assert_eq!(meta, [("rack", "r1"), ("zone", "z:1")]);
-    let expected = ["-enable-script-checks", "-grpc-port", "-ui"]
+    let expected = ["-enable-script-checks", "-grpc-port"]
         .map(|flag| format!("{flag}: has no effect on a curia server"));
     assert_eq!(config.warnings, expected);
     assert!(config.raft.membership.rejoin_after_leave);

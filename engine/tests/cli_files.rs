@@ -94,7 +94,7 @@ bootstrap_expect=3
 "#;
     let config = server("consul.hcl", text);
     assert_eq!(config.bootstrap, BootstrapMode::Expect(3));
-    assert_eq!(ignored(&config), ["ui_config"]);
+    assert!(ignored(&config).is_empty() && config.http_rules.ui);
     assert_eq!(config.http_address(), Some("0.0.0.0:8500".parse().unwrap()));
 }
 

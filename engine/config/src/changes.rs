@@ -164,6 +164,8 @@ impl AgentConfig {
             old.wait_ms_default != http.wait_ms_default,
         );
         changes.applied("max_query_time", old.wait_ms_max != http.wait_ms_max);
+        changes.applied("ui_config", self.http_rules.ui != http_rules.ui);
+        self.http_rules.ui = http_rules.ui;
         changes.applied("http_config", self.http_rules != http_rules);
         (self.log_level, self.http, self.http_rules) = (log_level, http, http_rules);
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use http::{HeaderName, HeaderValue};
 
-/// `http_config`.
+/// `http_config` and `ui_config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpRules {
     /// `response_headers`.
@@ -13,6 +13,8 @@ pub struct HttpRules {
     pub block_endpoints: Vec<String>,
     /// `allow_write_http_from`: who may do more than read; empty for everyone.
     pub allow_write_http_from: Vec<Network>,
+    /// `ui_config.enabled`: whether `/ui/` serves the dashboard.
+    pub ui: bool,
 }
 
 /// Addresses with a common prefix.

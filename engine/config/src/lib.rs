@@ -17,7 +17,7 @@ pub mod wan;
 use std::{
     collections::BTreeMap,
     fmt,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
     time::Duration,
 };
@@ -234,6 +234,16 @@ impl AgentConfig {
     /// the link with their token (`Router::upstream`, `curia_http::link::exchange`).
     pub fn is_client(&self) -> bool {
         self.raft.membership.is_client
+    }
+
+    /// The URL of the dashboard, if it is enabled and HTTP has a TCP address.
+    pub fn ui_url(&self) -> Option<String> {
+        let mut address = self.http_address().filter(|_| self.http_rules.ui)?;
+        // Browsers refuse to connect to a wildcard address.
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        Some(format!("http://{address}/ui/"))
     }
 
     /// Whether there is a port for servers and native clients.

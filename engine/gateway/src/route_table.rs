@@ -120,6 +120,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/operator/autopilot/health", GET),
     at("/v1/operator/autopilot/may-stop", GET),
     at("/v1/operator/autopilot/state", GET),
+    at("/v1/operator/raft/activity", GET),
     at("/v1/operator/raft/configuration", GET),
     at("/v1/operator/raft/peer", DELETE),
     at("/v1/operator/raft/transfer-leader", POST),
@@ -140,6 +141,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/status/leader", GET),
     at("/v1/status/peers", GET),
     at("/v1/txn", PUT),
+    at("/ui/{file}", GET),
 ];
 
 /// The position in [`ROUTES`] of the route with exactly this pattern.

@@ -37,7 +37,7 @@ use crate::{
         timeouts::Connections,
     },
     dispatch,
-    endpoints::{kv, raft, txn},
+    endpoints::{activity, kv, raft, txn, ui},
     error::HttpError,
     handler::{context::Context, datacenters, forward, rate_limit},
     link::{LinkPeer, LinkRoutes, Links, LocalFuture},
@@ -404,6 +404,7 @@ pub(crate) async fn answer<G: Gateway>(
     let allowed: &[Method] = match &route {
         Route::Kv(_) => &[Method::GET, Method::PUT, Method::DELETE],
         Route::Txn => &[Method::PUT],
+        Route::Ui(_) => &[Method::GET],
         Route::Fixed(endpoint) => {
             only = [endpoint.method()];
             &only
@@ -437,6 +438,10 @@ pub(crate) async fn answer<G: Gateway>(
             .await
         }
         Route::Fixed(endpoint) => Box::pin(fixed(context, parts, admitted, endpoint)).await,
+        Route::Ui(rest) => ui::answer(context.rules.borrow().ui, &rest, &parts.headers),
+        Route::Root if context.rules.borrow().ui && ui::is_from_browser(&parts.headers) => {
+            Ok(ui::redirect())
+        }
         route => other(method, route, &parts.uri),
     }
 }
@@ -460,6 +465,7 @@ async fn fixed<G: Gateway>(
         }
         Endpoint::StatusLeader => raft::leader(&context.gateway.status(), style),
         Endpoint::StatusPeers => raft::peers(&context.gateway.status(), style),
+        Endpoint::RaftActivity => activity::answer(context, &params).await?,
         Endpoint::RaftConfiguration => {
             params.wait()?;
             let status = context.status(params.freshness()?).await?;

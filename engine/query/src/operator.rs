@@ -32,6 +32,11 @@ pub enum Operation {
     State,
     /// Returns a [`StopVerdict`].
     MayStop(Selector),
+    /// Returns the leader's measurements for `/v1/operator/raft/activity`. Its server answers, not its shard.
+    Activity {
+        /// Only points later than this Unix time are wanted.
+        after_s: u64,
+    },
 }
 
 impl Operation {

@@ -195,6 +195,9 @@ impl Executor {
         self.greet();
         glommio::spawn_local(Arc::clone(self.event_loop.status_cache.meter().meters()).run())
             .detach();
+        if !self.config.is_client() {
+            self.event_loop.status_cache.record_activity();
+        }
         self.start_agent();
         self.read_parcels(inbound);
         let port = RpcListener::new(
@@ -604,13 +607,15 @@ impl Executor {
             true => "disabled".to_owned(),
             false => http.join(","),
         };
+        let ui = self.config.ui_url();
+        let ui = ui.map_or(String::new(), |url| format!(" ui={url}"));
         let server = match self.config.is_client() {
             true => "false".to_owned(),
             false => self.config.server_bind.to_string(),
         };
         log::info!(
             target: "agent",
-            "curia {}: Consul agent running! node={} node_id={} datacenter={} server={server} http={http} executors={} data_dir={}",
+            "curia {}: Consul agent running! node={} node_id={} datacenter={} server={server} http={http}{ui} executors={} data_dir={}",
             env!("CARGO_PKG_VERSION"), self.config.node_name, self.place.identity.node_id, self.config.datacenter,
             self.core_channels.count(), self.place.path.display(),
         );

@@ -87,6 +87,11 @@ impl State {
                 let verdict = self.may_stop(&self.status.members[self.position(&selector)?]);
                 return Ok(serde_json::to_vec(&verdict).unwrap().into());
             }
+            Operation::Activity { .. } => {
+                return Ok(Bytes::from_static(
+                    br#"{"MeasuredOn":"the leader","Points":[]}"#,
+                ));
+            }
             Operation::Join(_) | Operation::StepDown => panic!("no route sends {operation:?}"),
         }
         Ok(Bytes::new())

@@ -173,7 +173,7 @@ impl World {
             let answer = self.ask(&request, ROOT);
             self.expect(&request, "root", (wrong.status, wrong.says), &answer);
         }
-        if row.route.1 == "/" || row.only_denied {
+        if !row.route.1.starts_with("/v1/") || row.only_denied {
             return;
         }
         self.wrong_methods(row);

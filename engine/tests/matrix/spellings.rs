@@ -13,7 +13,7 @@ impl World {
         let is_read = row.route.0 == "GET";
         let is_denied = matches!(row.right, Right::Needs { .. });
         // What anyone may change is changed by each spelling; one of them is enough.
-        if row.route.1 == "/" || !(is_read || is_denied) {
+        if !row.route.1.starts_with("/v1/") || !(is_read || is_denied) {
             return;
         }
         let plain = self.fill(row);

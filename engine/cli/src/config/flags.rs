@@ -133,7 +133,6 @@ pub(crate) const FOREIGN_FLAGS: &[(&str, &str, bool)] = &[
     ("serf-wan-bind", "serf_wan", false),
     ("serf-wan-port", "ports.serf_wan", false),
     ("syslog", "enable_syslog", true),
-    ("ui", "ui", true),
     ("ui-content-path", "ui_content_path", false),
     ("ui-dir", "ui_dir", false),
 ];
@@ -279,6 +278,9 @@ pub(crate) struct AgentFlags {
     /// Port of the HTTP API; -1 disables it [default: 8500]
     #[arg(long, value_name = "PORT")]
     pub(crate) http_port: Option<String>,
+    /// Serves the dashboard at /ui/ of the HTTP address [default: only with -dev]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true, value_name = "BOOL", action = ArgAction::Append)]
+    pub(crate) ui: Vec<String>,
     /// Port for other servers and native protocol clients; -1 disables it, which is allowed only in a
     /// single-server cluster [default: 8300]
     #[arg(long, value_name = "PORT")]

@@ -172,6 +172,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
         "http_api_response_headers",
         Old("http_config.response_headers"),
     ),
+    // The dashboard.
+    ("ui_config", Object),
+    ("ui_config.enabled", Flag),
+    ("ui", Old("ui_config.enabled")),
     // What this server registers.
     ("services", Services),
     ("service", Services),
@@ -359,8 +363,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("tls_min_version", Ignored),
     ("tls_prefer_server_cipher_suites", Ignored),
     ("translate_wan_addrs", Ignored),
-    ("ui", Ignored),
-    ("ui_config", Ignored),
     ("ui_content_path", Ignored),
     ("ui_dir", Ignored),
     ("use_streaming_backend", Ignored),
@@ -385,6 +387,8 @@ pub(super) const LENIENT: &[&str] = &[
     "retry_interval_wan",
     "retry_join_wan",
     "skip_leave_on_interrupt",
+    "ui_config",
+    "ui_config.enabled",
 ];
 
 /// A key of the table as it stands there, and its kind. As to Consul, its case says nothing.

@@ -56,7 +56,7 @@ pub(super) struct Layer {
     /// Config entries, unread.
     pub(super) entries: Vec<Sourced<Value>>,
     /// Keys that were warned of: each once, in however many files it stands.
-    warned: BTreeSet<&'static str>,
+    warned: BTreeSet<String>,
     pub(super) warnings: Vec<String>,
     pub(super) errors: Vec<ConfigError>,
 }
@@ -186,6 +186,11 @@ impl Layer {
     /// Sets the key at the dotted path `key`.
     fn set(&mut self, key: &str, value: Value, origin: &dyn Fn(&str) -> String) {
         let Some((key, kind)) = find(key) else {
+            // Consul has many keys here, and all of them concern only its own UI.
+            if key.starts_with("ui_config.") {
+                let warning = format!("{}: has no effect on a curia server", origin(key));
+                return self.warn(key, warning);
+            }
             return self.errors.push(unknown(key, &origin(key)));
         };
         // As in Consul, nothing is said by `null`.
@@ -214,7 +219,7 @@ impl Layer {
                                 self.set(&format!("{key}.{member}"), value, origin);
                             }
                         }
-                        value => self.wrong(&at, "an object", &value),
+                        value => self.wrong_type(key, &at, "an object", &value),
                     }
                 }
             }
@@ -255,13 +260,18 @@ impl Layer {
             Ok(scalar) => {
                 self.scalars.insert(key, Sourced::new(scalar, at));
             }
-            Err(wanted) if LENIENT.contains(&key) => {
-                self.warn(
-                    key,
-                    format!("{at}: must be {wanted}, not {value}: the value is ignored"),
-                );
-            }
-            Err(wanted) => self.wrong(at, wanted, &value),
+            Err(wanted) => self.wrong_type(key, at, wanted, &value),
+        }
+    }
+
+    /// Reports a value of the wrong type: as a warning for a [`LENIENT`] key, otherwise as an error.
+    fn wrong_type(&mut self, key: &str, at: &str, wanted: &str, value: &Value) {
+        match LENIENT.contains(&key) {
+            true => self.warn(
+                key,
+                format!("{at}: must be {wanted}, not {value}: the value is ignored"),
+            ),
+            false => self.wrong(at, wanted, value),
         }
     }
 
@@ -334,8 +344,8 @@ impl Layer {
     }
 
     /// Warns of a key, once.
-    pub(super) fn warn(&mut self, key: &'static str, text: String) {
-        if self.warned.insert(key) {
+    pub(super) fn warn(&mut self, key: &str, text: String) {
+        if self.warned.insert(key.to_owned()) {
             self.warnings.push(text);
         }
     }

@@ -225,6 +225,7 @@ fn take_flags(layer: &mut Layer, flags: &AgentFlags) {
         ("retry_join", "-retry-join", &flags.retry_join),
         ("retry_join_wan", "-retry-join-wan", &flags.retry_join_wan),
         ("node_meta", "-node-meta", &flags.node_meta),
+        ("ui_config.enabled", "-ui", &flags.ui),
     ];
     for (key, flag, texts) in lists {
         for text in texts {

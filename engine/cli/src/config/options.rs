@@ -217,8 +217,27 @@ pub(super) fn telemetry(layer: &Layer, out: &mut Findings) -> TelemetryOptions {
     }
 }
 
+fn ui_enabled(layer: &Layer, out: &mut Findings) -> bool {
+    match layer.flag("ui_config.enabled") {
+        Some(Sourced {
+            value: false,
+            origin,
+        }) if layer.dev => {
+            out.warnings.push(format!(
+                "{origin}: has no effect with -dev, which always serves the dashboard"
+            ));
+            true
+        }
+        Some(enabled) => enabled.value,
+        None => layer.dev,
+    }
+}
+
 pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
-    let mut rules = HttpRules::default();
+    let mut rules = HttpRules {
+        ui: ui_enabled(layer, out),
+        ..HttpRules::default()
+    };
     for (name, Sourced { value, origin }) in layer.map("http_config.response_headers") {
         let header = HeaderName::from_bytes(name.as_bytes());
         match (header, HeaderValue::from_str(value)) {

@@ -6,6 +6,7 @@
 //! `/v1/agent/metrics` reports that interval, as Consul's in-memory sink does. Prometheus gets the totals,
 //! and the quantiles of that interval.
 
+mod activity;
 mod histogram;
 
 use std::{
@@ -384,6 +385,7 @@ impl Drop for Doing<'_> {
 pub struct Meters {
     blocks: Box<[Block]>,
     last: Mutex<Interval>,
+    activity: Mutex<activity::Points>,
 }
 
 impl Meters {
@@ -395,6 +397,7 @@ impl Meters {
                 begun: SystemTime::now(),
                 figures: Figures::default(),
             }),
+            activity: Mutex::default(),
         })
     }
 

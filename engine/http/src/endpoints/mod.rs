@@ -1,6 +1,7 @@
 //! The endpoints, one module per family below `/v1/`.
 
 pub(crate) mod acl;
+pub(crate) mod activity;
 pub(crate) mod agent;
 pub(crate) mod autopilot;
 pub(crate) mod catalog;
@@ -13,4 +14,5 @@ pub(crate) mod replication;
 pub(crate) mod sessions;
 pub(crate) mod snapshot;
 pub(crate) mod txn;
+pub(crate) mod ui;
 pub(crate) mod usage;

@@ -25,6 +25,8 @@ pub(crate) enum Route<'p> {
     Fixed(Endpoint),
     /// `/`.
     Root,
+    /// The dashboard: what follows `/ui`, decoded.
+    Ui(String),
     /// Not an endpoint; whether it is below `/v1/`.
     Unknown {
         /// Below `/v1/`.
@@ -65,6 +67,8 @@ pub(crate) enum Endpoint {
     StatusLeader,
     /// `/v1/status/peers`.
     StatusPeers,
+    /// `/v1/operator/raft/activity`.
+    RaftActivity,
     /// `/v1/operator/raft/configuration`.
     RaftConfiguration,
     /// `/v1/operator/raft/peer`.
@@ -75,10 +79,11 @@ pub(crate) enum Endpoint {
 
 impl Endpoint {
     /// All of them.
-    pub(crate) const ALL: [(&'static str, Self); 6] = [
+    pub(crate) const ALL: [(&'static str, Self); 7] = [
         ("/v1/agent/reload", Self::Reload),
         ("/v1/status/leader", Self::StatusLeader),
         ("/v1/status/peers", Self::StatusPeers),
+        ("/v1/operator/raft/activity", Self::RaftActivity),
         ("/v1/operator/raft/configuration", Self::RaftConfiguration),
         ("/v1/operator/raft/peer", Self::RaftPeer),
         ("/v1/operator/raft/transfer-leader", Self::TransferLeader),
@@ -100,7 +105,10 @@ impl Endpoint {
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Reload => Method::PUT,
-            Self::StatusLeader | Self::StatusPeers | Self::RaftConfiguration => Method::GET,
+            Self::StatusLeader
+            | Self::StatusPeers
+            | Self::RaftActivity
+            | Self::RaftConfiguration => Method::GET,
             Self::RaftPeer => Method::DELETE,
             Self::TransferLeader => Method::POST,
         }
@@ -146,6 +154,9 @@ fn route(decoded: Cow<'_, [u8]>) -> Route<'_> {
         b"/v1/txn" => Route::Txn,
         b"/v1/kv" => Route::Moved("/v1/kv/".into()),
         b"/" => Route::Root,
+        [b'/', b'u', b'i', rest @ ..] if matches!(rest, [] | [b'/', ..]) => {
+            Route::Ui(String::from_utf8_lossy(rest).into())
+        }
         other => Route::Unknown {
             v1: other.starts_with(b"/v1/"),
         },
@@ -345,7 +356,9 @@ mod tests {
             ("/v1/Agent/reload", Route::Unknown { v1: true }),
             ("/", Route::Root),
             ("/v1/nothing", Route::Unknown { v1: true }),
-            ("/ui/", Route::Unknown { v1: false }),
+            ("/ui", Route::Ui("".into())),
+            ("/ui/pages/key.js", Route::Ui("/pages/key.js".into())),
+            ("/uid", Route::Unknown { v1: false }),
         ] {
             assert_eq!(parse(path), route, "{path}");
         }

@@ -15,6 +15,7 @@ pub(crate) fn place_of(route: &Route<'_>) -> Option<usize> {
         Route::Fixed(endpoint) => at_pattern(endpoint.path()),
         Route::Family(family, rest) => of_family(*family, rest),
         Route::Root => at_pattern("/"),
+        Route::Ui(_) => at_pattern("/ui/{file}"),
         _ => None,
     }
 }
@@ -113,7 +114,7 @@ mod tests {
                 Route::Fixed(endpoint) => {
                     assert_eq!(served.methods, [endpoint.method()], "{path}");
                 }
-                Route::Family(..) | Route::Kv(_) | Route::Txn | Route::Root => {}
+                Route::Family(..) | Route::Kv(_) | Route::Txn | Route::Root | Route::Ui(_) => {}
                 // What else a path may be is not served. A new kind of route goes above, and into
                 // the table.
                 other @ (Route::Unknown { .. }

@@ -34,7 +34,7 @@ const FEATURES: &[(&str, &[&str])] = &[
         &["operator/keyring"],
     ),
     (
-        "The web UI and its internal API are not supported: use /v1/catalog, /v1/health and /v1/acl",
+        "The internal API of Consul's web UI is not supported: use /v1/catalog, /v1/health and /v1/acl",
         &["internal/acl/authorize", "internal/ui/"],
     ),
 ];

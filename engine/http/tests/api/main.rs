@@ -1,5 +1,6 @@
 //! Tests of the HTTP API against a fake gateway, with no cluster behind it.
 
+mod activity;
 mod agent;
 mod autopilot;
 mod blocking;

@@ -239,6 +239,14 @@ impl StatusCache {
         metrics.insert(tolerance, may_fail as f64);
     }
 
+    /// Starts the task that records the server's Raft activity. Only one executor calls it.
+    pub fn record_activity(&self) {
+        let cache = self.for_executor(self.executor);
+        let commit_index = move || cache.status(ShardId(0)).commit.0;
+        let meters = Arc::clone(self.meter.meters());
+        glommio::spawn_local(meters.record_activity(commit_index)).detach();
+    }
+
     /// What this executor's times and counts are written to.
     pub fn meter(&self) -> &Meter {
         &self.meter

@@ -1,6 +1,7 @@
 //! Routes an operation on the peer set to the leader.
 
 use bytes::Bytes;
+use curia_gateway::Gateway;
 use curia_query::operator::Operation;
 use curia_shard::{Reply, Request};
 use wire::{Failure, FailureKind, FrameKind, ShardId};
@@ -14,6 +15,11 @@ pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
         Ok(operation) => Ok(Request::Operator(Box::new(operation))),
         Err(why) => Err(Failure::new(FailureKind::Invalid, why)),
     }
+}
+
+/// Whether the router answers a request itself, even on the shard's leader.
+pub(crate) fn is_for_router(request: &Request) -> bool {
+    matches!(request, Request::Operator(it) if matches!(**it, Operation::Activity { .. }))
 }
 
 impl Router {
@@ -48,6 +54,10 @@ impl Router {
             }
         } else if is_local && !event_loop.is_running() {
             return Attempt::Settled(Ok(Bytes::new()));
+        } else if let (Operation::Activity { after_s }, true) = (operation, leader.here) {
+            let meters = event_loop.status_cache.meter().meters();
+            let activity = meters.activity(&self.info().node_name, *after_s);
+            return Attempt::Settled(Ok(activity.to_string().into()));
         } else if is_local || leader.here {
             let request = Request::Operator(Box::new(operation.clone()));
             return match event_loop.call(shard, request).await {

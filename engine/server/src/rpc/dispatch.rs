@@ -32,7 +32,10 @@ use crate::{
         forwarded::{over_bounds, plain},
         native::{NativeResponder, OutboxSink},
     },
-    routing::{operations::operation, router::Router},
+    routing::{
+        operations::{is_for_router, operation},
+        router::Router,
+    },
     wan::probes::Prober,
 };
 
@@ -205,7 +208,10 @@ impl Dispatcher {
         }
         let here = router.leads_here(shard);
         let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
-        if router.is_here(shard) && (here || stale || frame.flags & FLAG_NO_FORWARD != 0) {
+        if router.is_here(shard)
+            && (here || stale || frame.flags & FLAG_NO_FORWARD != 0)
+            && !is_for_router(&request)
+        {
             let waits = waiting.is_some();
             let responder = NativeResponder {
                 outbox: sink.outbox,

@@ -163,6 +163,19 @@ fn config() -> Vec<Row> {
 fn itself() -> Vec<Row> {
     vec![
         row("GET", "/", "/").gives(200, "curia agent"),
+        row("GET", "/ui/{file}", "/ui/").gives(404, "The dashboard is disabled"),
+        row(
+            "GET",
+            "/v1/operator/raft/activity",
+            "/v1/operator/raft/activity",
+        )
+        .gives(200, "\"Points\":[")
+        .reads("operator = \"$A\"", "'operator:read'")
+        .refuses(
+            "/v1/operator/raft/activity?after=x",
+            400,
+            "Invalid after value \"x\"",
+        ),
         row("GET", "/v1/status/leader", "/v1/status/leader").gives(200, ":8300\""),
         row("GET", "/v1/status/peers", "/v1/status/peers").gives(200, ":8300\""),
         row(

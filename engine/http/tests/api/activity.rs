@@ -1,0 +1,21 @@
+//! Tests of `/v1/operator/raft/activity`: whose points it returns.
+
+use curia_testing::Server;
+
+#[test]
+fn the_points_are_the_leaders_or_else_this_servers_own() {
+    let server = Server::start();
+    let measured_on = || {
+        let activity = server.get("/v1/operator/raft/activity").json();
+        assert_eq!(activity["Node"], "s1");
+        activity["MeasuredOn"].clone()
+    };
+    assert_eq!(measured_on(), "the leader");
+    server.state().membership.is_first_release = true;
+    assert_eq!(measured_on(), "s1");
+    server.state().membership.is_first_release = false;
+    server.state().status.leader.clear();
+    assert_eq!(measured_on(), "s1");
+    let asked = server.state().membership.operations.len();
+    assert_eq!(asked, 1, "without a leader, the route waits for none");
+}

@@ -1,0 +1,117 @@
+// Calls the HTTP API with the user's token, which travels only in a header.
+
+import { datacenter } from "./routes.js";
+
+const TOKEN_ITEM = "curia.token";
+/** How long a request that does not block may take. The server holds one for 7 s while there is no leader. */
+export const TIMEOUT_MS = 15_000;
+
+/** A request that failed. */
+export class ApiError extends Error {
+  /**
+   * @param {number} status 0 if no response arrived
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Whether the agent has ACLs enabled. */
+export const acls = { enabled: false };
+
+/** The secret of the user's token; empty if the user is not logged in. */
+export const token = () => sessionStorage.getItem(TOKEN_ITEM) ?? localStorage.getItem(TOKEN_ITEM) ?? "";
+
+/**
+ * @param {string} secret empty to log out
+ * @param {boolean} remember whether the token outlives this tab
+ */
+export function setToken(secret, remember) {
+  sessionStorage.removeItem(TOKEN_ITEM);
+  localStorage.removeItem(TOKEN_ITEM);
+  if (secret) (remember ? localStorage : sessionStorage).setItem(TOKEN_ITEM, secret);
+}
+
+/**
+ * Appends a user's name or key to the path of an endpoint.
+ * @param {string} endpoint
+ * @param {string} name
+ */
+export function pathOf(endpoint, name) {
+  const encoded = encodeURIComponent(name);
+  // Browsers and the server rewrite `//`, `.` and `..`, unless the slashes around them are encoded.
+  const isRewritten = /\/\/|\/\.\.?(\/|$)/.test(`/${name}`);
+  return isRewritten ? `${endpoint}%2F${encoded}` : `${endpoint}/${encoded.replaceAll("%2F", "/")}`;
+}
+
+/**
+ * @typedef {object} Options
+ * @property {string} [method]
+ * @property {Record<string, string | boolean>} [query] `false` and the empty string leave a parameter out
+ * @property {BodyInit} [body]
+ * @property {AbortSignal} [signal]
+ * @property {number} [timeoutMs]
+ * @property {string} [secret] another token than the user's
+ */
+
+/**
+ * @template T
+ * @typedef {object} Reply
+ * @property {T | null} data `null` if the object does not exist
+ * @property {string} index
+ * @property {boolean} isFiltered whether ACLs have hidden a part
+ * @property {string} next where the next page of keys starts, percent-encoded; empty on the last page
+ */
+
+/**
+ * Sends a request to the chosen datacenter. Throws an `ApiError`, or the reason of `signal`.
+ * @template T
+ * @param {string} path below `/v1/`, encoded; it may have a query
+ * @param {Options} [options]
+ * @returns {Promise<Reply<T>>}
+ */
+export async function request(path, options = {}) {
+  const { method = "GET", query, body, signal, timeoutMs = TIMEOUT_MS, secret = token() } = options;
+  // Relative, so that a proxy may add a path prefix.
+  const url = new URL(`../v1/${path}`, location.href);
+  /** @type {[string, string | boolean][]} */
+  const pairs = Object.entries({ dc: datacenter(), ...query }).filter(([, value]) => value);
+  const added = pairs.map(([name, value]) => (value === true ? name : `${name}=${encodeURIComponent(value)}`));
+  url.search = [url.search, ...added].filter(Boolean).join("&");
+
+  let response, text;
+  try {
+    response = await fetch(url, {
+      method,
+      body,
+      headers: secret ? { "X-Consul-Token": secret } : {},
+      // A browser also queues equal requests behind each other unless its cache is off.
+      cache: "no-store",
+      redirect: "error",
+      signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(signal ? [signal] : [])]),
+    });
+    text = await response.text();
+  } catch {
+    signal?.throwIfAborted();
+    const outcome = method === "GET" ? "" : " The change may or may not have been made.";
+    throw new ApiError(0, `The agent at ${location.host} does not answer.${outcome}`);
+  }
+  const isMissing = response.status === 404 && method === "GET" && response.headers.has("X-Consul-Index");
+  if (!response.ok && !isMissing) throw new ApiError(response.status, text.trim());
+  return {
+    data: isMissing || text === "" ? null : parse(text),
+    index: response.headers.get("X-Consul-Index") ?? "",
+    isFiltered: response.headers.has("X-Consul-Results-Filtered-By-ACLs"),
+    next: response.headers.get("X-Curia-Next") ?? "",
+  };
+}
+
+/**
+ * Parses JSON with indexes and flags as strings. Text inside a string cannot match, because its quotes are escaped.
+ * @param {string} text
+ */
+function parse(text) {
+  return JSON.parse(text.replace(/("(?:\w*Index|Flags)":\s*)(\d+)/g, '$1"$2"'));
+}

@@ -1,0 +1,89 @@
+// Keys and values: encodings, breadcrumbs and lock holders.
+
+import { request } from "./api.js";
+import { h } from "./dom.js";
+import { href } from "./routes.js";
+import { icon, link } from "./widgets.js";
+
+/** @import { Session } from "./types.js" */
+
+/**
+ * Throws if `base64` is invalid.
+ * @param {string} base64
+ */
+export const fromBase64 = (base64) => Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
+
+/** @param {Uint8Array} bytes */
+export const toBase64 = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+
+/**
+ * The number of bytes in a value.
+ * @param {string} base64
+ */
+export const sizeOf = (base64) => Math.floor((base64.replace(/=+$/, "").length * 3) / 4);
+
+/**
+ * A value as a text area can hold it; `null` if it would not come back unchanged. A text area turns every line
+ * break into LF, so `newline` says which one the value has.
+ * @param {string} base64
+ */
+export function asText(base64) {
+  const decoded = new TextDecoder("utf-8", { ignoreBOM: true }).decode(fromBase64(base64));
+  const newline = decoded.includes("\r\n") ? "\r\n" : "\n";
+  const text = decoded.replaceAll(newline, "\n");
+  return /[^\P{Cc}\t\n]/u.test(text) || fromText(text, newline) !== base64 ? null : { text, newline };
+}
+
+/**
+ * The inverse of `asText`.
+ * @param {string} text
+ * @param {string} newline
+ */
+export const fromText = (text, newline) => toBase64(new TextEncoder().encode(text.replaceAll("\n", newline)));
+
+/**
+ * The folder that holds a key or a folder; empty for the root.
+ * @param {string} key
+ */
+export const parentOf = (key) => key.slice(0, key.slice(0, -1).lastIndexOf("/") + 1);
+
+/**
+ * Links to the folders above a key or folder, followed by its own name.
+ * @param {string} key
+ */
+export function breadcrumbs(key) {
+  if (key === "") return ["Keys"];
+  const segments = key.match(/[^/]*\/|[^/]+$/g) ?? [];
+  const crumbs = segments.map((segment, at) => {
+    const folder = segments.slice(0, at + 1).join("");
+    return folder === key ? h("span", {}, segment) : link(href("keys", folder), segment);
+  });
+  return [link(href("keys"), "Keys"), h("span", { class: "path" }, crumbs)];
+}
+
+/** The sessions that hold the locks on a page. A session's name and node never change. */
+export class Holders {
+  /** @type {Map<string, Session | undefined>} */
+  #sessions = new Map();
+
+  /**
+   * Looks up the sessions that are not known yet. One that cannot be read is shown by its ID.
+   * @param {(string | undefined)[]} ids
+   * @param {AbortSignal} signal
+   */
+  async load(ids, signal) {
+    for (const id of ids) {
+      if (!id || this.#sessions.get(id)) continue;
+      const reply = await request(`session/info/${id}`, { query: { stale: true }, signal }).catch(() => null);
+      this.#sessions.set(id, /** @type {Session[] | undefined} */ (reply?.data)?.[0]);
+    }
+  }
+
+  /** @param {string} id */
+  render(id) {
+    const session = this.#sessions.get(id);
+    const name = link(href("sessions", "", { q: id }), session?.Name || id);
+    const node = session ? [" on ", link(href("nodes", session.Node), session.Node)] : [];
+    return h("span", { class: "holder" }, icon("lock"), name, node);
+  }
+}

@@ -1,0 +1,74 @@
+// Opens the page that the URL names, and ends the queries of the previous one.
+
+import { refresh } from "./live.js";
+import { clusterPage } from "./pages/cluster.js";
+import { folderPage } from "./pages/folder.js";
+import { keyPage, newKeyPage } from "./pages/key.js";
+import { nodePage, nodesPage } from "./pages/nodes.js";
+import { servicePage, servicesPage } from "./pages/services.js";
+import { sessionsPage } from "./pages/sessions.js";
+import { currentRoute, datacenter, href } from "./routes.js";
+import { Shell } from "./shell.js";
+import { empty, heading, link } from "./widgets.js";
+
+/** @import { Route } from "./routes.js" */
+/** @import { Page } from "./widgets.js" */
+
+/**
+ * @param {Route} route
+ * @param {AbortSignal} end
+ * @returns {[section: string, page: Page]}
+ */
+function pageOf({ page, name, params }, end) {
+  if (page === "cluster") return [page, clusterPage(end)];
+  if (page === "services") return [page, name ? servicePage(end, name) : servicesPage(end)];
+  if (page === "nodes") return [page, name ? nodePage(end, name) : nodesPage(end)];
+  if (page === "sessions") return [page, sessionsPage(end)];
+  if (page === "keys") return [page, folderPage(end, name, params.get("after") ?? "")];
+  if (page === "key" && name) return ["keys", keyPage(end, name)];
+  if (page === "new-key") return ["keys", newKeyPage(end, name)];
+  const content = [heading(["No such page"]), empty(link(href("cluster"), "Go to the cluster"))];
+  return ["", { title: "No such page", content }];
+}
+
+const shell = new Shell(() => (opened?.page.isDirty?.() ? refresh() : open()));
+/** @type {{page: Page, end: AbortController, datacenter: string, section: string} | undefined} */
+let opened;
+
+function open() {
+  opened?.end.abort();
+  if (opened && opened.datacenter !== datacenter()) refresh();
+  const end = new AbortController();
+  const [section, page] = pageOf(currentRoute(), end.signal);
+  opened = { page, end, datacenter: datacenter(), section };
+  document.title = `${page.title} · curia`;
+  shell.showSection(section);
+  shell.main.replaceChildren(...page.content.filter((child) => child instanceof Node));
+}
+
+shell.showSection(currentRoute().page);
+await shell.start();
+open();
+
+addEventListener("hashchange", ({ oldURL }) => {
+  if (opened?.page.isDirty?.() && !confirm("Discard your unsaved changes?")) {
+    history.pushState(null, "", oldURL);
+    return shell.showSection(opened.section);
+  }
+  open();
+  scrollTo(0, 0);
+  /** @type {HTMLElement} */ (shell.main.querySelector("[autofocus]") ?? shell.main).focus({ preventScroll: true });
+});
+
+addEventListener("beforeunload", (event) => {
+  if (opened?.page.isDirty?.()) event.preventDefault();
+});
+
+addEventListener("keydown", (event) => {
+  const search = shell.main.querySelector("input[type=search]");
+  const isTyping = event.target instanceof Element && event.target.matches("input, textarea, select");
+  if (event.key === "/" && !isTyping && search instanceof HTMLElement) {
+    event.preventDefault();
+    search.focus();
+  }
+});

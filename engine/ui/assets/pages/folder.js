@@ -1,0 +1,168 @@
+// One folder of the key tree, a page at a time.
+
+import { pathOf, request } from "../api.js";
+import { h, patch } from "../dom.js";
+import { integer, size } from "../format.js";
+import { Holders, breadcrumbs, parentOf, sizeOf } from "../kv.js";
+import { follow } from "../live.js";
+import { href, setParams } from "../routes.js";
+import { Sources, confirmAction, empty, errorNotice, heading, icon, link, mono } from "../widgets.js";
+import { muted, searchField, table } from "../widgets.js";
+
+/** @import { Reply } from "../api.js" */
+/** @import { Entry } from "../types.js" */
+/** @import { Column, Page } from "../widgets.js" */
+
+/** Fewer than the 128 operations of a transaction, which reads the details of a page. */
+const NAMES_PER_PAGE = 100;
+
+/** @type {Map<string, string>} by the URL of a page, where the page before it starts */
+const previousPages = new Map();
+
+/**
+ * @param {AbortSignal} end
+ * @param {string} folder empty for the root
+ * @param {string} after where the page starts, as the server has encoded it; empty for the first page
+ * @returns {Page}
+ */
+export function folderPage(end, folder, after) {
+  const [outcome, body] = [h("div", { class: "stack" }), h("div", { class: "stack" })];
+  let searched = new AbortController();
+  const search = searchField("Filter by prefix", () => {
+    searched.abort();
+    searched = new AbortController();
+    setParams({ after: "" });
+    listNames(AbortSignal.any([end, searched.signal]), body, { folder, prefix: search.value, after: "" });
+  });
+  listNames(AbortSignal.any([end, searched.signal]), body, { folder, prefix: search.value, after });
+
+  const deleteFolder = async () => {
+    if (!(await confirmAction("Delete folder", "Delete every key that begins with ", mono(folder), "?"))) return;
+    try {
+      await request(pathOf("kv", folder), { method: "DELETE", query: { recurse: true } });
+      if (!end.aborted) location.hash = href("keys", parentOf(folder));
+    } catch (error) {
+      patch(outcome, errorNotice(error));
+    }
+  };
+  const remove = folder.endsWith("/") && h("button", { class: "danger", onclick: deleteFolder }, "Delete folder");
+  const create = h("a", { class: "button primary", href: href("new-key", folder) }, "New key");
+  return { title: folder || "Keys", content: [heading(breadcrumbs(folder), search, remove, create), outcome, body] };
+}
+
+/**
+ * Keeps one page of names in `body`.
+ * @param {AbortSignal} end
+ * @param {HTMLElement} body
+ * @param {{folder: string, prefix: string, after: string}} page
+ */
+function listNames(end, body, page) {
+  const { folder, prefix, after } = page;
+  const sources = new Sources(end);
+  const holders = new Holders();
+  const list = h("div", { class: "stack" });
+  body.replaceChildren(sources.notices, list);
+  /** @type {Reply<string[]> | undefined} */
+  let names;
+  /** @type {Map<string, Entry>} */
+  let entries = new Map();
+  let lacksDetails = false;
+  /** @param {string} name */
+  const isKey = (name) => name === folder || !name.endsWith("/");
+
+  const show = () => {
+    if (!names) return patch(list);
+    const rows = names.data ?? [];
+    const nothing = empty(prefix ? "No key in this folder has that prefix." : "No keys.");
+    const content = rows.length > 0 ? table(columns(folder, isKey, entries, holders), rows, (name) => name) : nothing;
+    const note = lacksDetails && muted("The sizes and locks of these keys could not be read at once. Open a key.");
+    patch(list, content, note, pager(page, names.next));
+  };
+  let latest = 0;
+  /** @param {AbortSignal} signal */
+  const showDetails = async (signal) => {
+    const number = ++latest;
+    const found = await readEntries(names?.data?.filter(isKey) ?? [], signal);
+    await holders.load(found?.map((entry) => entry.Session) ?? [], signal);
+    if (number !== latest) return;
+    lacksDetails = !found;
+    entries = new Map(found?.map((entry) => [entry.Key, entry]));
+    show();
+  };
+
+  const path = pathOf("kv", folder + prefix);
+  const start = `start-after=${encodeURIComponent(after).replaceAll("%25", "%")}`;
+  /** @type {(reply: typeof names, signal: AbortSignal) => Promise<void>} */
+  const onNames = (reply, signal) => {
+    names = reply;
+    show();
+    return showDetails(signal);
+  };
+  const query = { keys: true, separator: "/", limit: String(NAMES_PER_PAGE) };
+  sources.follow(after ? `${path}?${start}` : path, onNames, query);
+  // A listing of names does not wake for a new value or lock. This one does; the other reports the failures.
+  follow(end, path, { recurse: true, limit: "1" }, (_, signal) => showDetails(signal), () => {});
+}
+
+/**
+ * Reads keys in one transaction. Returns nothing if the server refuses it: the values may exceed 4 MiB, or the
+ * client's network may not send a PUT.
+ * @param {string[]} keys
+ * @param {AbortSignal} signal
+ */
+async function readEntries(keys, signal) {
+  if (keys.length === 0) return [];
+  const body = JSON.stringify(keys.map((Key) => ({ KV: { Verb: "get-or-empty", Key } })));
+  /** @type {Reply<{Results: {KV: Entry}[] | null}> | null} */
+  const reply = await request("txn", { method: "PUT", query: { stale: true }, body, signal }).catch(() => null);
+  signal.throwIfAborted();
+  return reply?.data?.Results?.map(({ KV }) => KV).filter((entry) => entry.ModifyIndex !== "0");
+}
+
+/**
+ * @param {string} folder
+ * @param {(name: string) => boolean} isKey
+ * @param {Map<string, Entry>} entries
+ * @param {Holders} holders
+ * @returns {Column<string>[]}
+ */
+function columns(folder, isKey, entries, holders) {
+  /** @type {(cell: (entry: Entry) => Node | string | undefined) => Column<string>["cell"]} */
+  const detail = (cell) => (name) => {
+    const entry = entries.get(name);
+    return entry && cell(entry);
+  };
+  /** @param {string} name */
+  const nameCell = (name) => {
+    const label = name.slice(folder.length) || muted("(the folder's own key)");
+    return link(href(isKey(name) ? "key" : "keys", name), icon(isKey(name) ? "key" : "folder"), label);
+  };
+  return [
+    { title: "Name", class: "name entry", cell: nameCell },
+    { title: "Locked by", cell: detail(({ Session }) => Session && holders.render(Session)) },
+    { title: "Size", class: "number", cell: detail(({ Value }) => size(sizeOf(Value ?? ""))) },
+    { title: "Flags", class: "number wide", cell: detail(({ Flags }) => (Flags === "0" ? muted(Flags) : Flags)) },
+    { title: "Modify index", class: "number wide", cell: detail(({ ModifyIndex }) => integer(ModifyIndex)) },
+  ];
+}
+
+/**
+ * @param {{folder: string, prefix: string, after: string}} page
+ * @param {string} next
+ */
+function pager({ folder, prefix, after }, next) {
+  if (!after && !next) return null;
+  /** @param {string} start */
+  const url = (start) => href("keys", folder, { q: prefix, after: start });
+  if (next) previousPages.set(url(next), after);
+  /** @type {(label: string, start: string | undefined) => Node} */
+  const button = (label, start) =>
+    start === undefined ? h("button", { disabled: true }, label) : h("a", { class: "button", href: url(start) }, label);
+  return h(
+    "nav",
+    { class: "pager", "aria-label": "Pages" },
+    button("First", after ? "" : undefined),
+    button("Previous", previousPages.get(url(after))),
+    button("Next", next || undefined),
+  );
+}

@@ -1,0 +1,278 @@
+// Views, creates, edits and deletes one key.
+//
+// Every write is a check-and-set against a version that the user has seen. A change by someone else never replaces
+// an unsaved edit: the page shows both, and the user chooses.
+
+import { ApiError, pathOf, request } from "../api.js";
+import { h, patch } from "../dom.js";
+import { Editor } from "../editor.js";
+import { integer } from "../format.js";
+import { Holders, asText, breadcrumbs, fromBase64, parentOf } from "../kv.js";
+import { follow, refresh } from "../live.js";
+import { href } from "../routes.js";
+import { confirmAction, errorNotice, facts, heading, isDenied, mono, muted, notice, readNotice } from "../widgets.js";
+
+/** @import { Reply } from "../api.js" */
+/** @import { Content } from "../editor.js" */
+/** @import { Entry } from "../types.js" */
+/** @import { Page } from "../widgets.js" */
+/** @typedef {Content & {index: string}} Version */
+
+/** The version of a key that does not exist. A check-and-set at index 0 only creates. */
+const MISSING = { value: "", flags: "0", index: "0" };
+
+/** @type {(a: Content | null, b: Content) => boolean} */
+const isSame = (a, b) => a?.value === b.value && a.flags === b.flags;
+
+/** @type {(entry: Entry | undefined) => Version} */
+const versionOf = (entry) =>
+  entry ? { value: entry.Value ?? "", flags: entry.Flags, index: entry.ModifyIndex } : MISSING;
+
+/**
+ * Writes a key if its modify index is still `index`, and returns the new version, or else `null`.
+ * @param {string} key
+ * @param {Content} content
+ * @param {string} index
+ */
+async function checkAndSet(key, { value, flags }, index) {
+  const query = { cas: index, flags };
+  const reply = await request(pathOf("kv", key), { method: "PUT", query, body: fromBase64(value) });
+  return reply.data === true ? { value, flags, index: reply.index } : null;
+}
+
+/**
+ * The server refuses a path with an unprintable character, and gives no reason.
+ * @param {unknown} error
+ */
+function unprintableNotice(error) {
+  const why = "It has an unprintable character, so only /v1/txn can read and write it.";
+  const isUnprintable = error instanceof ApiError && error.status === 400 && !error.message;
+  return isUnprintable && notice("bad", "The key is not valid in a URL.", why);
+}
+
+/**
+ * A form that Ctrl+S and Ctrl+Enter submit too.
+ * @param {() => void} onSubmit
+ * @param {Node[]} children
+ */
+function saveForm(onSubmit, ...children) {
+  const form = h("form", { class: "stack" }, children);
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    onSubmit();
+  };
+  form.onkeydown = (event) => {
+    if (!(event.ctrlKey || event.metaKey) || !["s", "Enter"].includes(event.key)) return;
+    event.preventDefault();
+    form.requestSubmit();
+  };
+  return form;
+}
+
+/**
+ * @param {AbortSignal} end
+ * @param {string} folder
+ * @returns {Page}
+ */
+export function newKeyPage(end, folder) {
+  const name = h("input", { class: "mono", required: true, autofocus: true, autocapitalize: "off" });
+  name.value = folder;
+  const editor = new Editor(() => name.value, () => void editor.get());
+  const outcome = h("div", { class: "stack" });
+  let isCreated = false;
+
+  const create = async () => {
+    const [key, content] = [name.value, editor.get()];
+    if (!content) return;
+    try {
+      isCreated = (await checkAndSet(key, content, MISSING.index)) !== null;
+      if (!isCreated) patch(outcome, notice("bad", "Not created.", "The key ", mono(key), " exists already."));
+      else if (!end.aborted) location.replace(href("key", key));
+    } catch (error) {
+      patch(outcome, unprintableNotice(error) || errorNotice(error));
+    }
+  };
+  const cancel = h("a", { class: "button", href: href("keys", folder) }, "Cancel");
+  const actions = h("div", { class: "line" }, h("button", { class: "primary" }, "Create"), cancel);
+  const footer = h("div", { class: "stack footer" }, outcome, actions);
+  const form = saveForm(() => void create(), h("label", { class: "field" }, "Key", name), editor.element, footer);
+  return {
+    title: "New key",
+    content: [heading(["New key"]), form],
+    isDirty: () => !isCreated && !isSame(editor.get(), MISSING),
+  };
+}
+
+/**
+ * @param {AbortSignal} end
+ * @param {string} key
+ * @returns {Page}
+ */
+export function keyPage(end, key) {
+  const view = new KeyView(end, key);
+  return { title: key, content: [heading(breadcrumbs(key)), ...view.content], isDirty: () => view.isDirty() };
+}
+
+class KeyView {
+  content;
+  #readFailure = h("div", { class: "stack" });
+  #outcome = h("div", { class: "stack" });
+  #about = h("div", { class: "stack" });
+  #actions = h("div", { class: "line" });
+  #holders = new Holders();
+  /** @type {Entry | undefined} the key as it was read last */
+  #entry;
+  /** @type {Version} the version that the user's edit started from */
+  #base = MISSING;
+  #isWriting = false;
+  #end;
+  #key;
+  #editor;
+  #form;
+
+  /**
+   * @param {AbortSignal} end
+   * @param {string} key
+   */
+  constructor(end, key) {
+    this.#end = end;
+    this.#key = key;
+    this.#editor = new Editor(() => key.slice(parentOf(key).length), () => this.#showActions());
+    const footer = h("div", { class: "stack footer" }, this.#outcome, this.#actions);
+    this.#form = saveForm(() => void this.#save(this.#base.index), this.#about, this.#editor.element, footer);
+    this.#form.hidden = true;
+    this.content = [this.#readFailure, this.#form];
+    /** @type {(reply: Reply<Entry[]>, signal: AbortSignal) => Promise<void>} */
+    const onReply = async ({ data }, signal) => {
+      await this.#holders.load([data?.[0]?.Session], signal);
+      signal.throwIfAborted();
+      this.#receive(data?.[0]);
+    };
+    follow(end, pathOf("kv", key), {}, onReply, (error) => {
+      patch(this.#readFailure, unprintableNotice(error) || readNotice(error));
+      this.#form.hidden ||= isDenied(error) && !this.isDirty();
+    });
+  }
+
+  isDirty() {
+    return !isSame(this.#editor.get(), this.#base);
+  }
+
+  /** @param {Entry | undefined} entry */
+  #receive(entry) {
+    const stored = versionOf(entry);
+    const isUnchanged = isSame(stored, this.#base) && (entry || this.#base.index === MISSING.index);
+    if (isUnchanged || isSame(this.#editor.get(), stored)) this.#base = stored;
+    else if (!this.isDirty()) this.#reset(stored);
+    this.#entry = entry;
+    this.#form.hidden = false;
+    patch(this.#readFailure);
+    this.#show();
+  }
+
+  /** @param {Version} version */
+  #reset(version) {
+    this.#base = version;
+    this.#editor.set(version);
+  }
+
+  #show() {
+    const stored = versionOf(this.#entry);
+    const hasConflict = stored.index !== this.#base.index && !this.#isWriting && this.isDirty();
+    patch(this.#about, this.#entry ? this.#facts(this.#entry) : this.#missing(), hasConflict && this.#conflict(stored));
+    this.#showActions();
+  }
+
+  /** @param {Entry} entry */
+  #facts(entry) {
+    const about = facts([
+      ["Modify index", integer(entry.ModifyIndex)],
+      ["Create index", integer(entry.CreateIndex)],
+      ["Lock index", integer(entry.LockIndex)],
+      ["Locked by", entry.Session ? this.#holders.render(entry.Session) : muted("no session")],
+    ]);
+    return h("div", { class: "card" }, about);
+  }
+
+  #missing() {
+    const hint = this.#key.includes("\ufffd") ? "A key that is not UTF-8 cannot be opened here." : "Saving creates it.";
+    return notice("info", "This key does not exist.", hint);
+  }
+
+  /** @param {Version} stored */
+  #conflict(stored) {
+    const overwrite = () => void (this.#form.reportValidity() && this.#save(stored.index));
+    const discard = () => {
+      this.#reset(stored);
+      patch(this.#outcome);
+      this.#show();
+    };
+    const choices = h(
+      "div",
+      { class: "line" },
+      h("button", { type: "button", class: "danger", onclick: overwrite }, "Save my version"),
+      h("button", { type: "button", onclick: discard }, "Discard my edit"),
+    );
+    if (!this.#entry) return notice("warn", "The key was deleted while you edited it.", "Your edit is below.", choices);
+    const text = asText(stored.value)?.text;
+    const theirs = `It now has the flags ${stored.flags} and this value${text === undefined ? ", in Base64" : ""}:`;
+    const value = h("pre", {}, text ?? stored.value);
+    return notice("warn", "The key was changed while you edited it.", theirs, value, choices);
+  }
+
+  #showActions() {
+    const isDirty = this.isDirty();
+    // A disabled button would drop the keyboard focus at each save.
+    const isIdle = this.#isWriting || (!isDirty && this.#entry !== undefined);
+    const state = this.#isWriting ? "Saving…" : isDirty ? "Unsaved changes" : this.#entry && "Saved";
+    patch(
+      this.#actions,
+      h("button", { class: "primary", "aria-disabled": String(isIdle) }, "Save"),
+      h("span", { class: "muted grow", role: "status" }, state),
+      this.#entry && h("button", { type: "button", class: "danger", onclick: () => void this.#delete() }, "Delete"),
+    );
+  }
+
+  /** @param {string} index */
+  async #save(index) {
+    const content = this.#editor.get();
+    if (!content || (!this.isDirty() && this.#entry)) return;
+    await this.#write("Not saved.", async () => {
+      const saved = await checkAndSet(this.#key, content, index);
+      this.#base = saved ?? this.#base;
+      return saved !== null;
+    });
+  }
+
+  async #delete() {
+    const { index } = versionOf(this.#entry);
+    const lock = this.#entry?.Session && " A session holds its lock.";
+    if (!(await confirmAction("Delete key", "Delete ", mono(this.#key), "?", lock))) return;
+    await this.#write("Not deleted.", async () => {
+      const { data } = await request(pathOf("kv", this.#key), { method: "DELETE", query: { cas: index } });
+      if (data !== true) return false;
+      this.#reset(MISSING);
+      if (!this.#end.aborted) location.replace(href("keys", parentOf(this.#key)));
+      return true;
+    });
+  }
+
+  /**
+   * @param {string} refused what the user is told if the check fails
+   * @param {() => Promise<boolean>} checkedWrite
+   */
+  async #write(refused, checkedWrite) {
+    if (this.#isWriting) return;
+    this.#isWriting = true;
+    this.#showActions();
+    try {
+      const isWritten = await checkedWrite();
+      patch(this.#outcome, !isWritten && notice("bad", refused, "Someone else changed the key first."));
+    } catch (error) {
+      patch(this.#outcome, errorNotice(error));
+    }
+    this.#isWriting = false;
+    this.#showActions();
+    refresh();
+  }
+}

@@ -1,0 +1,108 @@
+// The documents of the HTTP API, as far as the dashboard reads them.
+//
+// Indexes and flags are decimal strings: they have 64 bits, and a JavaScript number has 53.
+
+/**
+ * @typedef {object} Check
+ * @property {string} Node
+ * @property {string} CheckID
+ * @property {string} Name
+ * @property {string} Status
+ * @property {string} Notes
+ * @property {string} Output
+ * @property {string} ServiceID empty for a check of the node
+ * @property {string} ServiceName
+ * @property {string} [Type]
+ */
+
+/**
+ * @typedef {object} CatalogNode
+ * @property {string} ID
+ * @property {string} Node
+ * @property {string} Address
+ * @property {Record<string, string> | null} Meta
+ */
+
+/**
+ * @typedef {object} Service
+ * @property {string} ID
+ * @property {string} Service
+ * @property {string[] | null} Tags
+ * @property {string} Address
+ * @property {number} [Port]
+ * @property {Record<string, string> | null} Meta
+ */
+
+/** @typedef {{Node: CatalogNode, Service: Service, Checks: Check[] | null}} Instance */
+
+/**
+ * @typedef {object} Entry
+ * @property {string} Key
+ * @property {string | null} Value in Base64
+ * @property {string} Flags
+ * @property {string} CreateIndex
+ * @property {string} ModifyIndex
+ * @property {string} LockIndex
+ * @property {string} [Session]
+ */
+
+/**
+ * @typedef {object} Session
+ * @property {string} ID
+ * @property {string} Name
+ * @property {string} Node
+ * @property {string} TTL
+ * @property {string} Behavior
+ * @property {number} LockDelay in nanoseconds
+ * @property {string[] | null} NodeChecks
+ * @property {{ID: string}[] | null} ServiceChecks
+ */
+
+/**
+ * One second of `/v1/operator/raft/activity`. Durations are in milliseconds.
+ * @typedef {object} Point
+ * @property {number} Time
+ * @property {number} Commits
+ * @property {number | null} CommitP50
+ * @property {number | null} CommitP99
+ * @property {number | null} FlushP50
+ * @property {number | null} FlushP99
+ */
+
+/**
+ * @typedef {object} Activity
+ * @property {string} Node
+ * @property {string} Leader empty if `Node` knows of none
+ * @property {number} Term
+ * @property {string} LastIndex
+ * @property {string} CommitIndex
+ * @property {string} MeasuredOn
+ * @property {Point[]} Points
+ */
+
+/**
+ * @typedef {object} AutopilotServer
+ * @property {string} ID
+ * @property {string} Name
+ * @property {string} Address
+ * @property {"leader" | "voter" | "non-voter"} Status
+ * @property {string} NodeStatus
+ * @property {boolean} Healthy
+ * @property {boolean} ReadReplica
+ * @property {string} LastContact
+ * @property {number} LastTerm 0 if the server has not answered this leader
+ * @property {string} LastIndex
+ * @property {string} [CuriaVersion]
+ * @property {string} [RedundancyZone]
+ */
+
+/**
+ * @typedef {object} AutopilotState
+ * @property {boolean} Healthy
+ * @property {number} FailureTolerance
+ * @property {Record<string, AutopilotServer>} Servers
+ */
+
+/** @typedef {{ID: string, Node: string, Address: string, Leader: boolean, Voter: boolean}} RaftServer */
+
+export {};

@@ -1,0 +1,288 @@
+// The parts that several pages share: headings, notices, tables, lists and dialogs.
+
+import { ApiError, acls, token } from "./api.js";
+import { h, patch, svg } from "./dom.js";
+import { integer } from "./format.js";
+import { follow } from "./live.js";
+import { currentRoute, setParams } from "./routes.js";
+
+/** @import { Child } from "./dom.js" */
+/** @import { Options, Reply } from "./api.js" */
+
+/**
+ * What a page returns to the router.
+ * @typedef {object} Page
+ * @property {string} title
+ * @property {Child[]} content
+ * @property {() => boolean} [isDirty] whether leaving would lose an edit
+ */
+
+/** @typedef {"good" | "warn" | "bad" | "info" | "neutral"} Tone */
+
+/** The rows that a list adds at a time. */
+const ROWS_PER_STEP = 100;
+
+/** Each tone has its own shape, so that no state is told by colour alone. */
+const ICONS = {
+  good: "M3.5 8.5l3 3 6-7",
+  warn: "M8 2.5l6 11H2zM8 7v2.5M8 11.5v.01",
+  bad: "M4 4l8 8M12 4l-8 8",
+  info: "M8 1.5a6.5 6.5 0 100 13 6.5 6.5 0 000-13zM8 7.5V11M8 5v.01",
+  neutral: "M4 8h8",
+  folder: "M1.5 3.5H6l1.5 2h7V13h-13z",
+  key: "M3.5 1.5h6l3 3v10h-9zM6 8h4M6 11h4",
+  lock: "M3.5 7.5h9v6.5h-9zM5.5 7.5V5a2.5 2.5 0 015 0v2.5",
+  theme: "M13.5 9.5A5.8 5.8 0 116.5 2.5a5 5 0 007 7z",
+};
+
+/** @param {keyof typeof ICONS} name */
+export function icon(name) {
+  return svg("svg", { class: "icon", viewBox: "0 0 16 16", "aria-hidden": "true" }, svg("path", { d: ICONS[name] }));
+}
+
+/**
+ * @param {Tone} tone
+ * @param {string} text
+ */
+export const badge = (tone, text) => h("span", { class: `badge ${tone}` }, icon(tone), text);
+
+/** @param {Child[]} text */
+export const muted = (...text) => h("span", { class: "muted" }, text);
+
+/** @param {Child[]} text */
+export const mono = (...text) => h("span", { class: "mono" }, text);
+
+/**
+ * @param {string} url
+ * @param {Child[]} text
+ */
+export const link = (url, ...text) => h("a", { href: url }, text);
+
+/** @param {string[] | null} texts */
+export const tags = (texts) => h("span", { class: "tags" }, texts?.map((text) => h("span", { class: "tag" }, text)));
+
+/** @param {Record<string, string> | null} meta */
+export function metaPairs(meta) {
+  return Object.entries(meta ?? {}).flatMap(([key, value]) => (value ? `${key}=${value}` : []));
+}
+
+/**
+ * @param {Child[]} title
+ * @param {Child[]} controls
+ */
+export function heading(title, ...controls) {
+  return h("div", { class: "heading" }, h("h1", {}, title), h("div", { class: "controls" }, controls));
+}
+
+/** @param {[string, Child][]} pairs */
+export function facts(pairs) {
+  return h("dl", { class: "facts" }, pairs.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))));
+}
+
+/** @param {Child[]} text */
+export const empty = (...text) => h("p", { class: "card empty" }, text);
+
+/**
+ * @param {Tone} tone
+ * @param {string} title
+ * @param {Child[]} details
+ */
+export function notice(tone, title, ...details) {
+  const body = h("div", {}, h("strong", {}, title), " ", details);
+  return h("div", { class: `notice ${tone}`, role: tone === "bad" ? "alert" : "status" }, icon(tone), body);
+}
+
+/** @param {unknown} error */
+export const isDenied = (error) => error instanceof ApiError && error.status === 403;
+
+/**
+ * Explains a failed request.
+ * @param {unknown} error
+ */
+export function errorNotice(error) {
+  if (!(error instanceof ApiError)) return notice("bad", "The dashboard failed.", String(error));
+  if (error.status === 0) return notice("bad", "No response.", error.message);
+  if (error.message === "ACL not found") {
+    return notice("bad", "Unknown token.", "It has expired, was deleted, or is of another datacenter. Log in again.");
+  }
+  const [, right] = /lacks permission (.+?)(\. The anonymous token.*)?$/s.exec(error.message) ?? [];
+  if (right) {
+    const remedy = token() ? "Your token lacks it." : "Log in with a token that has it.";
+    return notice("warn", "Permission denied.", `This needs ${right}. ${remedy}`);
+  }
+  return notice("bad", `The request failed with status ${error.status}.`, error.message);
+}
+
+/**
+ * Explains a failed read, except one without a response, which the banner explains.
+ * @param {unknown} error
+ */
+export const readNotice = (error) => !(error instanceof ApiError && error.status === 0) && errorNotice(error);
+
+/** @param {boolean} isFiltered */
+function aclNotice(isFiltered) {
+  if (isFiltered) return notice("info", "Some results are hidden.", "Your token may not read them.");
+  // The server does not tell an anonymous caller that it has filtered a result.
+  const isAnonymous = acls.enabled && !token();
+  return isAnonymous && notice("info", "You are not logged in.", "This shows only what the anonymous token may read.");
+}
+
+/** The queries of a page, and the notices about them. */
+export class Sources {
+  notices = h("div", { class: "stack" });
+  /** @type {Map<string, unknown>} */
+  #errors = new Map();
+  /** @type {Map<string, boolean>} */
+  #filtered = new Map();
+  #end;
+
+  /** @param {AbortSignal} end aborts when the user leaves the page */
+  constructor(end) {
+    this.#end = end;
+  }
+
+  /**
+   * Follows a query. The data stay after a failure, unless the right to read them is gone.
+   * @template T
+   * @param {string} path
+   * @param {(reply: Reply<T> | undefined, signal: AbortSignal) => void | Promise<void>} onChange
+   * @param {Options["query"]} [query]
+   */
+  follow(path, onChange, query) {
+    /** @type {(reply: Reply<T>, signal: AbortSignal) => void | Promise<void>} */
+    const onReply = (reply, signal) => {
+      this.#errors.delete(path);
+      this.#filtered.set(path, reply.isFiltered);
+      this.#render();
+      return onChange(reply, signal);
+    };
+    follow(this.#end, path, query, onReply, (error) => {
+      this.#errors.set(path, error);
+      this.#render();
+      if (isDenied(error)) void onChange(undefined, this.#end);
+    });
+  }
+
+  #render() {
+    const [error] = this.#errors.values();
+    patch(this.notices, error ? readNotice(error) : aclNotice([...this.#filtered.values()].includes(true)));
+  }
+}
+
+/**
+ * @template R
+ * @typedef {object} Column
+ * @property {string} title
+ * @property {(row: R) => Child | Child[]} cell
+ * @property {string} [class] `number` aligns right, `fit` does not wrap, `wide` hides the column on a narrow screen
+ */
+
+/**
+ * @template R
+ * @param {Column<R>[]} columns
+ * @param {R[]} rows
+ * @param {(row: R) => string} keyOf
+ */
+export function table(columns, rows, keyOf) {
+  const head = h("tr", {}, columns.map((column) => h("th", { class: column.class, scope: "col" }, column.title)));
+  const body = rows.map((row) =>
+    h("tr", { "data-key": keyOf(row) }, columns.map((column) => h("td", { class: column.class }, column.cell(row)))),
+  );
+  return h("div", { class: "card table" }, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
+}
+
+/**
+ * A search field, which the key `/` focuses. Its text is the parameter `q` of the URL.
+ * @param {string} label
+ * @param {() => void} onChange
+ */
+export function searchField(label, onChange) {
+  const field = h("input", { type: "search", placeholder: label, "aria-label": label, spellcheck: "false" });
+  field.value = currentRoute().params.get("q") ?? "";
+  field.oninput = () => {
+    setParams({ q: field.value });
+    onChange();
+  };
+  return field;
+}
+
+/**
+ * A searchable list. It renders a bounded number of rows, so that a large catalog stays quick.
+ * @template R
+ */
+export class List {
+  element = h("div", { class: "stack" });
+  search;
+  /** @type {R[] | undefined} */
+  #rows;
+  #shown = ROWS_PER_STEP;
+  #options;
+
+  /**
+   * @param {object} options
+   * @param {string} options.noun what the rows are, in the plural
+   * @param {(row: R) => string[]} options.textsOf what a search looks at
+   * @param {(rows: R[]) => Child | Child[]} options.render
+   */
+  constructor(options) {
+    this.#options = options;
+    this.search = searchField(`Search ${options.noun}`, () => this.show(this.#rows));
+  }
+
+  /** @param {R[] | undefined} rows `undefined` while they are unknown */
+  show(rows) {
+    this.#rows = rows;
+    if (!rows) return patch(this.element);
+    const { noun, textsOf, render } = this.#options;
+    const words = this.search.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const matching = rows.filter((row) => {
+      const text = words.length > 0 ? textsOf(row).join("\n").toLowerCase() : "";
+      return words.every((word) => text.includes(word));
+    });
+    if (matching.length === 0) {
+      return patch(this.element, empty(rows.length > 0 ? `No ${noun} match the search.` : `No ${noun}.`));
+    }
+    const visible = matching.slice(0, this.#shown);
+    const showMore = () => {
+      this.#shown += ROWS_PER_STEP;
+      this.show(this.#rows);
+    };
+    const pager =
+      visible.length < matching.length &&
+      h(
+        "div",
+        { class: "pager", "data-key": "pager" },
+        muted(`${integer(visible.length)} of ${integer(matching.length)} ${noun}`),
+        h("button", { onclick: showMore }, "Show more"),
+      );
+    patch(this.element, render(visible), pager);
+  }
+}
+
+/**
+ * Opens a modal dialog, which removes itself when it closes.
+ * @param {string} title
+ * @param {Child[]} content
+ */
+export function openDialog(title, ...content) {
+  const dialog = h("dialog", { class: "card", "aria-label": title }, h("h2", {}, title), content);
+  dialog.onclose = () => dialog.remove();
+  // The dialog is about the page that opened it.
+  addEventListener("hashchange", () => dialog.close(), { once: true });
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+/**
+ * Asks before an action that cannot be undone.
+ * @param {string} action the label of the button
+ * @param {Child[]} question
+ * @returns {Promise<boolean>}
+ */
+export function confirmAction(action, ...question) {
+  const cancel = h("button", { autofocus: true, onclick: () => dialog.close() }, "Cancel");
+  const proceed = h("button", { class: "danger solid", onclick: () => dialog.close("confirmed") }, action);
+  const dialog = openDialog(action, h("p", {}, question), h("div", { class: "controls" }, cancel, proceed));
+  return new Promise((resolve) => dialog.addEventListener("close", () => resolve(dialog.returnValue === "confirmed")));
+}
