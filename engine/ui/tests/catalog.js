@@ -1,0 +1,79 @@
+// Tests of the pages for services, nodes and sessions.
+
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { click, go, shows } from "./browser.js";
+
+const MARKUP = '<img src=x onerror="alert(1)"><b>bold</b>';
+
+export function catalogTests(world) {
+  const register = (Node, Service, Status, Output) =>
+    world.server.put("catalog/register", {
+      Node,
+      Address: "192.0.2.1",
+      Service: { Service, Port: 80, Tags: [MARKUP] },
+      Check: { CheckID: "probe", Name: "Probe", ServiceID: Service, Status, Output },
+    });
+
+  it("follows the health of services and nodes, and shows markup as text", async (test) => {
+    await register("n1", "web", "passing", "fine");
+    await register("../n2", "db/..", "warning", "slow");
+    const page = await world.open(test, "services");
+    const showsText = async (selector, ...texts) => {
+      await shows(page, selector, ...texts);
+      assert.equal(await page.locator("main :is(img, b)").count(), 0);
+    };
+    await showsText("tbody tr", "web", "Passing", MARKUP);
+    await page.getByRole("link", { name: "db/.." }).focus();
+    await register("n1", "web", "critical", `refused ${MARKUP}`);
+    await showsText("tbody tr:first-child", "web", "Critical", `Probe: refused ${MARKUP}`);
+    assert.equal(await page.locator(":focus").innerText(), "db/..", "an update keeps the focus");
+
+    await page.keyboard.type("/slow");
+    await page.reload();
+    await shows(page, "tbody tr:only-child", "db/..", "Warning");
+    await page.getByRole("link", { name: "db/.." }).press("Enter");
+    await showsText("section", "192.0.2.1:80", "slow", MARKUP);
+    await page.getByRole("link", { name: "../n2" }).click();
+    await shows(page, "h1", "Nodes", "../n2");
+    await showsText("section", "db/..", "Warning", "slow");
+
+    await go(page, "nodes");
+    await showsText("tbody tr:first-child", "n1", "Critical");
+    await go(page, "nodes/n1");
+    await showsText("pre", `refused ${MARKUP}`);
+    await world.server.put("catalog/deregister", { Node: "n1" });
+    await shows(page, "main", "This node is not in the catalog");
+  });
+
+  it("renders a long list in steps, and searches all of it", async (test) => {
+    const nodes = Array.from({ length: 120 }, (_, at) => ({ Node: `many-${at}`, Address: "192.0.2.2" }));
+    await world.server.put("txn", nodes.map((Node) => ({ Node: { Verb: "set", Node } })));
+    const page = await world.open(test, "nodes?q=many");
+    await shows(page, ".pager", "100 of 120 nodes");
+    await page.getByRole("searchbox").fill("many-119");
+    await shows(page, "tbody tr:only-child", "many-119");
+    await page.getByRole("searchbox").fill("many");
+    await click(page, "Show more");
+    assert.equal(await page.locator("tbody tr").count(), 120);
+  });
+
+  it("shows who holds a lock, and destroys the session", async (test) => {
+    const { server } = world;
+    await server.put("catalog/register", { Node: "worker", Address: "192.0.2.3" });
+    await server.put("kv/locks/job", "");
+    const page = await world.open(test, "keys/locks/");
+    await shows(page, "tbody tr", "job", "0 B");
+    const { ID } = await server.put("session/create", { Name: MARKUP, Node: "worker", Checks: [], NodeChecks: [] });
+    assert.equal(await server.put(`kv/locks/job?acquire=${ID}`, ""), true);
+    await shows(page, "tbody tr", "job", `${MARKUP} on worker`);
+    await page.getByRole("link", { name: "job" }).click();
+    await shows(page, ".facts", `${MARKUP} on worker`);
+    await page.getByRole("link", { name: MARKUP }).click();
+    await shows(page, "tbody tr", ID, MARKUP, "release");
+    await click(page, "Destroy");
+    await click(page, "Destroy session");
+    await shows(page, "main", "No sessions");
+    assert.equal((await server.get("kv/locks/job"))[0].Session, undefined);
+  });
+}

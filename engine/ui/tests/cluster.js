@@ -1,0 +1,49 @@
+// Tests of the Cluster page.
+
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { go, shows } from "./browser.js";
+import { eventually, leaderOf } from "./servers.js";
+
+export function clusterTests(world) {
+  it("plots the leader's measurements, and shows one server after another fail", async (test) => {
+    const { servers } = world;
+    const leader = await leaderOf(servers);
+    const [server, third] = servers.filter((other) => other !== leader);
+    world.server = server;
+    const page = await world.open(test, "");
+    const tile = (label, ...texts) => shows(page, `.tile[aria-label="${label}"]`, ...texts);
+    await tile("Status", "Healthy", "3 of 3");
+    await tile("Failure tolerance", /tolerance1/, "3 voters");
+    await shows(page, "tbody tr", leader.name, "Leader");
+    await shows(page, ".heading", `Answered by ${server.name}`, `measured on ${leader.name}`);
+    await eventually(async () => {
+      await server.put("kv/load", String(Date.now()));
+      const legends = await page.locator(".legend b").allInnerTexts();
+      assert.match(legends.join(), /^[1-9][\d.K]*(,[\d.]+ (µs|ms|s)){4}$/);
+    });
+
+    await leader.kill();
+    await tile("Status", "Degraded", "2 of 3");
+    await tile("Failure tolerance", /tolerance0/);
+    await shows(page, "tbody tr", leader.name, "Voter", /Unhealthy|Failed/);
+    await tile("Leader", (await leaderOf(servers, server)).name);
+
+    await third.kill();
+    await tile("Status", "No leader");
+    await shows(page, ".heading", `measured on ${server.name}`);
+    await shows(page, ".banner", "The cluster has no leader");
+    assert.equal(await page.locator("tbody tr").count(), 3);
+    await go(page, "keys");
+    await shows(page, "tbody tr", "load");
+
+    await server.kill();
+    await shows(page, ".banner", "The agent is unreachable");
+    await shows(page, "tbody tr", "load");
+    server.start();
+    third.start();
+    await eventually(() => server.put("kv/again", ""));
+    await shows(page, "tbody tr", "again");
+    await page.locator(".banner").waitFor({ state: "hidden" });
+  });
+}

@@ -1,0 +1,153 @@
+// Tests of the pages for keys.
+
+import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
+import { it } from "node:test";
+import { click, go, shows } from "./browser.js";
+import { eventually } from "./servers.js";
+
+const FLAGS_MAX = "18446744073709551615";
+
+export function keyTests(world) {
+  const saved = (page) => shows(page, "[role=status]", /^Saved$/);
+  const value = (page) => page.getByLabel("Value");
+  const stored = async (key) => Buffer.from((await world.server.get(`kv/${key}`))[0].Value, "base64");
+
+  it("creates, lists, opens and deletes keys with odd names", async (test) => {
+    const others = await world.server.get("kv/?keys");
+    const names = async () => (await world.server.get("kv/?keys")).filter((key) => !others.includes(key));
+    const page = await world.open(test, "keys");
+    for (const key of ["..", "odd/../a//./%41 +?#é", '/<img src=x onerror="alert(1)">']) {
+      await page.getByRole("link", { name: "New key" }).click();
+      await page.getByLabel("Key", { exact: true }).fill(key);
+      await value(page).fill(`<b>${key}</b>`);
+      await page.keyboard.press("Control+Enter");
+      await saved(page);
+      assert.deepEqual(await names(), [key]);
+
+      await go(page, "keys");
+      for (const name of key.match(/[^/]*\/|[^/]+$/g)) {
+        await page.locator("tbody").getByRole("link", { name, exact: true }).click();
+      }
+      await saved(page);
+      assert.equal(await page.locator("h1 .path").textContent(), key);
+      assert.equal(await value(page).inputValue(), `<b>${key}</b>`);
+      assert.equal(await page.locator("main :is(img, b)").count(), 0);
+      await click(page, "Delete");
+      await click(page, "Delete key");
+      await page.getByRole("link", { name: "New key" }).waitFor();
+      assert.deepEqual(await names(), []);
+    }
+  });
+
+  it("keeps the user's text and flags when a save loses a race", async (test) => {
+    const { server } = world;
+    await server.put("kv/race", "first");
+    const page = await world.open(test, "key/race");
+    await saved(page);
+    await server.put("kv/race", "second");
+    await eventually(async () => assert.equal(await value(page).inputValue(), "second"));
+
+    await value(page).fill("mine");
+    await page.getByLabel("Flags").fill(FLAGS_MAX);
+    // The other write lands after the user has pressed Save, and before the server gets the request.
+    const isSave = (url) => url.searchParams.has("cas");
+    const overtake = (route) => server.put("kv/race?flags=7", "theirs").then(() => route.continue());
+    await page.route(isSave, overtake, { times: 1 });
+    await click(page, "Save");
+    await shows(page, "[role=alert]", "Not saved");
+    await shows(page, ".notice", "changed while you edited", "flags 7", "theirs");
+    assert.equal(String(await stored("race")), "theirs");
+    assert.equal(await value(page).inputValue(), "mine");
+    assert.equal(await page.getByLabel("Flags").inputValue(), FLAGS_MAX);
+
+    const asked = page.waitForEvent("dialog").then((dialog) => dialog.dismiss());
+    await Promise.all([page.getByRole("link", { name: "Nodes" }).click(), asked]);
+    await click(page, "Save my version");
+    await saved(page);
+    assert.match(await server.text("GET", "kv/race"), new RegExp(`"Flags":${FLAGS_MAX},"Value":"${btoa("mine")}"`));
+
+    await value(page).fill("later");
+    await server.text("DELETE", "kv/race");
+    await shows(page, ".notice", "deleted while you edited");
+    await click(page, "Discard my edit");
+    await go(page, "new-key");
+    await page.getByLabel("Key", { exact: true }).fill("race");
+    await server.put("kv/race", "theirs");
+    await click(page, "Create");
+    await shows(page, "[role=alert]", "exists already");
+    assert.equal(String(await stored("race")), "theirs");
+  });
+
+  it("keeps every byte of a value, and every digit of its flags", async (test) => {
+    const { server } = world;
+    const page = await world.open(test, "keys");
+    const binary = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
+    const values = { bom: "\ufeffa\n", crlf: "a\r\nb\r\n", mixed: "a\r\nb\nc\r", binary };
+    for (const [key, bytes] of Object.entries(values)) {
+      await server.put(`kv/bytes/${key}?flags=9007199254740993`, bytes);
+      await go(page, `key/bytes/${key}`);
+      await shows(page, "main", key, /Saved/);
+      assert.equal(await page.getByLabel("Flags").inputValue(), "9007199254740993");
+      await page.getByLabel("Flags").fill("1");
+      await page.keyboard.press("Enter");
+      await saved(page);
+      assert.deepEqual(await stored(`bytes/${key}`), Buffer.from(bytes), key);
+    }
+    const [download] = await Promise.all([page.waitForEvent("download"), click(page, "Download")]);
+    assert.deepEqual(await readFile(await download.path()), binary);
+
+    const load = (buffer) => page.locator("[type=file]").setInputFiles({ name: "f", mimeType: "text/plain", buffer });
+    await load(Buffer.alloc(1024 * 1024 + 1));
+    await shows(page, ".editor", "too large for a value");
+    await load(Buffer.from([0xff, 0]));
+    await shows(page, ".editor", "2 B, binary");
+    await click(page, "Save");
+    await saved(page);
+    assert.deepEqual([...(await stored("bytes/binary"))], [0xff, 0]);
+  });
+
+  it("sends back an index above 2^53 exactly", async (test) => {
+    const index = "9007199254740993";
+    await world.server.put("kv/large", "a");
+    const page = await world.open(test, "sessions");
+    // No log gets this long, so the test changes the response.
+    await page.route(/v1\/kv\/large$/, async (route) => {
+      const response = await route.fetch();
+      const body = (await response.text()).replace(/"ModifyIndex":\d+/, `"ModifyIndex":${index}`);
+      await route.fulfill({ response, body });
+    });
+    await go(page, "key/large");
+    await shows(page, ".facts", "9,007,199,254,740,993");
+    await value(page).fill("b");
+    const [save] = await Promise.all([page.waitForRequest(/cas=/), click(page, "Save")]);
+    assert.equal(new URL(save.url()).searchParams.get("cas"), index);
+  });
+
+  it("opens a folder of 100,000 keys by pages", async (test) => {
+    const name = (number) => `&${String(number).padStart(5, "0")}`;
+    for (let first = 0; first < 100_000; first += 1000) {
+      const set = (_, at) => ({ KV: { Verb: "set", Key: `big/${name(first + at)}` } });
+      await eventually(() => world.server.put("txn", Array.from({ length: 1000 }, set)));
+    }
+    const page = await world.open(test, "sessions");
+    const listings = [];
+    page.on("request", (request) => request.url().includes("/v1/kv/") && listings.push(request.url()));
+    const startsWith = (number) => shows(page, "tbody tr:first-child", name(number));
+    await go(page, "keys/big/");
+    await startsWith(0);
+    assert.equal(await page.locator("tbody tr").count(), 100);
+    await page.getByRole("link", { name: "Next" }).click();
+    await startsWith(100);
+    await page.getByRole("link", { name: "Previous" }).click();
+    await startsWith(0);
+    await page.getByRole("searchbox").fill("&9999");
+    await startsWith(99_990);
+    assert.deepEqual(listings.filter((url) => !url.includes("limit=")), []);
+
+    await click(page, "Delete folder");
+    await page.locator("dialog").getByRole("button", { name: "Delete folder" }).click();
+    await shows(page, "h1", /^Keys$/);
+    await assert.rejects(world.server.get("kv/big/?keys"), /404/);
+  });
+}

@@ -1,0 +1,123 @@
+// Real servers for the tests, on free ports of the loopback interface.
+
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+
+export const ROOT_TOKEN = "5ec2e700-0000-4000-8000-000000000001";
+/** Only a failing test waits this long. */
+export const PATIENCE_MS = 60_000;
+
+/** Retries `attempt` until it does not throw, and returns its result. */
+export async function eventually(attempt) {
+  const deadline = Date.now() + PATIENCE_MS;
+  for (;;) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (Date.now() > deadline) throw error;
+      await sleep(100);
+    }
+  }
+}
+
+async function freePorts(count) {
+  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(listeners.map((listener) => once(listener, "listening")));
+  const ports = listeners.map((listener) => listener.address().port);
+  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
+  return ports;
+}
+
+export class Server {
+  log = "";
+  #flags;
+  #process;
+
+  constructor(name, httpPort, serverPort, flags) {
+    this.name = name;
+    this.url = `http://127.0.0.1:${httpPort}`;
+    this.serverAddress = `127.0.0.1:${serverPort}`;
+    this.dataDir = mkdtempSync(join(tmpdir(), "curia-ui-"));
+    this.#flags = [
+      ...["agent", "-bind=127.0.0.1", "-executors=1", "-dns-port=-1", "-set=log.segment_mb=8"],
+      ...[`-node=${name}`, `-http-port=${httpPort}`, `-server-port=${serverPort}`, `-data-dir=${this.dataDir}`],
+      ...flags,
+    ];
+  }
+
+  start() {
+    // A `-dev` server makes a temporary directory of its own, which a kill would leave behind.
+    const env = { ...process.env, TMPDIR: this.dataDir };
+    const child = spawn(process.env.CURIA, this.#flags, { env, stdio: ["ignore", "pipe", "inherit"] });
+    child.stdout.on("data", (text) => (this.log += text));
+    process.once("exit", () => child.kill("SIGKILL"));
+    this.#process = child;
+    return this;
+  }
+
+  async kill() {
+    if (this.#process.kill("SIGKILL")) await once(this.#process, "exit");
+  }
+
+  async remove() {
+    await this.kill();
+    rmSync(this.dataDir, { recursive: true, force: true });
+  }
+
+  /** Sends a request with the management token, and returns the body of a successful response. */
+  async text(method, path, body) {
+    const response = await fetch(`${this.url}/v1/${path}`, {
+      method,
+      headers: { "X-Consul-Token": ROOT_TOKEN },
+      body: body?.constructor === Object || Array.isArray(body) ? JSON.stringify(body) : body,
+    });
+    const text = await response.text();
+    if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`);
+    return text;
+  }
+
+  async get(path) {
+    return JSON.parse(await this.text("GET", path));
+  }
+
+  async put(path, body) {
+    return JSON.parse((await this.text("PUT", path, body)) || "null");
+  }
+}
+
+/** Starts three servers with ACLs that deny by default. The caller waits for a leader, and removes them. */
+export async function startCluster() {
+  const ports = await freePorts(6);
+  const flags = [
+    ...["-server", "-ui", "-bootstrap-expect=3", "-set=limits.txn_max_ops=1000"],
+    // A loaded machine must neither cause elections nor make a server unhealthy.
+    ...["-set=performance.raft_multiplier=3", "-set=autopilot.last_contact_threshold=1s"],
+    ...["-set=acl.enabled=true", "-set=acl.default_policy=deny"],
+    ...["initial_management", "agent"].map((kind) => `-set=acl.tokens.${kind}=${ROOT_TOKEN}`),
+    ...ports.slice(3).map((port) => `-retry-join=127.0.0.1:${port}`),
+  ];
+  return [0, 1, 2].map((at) => new Server(`s${at + 1}`, ports[at], ports[at + 3], flags).start());
+}
+
+/** Starts an agent of its own, which is removed after `test`. */
+export async function startAgent(test, name, flags) {
+  const [httpPort, serverPort] = await freePorts(2);
+  const agent = new Server(name, httpPort, serverPort, flags).start();
+  test.after(() => agent.remove());
+  await eventually(() => fetch(agent.url));
+  return agent;
+}
+
+/** Waits until `asked` knows a leader, and returns it. */
+export function leaderOf(servers, asked = servers[0]) {
+  return eventually(async () => {
+    const { Servers } = await asked.get("operator/raft/configuration");
+    const { Node } = Servers.find(({ Leader }) => Leader);
+    return servers.find(({ name }) => name === Node);
+  });
+}

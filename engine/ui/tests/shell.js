@@ -1,0 +1,129 @@
+// Tests of what all pages share: the files, the login, datacenters and the use of connections.
+
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { click, go, openDashboard, shows } from "./browser.js";
+import { ROOT_TOKEN, eventually, startAgent } from "./servers.js";
+
+export function shellTests(world) {
+  it("is served without a token, under a strict Content-Security-Policy", async () => {
+    const get = (path, headers) => fetch(world.server.url + path, { headers, redirect: "manual" });
+    const { status, headers } = await get("/ui/");
+    assert.equal(status, 200);
+    assert.match(headers.get("Content-Security-Policy"), /^default-src 'none'; script-src 'self';.*trusted-types/);
+    assert.equal((await get("/ui/", { "If-None-Match": headers.get("ETag") })).status, 304);
+    assert.equal((await get("/ui/main.js", { "If-None-Match": headers.get("ETag") })).status, 200);
+    assert.equal((await get("/ui/missing.js")).status, 404);
+    assert.equal((await get("/ui")).headers.get("Location"), "ui/");
+    assert.equal((await get("/", { Accept: "text/html" })).headers.get("Location"), "ui/");
+    assert.equal(await (await get("/")).text(), "curia agent\n");
+  });
+
+  it("is at the URL that -dev logs, and needs no login there", async (test) => {
+    const server = await startAgent(test, "dev", ["-dev"]);
+    await eventually(() => assert.ok(server.log.includes(` ui=${server.url}/ui/ `), server.log));
+    const page = await openDashboard(test, world.browser, server, "", "");
+    await shows(page, "tbody tr", "dev", "Leader", "Healthy");
+    assert.equal(await page.getByRole("button", { name: "Log in" }).count(), 0);
+  });
+
+  it("shows a server's view on a client agent, and says when the servers are gone", async (test) => {
+    const server = await startAgent(test, "only", ["-server", "-bootstrap"]);
+    const flags = ["-ui", `-retry-join=${server.serverAddress}`, "-set=performance.rpc_hold_timeout=500ms"];
+    const client = await startAgent(test, "client", flags);
+    const page = await openDashboard(test, world.browser, client, "", "");
+    await shows(page, "main", "Answered by only", "Healthy");
+    assert.match(await (await fetch(`${server.url}/ui/`)).text(), /The dashboard is disabled.*-ui/);
+    await server.kill();
+    await shows(page, ".banner", "The agent cannot reach the servers");
+  });
+
+  it("names a missing right, and logs in and out by keyboard", async (test) => {
+    const { server } = world;
+    await server.put("acl/policy", { Name: "reader", Rules: 'key_prefix "open/" { policy = "read" }' });
+    const reader = await server.put("acl/token", { Description: "Reader", Policies: [{ Name: "reader" }] });
+    await server.put("kv/open/a", "stored");
+    await server.put("kv/closed/a", "secret");
+    const page = await world.open(test, "", "");
+    const logIn = async (secret) => {
+      await page.getByRole("button", { name: "Log in" }).press("Enter");
+      await page.keyboard.insertText(secret);
+      await page.keyboard.press("Enter");
+    };
+    await shows(page, ".notice", "Permission denied", "'operator:read'", "Log in with a token");
+    await logIn("no-such-token");
+    await shows(page, "dialog", "Unknown token");
+    await page.keyboard.press("Escape");
+    await page.locator("dialog").waitFor({ state: "detached" });
+    await logIn(reader.SecretID);
+    await shows(page, "header", "Reader");
+    await shows(page, ".notice", "'operator:read'", "Your token lacks it");
+    await go(page, "keys");
+    await shows(page, "main", "open/", "Some results are hidden");
+    assert.doesNotMatch(await page.locator("main").innerText(), /closed/);
+
+    await go(page, "key/open/a");
+    await page.getByLabel("Value").fill("edited");
+    await click(page, "Save");
+    await shows(page, ".notice", `'key:write' on "open/a"`);
+    await click(page, "Log out");
+    await logIn(ROOT_TOKEN);
+    await shows(page, "header", "Log out");
+    await click(page, "Save");
+    await shows(page, "[role=status]", /^Saved$/);
+    assert.equal(await server.text("GET", "kv/open/a?raw"), "edited", "the edit survives the login");
+    await click(page, "Log out");
+    await shows(page, ".notice", "'key:read'");
+    assert.equal(await page.getByLabel("Value").isVisible(), false);
+  });
+
+  it("reads and writes in the chosen datacenter", async (test) => {
+    const flags = ["-server", "-bootstrap", "-ui"];
+    const far = await startAgent(test, "far", [...flags, "-datacenter=dc2"]);
+    const near = await startAgent(test, "near", [...flags, `-retry-join-wan=${far.serverAddress}`]);
+    await eventually(() => near.put("kv/place?dc=dc2", "far"));
+    const page = await openDashboard(test, world.browser, near, "cluster?dc=elsewhere", "");
+    await shows(page, ".notice", "No path to datacenter");
+    await page.getByLabel("Datacenter").selectOption("dc2");
+    await shows(page, "main", "Answered by far", "Healthy");
+    await page.getByRole("link", { name: "Keys" }).click();
+    await page.getByRole("link", { name: "place" }).click();
+    await page.getByLabel("Value").fill("edited");
+    await click(page, "Save");
+    await shows(page, "[role=status]", /^Saved$/);
+    assert.equal(await far.text("GET", "kv/place?raw"), "edited");
+    await page.getByLabel("Datacenter").selectOption("dc1");
+    await shows(page, "main", "No keys");
+  });
+
+  it("stays live in more tabs than a browser has connections, and rests while hidden", async (test) => {
+    const { server } = world;
+    const waiting = (count) =>
+      eventually(async () => {
+        const { Gauges } = await server.get("agent/metrics");
+        assert.equal(Gauges.find(({ Name }) => Name === "curia.http.requests_waiting").Value, count);
+      });
+    const tabs = [await world.open(test, "keys/tabs/")];
+    while (tabs.length < 4) {
+      await shows(tabs.at(-1), "main", "No keys");
+      await waiting(2);
+      tabs.push(await tabs[0].context().newPage());
+      await tabs.at(-1).goto(tabs[0].url());
+    }
+    await server.put("kv/tabs/first", "");
+    for (const tab of tabs) await shows(tab, "tbody tr", "first");
+
+    // A headless browser hides no tab by itself.
+    const setHidden = (value) => {
+      Object.defineProperty(document, "hidden", { value, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+    };
+    for (const tab of tabs) await tab.evaluate(setHidden, true);
+    await waiting(0);
+    await server.put("kv/tabs/second", "");
+    await tabs[0].evaluate(setHidden, false);
+    await shows(tabs[0], "tbody tr", "second");
+    await waiting(2);
+    assert.doesNotMatch(await tabs[1].locator("main").innerText(), /second/);
+  });
+}
