@@ -35,6 +35,7 @@ mod cluster_pause;
 mod cluster_queries;
 mod cluster_quiet;
 mod cluster_sessions;
+mod cluster_storage;
 mod cluster_torment;
 mod cluster_txn;
 mod cluster_usage;

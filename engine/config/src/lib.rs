@@ -73,6 +73,8 @@ pub struct LogOptions {
     pub require_direct: bool,
     /// `log.segment_mb`, in bytes: 2 to 256 MiB, a multiple of 1 MiB.
     pub segment_bytes: u64,
+    /// The scrub, and the rate of snapshot transfers.
+    pub maintenance: options::MaintenanceOptions,
 }
 
 /// Options of consensus and compaction.

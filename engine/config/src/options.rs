@@ -93,6 +93,27 @@ impl Default for MembershipOptions {
     }
 }
 
+/// The pace of the background work on the log and the Raft snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MaintenanceOptions {
+    /// `log.scrub_interval`: the pause before each pass of the scrub; 0 for no scrub.
+    pub scrub_interval: Duration,
+    /// `log.scrub_mb_per_second`, in bytes: the rate at which each executor's scrub reads; not 0.
+    pub scrub_bytes_per_second: u64,
+    /// `log.transfer_mb_per_second`, in bytes: the rate at which the server sends snapshots; 0 for no limit.
+    pub transfer_bytes_per_second: u64,
+}
+
+impl Default for MaintenanceOptions {
+    fn default() -> Self {
+        Self {
+            scrub_interval: Duration::from_secs(5 * 60),
+            scrub_bytes_per_second: 4 << 20,
+            transfer_bytes_per_second: 256 << 20,
+        }
+    }
+}
+
 /// What becomes of the outputs of this agent's checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputOptions {

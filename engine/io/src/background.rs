@@ -200,6 +200,10 @@ impl Images {
 
     fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
         let file = File::open(self.0.join(name))?;
+        if offset == 0 {
+            // The scrub has to read the device and not the page cache. The read is valid either way.
+            let _ = self.dir().and_then(|dir| dir.drop_cached(name));
+        }
         let mut bytes = vec![0; length];
         let mut filled = 0;
         while filled < length {

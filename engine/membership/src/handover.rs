@@ -19,9 +19,14 @@ const DOUBLINGS_MAX: u32 = 5;
 /// Checks as the leader with a normal disk after which the doublings are forgotten.
 const CALM_CHECKS: u32 = 240;
 
+/// Consecutive checks that must find the disk low on space. Equal disks fill at the same moment, and the others
+/// have reported that by then.
+const LOW_CHECKS_MIN: u32 = 3;
+
 /// Watches the leader's disk.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
+    low_checks: u32,
     slow_checks: u32,
     calm_checks: u32,
     doublings: u32,
@@ -31,15 +36,16 @@ impl DiskWatch {
     /// One check. Returns the voter to hand over to, and the reason for the log.
     pub fn check(&mut self, view: &View) -> Option<(ServerId, String)> {
         let own = view.servers.iter().find(|it| it.member.leader)?.disk;
-        if own.full {
-            let to = successor(view, |it| it.reporting)?;
+        self.low_checks = if own.low { self.low_checks + 1 } else { 0 };
+        if own.full || self.low_checks >= LOW_CHECKS_MIN {
+            let to = successor(view, |it| it.reporting && !(own.low && it.disk.low))?;
             return Some((to.id(), "this server's disk is full".to_owned()));
         }
         let is_faster = |it: &Server| {
             let theirs = it.disk.write_us;
             theirs != 0 && own.write_us >= (theirs * SLOW_RATIO_MIN).max(theirs + SLOW_US_MIN)
         };
-        let Some(to) = successor(view, |it| it.reporting && is_faster(it)) else {
+        let Some(to) = successor(view, |it| it.reporting && !it.disk.low && is_faster(it)) else {
             // A throttled disk works in bursts, so one good check does not erase the others.
             self.slow_checks = self.slow_checks.saturating_sub(2);
             self.calm_checks = self.calm_checks.saturating_add(1);

@@ -39,6 +39,12 @@ pub struct Disk {
     pub write_us: u64,
     /// Whether the log accepts no entries for lack of space.
     pub full: bool,
+    /// Whether the disk has room only for deletions and for the snapshots after them.
+    pub low: bool,
+    /// Bytes of commands that may follow the entry `applied`; `None` if that is not known.
+    pub room_bytes: Option<i64>,
+    /// The last entry that was applied when the room was computed.
+    pub applied: u64,
 }
 
 /// What each replica of a shard sends to all others at intervals.

@@ -112,6 +112,12 @@ impl Roster {
         Some(self.peers.get(&id)?.report.as_ref()?.last)
     }
 
+    /// A member's disk, if it has reported recently.
+    pub fn reported_disk(&self, id: ServerId) -> Option<Disk> {
+        let is_recent = |peer: &&Peer| peer.report_age_ns < 2 * self.patience_ns;
+        Some(self.peers.get(&id).filter(is_recent)?.report.as_ref()?.disk)
+    }
+
     /// Follows a new peer set.
     pub fn set_members(&mut self, peers: &PeerSet) {
         self.peers.retain(|id, _| peers.member(*id).is_some());

@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 
 use curia_consensus::TickFeeder;
-use curia_membership::Disk;
-use curia_wal::{Log, LogStats, Progress, Space};
+use curia_wal::{Log, LogStats, Progress};
 use wire::ShardId;
 
 use crate::{
     event::{Effects, Event},
-    shard::Shard,
+    scrub::{ScrubConfig, ScrubStats, Scrubber},
+    shard::{Shard, Share},
     snapshots::Snapshots,
+    space::{LogRoom, budget::Usage},
 };
 
 /// Timing of an executor's shards.
@@ -30,6 +31,9 @@ pub struct CoreConfig {
 /// A snapshot that frees space takes less.
 pub const FULL_PATIENCE_NS: u64 = 10_000_000_000;
 
+/// A disk counts as at most this large, bytes, so that no sum overflows.
+const USABLE_BYTES_MAX: u64 = 1 << 60;
+
 /// One executor's shards and their log.
 pub struct Core {
     config: CoreConfig,
@@ -41,6 +45,11 @@ pub struct Core {
     full: Option<(u64, u64)>,
     /// Sum and number of the durable writes' durations since the last reports, ns.
     writes: (u64, u64),
+    /// The free disk space plus this executor's files, bytes.
+    usable_bytes: Option<u64>,
+    /// What the log can take in this turn.
+    room: LogRoom,
+    scrubber: Option<Scrubber>,
     stopping: bool,
 }
 
@@ -48,20 +57,36 @@ impl Core {
     /// The shards as opened on their log.
     pub fn new(
         config: CoreConfig,
-        log: Log,
+        mut log: Log,
         members: BTreeMap<ShardId, Shard>,
         now_ns: u64,
     ) -> Self {
         let feeder = TickFeeder::new(config.tick_ns, config.election_ticks / 2, now_ns);
+        log.scale_to(members.values().map(Shard::snapshot_bytes).sum());
         Self {
             config,
+            room: LogRoom::of(&log),
             log,
             members,
             feeder,
             now_ns,
             full: None,
             writes: (0, 0),
+            usable_bytes: None,
+            scrubber: None,
             stopping: false,
+        }
+    }
+
+    /// Starts the background scrub.
+    pub fn start_scrub(&mut self, config: ScrubConfig) {
+        self.scrubber = Some(Scrubber::new(config, self.now_ns));
+    }
+
+    /// Limits the rate at which this server sends snapshots. Each shard of the cluster gets an equal part.
+    pub fn throttle_transfers(&mut self, bytes_per_second: u64) {
+        for member in self.members.values_mut() {
+            member.images().throttle(bytes_per_second);
         }
     }
 
@@ -82,14 +107,22 @@ impl Core {
         // Strictly later than the turn before: stamps of two turns never compare equal.
         self.now_ns = now_ns.max(self.now_ns + 1);
         let now_ns = self.now_ns;
+        self.room = LogRoom::of(&self.log);
         self.tick(now_ns, effects);
         for event in events.drain(..) {
             self.take(now_ns, event, effects);
         }
-        let full = self.full();
-        self.describe_disk(now_ns, full.is_some());
+        if self.is_full() {
+            // An event may have brought the next segment.
+            self.room = LogRoom::of(&self.log);
+        }
+        if let Some(scrubber) = &mut self.scrubber {
+            let (log, members) = (&mut self.log, &mut self.members);
+            scrubber.read(now_ns, self.config.tick_ns, log, members, effects);
+        }
+        self.describe_disk(now_ns, self.is_full());
         for member in self.members.values_mut() {
-            member.propose(now_ns, full.as_deref(), effects);
+            member.propose(now_ns, &mut self.room, effects);
             member.replicate(now_ns, &mut self.log, effects);
         }
         if effects.fatal.is_none() && self.members.values().any(Shard::has_committed) {
@@ -117,7 +150,7 @@ impl Core {
             .unwrap_or(pending_ns)
             .div_ceil(1000);
         for member in self.members.values_mut() {
-            member.set_disk(Disk { write_us, full });
+            member.set_disk(write_us, full);
         }
     }
 
@@ -132,6 +165,10 @@ impl Core {
             .oldest_write_ns()
             .is_some_and(|issued| now_ns > issued + patience_ns);
         let yields = self.lets_others_lead(now_ns, patience_ns);
+        self.divide_space(now_ns, effects);
+        if let Some(scrubber) = &mut self.scrubber {
+            scrubber.repair(&mut self.log, &mut self.members, effects);
+        }
         let pinned = self.log.pinned();
         let (durable, is_full) = (self.log.durable_lsn(), self.is_full());
         for (shard, member) in &mut self.members {
@@ -141,11 +178,44 @@ impl Core {
             let replica = member.replica();
             let stuck = replica.reads_ready() && replica.commit() < replica.last_index();
             member.tick(ticks, hangs || yields && !stuck);
-            member.tend_images(now_ns, pinned.contains(shard), durable, effects);
+            let needed = pinned.contains(shard) || member.needs_snapshot_for_space(now_ns);
+            member.tend_images(now_ns, needed, durable, effects);
             if is_full {
                 member.images().resume(true, effects);
             }
             member.compacted(self.log.first_index(*shard));
+        }
+    }
+
+    /// Sets the limits of the log, and gives each shard its share of the disk.
+    fn divide_space(&mut self, now_ns: u64, effects: &mut Effects) {
+        let (log, members) = (&mut self.log, &mut self.members);
+        log.scale_to(members.values().map(Shard::snapshot_bytes).sum());
+        let divided = self.usable_bytes.map(|usable| {
+            let mut usage = Usage {
+                usable,
+                segment: log.config().segment_bytes,
+                log: log.needed_bytes(),
+                spare: log.stats().disk_bytes.saturating_sub(log.needed_bytes()),
+                ..Usage::default()
+            };
+            for member in members.values_mut() {
+                member.images().add_usage(&mut usage);
+            }
+            (usable, usage.budget())
+        });
+        log.set_disk_bytes_max(divided.map(|(_, budget)| budget.log_bytes_max));
+        self.room = LogRoom::of(log);
+        let share = divided.map(|(usable_bytes, budget)| Share {
+            room_bytes: budget.room_bytes / members.len().max(1) as i64,
+            usable_bytes,
+            needed_bytes: budget.needed_bytes,
+        });
+        for member in members.values_mut() {
+            if divided.is_some_and(|(_, budget)| !budget.keeps_spares) {
+                member.images().drop_spares(effects);
+            }
+            member.tend_space(now_ns, share, &self.room, effects);
         }
     }
 
@@ -173,9 +243,8 @@ impl Core {
                 shard,
                 request,
             } => {
-                let full = self.full();
                 if let Some(member) = self.members.get_mut(&shard) {
-                    member.request(now_ns, ticket, request, full, effects);
+                    member.request(now_ns, ticket, request, &mut self.room, effects);
                 }
             }
             Event::Cancel { shard, tickets } => {
@@ -188,9 +257,8 @@ impl Core {
                 shard,
                 messages,
             } => {
-                let full = self.is_full();
                 if let Some(member) = self.members.get_mut(&shard) {
-                    member.messages(now_ns, from, messages, full, effects);
+                    member.messages(now_ns, from, messages, &mut self.room, effects);
                 }
             }
             Event::PeerDown { server } => {
@@ -250,6 +318,9 @@ impl Core {
                     member.set_compaction(bounds);
                 }
             }
+            Event::DiskSpace(bytes) => {
+                self.usable_bytes = bytes.map(|bytes| bytes.min(USABLE_BYTES_MAX));
+            }
             Event::Rest => {
                 for member in self.members.values_mut() {
                     member.rest();
@@ -260,16 +331,7 @@ impl Core {
     }
 
     fn is_full(&self) -> bool {
-        matches!(self.log.space(), Space::Full { .. })
-    }
-
-    fn full(&self) -> Option<String> {
-        match self.log.space() {
-            Space::Ok => None,
-            Space::Full { why } => Some(format!(
-                "no space left for writes: {why}; reads go on, and writes resume when space returns"
-            )),
-        }
+        self.room.full.is_some()
     }
 
     fn log_done(&mut self, now_ns: u64, done: curia_io::LogDone, effects: &mut Effects) {
@@ -298,7 +360,7 @@ impl Core {
 
     fn shut_down(&mut self, now_ns: u64, effects: &mut Effects) {
         if !self.stopping {
-            self.stopping = true;
+            (self.stopping, self.scrubber) = (true, None);
             for member in self.members.values_mut() {
                 member.shut_down(effects);
             }
@@ -339,6 +401,17 @@ impl Core {
     /// Counters of the log.
     pub fn log_stats(&self) -> LogStats {
         self.log.stats()
+    }
+
+    /// The present limit of the log's size, bytes.
+    pub fn log_bytes_max(&self) -> u64 {
+        self.log.config().log_bytes_max
+    }
+
+    /// Counters of the scrub.
+    pub fn scrub_stats(&self) -> ScrubStats {
+        let scrubber = self.scrubber.as_ref();
+        scrubber.map(|it| it.stats).unwrap_or_default()
     }
 
     /// The log, for buffers that the ring registered.

@@ -123,6 +123,8 @@ pub enum Event {
     Profile(Box<Profile>),
     /// Sets new compaction limits.
     Compaction(CompactionBounds),
+    /// The free disk space plus this executor's own files, bytes; `None` if that is not known.
+    DiskSpace(Option<u64>),
     /// Time may have passed. Every turn reads the clock; this event only triggers a turn.
     Wake,
     /// The executor is idle.

@@ -24,8 +24,10 @@ mod reads;
 pub mod reconcile;
 pub mod repair;
 mod repair_source;
+mod scrub;
 mod shard;
 mod snapshots;
+mod space;
 pub mod startup;
 #[cfg(test)]
 mod tests;
@@ -40,6 +42,7 @@ pub use open::{
 };
 pub use reads::status;
 pub use repair_source::{same_entries, travelling};
+pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;
 pub use snapshots::SnapshotConfig;
 

@@ -4,7 +4,7 @@
 //! the stored commit index, and raft is opened on the rest. Memory stays bounded: entries are read in
 //! batches, applied, and evicted from the cache.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use curia_consensus::{EntryStore, Replica, ReplicaConfig};
 use curia_fault::mutant;
@@ -162,12 +162,13 @@ pub fn open_shards(
     // Only after each snapshot is known to be intact: a leftover one could replace a lost one.
     let images = remove_leftovers(shards, image_disk, recovered)?;
     for (shard, found, fsm) in loaded {
-        let kept = images
-            .iter()
-            .filter(|(name, _)| name.shard == *shard)
-            .copied()
-            .collect();
-        let member = open_shard(settings, *shard, log, found, log_disk, fsm, kept, now_ns)?;
+        let own = images.iter().filter(|(name, _)| name.shard == *shard);
+        let (kept, partial): (Vec<_>, Vec<_>) =
+            own.partition(|(name, _)| name.index == found.checkpoint.snapshot_index);
+        let mut member = open_shard(settings, *shard, log, found, log_disk, fsm, kept, now_ns)?;
+        if let Some(&(name, bytes)) = partial.first() {
+            member.images().set_partial(name, bytes);
+        }
         opened.insert(*shard, member);
     }
     Ok(opened)
@@ -232,6 +233,7 @@ fn open_shard(
         settings.seed,
     );
     let mut images = Snapshots::new(shard, settings.cluster_id, settings.images.clone(), kept);
+    images.shards = replica.peer_set().shards.max(1);
     // What was replayed counts towards the next snapshot, or a server that restarts often never makes one.
     images.count_applied(applied.0 - checkpoint.snapshot_index.0, replayed_bytes);
     Ok(Shard::new(shard, replica, fsm, history, images, membership))
@@ -313,7 +315,8 @@ fn replay(
 }
 
 /// Removes snapshots of these shards that no checkpoint names: unfinished ones, and finished ones whose
-/// checkpoint never became durable. Returns what is kept, oldest first. The folder also holds the
+/// checkpoint never became durable. One unfinished snapshot beyond the commit index stays for each shard, because
+/// its transfer can resume. Returns what is kept, oldest first. The folder also holds the
 /// snapshots of other executors' shards, which are left to those executors.
 fn remove_leftovers(
     shards: &[ShardId],
@@ -321,6 +324,7 @@ fn remove_leftovers(
     recovered: &Recovered,
 ) -> Result<Vec<(SnapshotName, u64)>, OpenError> {
     let mut kept = Vec::new();
+    let mut resumable = BTreeSet::new();
     for (file, length) in disk.list().map_err(|error| OpenError::Io {
         name: "images".to_owned(),
         error,
@@ -336,7 +340,15 @@ fn remove_leftovers(
                 found.checkpoint.snapshot_term,
             ) == (name.index, name.term)
         });
-        if vouched_for && !is_temporary(&file) {
+        let is_ahead = recovered.shards.get(&name.shard).is_some_and(|found| {
+            let checkpoint = &found.checkpoint;
+            name.index > checkpoint.hard_state.commit.max(checkpoint.snapshot_index)
+        });
+        let stays = match is_temporary(&file) {
+            true => is_ahead && resumable.insert(name.shard),
+            false => vouched_for,
+        };
+        if stays {
             kept.push((name, length));
         } else {
             disk.remove(&file).map_err(|error| OpenError::Io {

@@ -100,9 +100,14 @@ impl Proposals {
         if mutant!(TicketTermIgnored) {
             return;
         }
+        self.abandon(&lost(), effects);
+    }
+
+    /// Answers all pending writes with `failure`, which must say that their outcome is unknown.
+    pub fn abandon(&mut self, failure: &Failure, effects: &mut Effects) {
         for waiting in self.waiting.drain(..) {
             if let Some(ticket) = waiting.ticket {
-                effects.fail(ticket, lost());
+                effects.fail(ticket, failure.clone());
             }
         }
     }

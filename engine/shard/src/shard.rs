@@ -1,10 +1,13 @@
 //! One shard on one server: its replica, its state machine and its pending requests.
 
+mod admission;
 mod compaction;
 mod membership;
 mod operations;
 mod transfer;
 
+use admission::Admission;
+pub(crate) use admission::Share;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 pub(crate) use compaction::descriptor;
@@ -34,6 +37,7 @@ use crate::{
     reconcile::Reconciler,
     repair_source::Repairs,
     snapshots::Snapshots,
+    space::{LogRoom, growth::Growth},
 };
 
 /// One shard of this server.
@@ -60,6 +64,7 @@ pub struct Shard {
     duties: LeaderTasks,
     reconciler: Reconciler,
     membership: Membership,
+    admission: Admission,
     /// Reads of old entries under way for lagging followers, by log token.
     fetching: Vec<(u64, WantedEntries)>,
 }
@@ -99,6 +104,7 @@ impl Shard {
             duties: LeaderTasks::default(),
             reconciler: Reconciler::default(),
             membership,
+            admission: Admission::default(),
             fetching: Vec::new(),
         }
     }
@@ -120,7 +126,7 @@ impl Shard {
 
     /// Number of pending requests, excluding parked blocking queries.
     pub fn waiting(&self) -> usize {
-        self.tickets.len() + self.reads.len() + self.askers.len()
+        self.tickets.len() + self.reads.len() + self.askers.len() + self.admission.held.len()
     }
 
     /// Blocking queries that wait here for a change.
@@ -157,7 +163,7 @@ impl Shard {
         now_ns: u64,
         ticket: Ticket,
         request: Request,
-        log_full: Option<String>,
+        room: &mut LogRoom,
         effects: &mut Effects,
     ) {
         let Some(request) = self.hold_during_transfer(ticket, request) else {
@@ -191,15 +197,13 @@ impl Shard {
             Request::Write(_) if !self.replica.is_leader() => {
                 effects.fail(ticket, not_leader(&self.replica));
             }
-            Request::Write(_) if log_full.is_some() => {
-                effects.fail(
-                    ticket,
-                    Failure::new(FailureKind::DiskFull, log_full.unwrap_or_default()),
-                );
-            }
             Request::Write(command) => {
                 if let Some(failure) = self.above_level(&command) {
                     return effects.fail(ticket, failure);
+                }
+                let admission = &mut self.admission;
+                if !admission.held.is_empty() || !admission.admits_any(command.len(), room) {
+                    return admission.held.push_back((now_ns, ticket, command));
                 }
                 self.commands.push(command);
                 self.askers.push(Some(ticket));
@@ -227,13 +231,13 @@ impl Shard {
         self.cancel_held(tickets);
     }
 
-    /// Handles Raft messages. With `log_full`, appended entries are dropped, which the leader treats as loss.
+    /// Handles Raft messages. Appended entries beyond `room` are dropped, which the leader treats as loss.
     pub fn messages(
         &mut self,
         now_ns: u64,
         from: ServerId,
         messages: Vec<RaftEnvelope>,
-        log_full: bool,
+        room: &mut LogRoom,
         effects: &mut Effects,
     ) {
         self.membership.roster.heard(from);
@@ -241,14 +245,13 @@ impl Shard {
             if envelope.message.get_msg_type() == MessageType::MsgHeartbeatResponse {
                 self.digests.hear(from, &mut envelope.message);
             }
-            if log_full && envelope.message.get_msg_type() == MessageType::MsgAppend {
-                // Accept only the empty entry that begins a leader's term, for which reads wait, and changes of
-                // the peer set, by which a full server is replaced.
+            if envelope.message.get_msg_type() == MessageType::MsgAppend {
+                // Even a full log accepts the empty entry that begins a leader's term, for which reads wait, and
+                // changes of the peer set, by which a full server is replaced.
                 let entries = &mut envelope.message.entries;
-                let empty = entries
-                    .iter()
-                    .take_while(|entry| command_in(entry).is_empty());
-                let taken = empty.count();
+                let fits =
+                    |entry: &&Entry| room.take(entry.data.len()) || command_in(entry).is_empty();
+                let taken = entries.iter().take_while(fits).count();
                 if taken == 0 && !entries.is_empty() {
                     continue;
                 }
@@ -258,7 +261,6 @@ impl Shard {
                 // A snapshot is being installed in this turn; the leader will offer another.
                 MessageType::MsgSnapshot if self.replica.has_pending_image() => {}
                 MessageType::MsgSnapshot if self.needs_image(&envelope) => {
-                    self.images.shards = self.replica.peer_set().shards;
                     self.images.receive(now_ns, from, envelope, effects);
                 }
                 _ => self.replica.step(now_ns, from, envelope),
@@ -273,14 +275,17 @@ impl Shard {
             && message.get_snapshot().get_metadata().index > self.replica.commit().0
     }
 
-    /// Proposes everything gathered in this turn as one batch. With `log_full`, leader tasks are skipped: the
+    /// Proposes everything gathered in this turn as one batch. With a full log, leader tasks are skipped: the
     /// remaining space is reserved for terms, votes and compaction, and an idle cluster would use it up at
     /// one entry per second.
-    pub fn propose(&mut self, now_ns: u64, log_full: Option<&str>, effects: &mut Effects) {
-        self.end_transfer(now_ns, log_full, effects);
+    pub fn propose(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
+        self.end_transfer(now_ns, room, effects);
         // First, so that a new cluster raises its feature level by its first command.
-        self.tend_membership(now_ns, log_full.is_some(), effects);
-        if log_full.is_none() {
+        self.tend_membership(now_ns, room.full.is_some(), effects);
+        if !self.admission.held.is_empty() {
+            self.release_held(now_ns, room, effects);
+        }
+        if room.full.is_none() {
             self.do_duties(now_ns);
         }
         if self.commands.is_empty() {
@@ -538,6 +543,10 @@ impl Shard {
                 .applied(Applied::new(*index, *term, outcome), effects);
         }
         self.images.count_applied(run.len() as u64, bytes);
+        let deletes = |(.., command): &(Index, Term, &[u8])| Growth::of(command) == Growth::Shrinks;
+        if self.admission.awaits_deletions() && run.iter().any(deletes) {
+            self.images.may_have_shrunk();
+        }
         if let Some(last) = committed.last() {
             self.replica.applied(Index(last.index));
         }
@@ -647,7 +656,8 @@ impl Shard {
         for ticket in self.watches.take_all() {
             effects.fail(ticket, stopping());
         }
-        for asker in self.askers.drain(..).flatten() {
+        let held = self.admission.held.drain(..).map(|(_, ticket, _)| ticket);
+        for asker in self.askers.drain(..).flatten().chain(held) {
             effects.fail(asker, stopping());
         }
         self.commands.clear();

@@ -137,6 +137,9 @@ impl Log {
     /// The failure that killed the log, now or before. Nothing that was not durable by then will
     /// be; the server must step down and stop acknowledging.
     pub fn done(&mut self, now_ns: u64, done: LogDone) -> Result<Progress, LogFailure> {
+        if self.scrubbed(&done) {
+            return Ok(Progress::Nothing);
+        }
         let (token, result, formatted) = (done.token, done.result, done.formatted_bytes);
         if self
             .segments
@@ -220,6 +223,13 @@ impl Log {
     /// What is taken of the active segment, with the batch that gathers.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.tail.offset + self.open.as_ref().map_or(0, Batch::disk_bytes)
+    }
+
+    /// The place of the first batch that is not durable.
+    pub(crate) fn durable_end(&self) -> Place {
+        let issued = self.in_flight.front().map(|write| write.place);
+        let closed = self.closed.front().map(|batch| batch.place);
+        issued.or(closed).unwrap_or(self.tail)
     }
 
     /// When the oldest unanswered write was issued. Older than an election timeout: the disk

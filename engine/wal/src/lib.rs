@@ -20,6 +20,8 @@
 //! | `format`, `sector_cursor`, `batch` | the byte layout and its encoding |
 //! | `append`, `flush`, `buffers`, `blocking` | the write path, from append to durable |
 //! | `segments` | segment files and their recycling |
+//! | `limits` | the size limit, by state and disk |
+//! | `scrub` | verifies a running log, and retires damaged segments |
 //! | `relocate` | moves old entries that pin a log full of votes |
 //! | `index`, `terms` | the in-memory index |
 //! | `read` | verified reads |
@@ -46,12 +48,14 @@ mod flush;
 mod format;
 mod index;
 pub mod inspect;
+mod limits;
 mod read;
 mod recovery;
 mod relocate;
 mod repair;
 mod replay;
 mod scan;
+mod scrub;
 mod sector_cursor;
 mod segments;
 mod stats;
@@ -78,6 +82,8 @@ use read::Reading;
 pub use recovery::{Recovered, RecoveredShard, RecoveryReport};
 use relocate::Carry;
 pub use repair::{Cut, repair_cut_tail};
+use scrub::Scrub;
+pub use scrub::ScrubStep;
 use segments::{File, Segments};
 pub use stats::LogStats;
 pub use types::{
@@ -90,7 +96,10 @@ use wire::{Index, Lsn, ShardId, Term, limits::SHARDS_MAX};
 /// The log of one executor and all its shards.
 #[derive(Debug)]
 pub struct Log {
+    /// With the limits that apply now.
     config: LogConfig,
+    /// As it was given.
+    configured: LogConfig,
     identity: LogIdentity,
     key: SectorKey,
     /// Which start of the server this is.
@@ -117,6 +126,7 @@ pub struct Log {
     next_token: u64,
     reads: Vec<Reading>,
     carry: Carry,
+    scrub: Scrub,
     /// Whether the last batch is one that a mark should name durable.
     needs_mark: bool,
     shutting_down: bool,
@@ -221,6 +231,7 @@ impl Log {
         let carry = Carry::new(&config);
         Self {
             key: identity.key(),
+            configured: config.clone(),
             config,
             identity,
             incarnation: opening.incarnation,
@@ -239,6 +250,7 @@ impl Log {
             next_token: 0,
             reads: Vec::new(),
             carry,
+            scrub: Scrub::default(),
             needs_mark: opening.next_lsn > 1,
             shutting_down: false,
             last_write_ns: 0,
@@ -320,21 +332,6 @@ impl Log {
     /// The configured sizes.
     pub fn config(&self) -> &LogConfig {
         &self.config
-    }
-
-    /// Shards whose entries hold back more than half of `log_bytes_max`: to be snapshotted.
-    pub fn pinned(&self) -> Vec<ShardId> {
-        let bound = self.config.log_bytes_max / 2;
-        let holds_back = |index: &ShardIndex| {
-            index
-                .pin()
-                .is_some_and(|pin| self.segments.live_bytes_from(pin) > bound)
-        };
-        let shards = self.shards.iter();
-        shards
-            .filter(|(_, index)| holds_back(index))
-            .map(|(shard, _)| shard)
-            .collect()
     }
 
     /// Counters since the log was opened.

@@ -63,6 +63,10 @@ pub(crate) struct Segments {
     blocked: Option<Blocked>,
     /// When a failed removal is tried again.
     remove_retry_ns: u64,
+    /// What the files may take of their disk, bytes.
+    pub disk_bytes_max: Option<u64>,
+    /// The last segment in which the scrub has found damage; 0 for none.
+    pub damaged: SegmentNo,
     pub prepared_total: u64,
     pub recycled_total: u64,
     pub failures_total: u64,
@@ -80,6 +84,8 @@ impl Segments {
             background: None,
             blocked: None,
             remove_retry_ns: 0,
+            disk_bytes_max: None,
+            damaged: SegmentNo(0),
             prepared_total: 0,
             recycled_total: 0,
             failures_total: 0,
@@ -110,6 +116,37 @@ impl Segments {
     pub fn disk_bytes(&self) -> u64 {
         let all = self.free.iter().chain(&self.live).chain(&self.prepared);
         all.filter(|file| file.exists).map(|file| file.bytes).sum()
+    }
+
+    /// Length of a live segment, bytes; 0 if there is no such segment.
+    pub fn live_bytes_of(&self, no: SegmentNo) -> u64 {
+        let file = self.live.iter().find(|file| file.no == no);
+        file.map_or(0, |file| file.bytes)
+    }
+
+    /// Bytes of the live and the prepared segments.
+    pub fn needed_bytes(&self) -> u64 {
+        let needed = self.live.iter().chain(&self.prepared);
+        needed.map(|file| file.bytes).sum()
+    }
+
+    /// Bytes from the start of the active segment to the end of the last one that the disk has room for; `None`
+    /// if the disk sets no limit.
+    pub fn bytes_ahead(&self, config: &LogConfig) -> Option<u64> {
+        let left = self.disk_bytes_max?.saturating_sub(self.disk_bytes());
+        let more = match (&self.blocked, self.live.len() + self.prepared.len()) {
+            (Some(_), _) => 0,
+            (None, 1) => (left / config.segment_bytes).max(1),
+            (None, _) => left / config.segment_bytes,
+        };
+        let existing = self.free.iter().chain(&self.prepared);
+        let existing: u64 = existing.map(|file| file.bytes).sum();
+        Some(self.active().bytes + existing + more * config.segment_bytes)
+    }
+
+    /// Whether the disk has no room for the next segment, and an older one could take its place.
+    pub fn must_recycle(&self) -> bool {
+        self.disk_bytes_max.is_some() && self.blocked.is_some() && self.live.len() > 1
     }
 
     /// Whether batches may be written into the segment.
@@ -165,12 +202,16 @@ impl Segments {
         if self.background.is_some() {
             return;
         }
-        if let Some(segment) = self.wanted() {
+        let removable = self.free.front().filter(|_| now_ns >= self.remove_retry_ns);
+        let removable = removable.copied();
+        // A damaged file is not recycled.
+        let is_damaged = removable.is_some_and(|file| file.no <= self.damaged);
+        if let Some(segment) = self.wanted().filter(|_| !is_damaged) {
             self.prepare(segment, config, now_ns, urgent, token, ops);
-        } else if let Some(file) = self.free.front().copied()
-            && now_ns >= self.remove_retry_ns
-            && (self.free.len() > config.free_segments_max
-                || self.disk_bytes() > config.log_bytes_max)
+        } else if let Some(file) = removable
+            && (is_damaged
+                || self.free.len() > config.free_segments_max
+                || self.disk_bytes() > self.bytes_max(config))
         {
             *token += 1;
             self.background = Some(Background::Remove {
@@ -182,6 +223,10 @@ impl Segments {
                 token: *token,
             });
         }
+    }
+
+    fn bytes_max(&self, config: &LogConfig) -> u64 {
+        (self.disk_bytes_max.unwrap_or(u64::MAX)).min(config.log_bytes_max)
     }
 
     fn prepare(
@@ -202,9 +247,14 @@ impl Segments {
         let recycle = self.free.front().copied();
         // What is recycled makes the log no longer, also one that is over its bound.
         let grown = self.disk_bytes() + config.segment_bytes;
-        if recycle.is_none() && !urgent && grown > config.log_bytes_max {
+        // A log of one segment could never free it.
+        if recycle.is_none() && !urgent && grown > self.bytes_max(config) && self.live.len() > 1 {
+            let why = match grown > config.log_bytes_max {
+                true => at_bound(config),
+                false => "the disk has no room for another log segment".to_owned(),
+            };
             self.blocked = Some(Blocked {
-                why: at_bound(config),
+                why,
                 retry_ns: now_ns + config.prepare_retry_ns,
                 at_bound: true,
             });
@@ -278,6 +328,7 @@ impl Segments {
             }
             (Background::Remove { .. }, Ok(())) => {
                 self.free.pop_front();
+                self.blocked = None;
             }
             // It stays in the list and is recycled, or its removal is tried again later.
             (Background::Remove { .. }, Err(_)) => {
@@ -301,13 +352,7 @@ impl Segments {
 
     /// Whether entries may be appended, with `used` bytes of the active segment taken.
     pub fn space(&self, config: &LogConfig, used: u64) -> Space {
-        let needed: u64 = self
-            .live
-            .iter()
-            .chain(&self.prepared)
-            .map(|f| f.bytes)
-            .sum();
-        if needed > config.log_bytes_max {
+        if self.needed_bytes() > config.log_bytes_max {
             let why = at_bound(config);
             return Space::Full { why };
         }

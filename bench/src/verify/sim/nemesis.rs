@@ -18,6 +18,12 @@ use super::{
 
 /// Of a thousand full disks, those that snapshots lie on.
 const IMAGES_FILLED: u32 = 300;
+/// Of a thousand full disks, those that their server measures before a write fails.
+const MEASURED: u32 = 500;
+/// Of a thousand of those, the ones with which all other servers are short of space too.
+const ALL_SHORT: u32 = 500;
+/// The space that such a server measures lies within this range: around the least with which it accepts data.
+const USABLE_BYTES: (u64, u64) = (2 << 20, 5 << 20);
 
 /// What ends when a fault relents.
 enum Relief {
@@ -141,11 +147,7 @@ impl World {
                     self.relieve(pause_ns, more);
                 }
             }
-            Some(Relief::Space(at)) => {
-                self.servers[at].log_disk.set_capacity(None);
-                self.servers[at].image_disk.set_capacity(None);
-                self.servers[at].is_full = false;
-            }
+            Some(Relief::Space(at)) => self.servers[at].make_room(),
             None => {}
         }
     }
@@ -222,7 +224,17 @@ impl World {
         let used: u64 = files.iter().map(|file| file.1).sum();
         disk.set_capacity(Some(used + draw.below(more_max)));
         server.is_full |= !images;
+        let short = match (draw.chance(MEASURED), draw.chance(ALL_SHORT)) {
+            (false, _) => 0..0,
+            (true, false) => at..at + 1,
+            (true, true) => 0..self.servers.len(),
+        };
         self.relieve(2 * for_ns, Relief::Space(at));
+        for at in short {
+            let usable = self.nemesis.draw.within(USABLE_BYTES.0, USABLE_BYTES.1);
+            self.servers[at].usable_bytes = Some(usable);
+            self.relieve(2 * for_ns, Relief::Space(at));
+        }
     }
 
     /// One of the next operations fails. Of the log: the server stops, once it was a write.

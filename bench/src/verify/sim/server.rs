@@ -13,7 +13,8 @@ use curia_io::{
 };
 use curia_membership::{Directory, Greeting, Profile, Settings};
 use curia_shard::{
-    Core, CoreConfig, Event, OpenedShard, ShardSettings, SnapshotConfig, bootstrap_log, startup,
+    Core, CoreConfig, Event, OpenedShard, ScrubConfig, ShardSettings, SnapshotConfig,
+    bootstrap_log, startup,
 };
 use curia_state::records::AutopilotConfig;
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
@@ -38,6 +39,12 @@ pub type Writing = Result<Begun, LogDone>;
 const ID_STEP: u64 = 100;
 /// Of a thousand servers, those that keep running after their removal.
 const LINGERING: u32 = 400;
+/// Of a thousand runs, those with a scrub. In the others, damage stays until a start or a peer finds it.
+const SCRUBBED: u32 = 300;
+/// Of a thousand runs, those with throttled snapshot transfers.
+const THROTTLED: u32 = 300;
+/// The disk space of a server that is not short of it, bytes.
+const PLENTY_BYTES: u64 = 1 << 40;
 
 /// The configuration of a server, which outlasts a wipe.
 #[derive(Clone, Debug)]
@@ -127,6 +134,10 @@ pub struct Server {
     pub write_failed: bool,
     /// Whether its log's disk has no space.
     pub is_full: bool,
+    /// The disk space that it measures, bytes; `None` for plenty.
+    pub usable_bytes: Option<u64>,
+    /// The highest limit that its log has had, bytes.
+    pub log_bytes_max: u64,
     /// Since it was started, a planted fault has struck one of its disks.
     struck: bool,
     /// Since it was started, its log's disk had no space for a while.
@@ -215,6 +226,8 @@ impl Server {
             stopping: false,
             write_failed: false,
             is_full: false,
+            usable_bytes: None,
+            log_bytes_max: 0,
             struck: false,
             lacked_space: false,
             failed_starts: 0,
@@ -379,11 +392,34 @@ impl Server {
             tick_ns: TICK_NS,
             election_ticks: ELECTION_TICKS as u64,
         };
-        self.core = Some(Core::new(config, log, members, clock_ns));
+        let mut core = Core::new(config, log, members, clock_ns);
+        let mut draw = Draw::new(plan.seed, 67);
+        if draw.chance(SCRUBBED) {
+            core.start_scrub(ScrubConfig {
+                interval_ns: draw.spread(50 * MS, 2000 * MS),
+                bytes_per_second: draw.spread(256 << 10, 4 << 20),
+            });
+        }
+        if draw.chance(THROTTLED) {
+            core.throttle_transfers(draw.spread(128 << 10, 4 << 20));
+        }
+        self.core = Some(core);
         (self.stopping, self.opened_ns) = (false, clock_ns);
         self.failed_starts = 0;
         // The shards have not been told of the directory yet.
         self.connections.generation = 0;
+    }
+
+    /// Its next measurement of the disk space.
+    pub fn measure_space(&self) -> Event {
+        Event::DiskSpace(Some(self.usable_bytes.unwrap_or(PLENTY_BYTES)))
+    }
+
+    /// Its disks have plenty of space again.
+    pub fn make_room(&mut self) {
+        self.log_disk.set_capacity(None);
+        self.image_disk.set_capacity(None);
+        (self.is_full, self.usable_bytes) = (false, None);
     }
 
     /// The power fails: what was not durable is lost or torn, and the clock begins anew.

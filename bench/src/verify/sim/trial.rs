@@ -104,9 +104,7 @@ impl World {
             let until_ns = server.paused_until_ns.min(self.now_ns);
             server.paused_until_ns = until_ns.max(server.holds_until_ns);
             server.stalled_until_ns = server.stalled_until_ns.min(self.now_ns);
-            server.log_disk.set_capacity(None);
-            server.image_disk.set_capacity(None);
-            server.is_full = false;
+            server.make_room();
             server.log_disk.fail_never();
             server.image_disk.fail_never();
             if server.turn_is_due {

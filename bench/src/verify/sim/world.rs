@@ -308,7 +308,7 @@ impl World {
                     let core = self.servers[at].core.as_ref().expect("it is up");
                     self.leases.ticked(at, core, &self.chains)?;
                 }
-                self.post(at, Event::Wake);
+                self.post(at, self.servers[at].measure_space());
             }
             Happening::Turn(at, boot) if self.is_up(at, boot) => self.turn(at)?,
             Happening::Perform(at, boot, mut effects) if self.is_up(at, boot) => {
@@ -376,13 +376,20 @@ impl World {
     }
 
     /// What is bounded keeps to its bound.
-    fn check_bounds(&self, at: usize) -> Result<(), Broken> {
-        let limits = &self.plan.limits;
-        let core = self.servers[at].core.as_ref().expect("it is up");
+    fn check_bounds(&mut self, at: usize) -> Result<(), Broken> {
+        let (limits, server) = (&self.plan.limits, &mut self.servers[at]);
+        let may_be_damaged = server.forsaken || !server.rotten.is_empty() || server.was_struck();
+        let core = server.core.as_ref().expect("it is up");
+        if core.scrub_stats().damaged > 0 && !may_be_damaged {
+            return Err(format!(
+                "server {at}: the scrub finds damage in intact files"
+            ));
+        }
+        server.log_bytes_max = server.log_bytes_max.max(core.log_bytes_max());
         // What a turn brings is written if there was space before it, and a follower that stood still may be
         // brought all that its leader's log holds. Votes and checkpoints get their segments also beyond that;
         // one is being filled then, and one prepared.
-        let most = 2 * (limits.log_bytes_max + limits.segment_bytes);
+        let most = 2 * (server.log_bytes_max + limits.segment_bytes);
         let keeps = |what: &str, bytes: u64, most: u64| match bytes <= most {
             true => Ok(()),
             false => Err(format!(

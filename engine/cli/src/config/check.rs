@@ -397,6 +397,7 @@ fn log_options(layer: &Layer, out: &mut Findings) -> LogOptions {
         completion: out.or(completion(layer), LogCompletion::default()),
         require_direct: layer.is_on("log.require_direct"),
         segment_bytes: segment_mb.unwrap_or(unless_given) as u64 * 1024 * 1024,
+        maintenance: super::maintenance::maintenance(layer, out),
     }
 }
 

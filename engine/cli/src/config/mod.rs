@@ -30,6 +30,7 @@ pub(crate) mod flags;
 mod interfaces;
 mod keys;
 mod layer;
+mod maintenance;
 mod membership;
 mod options;
 mod sources;

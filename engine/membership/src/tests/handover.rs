@@ -20,6 +20,8 @@ fn a_leader_gives_way_only_to_a_quorum_without_the_problem() {
     table(&[
         ("a leader full; b last=9; c", "b at 1"),
         ("a leader full; b; c full", "stays"),
+        ("a leader low; b last=9; c", "b at 3"),
+        ("a leader low; b; c low", "stays"),
         ("a leader full; b; c unreported", "stays"),
         ("a leader full; b; c nonvoter", "stays"),
         ("a leader us=9000; b us=100; c us=9000", "stays"),

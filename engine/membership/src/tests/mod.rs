@@ -71,6 +71,7 @@ fn server(text: &str) -> Server {
             ("unreported", _) => it.reporting = false,
             ("stopping", _) => it.stopping = true,
             ("full", _) => it.disk.full = true,
+            ("low", _) => it.disk.low = true,
             ("us", us) => it.disk.write_us = us.parse().unwrap(),
             ("last", index) => it.last_index = index.parse().unwrap(),
             ("replica", _) => profile.read_replica = true,

@@ -2,6 +2,7 @@
 
 pub(crate) mod client_agents;
 pub(crate) mod devices;
+pub(crate) mod disk_space;
 pub(crate) mod event_loop;
 mod leader_changes;
 mod mailbox;

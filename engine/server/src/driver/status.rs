@@ -209,6 +209,7 @@ impl StatusCache {
             ),
         ];
         metrics.extend(counters);
+        metrics.extend(storage_gauges(core));
         metrics.extend([
             ("consul.raft.wal.log_appends", log.batches as f64),
             ("consul.raft.wal.log_entries_written", log.entries as f64),
@@ -297,6 +298,24 @@ fn consul_gauges(member: &Shard) -> [(&'static str, f64); 8] {
             "consul.state.service_instances",
             tables.services.len() as f64,
         ),
+    ]
+}
+
+/// The scrub, snapshot transfers and disk space.
+fn storage_gauges(core: &Core) -> [(&'static str, f64); 9] {
+    let scrub = core.scrub_stats();
+    let sum = |of: fn(&Shard) -> u64| core.members().map(|(_, it)| of(it) as f64).sum();
+    let room = |member: &Shard| member.room_bytes().unwrap_or(0).max(0) as u64;
+    [
+        ("curia.scrub.passes", scrub.passes as f64),
+        ("curia.scrub.bytes", scrub.bytes as f64),
+        ("curia.scrub.damaged", scrub.damaged as f64),
+        ("curia.scrub.repaired", scrub.repaired as f64),
+        ("curia.snapshot.bytes", sum(Shard::snapshot_bytes)),
+        ("curia.snapshot.bytes_sent", sum(Shard::snapshot_bytes_sent)),
+        ("curia.disk.room_bytes", sum(room)),
+        ("curia.disk.writes_refused", sum(Shard::writes_refused)),
+        ("curia.log.limit_bytes", core.log_bytes_max() as f64),
     ]
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use curia_cluster::identity::{Identity, log_path};
-use curia_config::AgentConfig;
+use curia_config::{AgentConfig, options::MaintenanceOptions};
 use curia_consensus::LEASE_TICK_NS_MAX;
 use curia_gateway::rate_limit::Buckets;
 use curia_http::wan::WanState;
@@ -19,7 +19,8 @@ use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
 use curia_runtime::clock::boottime_ns;
 use curia_shard::{
-    Core, CoreConfig, Effects, Event, OpenedShard, ShardSettings, SnapshotConfig, bootstrap_log,
+    Core, CoreConfig, Effects, Event, OpenedShard, ScrubConfig, ShardSettings, SnapshotConfig,
+    bootstrap_log,
     repair::REFUSAL,
     startup::{self, Disks, Progress, Startup},
 };
@@ -30,7 +31,7 @@ use glommio::timer::sleep;
 use wire::{PeerSet, ServerId, ShardId};
 
 use crate::{
-    driver::{devices::RealDevices, event_loop::EventLoop},
+    driver::{devices::RealDevices, disk_space::DiskSpace, event_loop::EventLoop},
     transport::greeter::SharedDirectory,
 };
 
@@ -225,6 +226,12 @@ impl Opened {
             },
         };
         let shards = shards_of(self.index, place.logs(), system.shards);
+        let space = DiskSpace {
+            log: self.path.clone(),
+            images: images_path.clone(),
+            shards: shards.clone(),
+            logs: place.logs(),
+        };
         let mut startup = Startup::new(settings, shards, system.clone(), self.found);
         let disks = Disks {
             log: &self.disk,
@@ -261,7 +268,20 @@ impl Opened {
             tick_ns,
             election_ticks: ELECTION_TICKS as u64,
         };
-        Ok((Core::new(core_config, log, members, boottime_ns()), devices))
+        let mut core = Core::new(core_config, log, members, boottime_ns());
+        start_maintenance(&mut core, &config.log.maintenance);
+        space.watch(reach.event_loop);
+        Ok((core, devices))
+    }
+}
+
+fn start_maintenance(core: &mut Core, options: &MaintenanceOptions) {
+    core.throttle_transfers(options.transfer_bytes_per_second);
+    if !options.scrub_interval.is_zero() {
+        core.start_scrub(ScrubConfig {
+            interval_ns: options.scrub_interval.as_nanos() as u64,
+            bytes_per_second: options.scrub_bytes_per_second,
+        });
     }
 }
 

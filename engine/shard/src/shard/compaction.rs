@@ -101,6 +101,8 @@ impl Shard {
     /// durable LSN.
     pub fn tend_images(&mut self, now_ns: u64, pinned: bool, durable: Lsn, effects: &mut Effects) {
         self.images.expire(now_ns, effects);
+        (self.images).drop_partial_up_to(self.replica.commit(), effects);
+        self.images.serve_waiting(now_ns, effects);
         self.images.release(durable, effects);
         for server in self.images.take_idle(now_ns) {
             let needed = |image: SnapshotName| self.replica.matched(server) < image.index;
@@ -149,6 +151,16 @@ impl Shard {
     /// The last entry of the snapshot that is being written.
     pub fn written_image(&self) -> Option<Index> {
         self.images.written()
+    }
+
+    /// The newest snapshot and what has been written of the next, bytes.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.images.stored_bytes()
+    }
+
+    /// Bytes of snapshots that were read for peers since the start.
+    pub fn snapshot_bytes_sent(&self) -> u64 {
+        self.images.bytes_sent()
     }
 
     /// Snapshots of this shard.

@@ -95,8 +95,12 @@ impl Shard {
     }
 
     /// Sets the state of this shard's disk.
-    pub(crate) fn set_disk(&mut self, disk: Disk) {
-        self.membership.roster.disk = disk;
+    pub(crate) fn set_disk(&mut self, write_us: u64, full: bool) {
+        self.membership.roster.disk = Disk {
+            write_us,
+            full,
+            ..self.own_room()
+        };
     }
 
     /// Replaces this server's profile.

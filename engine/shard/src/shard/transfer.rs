@@ -8,7 +8,10 @@ use bytes::Bytes;
 use wire::{Failure, FailureKind, ReadMode, ServerId, Term};
 
 use super::Shard;
-use crate::event::{Effects, Notice, Request, Ticket};
+use crate::{
+    event::{Effects, Notice, Request, Ticket},
+    space::LogRoom,
+};
 
 /// Election timeouts after which a transfer is abandoned. For the first of them, the leader waits for the
 /// answers to proposed writes; after that their outcome may become unknown.
@@ -129,12 +132,7 @@ impl Shard {
     }
 
     /// Ends a transfer that is over: answers its operations, and takes the held requests again.
-    pub(super) fn end_transfer(
-        &mut self,
-        now_ns: u64,
-        log_full: Option<&str>,
-        effects: &mut Effects,
-    ) {
+    pub(super) fn end_transfer(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
         let is_over = self.transfer_is_over(now_ns);
         let Some(handover) = self.membership.handover.take_if(|_| is_over) else {
             return;
@@ -164,13 +162,7 @@ impl Shard {
             self.membership.pause_until_ns = now_ns + PAUSE_ELECTIONS * self.membership.election_ns;
         }
         for (ticket, request) in handover.held {
-            self.request(
-                now_ns,
-                ticket,
-                request,
-                log_full.map(str::to_owned),
-                effects,
-            );
+            self.request(now_ns, ticket, request, room, effects);
         }
     }
 

@@ -1,8 +1,7 @@
 //! Writes, sends and receives the Raft snapshots that compact the log and catch up lagging followers.
 //!
 //! *Writing*: when a shard's log has outgrown its limit ([`Snapshots::is_due`]), a view of the state is
-//! taken (O(1)) and written one piece at a time, paced by the background I/O thread: each finished write
-//! lets the next piece be produced. A checkpoint is put into the log only when the file is durable under
+//! taken (O(1)) and written in pieces ([`writing`]). A checkpoint is put into the log only when the file is durable under
 //! its final name, and older segments may be removed only when that checkpoint is durable.
 //!
 //! *Sending*: raft-rs's snapshot message carries a descriptor, and the follower pulls the pieces.
@@ -13,19 +12,28 @@
 //! log remain, and a crash at any point leaves either the old or the new state.
 
 mod receiving;
+mod resuming;
+mod scrub;
 mod sending;
+mod sizes;
+mod writing;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+};
 
-use bytes::Bytes;
-use curia_fault::{buggify, mutant};
-use curia_fsm::{Fsm, FsmView};
+use curia_fault::buggify;
+use curia_fsm::Fsm;
 use curia_io::{FileDone, FileOp};
 use curia_snapshot::{
-    format::{SnapshotLoader, SnapshotMeta, SnapshotWriter},
+    format::{SnapshotLoader, SnapshotMeta},
     names::SnapshotName,
 };
+use scrub::Scrub;
+use sending::Throttle;
 use wire::{ClusterId, ImageChunk, Index, Lsn, RaftEnvelope, ServerId, ShardId};
+use writing::Writing;
 
 use crate::event::{Effects, Notice, Transfer};
 
@@ -79,18 +87,9 @@ enum Purpose {
     /// Holds the attempt number, since the write may complete long after another attempt has begun.
     Receive(u64),
     PublishReceived(u64),
+    Reload(u64),
+    Scrub,
     Remove,
-}
-
-#[derive(Debug)]
-struct Writing {
-    writer: SnapshotWriter,
-    name: SnapshotName,
-    offset: u64,
-    /// The log or a peer needs this snapshot, so it does not wait for transfers.
-    urgent: bool,
-    /// The next piece waits for a transfer to end.
-    paused: bool,
 }
 
 #[derive(Debug)]
@@ -103,6 +102,10 @@ struct Receiving {
     offset: u64,
     total: u64,
     asked_ns: u64,
+    /// When a request was last repeated, ns.
+    repeated_ns: u64,
+    /// Bytes that an earlier attempt has left in the file. Up to there, `offset` advances by reading them.
+    stored: u64,
     /// Offset of the next piece to request.
     requested: u64,
     /// Length of the last piece, which the following ones are assumed to have. `None`: request one at a time.
@@ -117,6 +120,8 @@ struct Serving {
     active_ns: u64,
     /// The snapshot of which the follower has requested a piece.
     pulled: Option<SnapshotName>,
+    /// Whether that piece was not the last.
+    midway: bool,
 }
 
 /// A received snapshot, complete and verified.
@@ -147,7 +152,13 @@ pub struct Snapshots {
     writing: Option<Writing>,
     receiving: Option<Receiving>,
     loaded: Option<Loaded>,
+    /// The snapshot of an interrupted transfer, and the bytes of it that are in its temporary file.
+    partial: Option<(SnapshotName, u64)>,
     serving: BTreeMap<ServerId, Serving>,
+    /// Followers whose transfer was interrupted, and until when the log is kept for them, ns.
+    awaited: BTreeMap<ServerId, u64>,
+    throttle: Throttle,
+    scrub: Scrub,
     /// A snapshot, and how often followers abandoned its transfer. Every follower abandons a snapshot that is
     /// damaged on this disk.
     silences: (Option<SnapshotName>, u32),
@@ -156,11 +167,22 @@ pub struct Snapshots {
     rewrites: u32,
     /// Snapshots whose checkpoint is in the log with their sizes in bytes, oldest first.
     kept: Vec<(SnapshotName, u64)>,
+    /// The batch with the checkpoint of the newest of them.
+    checkpoint: Lsn,
     /// Snapshots to remove once the log is durable up to the given LSN, oldest first.
     leaving: VecDeque<(Lsn, SnapshotName)>,
     applied_bytes: u64,
     applied_entries: u64,
+    applied_bytes_total: u64,
+    /// The estimated size of the state when `applied_bytes` was 0.
+    begun_bytes: u64,
+    /// Whether something may have been deleted since then.
+    shrunk: bool,
     image_bytes: u64,
+    /// When the last snapshot was complete, ns.
+    written_ns: u64,
+    /// Whether the last attempt to store a snapshot ran out of space.
+    out_of_space: bool,
     /// When the entry count is checked next, ns.
     look_ns: u64,
     /// Earliest time of the next snapshot after a failure, ns.
@@ -193,14 +215,24 @@ impl Snapshots {
             writing: None,
             receiving: None,
             loaded: None,
+            partial: None,
             serving: BTreeMap::new(),
+            awaited: BTreeMap::new(),
+            throttle: Throttle::default(),
+            scrub: Scrub::default(),
             silences: (None, 0),
             rewrites: 0,
             kept,
+            checkpoint: Lsn(0),
             leaving: VecDeque::new(),
             applied_bytes: 0,
             applied_entries: 0,
+            applied_bytes_total: 0,
+            begun_bytes: image_bytes,
+            shrunk: false,
             image_bytes,
+            written_ns: 0,
+            out_of_space: false,
             look_ns: 0,
             retry_ns: 0,
         }
@@ -218,6 +250,11 @@ impl Snapshots {
         token
     }
 
+    fn remove(&mut self, name: String, effects: &mut Effects) {
+        let token = self.token(Purpose::Remove);
+        effects.files.push(FileOp::Remove { name, token });
+    }
+
     /// The last entry of the snapshot that is being written.
     pub fn written(&self) -> Option<Index> {
         self.writing.as_ref().map(|writing| writing.name.index)
@@ -227,6 +264,7 @@ impl Snapshots {
     pub fn count_applied(&mut self, entries: u64, bytes: u64) {
         self.applied_entries += entries;
         self.applied_bytes += bytes;
+        self.applied_bytes_total += bytes;
     }
 
     /// Sets new thresholds; the next [`Self::is_due`] checks the entry count.
@@ -260,41 +298,7 @@ impl Snapshots {
             && self.receiving.is_none()
             && self.loaded.is_none()
             && now_ns >= self.retry_ns
-            && (wanted || pinned || outgrown && self.serving.is_empty())
-    }
-
-    /// Begins a snapshot of `view`.
-    pub fn begin(&mut self, view: FsmView, configuration: Bytes, effects: &mut Effects) {
-        let name = SnapshotName {
-            shard: self.shard,
-            index: view.index,
-            term: view.term,
-        };
-        if self.newest() == Some(name) && !self.is_in_doubt() {
-            return;
-        }
-        let writer = SnapshotWriter::new(view, self.cluster_id, self.shard, configuration);
-        (self.applied_bytes, self.applied_entries) = (0, 0);
-        self.writing = Some(Writing {
-            writer,
-            name,
-            offset: 0,
-            urgent: false,
-            paused: false,
-        });
-        self.write_slice(effects);
-    }
-
-    /// Continues a snapshot that waits for a transfer, if that has ended or the snapshot is `needed`. A
-    /// completed snapshot would free the log that the follower needs after the transfer.
-    pub fn resume(&mut self, needed: bool, effects: &mut Effects) {
-        let needed = needed || self.is_in_doubt();
-        if let Some(writing) = &mut self.writing {
-            writing.urgent |= needed;
-            if writing.paused {
-                self.write_slice(effects);
-            }
-        }
+            && (wanted || pinned || outgrown && !self.keeps_log())
     }
 
     fn is_receiving(&self, attempt: u64) -> bool {
@@ -305,37 +309,6 @@ impl Snapshots {
     fn is_writing(&self, name: SnapshotName) -> bool {
         let writing = self.writing.as_ref();
         writing.is_some_and(|writing| writing.name == name)
-    }
-
-    fn write_slice(&mut self, effects: &mut Effects) {
-        let slice_bytes = buggify!(SliceShort, 1, self.config.slice_bytes);
-        let Some(writing) = &mut self.writing else {
-            return;
-        };
-        writing.paused = !writing.urgent && !self.serving.is_empty();
-        if writing.paused {
-            return;
-        }
-        let name = writing.name;
-        match writing.writer.next_chunk(slice_bytes) {
-            Some(bytes) => {
-                let offset = writing.offset;
-                writing.offset += bytes.len() as u64;
-                let token = self.token(Purpose::Slice(name));
-                effects.files.push(FileOp::Write {
-                    name: name.temporary_name(),
-                    offset,
-                    bytes,
-                    token,
-                });
-            }
-            None => {
-                self.image_bytes = writing.offset;
-                let token = self.token(Purpose::Publish(name));
-                let (from, to) = (name.temporary_name(), name.file_name());
-                effects.files.push(FileOp::Publish { from, to, token });
-            }
-        }
     }
 
     /// A background file operation of this shard ended.
@@ -351,30 +324,18 @@ impl Snapshots {
         match (purpose, done.result) {
             // The operation belongs to an abandoned snapshot; another may be in progress by now.
             (Purpose::Slice(name) | Purpose::Publish(name), _) if !self.is_writing(name) => {}
-            (Purpose::Slice(_), Ok(_)) => {
-                self.write_slice(effects);
-                if mutant!(ImageNamedEarly)
-                    && let Some(FileOp::Publish { .. }) = effects.files.last()
-                    && let Some(writing) = self.writing.take()
-                {
-                    return SnapshotEvent::Written(writing.name, writing.offset);
-                }
-            }
+            (Purpose::Slice(_), Ok(_)) => return self.slice_written(effects),
             (Purpose::Publish(_), Ok(_)) => {
                 if let Some(writing) = self.writing.take() {
+                    self.written_ns = now_ns;
                     return SnapshotEvent::Written(writing.name, writing.offset);
                 }
             }
-            (Purpose::Slice(_) | Purpose::Publish(_), Err(error)) => {
+            (Purpose::Slice(name) | Purpose::Publish(name), Err(error)) => {
                 // Back off rewrites: each attempt takes the last free space from the log.
                 self.rewrites += u32::from(self.is_in_doubt());
-                let name = self.writing.take().map(|writing| writing.name);
-                self.give_up(
-                    now_ns,
-                    name,
-                    &format!("writing a snapshot failed: {error}"),
-                    effects,
-                );
+                (self.writing, self.shrunk) = (None, true);
+                self.not_stored(now_ns, name, "writing", &error, effects);
             }
             (Purpose::Serve { to, mut chunk }, result) => {
                 let bytes = result.unwrap_or_default();
@@ -383,8 +344,14 @@ impl Snapshots {
                 let transfer = Transfer::ImageChunk(chunk, bytes);
                 effects.transfers.push((to, self.shard, transfer));
             }
-            (Purpose::Receive(attempt) | Purpose::PublishReceived(attempt), _)
-                if !self.is_receiving(attempt) => {}
+            (
+                Purpose::Receive(attempt)
+                | Purpose::PublishReceived(attempt)
+                | Purpose::Reload(attempt),
+                _,
+            ) if !self.is_receiving(attempt) => {}
+            (Purpose::Reload(_), read) => self.reloaded(now_ns, read, effects),
+            (Purpose::Scrub, read) => self.scrub.read(read),
             (Purpose::Receive(_), Ok(_)) => {
                 if let Some(receiving) = &mut self.receiving {
                     receiving.storing -= 1;
@@ -398,75 +365,74 @@ impl Snapshots {
             }
             (Purpose::Receive(_) | Purpose::PublishReceived(_), Err(error)) => {
                 self.loaded = None;
-                let name = self.receiving.take().map(|receiving| receiving.name);
-                if let Some(name) = name {
+                if let Some(Receiving { name, .. }) = self.receiving.take() {
                     // The rename to the final name may already be queued.
-                    let token = self.token(Purpose::Remove);
-                    effects.files.push(FileOp::Remove {
-                        name: name.file_name(),
-                        token,
-                    });
+                    self.remove(name.file_name(), effects);
+                    self.not_stored(now_ns, name, "storing", &error, effects);
                 }
-                self.give_up(
-                    now_ns,
-                    name,
-                    &format!("storing a snapshot failed: {error}"),
-                    effects,
-                );
             }
             (Purpose::Remove, _) => {}
         }
         SnapshotEvent::Nothing
     }
 
-    fn give_up(
+    /// Gives up a snapshot that the disk did not take. A full disk is logged once and not at every attempt.
+    fn not_stored(
         &mut self,
         now_ns: u64,
-        name: Option<SnapshotName>,
-        why: &str,
+        name: SnapshotName,
+        doing: &str,
+        error: &io::Error,
         effects: &mut Effects,
     ) {
+        let is_full = error.kind() == io::ErrorKind::StorageFull;
+        if std::mem::replace(&mut self.out_of_space, is_full) && is_full {
+            self.retry_ns = now_ns + self.config.idle_ns_max;
+            return self.remove(name.temporary_name(), effects);
+        }
+        let why = format!("{doing} a snapshot failed: {error}");
+        self.give_up(now_ns, name, &why, effects);
+    }
+
+    fn give_up(&mut self, now_ns: u64, name: SnapshotName, why: &str, effects: &mut Effects) {
         self.retry_ns = now_ns + self.config.idle_ns_max;
         let shard = self.shard;
         effects.notices.push(Notice::Warn(format!(
             "shard {shard}: {why}; it will be tried again"
         )));
-        if let Some(name) = name {
-            let token = self.token(Purpose::Remove);
-            effects.files.push(FileOp::Remove {
-                name: name.temporary_name(),
-                token,
-            });
-        }
+        self.remove(name.temporary_name(), effects);
     }
 
     /// The checkpoint of this snapshot is in the log, as part of the batch `checkpoint`: older snapshots may
     /// go once that is durable.
     pub fn keep(&mut self, name: SnapshotName, bytes: u64, checkpoint: Lsn) {
-        self.image_bytes = bytes;
+        (self.image_bytes, self.begun_bytes) = (bytes, bytes);
+        (self.checkpoint, self.out_of_space) = (checkpoint, false);
         self.rewrites = if self.is_in_doubt() {
             self.rewrites + 1
         } else {
             0
         };
         self.silences = (None, 0);
+        self.scrub.snapshot_replaced();
+        self.awaited.clear();
         // A snapshot that was in doubt may have been rewritten under the same name.
         self.kept.retain(|(kept, _)| *kept != name);
         self.kept.push((name, bytes));
-        while self.kept.len() > IMAGES_KEPT_MAX {
+        self.keep_at_most(IMAGES_KEPT_MAX);
+    }
+
+    fn keep_at_most(&mut self, count: usize) {
+        while self.kept.len() > count {
             let (old, _) = self.kept.remove(0);
-            self.leaving.push_back((checkpoint, old));
+            self.leaving.push_back((self.checkpoint, old));
         }
     }
 
     /// Removes the snapshots that no durable checkpoint can name any longer.
     pub fn release(&mut self, durable: Lsn, effects: &mut Effects) {
         while let Some((_, old)) = self.leaving.pop_front_if(|(needed, _)| *needed <= durable) {
-            let token = self.token(Purpose::Remove);
-            effects.files.push(FileOp::Remove {
-                name: old.file_name(),
-                token,
-            });
+            self.remove(old.file_name(), effects);
         }
     }
 

@@ -16,6 +16,9 @@ pub(super) const PIECES_REQUESTED_MAX: u64 = 3;
 /// Pieces waiting for the disk at which no more are requested. Bounds memory and the background I/O queue.
 pub(super) const PIECES_STORING_MAX: usize = 16;
 
+/// An unanswered request is repeated so often before the transfer counts as interrupted.
+const REPEATS_MAX: u64 = 5;
+
 impl Snapshots {
     /// Starts to pull the snapshot that `message` names, unless it is already being pulled.
     pub fn receive(
@@ -45,13 +48,9 @@ impl Snapshots {
             if whole {
                 return;
             }
-            let old = receiving.name;
-            let token = self.token(Purpose::Remove);
-            effects.files.push(FileOp::Remove {
-                name: old.temporary_name(),
-                token,
-            });
         }
+        self.interrupt();
+        let stored = self.take_partial(name, effects);
         effects.notices.push(Notice::Info(format!(
             "shard {}: this server is behind the leader's log; fetching the snapshot at index {}",
             self.shard, name.index
@@ -67,11 +66,13 @@ impl Snapshots {
             offset: 0,
             total: u64::MAX,
             asked_ns: now_ns,
+            repeated_ns: now_ns,
+            stored,
             requested: 0,
             piece_bytes: None,
             storing: 0,
         });
-        self.ask(now_ns, effects);
+        self.reload(now_ns, effects);
     }
 
     /// Requests the next pieces, as far as the limits allow.
@@ -81,7 +82,7 @@ impl Snapshots {
         };
         receiving.asked_ns = now_ns;
         // All shards may catch up at once, through one connection and one queue.
-        let shards = self.shards.max(1);
+        let shards = self.shards;
         if receiving.storing >= PIECES_STORING_MAX.div_ceil(usize::from(shards)) {
             return;
         }
@@ -90,12 +91,7 @@ impl Snapshots {
         });
         let end = receiving.total.min(receiving.offset + step * pieces);
         while receiving.requested < end {
-            let fetch = ImageFetch {
-                index: receiving.name.index,
-                term: receiving.name.term,
-                offset: receiving.requested,
-                length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
-            };
+            let fetch = fetch(receiving.name, receiving.requested);
             receiving.requested += step;
             effects
                 .transfers
@@ -126,6 +122,7 @@ impl Snapshots {
         };
         let wanted = receiving.from == from
             && (receiving.name.index, receiving.name.term) == (chunk.index, chunk.term)
+            && receiving.stored <= receiving.offset
             && receiving.offset <= chunk.offset
             && chunk.offset < receiving.total;
         if !wanted {
@@ -143,7 +140,7 @@ impl Snapshots {
             self.receiving = None;
             return self.give_up(
                 now_ns,
-                Some(name),
+                name,
                 "the leader no longer has the snapshot it offered",
                 effects,
             );
@@ -155,7 +152,7 @@ impl Snapshots {
             self.receiving = None;
             return self.give_up(
                 now_ns,
-                Some(name),
+                name,
                 &format!("the offered snapshot is damaged: {error}"),
                 effects,
             );
@@ -215,7 +212,7 @@ impl Snapshots {
                 self.receiving = None;
                 self.give_up(
                     now_ns,
-                    Some(name),
+                    name,
                     &format!("the offered snapshot is damaged: {why}"),
                     effects,
                 );
@@ -233,8 +230,7 @@ impl Snapshots {
             let is_kept = self.kept.iter().any(|(kept, _)| *kept == name);
             let named = (!is_kept).then(|| name.file_name());
             for file in [Some(name.temporary_name()), named].into_iter().flatten() {
-                let token = self.token(Purpose::Remove);
-                effects.files.push(FileOp::Remove { name: file, token });
+                self.remove(file, effects);
             }
         }
         self.loaded.take()
@@ -243,27 +239,42 @@ impl Snapshots {
     /// Discards a loaded snapshot that Raft did not accept (the replica caught up meanwhile).
     pub fn drop_loaded(&mut self, effects: &mut Effects) {
         if let Some(Loaded { name, .. }) = self.loaded.take() {
-            let token = self.token(Purpose::Remove);
-            effects.files.push(FileOp::Remove {
-                name: name.file_name(),
-                token,
-            });
+            self.remove(name.file_name(), effects);
         }
     }
 
-    /// Gives up a transfer whose leader has fallen silent, so that another may begin.
+    /// Repeats a request that a broken connection may have lost, and interrupts a transfer whose leader has fallen
+    /// silent, so that another may begin.
     pub fn expire(&mut self, now_ns: u64, effects: &mut Effects) {
-        let idle = |receiving: &Receiving| {
-            receiving.storing == 0 && now_ns > receiving.asked_ns + self.config.idle_ns_max
+        let Some(receiving) = self.receiving.as_mut().filter(|_| self.loaded.is_none()) else {
+            return;
         };
-        if self.loaded.is_none() && self.receiving.as_ref().is_some_and(idle) {
-            let name = self.receiving.take().map(|receiving| receiving.name);
-            self.give_up(
-                now_ns,
-                name,
-                "the leader stopped sending its snapshot",
-                effects,
-            );
+        let (shard, name, idle_ns_max) = (self.shard, receiving.name, self.config.idle_ns_max);
+        if receiving.storing == 0 && now_ns > receiving.asked_ns + idle_ns_max {
+            effects.notices.push(Notice::Warn(format!(
+                "shard {shard}: the leader stopped sending its snapshot at byte {}; the transfer will resume there",
+                receiving.offset
+            )));
+            return self.interrupt();
         }
+        // While the stored bytes are read, a request tells the leader that the transfer is alive.
+        let is_waiting = receiving.storing == 0 || receiving.offset < receiving.stored;
+        let since_ns = receiving.asked_ns.max(receiving.repeated_ns);
+        if is_waiting && now_ns > since_ns + idle_ns_max / REPEATS_MAX {
+            let offset = receiving.offset.max(receiving.stored);
+            receiving.repeated_ns = now_ns;
+            (receiving.requested, receiving.piece_bytes) = (offset + 1, None);
+            let fetch = Transfer::ImageFetch(fetch(name, offset));
+            effects.transfers.push((receiving.from, shard, fetch));
+        }
+    }
+}
+
+fn fetch(name: SnapshotName, offset: u64) -> ImageFetch {
+    ImageFetch {
+        index: name.index,
+        term: name.term,
+        offset,
+        length: limits::IMAGE_CHUNK_BYTES_MAX as u32,
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of when a snapshot is due, kept and abandoned.
 
+use bytes::Bytes;
+use curia_snapshot::format::SnapshotWriter;
 use wire::{ImageFetch, Index, Term};
 
 use super::{
@@ -359,4 +361,100 @@ fn a_lost_piece_is_requested_again_once() {
     assert!(pull.deliver(3).is_empty());
     assert_eq!(pull.deliver(1), [2, 3, 4]);
     assert!(pull.deliver(1).is_empty());
+}
+
+#[test]
+fn an_interrupted_transfer_resumes_unless_its_file_is_damaged() {
+    for is_damaged in [false, true] {
+        let mut pull = Pull::begin();
+        for offset in 0..20 {
+            pull.deliver(offset);
+        }
+        for op in std::mem::take(&mut pull.effects.files) {
+            let FileOp::Write { token, .. } = op else {
+                panic!("pieces are written")
+            };
+            let result = Ok(Bytes::new());
+            (pull.images).file_done(0, FileDone { token, result }, &mut pull.effects);
+        }
+        pull.requested();
+        pull.images.expire(2_000_000_000, &mut pull.effects);
+        assert_eq!(pull.requested(), [20], "the request may have been lost");
+        pull.images.expire(6_000_000_000, &mut pull.effects);
+        assert!(pull.images.receiving.is_none() && pull.effects.files.is_empty());
+
+        (pull.images).receive(0, ServerId(2), RaftEnvelope::default(), &mut pull.effects);
+        let Some(FileOp::Read { length, token, .. }) = pull.effects.files.pop() else {
+            panic!("the stored part is read")
+        };
+        let result = Ok(pull.file.slice(usize::from(is_damaged)..).slice(..length));
+        (pull.images).file_done(0, FileDone { token, result }, &mut pull.effects);
+        assert_eq!(pull.requested(), [if is_damaged { 0 } else { 19 }]);
+    }
+}
+
+#[test]
+fn the_log_is_kept_for_a_while_after_a_transfer_was_interrupted() {
+    const SECOND: u64 = 1_000_000_000;
+    let mut images = images(1, 100);
+    images.count_applied(1, BYTES);
+    images.offered(0, ServerId(2));
+    let fetch = ImageFetch {
+        index: Index(5),
+        term: Term(1),
+        offset: 0,
+        length: 10,
+    };
+    images.serve(0, ServerId(2), &fetch, &mut Effects::default());
+    for (seconds, is_due) in [(6, false), (65, false), (66, true)] {
+        images.take_idle(seconds * SECOND);
+        assert_eq!(images.is_due(seconds * SECOND, false, false), is_due);
+    }
+}
+
+#[test]
+fn all_peers_together_get_no_more_than_the_rate() {
+    let mut images = images(1, BYTES);
+    images.throttle(1 << 20);
+    let mut effects = Effects::default();
+    for ms in 0..10_000 {
+        let fetch = ImageFetch {
+            index: Index(5),
+            term: Term(1),
+            offset: ms,
+            length: 1 << 20,
+        };
+        images.serve(ms * 1_000_000, ServerId(ms % 2), &fetch, &mut effects);
+    }
+    assert_eq!(images.bytes_sent(), 10 << 20);
+}
+
+#[test]
+fn a_snapshot_that_lags_behind_the_log_is_written_several_slices_at_a_time() {
+    let mut fsm = Fsm::new();
+    for index in 1..100 {
+        let command = wire::Command::Kv(wire::KvCommand {
+            verb: wire::KvVerb::Set,
+            key: &[index],
+            value: &[0; 1000],
+            flags: 0,
+            index: 0,
+            session: b"",
+        });
+        let run = [(Index(index.into()), Term(1), command.encode())];
+        fsm.apply_run(&run, &mut Vec::new()).unwrap();
+    }
+    for (applied, slices) in [(0, 1), (2000, 4), (BYTES, writing::SLICES_IN_FLIGHT_MAX)] {
+        let mut images = images(1, 0);
+        images.config.slice_bytes = 1;
+        let mut effects = Effects::default();
+        images.begin(fsm.view(), Bytes::new(), &mut effects);
+        images.count_applied(1, applied);
+        let Some(FileOp::Write { token, .. }) = effects.files.pop() else {
+            panic!("the header is written")
+        };
+        let result = Ok(Bytes::new());
+        images.file_done(0, FileDone { token, result }, &mut effects);
+        assert_eq!(effects.files.len(), slices);
+    }
 }

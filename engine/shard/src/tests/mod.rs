@@ -11,6 +11,7 @@ mod full;
 mod operations;
 mod reads;
 mod repairing;
+mod storage;
 mod watching;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,6 +97,7 @@ struct World {
     loss_percent: u64,
     image_threshold: u64,
     history_bytes: usize,
+    log_bytes_max: u64,
 }
 
 fn identity(node: usize) -> LogIdentity {
@@ -143,6 +145,7 @@ impl World {
             loss_percent,
             image_threshold,
             history_bytes: 64 << 10,
+            log_bytes_max: log_config().log_bytes_max,
         };
         for node in 0..servers {
             let disk = &world.nodes[node].log_disk;
@@ -158,7 +161,11 @@ impl World {
     fn start(&mut self, at: usize, restarted: bool) {
         let now = self.now;
         let node = &mut self.nodes[at];
-        let (log, recovered) = Log::recover(&node.log_disk, log_config(), identity(at), false)
+        let config = LogConfig {
+            log_bytes_max: self.log_bytes_max,
+            ..log_config()
+        };
+        let (log, recovered) = Log::recover(&node.log_disk, config, identity(at), false)
             .unwrap_or_else(|error| {
                 panic!("SEED={}: server {at} does not recover: {error}", self.seed)
             });

@@ -40,6 +40,7 @@
 
 mod header;
 mod loader;
+mod verifier;
 mod writer;
 
 #[cfg(test)]
@@ -47,6 +48,7 @@ mod tests;
 
 use bytes::Bytes;
 pub use loader::SnapshotLoader;
+pub use verifier::SnapshotVerifier;
 use wire::{ClusterId, Index, ShardId, Term, limits};
 pub use writer::SnapshotWriter;
 

@@ -1,0 +1,270 @@
+//! Admits a shard's writes as far as the disks have room, and holds or refuses the others.
+//!
+//! Most shortages are brief: a segment is being prepared, or a snapshot is about to free some. So a write that
+//! does not fit first waits, and those behind it wait too, which keeps their order. It is refused once it or the
+//! shortage is older than [`HOLD_NS_MAX`]. The rules are in [`crate::space`].
+
+use std::collections::VecDeque;
+
+use arrayvec::ArrayVec;
+use bytes::Bytes;
+use curia_membership::Disk;
+use wire::{Failure, FailureKind, limits::MEMBERS_MAX};
+
+use super::{ENTRY_LOG_OVERHEAD_BYTES, Shard};
+use crate::{
+    event::{Effects, Notice, Request, Ticket},
+    reads::not_leader,
+    space::{
+        LogRoom,
+        credit::{AppliedBytes, COORDINATION_BYTES, EXHAUSTED, UNLIMITED, of_quorum},
+        growth::Growth,
+    },
+};
+
+/// Longest time that a write waits for space, ns. With shorter election timeouts it is two of those.
+pub const HOLD_NS_MAX: u64 = 1_000_000_000;
+/// Room below which a disk is low, bytes.
+const LOW_BYTES: i64 = 128 << 10;
+/// Room at which a disk is no longer low, bytes. The gap keeps refusals from alternating with successes.
+const RECOVERED_BYTES: i64 = 256 << 10;
+/// Time without a shortage after which its end is logged, and the next one would be, ns.
+const QUIET_NS: u64 = 10_000_000_000;
+
+/// A shard's share of its executor's disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Share {
+    /// Bytes of commands that the shard may add.
+    pub room_bytes: i64,
+    /// The space that the executor has, bytes.
+    pub usable_bytes: u64,
+    /// The space that it needs to accept data, bytes.
+    pub needed_bytes: u64,
+}
+
+/// The admission of one shard's writes.
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    /// Bytes that were charged since `credit` was computed.
+    spent: i64,
+    /// Bytes of commands that this server and a quorum can take; `None` before the first tick.
+    credit: Option<i64>,
+    /// Writes that wait, with the time of their arrival.
+    pub held: VecDeque<(u64, Ticket, Bytes)>,
+    applied: AppliedBytes,
+    share: Option<Share>,
+    /// This server's room as it is reported.
+    own: Disk,
+    /// Whether a peer has no room left and depends on a smaller snapshot from here.
+    peer_is_stuck: bool,
+    /// Since when writes that add data do not fit, ns.
+    short_since_ns: Option<u64>,
+    /// Since when no quorum can append, ns.
+    exhausted_since_ns: Option<u64>,
+    /// When a shortage that was logged was last seen, ns.
+    logged_ns: Option<u64>,
+    refused_total: u64,
+}
+
+impl Admission {
+    fn left(&self) -> i64 {
+        self.credit.unwrap_or(UNLIMITED) - self.spent
+    }
+
+    /// Charges a command if there is room for any kind of command.
+    #[inline]
+    pub fn admits_any(&mut self, bytes: usize, room: &mut LogRoom) -> bool {
+        self.left() > 0 && self.charge(bytes, room)
+    }
+
+    #[inline]
+    fn charge(&mut self, bytes: usize, room: &mut LogRoom) -> bool {
+        let fits = room.take(bytes);
+        if fits {
+            self.spent += (bytes as u64 + ENTRY_LOG_OVERHEAD_BYTES) as i64;
+        }
+        fits
+    }
+
+    fn admits(&mut self, growth: Growth, bytes: usize, room: &mut LogRoom) -> bool {
+        let is_covered = match growth {
+            Growth::Grows => self.left() > 0,
+            Growth::Coordinates => self.left() > -COORDINATION_BYTES,
+            Growth::Shrinks | Growth::Keeps => self.credit != Some(EXHAUSTED),
+        };
+        is_covered && self.charge(bytes, room)
+    }
+
+    /// Whether deletions must be noticed, because the snapshot after them makes room.
+    pub fn awaits_deletions(&self) -> bool {
+        self.own.low || self.peer_is_stuck
+    }
+
+    /// The cause of a shortage, and its remedy.
+    fn cause(&self, room: &LogRoom) -> String {
+        let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+        match (self.share.filter(|_| self.own.low), &room.full) {
+            (Some(share), None) => format!(
+                "the log and two Raft snapshots need {:.0} MiB, and the disk has {:.0} MiB for them; delete keys \
+                 or free disk space",
+                mib(share.needed_bytes),
+                mib(share.usable_bytes)
+            ),
+            (_, Some(why)) => format!("{why}; free disk space unless this ends by itself"),
+            (None, None) => {
+                "no quorum of the servers has room on its disks; delete keys or free disk space there"
+                    .to_owned()
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// Bytes of commands that this server's disk can still take for this shard; `None` if that is not known.
+    pub fn room_bytes(&self) -> Option<i64> {
+        self.admission.own.room_bytes
+    }
+
+    /// Writes that were refused for lack of space since the start.
+    pub fn writes_refused(&self) -> u64 {
+        self.admission.refused_total
+    }
+
+    /// This server's room, for its reports.
+    pub(super) fn own_room(&self) -> Disk {
+        self.admission.own
+    }
+
+    fn hold_ns(&self) -> u64 {
+        HOLD_NS_MAX.min(2 * self.membership.election_ns)
+    }
+
+    /// Proposes the held writes that fit, and refuses those that have waited long enough.
+    pub(super) fn release_held(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
+        while let Some((since_ns, ticket, command)) = self.admission.held.pop_front() {
+            let request = self.hold_during_transfer(ticket, Request::Write(command));
+            let Some(Request::Write(command)) = request else {
+                continue;
+            };
+            if !self.replica.is_leader() {
+                effects.fail(ticket, not_leader(&self.replica));
+                continue;
+            }
+            let (growth, hold_ns) = (Growth::of(&command), self.hold_ns());
+            let admission = &mut self.admission;
+            if admission.admits(growth, command.len(), room) {
+                self.commands.push(command);
+                self.askers.push(Some(ticket));
+                continue;
+            }
+            // The others lack only a segment, which may come at any moment of a long shortage.
+            let short_ns = admission.short_since_ns.filter(|_| growth == Growth::Grows);
+            if now_ns < since_ns.min(short_ns.unwrap_or(since_ns)) + hold_ns {
+                return admission.held.push_front((since_ns, ticket, command));
+            }
+            admission.refused_total += 1;
+            let why = format!(
+                "no space left for writes: {}. Reads go on",
+                admission.cause(room)
+            );
+            effects.fail(ticket, Failure::new(FailureKind::DiskFull, why));
+        }
+    }
+
+    /// Once a tick: takes this shard's share of the disk, and computes what may be written until the next.
+    pub(crate) fn tend_space(
+        &mut self,
+        now_ns: u64,
+        share: Option<Share>,
+        room: &LogRoom,
+        effects: &mut Effects,
+    ) {
+        self.take_share(share, room);
+        self.renew_credit();
+        let hold_ns = self.hold_ns();
+        let admission = &mut self.admission;
+        let lasts = |since_ns: &mut Option<u64>, holds: bool| {
+            *since_ns = holds.then(|| since_ns.unwrap_or(now_ns));
+            since_ns.is_some_and(|since_ns| now_ns >= since_ns + hold_ns)
+        };
+        let is_exhausted = admission.credit == Some(EXHAUSTED);
+        if lasts(&mut admission.exhausted_since_ns, is_exhausted) {
+            let why = "no quorum of the servers has space for this write; it may take effect when space returns";
+            let failure = Failure::new(FailureKind::OutcomeUnknown, why);
+            self.tickets.abandon(&failure, effects);
+        }
+        let is_short = admission.left() <= 0 || room.full.is_some();
+        let shard = self.shard;
+        if lasts(&mut admission.short_since_ns, is_short) {
+            if admission.logged_ns.replace(now_ns).is_none() {
+                effects.notices.push(Notice::Warn(format!(
+                    "shard {shard}: no space left, so writes are refused while this server leads: {}",
+                    admission.cause(room)
+                )));
+            }
+        } else if !is_short
+            && admission
+                .logged_ns
+                .is_some_and(|at| now_ns >= at + QUIET_NS)
+        {
+            admission.logged_ns = None;
+            let line = format!("shard {shard}: there is space again, and writes are accepted");
+            effects.notices.push(Notice::Info(line));
+        }
+    }
+
+    fn take_share(&mut self, share: Option<Share>, room: &LogRoom) {
+        let admission = &mut self.admission;
+        let least = match admission.own.low {
+            true => RECOVERED_BYTES,
+            false => LOW_BYTES,
+        };
+        let low = share.is_some_and(|share| share.room_bytes < least);
+        if low && !admission.own.low {
+            self.images.may_have_shrunk();
+        }
+        let most = match low {
+            true => 0,
+            // The log spends a sixteenth more than the payload.
+            false => (room.bytes / 17 * 16).min(UNLIMITED as u64) as i64,
+        };
+        admission.share = share;
+        admission.own = Disk {
+            low,
+            room_bytes: share.map(|share| share.room_bytes.min(most)),
+            applied: self.fsm.applied().0.0,
+            ..Disk::default()
+        };
+    }
+
+    fn renew_credit(&mut self) {
+        let (admission, roster) = (&mut self.admission, &self.membership.roster);
+        let own = admission.own;
+        (admission.applied).sample(own.applied, self.images.applied_bytes_total());
+        let (configuration, id) = (self.replica.configuration(), self.replica.id());
+        let voters = configuration.voters().map(|member| member.raft_id);
+        let disks = voters.filter_map(|voter| match voter == id {
+            true => Some(own),
+            false => roster.reported_disk(voter),
+        });
+        let left_of = |disk| admission.applied.left_of(&disk);
+        let mut left: ArrayVec<i64, MEMBERS_MAX> = disks.map(left_of).collect();
+        let credit = of_quorum(&mut left, configuration.quorum()).min(left_of(own));
+        admission.credit = Some(credit);
+        admission.spent = self.replica.uncommitted_bytes() as i64;
+        let members = configuration.members.iter();
+        let mut disks = members.filter_map(|member| roster.reported_disk(member.raft_id));
+        admission.peer_is_stuck = self.replica.is_leader() && disks.any(|it| it.low && it.full);
+    }
+
+    /// Whether a snapshot would make room, here or on a peer.
+    pub(crate) fn needs_snapshot_for_space(&self, now_ns: u64) -> bool {
+        let admission = &self.admission;
+        let room = admission.share.map(|share| match admission.own.low {
+            true => 0,
+            false => share.room_bytes as u64,
+        });
+        room.is_some_and(|room| self.images.would_make_room(room))
+            || admission.peer_is_stuck && self.images.would_help_peer(now_ns)
+    }
+}

@@ -1,0 +1,116 @@
+//! Classifies commands by what they do to the size of the state.
+//!
+//! Only a shard that is short of space asks, so ordinary writes are not decoded for this.
+
+use curia_fsm::{
+    config::ConfigVerb, queries::QueryVerb, records::RecordOp, restore::RestoreStep,
+    sessions::SessionVerb,
+};
+use wire::{Command, KvVerb, TxnVerb};
+
+/// Longest command that counts as a lock or a session and not as data, bytes.
+pub const COORDINATION_COMMAND_BYTES_MAX: usize = 4096;
+
+/// What a command does to the size of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// It deletes.
+    Shrinks,
+    /// It adds next to nothing: a renewal, the release of a lock, or a leader task.
+    Keeps,
+    /// It creates a session or acquires a lock.
+    Coordinates,
+    /// It may add data.
+    Grows,
+}
+
+impl Growth {
+    /// Classifies an encoded command.
+    pub fn of(command: &[u8]) -> Self {
+        let growth = match Command::decode(command) {
+            Ok(Command::Kv(kv)) => Self::of_verb(kv.verb),
+            Ok(Command::Txn(ops)) => {
+                let deletes = |verb| match verb {
+                    TxnVerb::Kv(verb) => Self::of_verb(verb) == Self::Shrinks,
+                    _ => true,
+                };
+                match ops.iter().all(|op| deletes(op.verb)) {
+                    true => Self::Shrinks,
+                    false => Self::Grows,
+                }
+            }
+            Ok(Command::Record(record)) => {
+                RecordOp::decode(&record).map_or(Self::Grows, |op| Self::of_record(&op))
+            }
+            _ => Self::Grows,
+        };
+        match growth {
+            _ if command.len() <= COORDINATION_COMMAND_BYTES_MAX => growth,
+            // A release also writes a value.
+            Self::Keeps => Self::Coordinates,
+            Self::Coordinates => Self::Grows,
+            _ => growth,
+        }
+    }
+
+    fn of_verb(verb: KvVerb) -> Self {
+        match verb {
+            KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => Self::Shrinks,
+            KvVerb::Unlock => Self::Keeps,
+            KvVerb::Lock => Self::Coordinates,
+            KvVerb::Set | KvVerb::Cas => Self::Grows,
+        }
+    }
+
+    fn of_record(op: &RecordOp) -> Self {
+        match op {
+            RecordOp::Session(request) => match request.op {
+                SessionVerb::Create => Self::Coordinates,
+                SessionVerb::Renew => Self::Keeps,
+                SessionVerb::Destroy => Self::Shrinks,
+            },
+            RecordOp::ConfigEntry(request)
+                if matches!(request.op, ConfigVerb::Delete | ConfigVerb::DeleteCas) =>
+            {
+                Self::Shrinks
+            }
+            RecordOp::PreparedQuery(request) if request.op == QueryVerb::Delete => Self::Shrinks,
+            RecordOp::Deregister(_)
+            | RecordOp::Tombstone(_)
+            | RecordOp::AclTokenDelete(_)
+            | RecordOp::AclPolicyDelete(_)
+            | RecordOp::AclRoleDelete(_)
+            | RecordOp::Restore(RestoreStep::Abort { .. }) => Self::Shrinks,
+            RecordOp::LeaseClock(_) | RecordOp::Autopilot(_) => Self::Keeps,
+            _ => Self::Grows,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::KvCommand;
+
+    use super::*;
+
+    #[test]
+    fn a_lock_with_a_large_value_is_data() {
+        let growth = |verb, bytes| {
+            let command = Command::Kv(KvCommand {
+                verb,
+                key: b"k",
+                value: &vec![0; bytes],
+                flags: 0,
+                index: 0,
+                session: b"s",
+            });
+            Growth::of(&command.encode())
+        };
+        let verbs = [KvVerb::Set, KvVerb::Lock, KvVerb::Unlock, KvVerb::Delete];
+        use Growth::{Coordinates, Grows, Keeps, Shrinks};
+        let small = verbs.map(|verb| growth(verb, 100));
+        assert_eq!(small, [Grows, Coordinates, Keeps, Shrinks]);
+        let large = verbs.map(|verb| growth(verb, COORDINATION_COMMAND_BYTES_MAX));
+        assert_eq!(large, [Grows, Grows, Coordinates, Shrinks]);
+    }
+}

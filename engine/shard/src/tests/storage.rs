@@ -1,0 +1,155 @@
+//! Tests of a state that outgrows the log's limit, of small disks, and of the scrub.
+
+use super::*;
+use crate::{ScrubConfig, Shard};
+
+const MIB: u64 = 1 << 20;
+
+impl World {
+    fn core(&mut self, at: usize) -> &mut Core {
+        self.nodes[at].core.as_mut().expect("it is up")
+    }
+
+    fn shard(&mut self, at: usize) -> &Shard {
+        self.core(at).member(SHARD).expect("one shard")
+    }
+
+    fn leading(&self) -> usize {
+        let leader = self.positions().iter().position(|position| position.3);
+        leader.expect("a leader was elected")
+    }
+
+    fn kv(&mut self, at: usize, verb: KvVerb, key: &str, value_bytes: usize) {
+        let command = Command::Kv(KvCommand {
+            verb,
+            key: key.as_bytes(),
+            value: &vec![b'v'; value_bytes],
+            flags: 0,
+            index: 0,
+            session: b"",
+        });
+        self.next_ticket += 1;
+        self.asked.insert((at, self.next_ticket), key.to_owned());
+        self.nodes[at].events.push(Event::Request {
+            ticket: Ticket(self.next_ticket),
+            shard: SHARD,
+            request: Request::Write(command.encode()),
+        });
+    }
+
+    /// Writes `per_step` new keys of 2 KiB in each of so many steps.
+    fn load(&mut self, at: usize, steps: usize, per_step: usize) {
+        for _ in 0..steps {
+            for _ in 0..per_step {
+                self.next_key += 1;
+                self.kv(at, KvVerb::Set, &format!("key/{}", self.next_key), 2048);
+            }
+            self.step();
+        }
+    }
+
+    fn set_usable(&mut self, at: usize, bytes: u64) {
+        self.nodes[at].events.push(Event::DiskSpace(Some(bytes)));
+    }
+
+    /// Deletes all keys, and checks that all servers then take a new one.
+    fn delete_and_write(&mut self) {
+        self.acknowledged.clear();
+        self.refused.clear();
+        self.kv(self.leading(), KvVerb::DeleteTree, "key/", 0);
+        self.steps(1500);
+        assert!(self.acknowledged.remove("key/"), "the deletion failed");
+        self.kv(self.leading(), KvVerb::Set, "after", 2048);
+        self.settle();
+        assert!(self.acknowledged.contains("after"));
+        self.judge();
+    }
+}
+
+/// Each step adds more to the log than one slice of a snapshot holds.
+#[test]
+fn a_state_of_many_times_the_logs_limit_is_loaded_without_a_refusal() {
+    let mut world = World::new(21, 1, 0, 128 << 10);
+    world.log_bytes_max = MIB;
+    world.crash(0, 0);
+    world.steps(300);
+    let mut snapshots = BTreeSet::new();
+    for _ in 0..1000 {
+        world.load(0, 1, 4);
+        snapshots.insert(world.shard(0).replica().image_entry());
+    }
+    world.settle();
+    assert_eq!((world.acknowledged.len(), world.refused.len()), (4000, 0));
+    // Each is half as large again as the one before, so their cost per write is constant.
+    assert!((5..=12).contains(&snapshots.len()), "{snapshots:?}");
+    world.crash(0, 0);
+    world.step();
+    assert!(world.core(0).log_bytes_max() > 8 * MIB);
+}
+
+#[test]
+fn a_leader_proposes_no_more_than_its_followers_have_room_for() {
+    let mut world = World::new(22, 3, 0, u64::MAX);
+    world.steps(600);
+    let leader = world.leading();
+    for at in 0..3 {
+        world.set_usable(at, if at == leader { 1 << 40 } else { 6 * MIB });
+    }
+    world.steps(100);
+    // More than the disks hold arrives between two reports.
+    world.load(leader, 20, 100);
+    world.steps(1000);
+    let (acknowledged, refused) = (world.acknowledged.len(), world.refused.len());
+    assert_eq!(acknowledged + refused, 2000, "no outcome is unknown");
+    assert!((400..700).contains(&acknowledged), "{acknowledged}");
+    world.delete_and_write();
+}
+
+#[test]
+fn a_follower_without_room_holds_up_nobody_and_returns_after_a_deletion() {
+    let mut world = World::new(23, 3, 0, u64::MAX);
+    world.steps(600);
+    let (leader, small) = (world.leading(), (world.leading() + 1) % 3);
+    world.set_usable(small, 4 * MIB);
+    world.nodes[small].image_disk.set_capacity(Some(MIB));
+    world.load(leader, 1500, 2);
+    world.steps(500);
+    assert_eq!(world.acknowledged.len(), 3000);
+    assert!(world.positions()[small].0 < 3000, "it has no room for all");
+    world.delete_and_write();
+}
+
+#[test]
+fn the_scrub_replaces_damaged_files_without_a_peer() {
+    let mut world = World::new(24, 1, 0, 300 << 10);
+    world.steps(300);
+    world.core(0).start_scrub(ScrubConfig {
+        interval_ns: 20 * MS,
+        bytes_per_second: 16 * MIB,
+    });
+    world.load(0, 500, 1);
+    world.steps(200);
+    let stats = world.core(0).scrub_stats();
+    assert!(stats.passes > 1 && stats.damaged == 0, "{stats:?}");
+    for (round, in_log) in (1..).zip([true, false, true]) {
+        let node = &world.nodes[0];
+        let disk = [&node.image_disk, &node.log_disk][usize::from(in_log)];
+        let mut files = disk.list().unwrap();
+        // The last segment is the prepared one. The head of the active one holds the term and the vote.
+        files.truncate(files.len() - usize::from(in_log));
+        let (file, _) = files.pop().unwrap();
+        match round {
+            3 => disk.make_unreadable(&file, 0..512),
+            _ => disk.flip(&file, 200 * 8),
+        }
+        world.steps(2000);
+        let stats = world.core(0).scrub_stats();
+        assert_eq!((stats.damaged, stats.repaired), (round, round));
+    }
+    world.crash(0, 0);
+    let (_, found) = Log::recover(&world.nodes[0].log_disk, log_config(), identity(0), true)
+        .expect("a single server finds nothing missing");
+    assert_eq!(found.report.corrupt, []);
+    world.settle();
+    world.judge();
+}

@@ -1,0 +1,65 @@
+//! Adapts the size of a running log to the size of the state and to the free disk space.
+//!
+//! The log must hold what arrives while a snapshot is written, so its limit grows with the snapshots. On a
+//! small disk it must also leave room for the next snapshot, without which no segment is ever freed.
+
+use wire::ShardId;
+
+use crate::Log;
+
+/// Bytes that the limit grows by for each byte of the snapshots.
+const LIMIT_PER_SNAPSHOT_BYTE: u64 = 2;
+
+impl Log {
+    /// Sets the limit to the configured one plus twice `snapshot_bytes`. It falls only as segments are freed.
+    #[doc(hidden)]
+    pub fn scale_to(&mut self, snapshot_bytes: u64) {
+        let segment_bytes = self.config.segment_bytes;
+        let wanted = self.configured.log_bytes_max + LIMIT_PER_SNAPSHOT_BYTE * snapshot_bytes;
+        let in_use = self.needed_bytes() + 2 * segment_bytes;
+        self.config.log_bytes_max = wanted.max(in_use.min(self.config.log_bytes_max));
+        // A snapshot frees about half its size. Recycling those segments saves formatting new ones.
+        let freed = (snapshot_bytes / 2 / segment_bytes) as usize;
+        self.config.free_segments_max = self.configured.free_segments_max.max(freed);
+    }
+
+    /// Limits the segment files to `bytes` of the disk. The log still gets a second segment, and one for a batch
+    /// that waits.
+    #[doc(hidden)]
+    pub fn set_disk_bytes_max(&mut self, bytes: Option<u64>) {
+        self.segments.disk_bytes_max = bytes;
+    }
+
+    /// Bytes of the live and the prepared segments.
+    #[doc(hidden)]
+    pub fn needed_bytes(&self) -> u64 {
+        self.segments.needed_bytes()
+    }
+
+    /// Bytes of entries that fit within [`Self::set_disk_bytes_max`]; `None` without that limit. The last entry
+    /// may begin within them and end beyond.
+    #[doc(hidden)]
+    pub fn room_bytes(&self) -> Option<u64> {
+        let config = &self.config;
+        let kept = config.reserve_bytes() + config.close_below_bytes();
+        let taken = self.used_bytes() + kept + config.entry_bytes_max() as u64;
+        Some(self.segments.bytes_ahead(config)?.saturating_sub(taken))
+    }
+
+    /// Shards to be snapshotted: their entries hold back more than half of `log_bytes_max`, a damaged segment, or
+    /// the segment that a log on a full disk has to recycle next.
+    pub fn pinned(&self) -> Vec<ShardId> {
+        let bound = self.config.log_bytes_max / 2;
+        let segments = &self.segments;
+        let holds_back = |pin| {
+            segments.live_bytes_from(pin) > bound
+                || pin <= segments.damaged
+                || pin == segments.oldest() && segments.must_recycle()
+        };
+        let shards = self.shards.iter();
+        shards
+            .filter(|(_, index)| index.pin().is_some_and(holds_back))
+            .map(|(shard, _)| shard)
+            .collect()
+    }
+}
