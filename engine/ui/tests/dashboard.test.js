@@ -1,6 +1,7 @@
-// End-to-end tests of the dashboard. They run in order on three shared servers, which the last test kills.
+// End-to-end tests of the dashboard. Most run in order on three shared servers, which the last one kills.
 
 import { after, before, describe } from "node:test";
+import { agentTests } from "./agents.js";
 import { launch, openDashboard } from "./browser.js";
 import { catalogTests } from "./catalog.js";
 import { clusterTests } from "./cluster.js";
@@ -8,7 +9,7 @@ import { keyTests } from "./keys.js";
 import { leaderOf, startCluster } from "./servers.js";
 import { shellTests } from "./shell.js";
 
-describe("the dashboard", () => {
+describe("the dashboard", { concurrency: 2 }, () => {
   /** `server` is a follower, so that the pages depend on forwarding. */
   const world = {
     servers: [],
@@ -24,8 +25,11 @@ describe("the dashboard", () => {
     await world.browser?.close();
     await Promise.all(world.servers.map((server) => server.remove()));
   });
-  shellTests(world);
-  catalogTests(world);
-  keyTests(world);
-  clusterTests(world);
+  describe("on other agents", { concurrency: 1 }, () => agentTests(world));
+  describe("on three servers with ACLs", { concurrency: 1 }, () => {
+    shellTests(world);
+    catalogTests(world);
+    keyTests(world);
+    clusterTests(world);
+  });
 });

@@ -12,6 +12,9 @@ export const ROOT_TOKEN = "5ec2e700-0000-4000-8000-000000000001";
 /** Only a failing test waits this long. */
 export const PATIENCE_MS = 60_000;
 
+const children = [];
+process.once("exit", () => children.forEach((child) => child.kill("SIGKILL")));
+
 /** Retries `attempt` until it does not throw, and returns its result. */
 export async function eventually(attempt) {
   const deadline = Date.now() + PATIENCE_MS;
@@ -55,7 +58,7 @@ export class Server {
     const env = { ...process.env, TMPDIR: this.dataDir };
     const child = spawn(process.env.CURIA, this.#flags, { env, stdio: ["ignore", "pipe", "inherit"] });
     child.stdout.on("data", (text) => (this.log += text));
-    process.once("exit", () => child.kill("SIGKILL"));
+    children.push(child);
     this.#process = child;
     return this;
   }

@@ -1,0 +1,46 @@
+// Tests that start agents of their own: `-dev`, a client agent, and two datacenters.
+
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { click, openDashboard, shows } from "./browser.js";
+import { eventually, startAgent } from "./servers.js";
+
+export function agentTests(world) {
+  it("is at the URL that -dev logs, and needs no login there", async (test) => {
+    const server = await startAgent(test, "dev", ["-dev"]);
+    await eventually(() => assert.ok(server.log.includes(` ui=${server.url}/ui/ `), server.log));
+    const page = await openDashboard(test, world.browser, server, "", "");
+    await shows(page, "tbody tr", "dev", "Leader", "Healthy");
+    assert.equal(await page.getByRole("button", { name: "Log in" }).count(), 0);
+  });
+
+  it("shows a server's view on a client agent, and says when the servers are gone", async (test) => {
+    const server = await startAgent(test, "only", ["-server", "-bootstrap"]);
+    const flags = ["-ui", `-retry-join=${server.serverAddress}`, "-set=performance.rpc_hold_timeout=500ms"];
+    const client = await startAgent(test, "client", flags);
+    const page = await openDashboard(test, world.browser, client, "", "");
+    await shows(page, "main", "Answered by only", "Healthy");
+    assert.match(await (await fetch(`${server.url}/ui/`)).text(), /The dashboard is disabled.*-ui/);
+    await server.kill();
+    await shows(page, ".banner", "The agent cannot reach the servers");
+  });
+
+  it("reads and writes in the chosen datacenter", async (test) => {
+    const flags = ["-server", "-bootstrap", "-ui"];
+    const far = await startAgent(test, "far", [...flags, "-datacenter=dc2"]);
+    const near = await startAgent(test, "near", [...flags, `-retry-join-wan=${far.serverAddress}`]);
+    await eventually(() => near.put("kv/place?dc=dc2", "far"));
+    const page = await openDashboard(test, world.browser, near, "cluster?dc=elsewhere", "");
+    await shows(page, ".notice", "No path to datacenter");
+    await page.getByLabel("Datacenter").selectOption("dc2");
+    await shows(page, "main", "Answered by far", "Healthy");
+    await page.getByRole("link", { name: "Keys" }).click();
+    await page.getByRole("link", { name: "place" }).click();
+    await page.getByLabel("Value").fill("edited");
+    await click(page, "Save");
+    await shows(page, "[role=status]", /^Saved$/);
+    assert.equal(await far.text("GET", "kv/place?raw"), "edited");
+    await page.getByLabel("Datacenter").selectOption("dc1");
+    await shows(page, "main", "No keys");
+  });
+}
