@@ -187,6 +187,7 @@ fn py_consuls_dev_server_with_more_keys_ended_by_sigterm() {
         },
         "performance": {"raft_multiplier": 1},
         "enable_script_checks": true,
+        "enable_debug": true,
         "log_file": "curia.log",
     });
     write(dir.path(), "config.json", config);
@@ -208,12 +209,12 @@ fn py_consuls_dev_server_with_more_keys_ended_by_sigterm() {
         .output()
         .matches("has no effect on a curia server")
         .count();
-    assert_eq!(warned, 2, "{}", agent.output());
+    assert_eq!(warned, 1, "{}", agent.output());
     // Also with a thread for the log's file, which must not be the one that dies of the signal.
     agent.end(libc::SIGTERM);
     let log = fs::read_to_string(dir.path().join("curia.log")).unwrap();
     let warned = log.matches("has no effect on a curia server").count();
-    assert_eq!(warned, 2, "{log}");
+    assert_eq!(warned, 1, "{log}");
 }
 
 /// A stalled reader of standard output must not block the executors.

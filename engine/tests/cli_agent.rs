@@ -617,7 +617,7 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
     let text = r#"{
         "ui_config": {"enabled": true, "content_path": "/consul/"},
         "telemetry": {"statsd_address": "127.0.0.1:8125"},
-        "acl": {"enabled": false, "tokens": {"dns": "x"}},
+        "acl": {"enabled": false, "policy_ttl": "1s"},
         "verify_incoming": false,
         "connect": {"enabled": true}
     }"#;
@@ -625,7 +625,7 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
     let path = path.to_str().unwrap();
     let config = parsed(&["-dev", "-config-file", path, "-config-file", path]);
     let expected: Vec<String> = [
-        "acl.tokens.dns",
+        "acl.policy_ttl",
         "connect",
         "telemetry.statsd_address",
         "ui_config.content_path",
@@ -804,6 +804,7 @@ fn outputs_of_checks_are_configured_and_reloaded() {
         told_after: Duration::from_secs(10),
         bytes_max: Some(9),
         discard: true,
+        ..OutputOptions::default()
     };
     assert_eq!(config.outputs, wanted);
     assert!(of("check_output_max_size = 0").is_err());
@@ -902,7 +903,7 @@ fn files_and_directories_count_in_the_order_given() {
 fn consuls_flags_are_taken_as_their_keys() {
     let config = parsed(&[
         "-dev",
-        "-enable-script-checks",
+        "-enable-local-script-checks",
         "-ui",
         "-dns-port=-1",
         "-grpc-port",
@@ -914,10 +915,10 @@ fn consuls_flags_are_taken_as_their_keys() {
     ]);
     let meta: Vec<_> = config.node_meta.iter().map(|(k, v)| (&**k, &**v)).collect();
     assert_eq!(meta, [("rack", "r1"), ("zone", "z:1")]);
-    let expected = ["-enable-script-checks", "-grpc-port"]
-        .map(|flag| format!("{flag}: has no effect on a curia server"));
+    let expected = ["-grpc-port: has no effect on a curia server"];
     assert_eq!(config.warnings, expected);
     assert!(config.raft.membership.rejoin_after_leave);
+    assert!(config.dns().addresses.is_empty());
     let joined = server(&["-join=10.0.0.9"]).unwrap();
     assert_eq!(joined.retry_join, ["10.0.0.9:8300"]);
 }

@@ -50,6 +50,9 @@ const RESPONSE_HEADERS_MAX: usize = 4096;
 /// Bytes of an answer that are read; what is kept is the end of them.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
+/// The ALPN name of the protocol that HTTP and TCP checks offer.
+const HTTP_1: &str = "http/1.1";
+
 /// What a run found.
 pub(crate) type CheckResult = (Status, String);
 
@@ -75,7 +78,7 @@ pub(crate) async fn tcp(reach: &Reach, check: &TcpCheck, timeout: Duration) -> C
         let reached = async {
             let stream = reach.connect(host, port).await?;
             match &check.tls {
-                Some(tls) => reach.secure(stream, host, tls).await.map(drop),
+                Some(tls) => reach.secure(stream, host, tls, HTTP_1).await.map(drop),
                 None => Ok(()),
             }
         };
@@ -133,18 +136,19 @@ pub(crate) async fn http(
 
 impl Reach {
     /// Connects; the error is worded as Go's.
-    async fn connect(&self, host: &str, port: &str) -> Result<Stream, String> {
+    pub(crate) async fn connect(&self, host: &str, port: &str) -> Result<Stream, String> {
         let addresses = self.names.resolve(host, port).await?;
         let connected = connect_any(addresses).await;
         connected.unwrap_or_else(|| Err(format!("dial tcp: lookup {host}: no such host")))
     }
 
     /// Speaks TLS to a service on `host`.
-    async fn secure(
+    pub(crate) async fn secure(
         &self,
         stream: Stream,
         host: &str,
         tls: &TlsOptions,
+        protocol: &str,
     ) -> Result<impl AsyncRead + AsyncWrite + Unpin + 'static, String> {
         let name = match (&*tls.server_name, host) {
             ("", "") => "localhost",
@@ -152,7 +156,9 @@ impl Reach {
             ("", host) => host.split('%').next().unwrap_or_default(),
             (name, _) => name,
         };
-        self.trust.connect(stream, name, tls.skip_verify).await
+        self.trust
+            .connect(stream, name, tls.skip_verify, protocol)
+            .await
     }
 }
 
@@ -220,7 +226,13 @@ async fn exchange(
         let stream = reach.connect(&host, &port.to_string()).await?;
         let answer = match request.is_tls() {
             false => send(stream, message).await?,
-            true => send(reach.secure(stream, &host, &check.tls).await?, message).await?,
+            true => {
+                send(
+                    reach.secure(stream, &host, &check.tls, HTTP_1).await?,
+                    message,
+                )
+                .await?
+            }
         };
         if check.disable_redirects || !request.follow(answer.status(), answer.headers())? {
             return Ok(answer);

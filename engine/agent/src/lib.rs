@@ -7,7 +7,9 @@
 //! ```text
 //! service         the agent: handles requests, persists registrations, schedules checks
 //!   disk          registration files in the data directory
-//!   check_runner  one run of a check
+//!   check_runner  one run of an HTTP or TCP check
+//!   grpc_check    one run of a gRPC check
+//!   script_check  one run of a script check
 //!   check_request the request of an HTTP check, and its redirects
 //!   client_io     hyper's client on our streams
 //!   resolver      host name lookups for checks
@@ -28,7 +30,9 @@ mod check_request;
 mod check_runner;
 mod client_io;
 mod disk;
+mod grpc_check;
 mod resolver;
+mod script_check;
 pub mod service;
 pub mod sync;
 mod tls;

@@ -18,7 +18,7 @@ use curia_io::random::random_u64;
 use curia_registry::{
     configured::Configured,
     events::{Events, UserEvent},
-    local::{CheckKind, Local},
+    local::{Check, CheckKind, Local, Status, script_refusal},
     request::{AgentReply, AgentRequest, answer, events_heard},
     tokens,
     tokens::{TokenKind, Tokens},
@@ -31,7 +31,13 @@ use futures_lite::FutureExt;
 use glommio::{sync::Semaphore, timer::sleep};
 
 use crate::{
-    check_runner, check_runner::Reach, disk, resolver::Resolver, sync::OwnNode, tls::Trust,
+    check_runner,
+    check_runner::{CheckResult, Reach},
+    disk, grpc_check,
+    resolver::Resolver,
+    script_check,
+    sync::OwnNode,
+    tls::Trust,
 };
 
 /// Runs of checks that are under way at once, at most.
@@ -482,10 +488,7 @@ impl Agent {
                 .is_some_and(|check| check.generation == *generation)
         });
         for (id, check) in local.checks() {
-            let runs = matches!(
-                check.definition.kind,
-                CheckKind::Http(_) | CheckKind::Tcp(_)
-            );
+            let runs = check.definition.interval_ns > 0;
             if runs && !running.contains_key(id) {
                 running.insert(id.clone(), check.generation);
                 let run = Rc::clone(self).run(id.clone(), check.generation);
@@ -496,14 +499,15 @@ impl Agent {
 
     /// Runs a check for as long as it is registered as it is.
     async fn run(self: Rc<Self>, id: String, generation: u64) {
+        let current = || {
+            let found = self.local.borrow().checks().get(&id).cloned();
+            found.filter(|check| check.generation == generation)
+        };
+        let Some(interval_ns) = current().map(|check| check.definition.interval_ns) else {
+            return;
+        };
         let mut runs = 0;
         loop {
-            let found = self.local.borrow().checks().get(&id).cloned();
-            let Some(check) = found.filter(|check| check.generation == generation) else {
-                return;
-            };
-            let check = check.definition;
-            let interval_ns = check.interval_ns;
             // The first result comes soon; then the checks are spread over their intervals.
             let pause_ns = match runs {
                 0 => random_below(interval_ns.min(FIRST_RUN_WITHIN_NS)),
@@ -515,21 +519,34 @@ impl Agent {
             let Ok(permit) = self.runs.acquire_permit(1).await else {
                 return;
             };
-            let timeout = check_runner::timeout(check.timeout_ns);
-            let bytes_max = self.local.borrow().output_bytes_max(&check);
-            let (status, output) = match &check.kind {
-                CheckKind::Http(request) => {
-                    check_runner::http(&self.reach, request, bytes_max, timeout).await
-                }
-                CheckKind::Tcp(check) => check_runner::tcp(&self.reach, check, timeout).await,
-                _ => return,
-            };
+            // After the waits, so that a deregistered check does not run once more.
+            let Some(check) = current() else { return };
+            let (status, output) = self.run_once(&check).await;
             drop(permit);
             self.with_local(|local| local.observe(now_ms(), &id, generation, status, output));
             if self.local.borrow().is_dirty() {
                 self.after_change();
                 self.status_files.ring();
             }
+        }
+    }
+
+    async fn run_once(&self, check: &Check) -> CheckResult {
+        let definition = &check.definition;
+        let timeout = check_runner::timeout(definition.timeout_ns);
+        let bytes_max = self.local.borrow().output_bytes_max(definition);
+        let scripts = self.local.borrow().outputs().scripts;
+        match &definition.kind {
+            CheckKind::Http(http) => {
+                check_runner::http(&self.reach, http, bytes_max, timeout).await
+            }
+            CheckKind::Tcp(tcp) => check_runner::tcp(&self.reach, tcp, timeout).await,
+            CheckKind::Grpc(grpc) => grpc_check::run(&self.reach, grpc, timeout).await,
+            CheckKind::Script { args } => match script_refusal(scripts, check.origin) {
+                Some(why) => (Status::Critical, why.to_owned()),
+                None => script_check::run(args, bytes_max, definition.timeout_ns).await,
+            },
+            _ => unreachable!("other checks have no interval"),
         }
     }
 }

@@ -37,19 +37,24 @@ impl Trust {
         }
     }
 
-    /// Speaks TLS on a connection to a service of this name; the error is said as Go does.
+    /// Speaks TLS on a connection to a service of this name, and offers `protocol` by ALPN. The error is worded
+    /// as Go's.
     pub(crate) async fn connect(
         &self,
         stream: Stream,
         name: &str,
         skip_verify: bool,
+        protocol: &str,
     ) -> Result<TlsStream<Stream>, String> {
         let server = server_name(name)?;
         let config = match skip_verify {
             true => self.believing()?,
             false => self.verifying().await?,
         };
-        let connected = TlsConnector::from(config).connect(server, stream).await;
+        let mut config = Arc::unwrap_or_clone(config);
+        config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
+        let connector = TlsConnector::from(Arc::new(config));
+        let connected = connector.connect(server, stream).await;
         connected.map_err(|error| words(&error))
     }
 
@@ -64,7 +69,7 @@ impl Trust {
         let builder = builder
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let config = http11(builder.with_no_client_auth());
+        let config = Arc::new(builder.with_no_client_auth());
         *self.believing.borrow_mut() = Some(Arc::clone(&config));
         Ok(config)
     }
@@ -97,14 +102,9 @@ fn machines(provider: Arc<CryptoProvider>) -> Result<Arc<ClientConfig>, String> 
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| format!("tls: {error}"))?;
-    Ok(http11(
+    Ok(Arc::new(
         builder.with_root_certificates(roots).with_no_client_auth(),
     ))
-}
-
-fn http11(mut config: ClientConfig) -> Arc<ClientConfig> {
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Arc::new(config)
 }
 
 /// A host as a certificate names it; an IPv6 address may be in brackets.

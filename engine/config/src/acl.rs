@@ -95,6 +95,8 @@ pub struct AclTokens {
     pub agent_recovery: Option<Secret>,
     /// `default`: of requests that bring none.
     pub default: Option<Secret>,
+    /// `dns`: for DNS lookups, in place of `default`.
+    pub dns: Option<Secret>,
     /// `replication`.
     pub replication: Option<Secret>,
     /// `config_file_service_registration`: for services of configuration files.

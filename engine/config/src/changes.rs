@@ -64,7 +64,7 @@ impl AgentConfig {
             rpc_hold_timeout,
             watch_history_bytes,
             http,
-            http_rules,
+            mut http_rules,
             services,
             checks,
             outputs,
@@ -166,6 +166,11 @@ impl AgentConfig {
         changes.applied("max_query_time", old.wait_ms_max != http.wait_ms_max);
         changes.applied("ui_config", self.http_rules.ui != http_rules.ui);
         self.http_rules.ui = http_rules.ui;
+        let (old, new) = (&mut self.http_rules.dns, &mut http_rules.dns);
+        changes.restart("addresses.dns, ports.dns", old.addresses != new.addresses);
+        new.addresses.clone_from(&old.addresses);
+        changes.applied("dns_config, domain, alt_domain, recursors", old != new);
+        old.clone_from(new);
         changes.applied("http_config", self.http_rules != http_rules);
         (self.log_level, self.http, self.http_rules) = (log_level, http, http_rules);
 
@@ -173,6 +178,11 @@ impl AgentConfig {
         changes.applied("services", self.services != services);
         changes.applied("checks", self.checks != checks);
         (self.node_meta, self.services, self.checks) = (node_meta, services, checks);
+        changes.applied(
+            "enable_script_checks, enable_local_script_checks",
+            self.outputs.scripts != outputs.scripts,
+        );
+        self.outputs.scripts = outputs.scripts;
         changes.applied(
             "check_update_interval, check_output_max_size, discard_check_output",
             self.outputs != outputs,

@@ -128,6 +128,30 @@ pub enum CheckKind {
         /// `alias_service`: that service's id.
         service_id: String,
     },
+    /// It runs a program: exit status 0 is passing, 1 warning, anything else critical.
+    Script {
+        /// `args`: the program and its arguments.
+        args: Vec<String>,
+        /// `interval`: longer than 0.
+        interval: Duration,
+        /// `timeout`; 0 where none was given, which is 30 s.
+        timeout: Duration,
+    },
+    /// It calls `grpc.health.v1.Health/Check`.
+    Grpc {
+        /// `grpc`: `host:port`, or `host:port/service`.
+        target: String,
+        /// `grpc_use_tls`.
+        use_tls: bool,
+        /// `tls_skip_verify`.
+        tls_skip_verify: bool,
+        /// `tls_server_name`; empty for the host.
+        tls_server_name: String,
+        /// `interval`: longer than 0.
+        interval: Duration,
+        /// `timeout`; 0 where none was given, which is 10 s.
+        timeout: Duration,
+    },
     /// It connects by TCP.
     Tcp {
         /// `tcp`: `host:port`.

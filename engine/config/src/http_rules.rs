@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use http::{HeaderName, HeaderValue};
 
+use crate::dns::DnsOptions;
+
 /// `http_config` and `ui_config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpRules {
@@ -15,6 +17,9 @@ pub struct HttpRules {
     pub allow_write_http_from: Vec<Network>,
     /// `ui_config.enabled`: whether `/ui/` serves the dashboard.
     pub ui: bool,
+    /// See [`AgentConfig::dns`](crate::AgentConfig::dns). It is here because the fields of `AgentConfig` are a
+    /// released API.
+    pub dns: DnsOptions,
 }
 
 /// Addresses with a common prefix.

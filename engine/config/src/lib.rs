@@ -9,6 +9,7 @@
 pub mod acl;
 pub mod changes;
 pub mod definitions;
+pub mod dns;
 pub mod http_limits;
 pub mod http_rules;
 pub mod options;
@@ -193,7 +194,7 @@ pub struct AgentConfig {
     pub services: Vec<ServiceDefinition>,
     /// `checks`, `check`: to be registered at the start; ids differ.
     pub checks: Vec<CheckDefinition>,
-    /// `check_update_interval`, `check_output_max_size`, `discard_check_output`.
+    /// `check_update_interval`, `check_output_max_size`, `discard_check_output`, `enable_*script_checks`.
     pub outputs: OutputOptions,
     /// `watches`: what is run at changes, for as long as the server lives.
     pub watches: Vec<WatchDefinition>,

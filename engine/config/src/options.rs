@@ -114,7 +114,19 @@ impl Default for MaintenanceOptions {
     }
 }
 
-/// What becomes of the outputs of this agent's checks.
+/// Which script checks an agent runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ScriptChecks {
+    /// None.
+    #[default]
+    Disabled,
+    /// Those of configuration files (`enable_local_script_checks`).
+    Local,
+    /// Also those registered over the HTTP API (`enable_script_checks`).
+    All,
+}
+
+/// The settings that apply to all checks of this agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputOptions {
     /// `check_update_interval`: an output that changed alone is told the catalog after so long; 0 for at
@@ -124,6 +136,8 @@ pub struct OutputOptions {
     pub bytes_max: Option<usize>,
     /// `discard_check_output`: nothing is kept.
     pub discard: bool,
+    /// `enable_script_checks`, `enable_local_script_checks`.
+    pub scripts: ScriptChecks,
 }
 
 impl Default for OutputOptions {
@@ -132,6 +146,7 @@ impl Default for OutputOptions {
             told_after: Duration::from_secs(5 * 60),
             bytes_max: None,
             discard: false,
+            scripts: ScriptChecks::default(),
         }
     }
 }

@@ -118,6 +118,8 @@ pub struct ServerInfo {
     pub node_meta: BTreeMap<String, String>,
     /// HTTP address `ip:port`.
     pub http_address: String,
+    /// Where DNS is served.
+    pub dns_addresses: Vec<std::net::SocketAddr>,
     /// How it forms a cluster, which others were told to do alike.
     pub bootstrap: curia_config::BootstrapMode,
     /// Version of this build.

@@ -143,6 +143,23 @@ fn check_text(check: CheckDefinition) -> CheckText {
                 timeout,
             }
         }
+        Kind::Script { args } => CheckKind::Script {
+            args,
+            interval,
+            timeout,
+        },
+        Kind::Grpc(grpc) => {
+            let use_tls = grpc.tls.is_some();
+            let tls = grpc.tls.unwrap_or_default();
+            CheckKind::Grpc {
+                target: grpc.target,
+                use_tls,
+                tls_skip_verify: tls.skip_verify,
+                tls_server_name: tls.server_name,
+                interval,
+                timeout,
+            }
+        }
         Kind::Http(http) => CheckKind::Http {
             url: http.url,
             method: http.method,
@@ -244,6 +261,28 @@ fn check_json(check: &CheckText) -> Value {
         } => {
             document["TCP"] = json!(address);
             document["TCPUseTLS"] = json!(use_tls);
+            document["TLSSkipVerify"] = json!(tls_skip_verify);
+            document["TLSServerName"] = json!(tls_server_name);
+            timed(&mut document, interval, timeout);
+        }
+        CheckKind::Script {
+            args,
+            interval,
+            timeout,
+        } => {
+            document["Args"] = json!(args);
+            timed(&mut document, interval, timeout);
+        }
+        CheckKind::Grpc {
+            target,
+            use_tls,
+            tls_skip_verify,
+            tls_server_name,
+            interval,
+            timeout,
+        } => {
+            document["GRPC"] = json!(target);
+            document["GRPCUseTLS"] = json!(use_tls);
             document["TLSSkipVerify"] = json!(tls_skip_verify);
             document["TLSServerName"] = json!(tls_server_name);
             timed(&mut document, interval, timeout);
@@ -369,6 +408,8 @@ mod tests {
                 {"http": "https://a/b c", "interval": "5s", "timeout": "1s", "header": {"A": "b"},
                  "tls_skip_verify": true, "failures_before_critical": 2, "output_max_size": 9},
                 {"alias_service": "db", "id": "alias", "notes": "n"},
+                {"args": ["test", "-e", "a b"], "interval": "5s", "timeout": "1s"},
+                {"grpc": "a:1/b", "grpc_use_tls": true, "tls_server_name": "c", "interval": "5s"},
             ],
         });
         let configured = parse_service(&block, "service").definition.unwrap();

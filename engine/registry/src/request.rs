@@ -234,7 +234,9 @@ pub fn answer(
         Ask::RegisterService {
             definition,
             replace,
-        } => local.register_service(now_ms, *definition, Origin::Client, replace),
+        } => local
+            .admit_scripts(&definition.checks)
+            .and_then(|()| local.register_service(now_ms, *definition, Origin::Client, replace)),
         Ask::DeregisterService { id } => local.deregister_service(&id),
         Ask::MaintainService {
             id,
@@ -243,9 +245,9 @@ pub fn answer(
             token,
         } => local.maintain_service(now_ms, &id, on, &reason, &token),
         Ask::MaintainNode { on, reason, token } => local.maintain_node(now_ms, on, &reason, &token),
-        Ask::RegisterCheck { definition } => {
-            local.register_check(now_ms, *definition, Origin::Client)
-        }
+        Ask::RegisterCheck { definition } => local
+            .admit_scripts(std::slice::from_ref(&*definition))
+            .and_then(|()| local.register_check(now_ms, *definition, Origin::Client)),
         Ask::DeregisterCheck { id } => local.deregister_check(&id),
         Ask::UpdateCheck { id, status, output } => local.update_ttl(now_ms, &id, status, &output),
     };

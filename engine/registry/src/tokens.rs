@@ -51,7 +51,7 @@ pub enum TokenKind {
     ConfigFileServiceRegistration,
     /// Requests that bring none.
     Default,
-    /// Answers to DNS questions. There is no DNS here: it is kept, and without an effect.
+    /// DNS lookups.
     Dns,
     /// Replication of ACL objects and config entries from the primary datacenter.
     Replication,
@@ -89,16 +89,16 @@ impl TokenKind {
         found.map_or("", |(_, names)| names[0])
     }
 
-    /// Where the configuration has it, if it has.
-    fn of(self, tokens: &mut AclTokens) -> Option<&mut Option<Secret>> {
-        Some(match self {
+    /// Where the configuration has it.
+    fn of(self, tokens: &mut AclTokens) -> &mut Option<Secret> {
+        match self {
             Self::Agent => &mut tokens.agent,
             Self::AgentRecovery => &mut tokens.agent_recovery,
             Self::ConfigFileServiceRegistration => &mut tokens.config_file_service_registration,
             Self::Default => &mut tokens.default,
             Self::Replication => &mut tokens.replication,
-            Self::Dns => return None,
-        })
+            Self::Dns => &mut tokens.dns,
+        }
     }
 }
 
@@ -154,10 +154,7 @@ impl Tokens {
         };
         for kind in set.keys() {
             let mut configured = configured.clone();
-            if kind
-                .of(&mut configured)
-                .is_some_and(|token| token.is_some())
-            {
+            if kind.of(&mut configured).is_some() {
                 let name = kind.name();
                 log::warn!(target: "agent", "acl.tokens.{name}: a token that was set by the API is persisted in the data directory and overrides the configured one");
             }
@@ -216,9 +213,8 @@ impl Held {
     fn effective(&self) -> AclTokens {
         let mut tokens = self.configured.clone();
         for (kind, secret) in &self.set {
-            if let Some(token) = kind.of(&mut tokens) {
-                *token = Some(secret.clone()).filter(|secret| !secret.expose().is_empty());
-            }
+            *kind.of(&mut tokens) =
+                Some(secret.clone()).filter(|secret| !secret.expose().is_empty());
         }
         tokens
     }
@@ -338,7 +334,8 @@ mod tests {
         assert!(!tokens.set(TokenKind::Default, secret("set")), "the same");
         assert!(tokens.set(TokenKind::Default, secret("")));
         assert_eq!(view.now().default, None);
-        assert!(!tokens.set(TokenKind::Dns, secret("unused")));
+        assert!(tokens.set(TokenKind::Dns, secret("dns")));
+        assert_eq!(view.now().dns, Some(secret("dns")));
     }
 
     /// A reload applies the configured tokens. Otherwise the server's own registrations would be denied once

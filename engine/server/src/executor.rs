@@ -4,6 +4,7 @@
 //! serves connections, and an executor with a log runs the shards on that log.
 
 mod client;
+pub mod dns;
 mod http_connections;
 mod lifecycle;
 
@@ -83,6 +84,8 @@ pub struct Listeners {
     pub server: Vec<std::net::TcpListener>,
     /// For HTTP.
     pub http: Vec<Socket>,
+    /// For DNS.
+    pub dns: Vec<curia_dns::Listener>,
 }
 
 /// One executor of a server.
@@ -96,6 +99,8 @@ pub struct Executor {
     clients: Clients,
     /// The executor that was last given an HTTP connection in turn.
     http_turn: Cell<u16>,
+    /// Only the first executor has it.
+    dns: RefCell<Option<Rc<curia_dns::DnsService>>>,
     place: ExecutorSpec,
     core_channels: Rc<CoreChannels>,
     calls: Rc<AgentRpc>,
@@ -162,6 +167,7 @@ impl Executor {
             reload,
             generation: Cell::new(0),
             http_turn: Cell::new(u16::MAX),
+            dns: RefCell::default(),
             place,
             core_channels,
             calls,
@@ -200,6 +206,7 @@ impl Executor {
         }
         self.start_agent();
         self.read_parcels(inbound);
+        self.start_dns(listeners.dns)?;
         let port = RpcListener::new(
             Phase::Forming(self.bootstrap_state.clone()),
             self.greeter.clone(),
@@ -509,6 +516,7 @@ impl Executor {
         self.generation.set(in_force.generation);
         let http = in_force.config.http;
         self.configure_http(&in_force.config);
+        self.configure_dns(&in_force.config);
         self.clients.set_max(http.client_connections_max);
         *self.entries.borrow_mut() = in_force.config.config_entries.clone();
         if let Some(agent) = self.calls.agent().cloned() {
@@ -686,6 +694,7 @@ fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {
             .http_address()
             .map(|address| address.to_string())
             .unwrap_or_default(),
+        dns_addresses: config.dns().addresses.clone(),
         bootstrap: config.bootstrap,
         autopilot: config.autopilot.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

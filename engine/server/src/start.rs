@@ -35,7 +35,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::{
     driver::status::StatusCache,
-    executor::{Executor, Listeners},
+    executor::{Executor, Listeners, dns::listen_for_dns},
     reload::Reload,
     signals::Signals,
     startup::{
@@ -153,6 +153,7 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
     let mut listeners = Listeners {
         server: Vec::new(),
         http: Vec::new(),
+        dns: Vec::new(),
     };
     if config.listens_for_servers() {
         let server = bind_after_predecessor(config.server_bind, "-bind, -server-port")
@@ -201,6 +202,7 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
             .server
             .extend(listen_for_gossip(config, port, flag));
     }
+    listeners.dns = listen_for_dns(config);
     Ok((listeners, files))
 }
 

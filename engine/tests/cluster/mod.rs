@@ -12,6 +12,7 @@
 #![allow(dead_code)]
 
 pub mod acl;
+pub mod dig;
 pub mod frames;
 pub mod group;
 pub mod http;

@@ -49,7 +49,7 @@ pub(super) fn ip(text: &Sourced<&str>) -> Result<IpAddr, ConfigError> {
     one_ip(expanded.trim(), &text.origin)
 }
 
-fn one_ip(text: &str, origin: &str) -> Result<IpAddr, ConfigError> {
+pub(super) fn one_ip(text: &str, origin: &str) -> Result<IpAddr, ConfigError> {
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     bare.parse().or_else(|_| {
         err(format!(
@@ -60,7 +60,7 @@ fn one_ip(text: &str, origin: &str) -> Result<IpAddr, ConfigError> {
 
 /// A text with its addresses in the place of each template, `{{ … }}`. As in Consul, a template may find
 /// none if the rest of the text has one.
-fn expanded(text: &str, origin: &str) -> Result<String, ConfigError> {
+pub(super) fn expanded(text: &str, origin: &str) -> Result<String, ConfigError> {
     let mut out = String::new();
     let mut rest = text;
     while let Some((before, template)) = rest.split_once("{{") {

@@ -40,6 +40,7 @@ use super::{
     layer::{Layer, Sourced},
     membership::{check_client, is_client, membership},
     options::{acl, autopilot, http_rules, log_file, outputs, telemetry},
+    scripts::check_scripts,
     wan::wan,
     watches::watches,
 };
@@ -85,6 +86,7 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
         warnings: std::mem::take(&mut layer.warnings),
     };
     let config = complete(&layer, purpose, &mut out);
+    check_scripts(&config, &mut out);
     match out.errors.is_empty() {
         true => Ok(AgentConfig {
             warnings: out.warnings,

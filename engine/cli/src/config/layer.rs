@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::{
     ConfigError,
-    keys::{KEYS, Kind, LENIENT, find},
+    keys::{KEYS, Kind, LENIENT, LENIENT_TREES, find},
     tree::Tree,
 };
 
@@ -185,6 +185,16 @@ impl Layer {
 
     /// Sets the key at the dotted path `key`.
     fn set(&mut self, key: &str, value: Value, origin: &dyn Fn(&str) -> String) {
+        let earlier = self.errors.len();
+        self.set_strictly(key, value, origin);
+        if find(key).is_some_and(|(key, _)| LENIENT_TREES.contains(&key)) {
+            let mistakes = self.errors.drain(earlier..);
+            self.warnings
+                .extend(mistakes.map(|why| format!("{why}: the value is ignored")));
+        }
+    }
+
+    fn set_strictly(&mut self, key: &str, value: Value, origin: &dyn Fn(&str) -> String) {
         let Some((key, kind)) = find(key) else {
             // Consul has many keys here, and all of them concern only its own UI.
             if key.starts_with("ui_config.") {
@@ -466,7 +476,7 @@ mod tests {
                 _ => (None, *key),
             };
             let file = match path {
-                // `acl.tokens.dns` lies two objects deep.
+                // `acl.tokens.*` lies two objects deep.
                 Some(object) => match word.split_once('.').filter(|_| object == "acl") {
                     Some((inner, word)) => json!({object: {inner: {word: true}}}),
                     None => json!({object: {word: true}}),

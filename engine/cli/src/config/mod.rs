@@ -12,7 +12,9 @@
 //!     interfaces     this machine's addresses
 //!   membership     read_replica, leave_on_terminate, …
 //!   options        acl, autopilot, telemetry, …
+//!   dns            the DNS interface
 //!   definitions    services and checks
+//!   scripts        script checks
 //!   watches        watch definitions
 //!     fields         the fields of one watch
 //!   entries        config entries
@@ -24,6 +26,7 @@
 mod addresses;
 mod check;
 mod definitions;
+mod dns;
 mod entries;
 mod fields;
 pub(crate) mod flags;
@@ -33,6 +36,7 @@ mod layer;
 mod maintenance;
 mod membership;
 mod options;
+mod scripts;
 mod sources;
 mod templates;
 mod tree;

@@ -14,7 +14,9 @@ use super::{
     ConfigError,
     check::{duration, err, range},
     definitions::Findings,
+    dns::dns,
     layer::{Layer, Sourced},
+    scripts::script_checks,
 };
 
 /// Headers that belong to the connection: set by hand they would break it.
@@ -51,6 +53,7 @@ pub(super) fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
             agent: secret(layer, "acl.tokens.agent"),
             agent_recovery: secret(layer, "acl.tokens.agent_recovery"),
             default: secret(layer, "acl.tokens.default"),
+            dns: secret(layer, "acl.tokens.dns"),
             replication: secret(layer, "acl.tokens.replication"),
             config_file_service_registration: secret(
                 layer,
@@ -149,6 +152,7 @@ pub(super) fn outputs(layer: &Layer, out: &mut Findings) -> OutputOptions {
         told_after: out.or(told_after, default.told_after),
         bytes_max: bytes_max.map(|bytes| OUTPUT_BYTES_MAX.min(bytes as usize)),
         discard: layer.is_on("discard_check_output"),
+        scripts: script_checks(layer),
     }
 }
 
@@ -236,6 +240,7 @@ fn ui_enabled(layer: &Layer, out: &mut Findings) -> bool {
 pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
     let mut rules = HttpRules {
         ui: ui_enabled(layer, out),
+        dns: dns(layer, &mut out.warnings),
         ..HttpRules::default()
     };
     for (name, Sourced { value, origin }) in layer.map("http_config.response_headers") {

@@ -54,10 +54,14 @@ pub enum Timed {
     ImageWritten,
     /// A snapshot was taken: the same, for a view of the state takes no time.
     ImageTaken,
+    /// A DNS question about a name in the domain was resolved.
+    DnsDomainQuery,
+    /// A reverse DNS question was resolved.
+    DnsPtrQuery,
 }
 
 /// [`Timed`] by its number, with Consul's names.
-pub static TIMED: [&str; 13] = [
+pub static TIMED: [&str; 15] = [
     "consul.kvs.apply",
     "consul.txn.apply",
     "consul.txn.read",
@@ -71,6 +75,8 @@ pub static TIMED: [&str; 13] = [
     "consul.raft.rpc.appendEntries.storeLogs",
     "consul.raft.snapshot.persist",
     "consul.raft.snapshot.takeSnapshot",
+    "consul.dns.domain_query",
+    "consul.dns.ptr_query",
 ];
 
 /// Name of the times of requests, whose labels say which.
@@ -101,10 +107,12 @@ pub enum Counted {
     LeaderSilent,
     /// As the leader: it gave up, since it heard of no quorum in time or its disk stood still.
     GaveUp,
+    /// A DNS lookup was answered by a server that has not heard from its leader for more than 5 s.
+    DnsStale,
 }
 
 /// [`Counted`] by its number, with Consul's names.
-pub const COUNTED: [&str; 11] = [
+pub const COUNTED: [&str; 12] = [
     "consul.rpc.request",
     "consul.rpc.request_error",
     "consul.rpc.query",
@@ -116,6 +124,7 @@ pub const COUNTED: [&str; 11] = [
     "consul.rpc.rate_limit.exceeded",
     "consul.raft.transition.heartbeat_timeout",
     "consul.raft.transition.leader_lease_timeout",
+    "consul.dns.stale_queries",
 ];
 
 /// Times of one kind, together.

@@ -163,7 +163,7 @@ fn refusals_are_consuls() {
             r#"{"Name": "c", "Args": ["true"], "Interval": "1s"}"#,
             (
                 400,
-                "Invalid check: script checks are not supported: this agent runs TTL, HTTP and TCP checks",
+                "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true",
             ),
         ),
         ("token/default", "{}", (401, "ACL support disabled")),

@@ -107,6 +107,13 @@ pub enum CheckKind {
     Http(Box<HttpCheck>),
     /// It connects by TCP.
     Tcp(Box<TcpCheck>),
+    /// It calls gRPC's health service.
+    Grpc(Box<GrpcCheck>),
+    /// It runs a program.
+    Script {
+        /// The program and its arguments; not empty.
+        args: Vec<String>,
+    },
     /// It is as another service of this agent, and the node, are.
     Alias {
         /// Id of that service; empty for the node alone.
@@ -123,6 +130,8 @@ impl CheckKind {
             Self::Ttl { .. } => "ttl",
             Self::Http(_) => "http",
             Self::Tcp(_) => "tcp",
+            Self::Grpc(_) => "grpc",
+            Self::Script { .. } => "script",
             Self::Alias { .. } => "alias",
             Self::Maintenance => "maintenance",
         }
@@ -136,6 +145,22 @@ pub struct TcpCheck {
     pub address: String,
     /// With TLS on it (`TCPUseTLS`).
     pub tls: Option<TlsOptions>,
+}
+
+/// The call of a gRPC check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GrpcCheck {
+    /// `host:port`, or `host:port/service`.
+    pub target: String,
+    /// Set with `GRPCUseTLS`.
+    pub tls: Option<TlsOptions>,
+}
+
+impl GrpcCheck {
+    /// `host:port`, and the service to ask about, which is empty for the server as a whole.
+    pub fn address_and_service(&self) -> (&str, &str) {
+        self.target.split_once('/').unwrap_or((&self.target, ""))
+    }
 }
 
 /// How a check speaks TLS.

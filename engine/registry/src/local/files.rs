@@ -357,6 +357,14 @@ fn check_json(check: &CheckDefinition) -> Value {
                 write_tls(&mut document, tls);
             }
         }
+        CheckKind::Grpc(check) => {
+            document["GRPC"] = json!(check.target);
+            if let Some(tls) = &check.tls {
+                document["GRPCUseTLS"] = json!(true);
+                write_tls(&mut document, tls);
+            }
+        }
+        CheckKind::Script { args } => document["Args"] = json!(args),
         CheckKind::Alias { service_id } => document["AliasService"] = json!(service_id),
         CheckKind::Maintenance => {}
         CheckKind::Http(request) => {

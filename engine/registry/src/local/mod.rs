@@ -6,6 +6,7 @@
 //! limits       limits on metadata, names and counts
 //! status       passing, warning, critical; thresholds; output truncation
 //! state        the registrations, and the effect of each request on them
+//! scripts      which script checks may be registered and run
 //! timers       TTL check deadlines, and reaping of critical services
 //! files        the format of registrations in the data directory
 //! rows         the JSON that clients receive
@@ -20,6 +21,7 @@ mod files;
 mod limits;
 pub(crate) mod parser;
 mod rows;
+mod scripts;
 mod state;
 mod status;
 #[cfg(test)]
@@ -27,7 +29,8 @@ mod tests;
 mod timers;
 
 pub use definition::{
-    CheckDefinition, CheckKind, HttpCheck, ServiceDefinition, TcpCheck, TlsOptions, Weights,
+    CheckDefinition, CheckKind, GrpcCheck, HttpCheck, ServiceDefinition, TcpCheck, TlsOptions,
+    Weights,
 };
 pub use files::{FileError, Item, Kept, Place, Stored, content_hash};
 pub use limits::{
@@ -36,5 +39,6 @@ pub use limits::{
 };
 pub use parser::DecodeError;
 pub use rows::{CheckRow, HealthRow, ServiceHealth, ServiceRow, go_duration, worst};
+pub use scripts::script_refusal;
 pub use state::{AgentError, Check, Local, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, Service};
 pub use status::{Standing, Status};

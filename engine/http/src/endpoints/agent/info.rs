@@ -152,6 +152,10 @@ fn debug_config(info: &ServerInfo) -> Value {
         "" => Vec::new(),
         address => vec![format!("tcp://{address}")],
     };
+    let dns_addresses: Vec<String> = (info.dns_addresses.iter())
+        .flat_map(|address| [format!("tcp://{address}"), format!("udp://{address}")])
+        .collect();
+    let dns_port = (info.dns_addresses.first()).map_or(-1, |address| i32::from(address.port()));
     let expected = match info.bootstrap {
         BootstrapMode::Expect(servers) => servers,
         BootstrapMode::None | BootstrapMode::Alone => 0,
@@ -164,8 +168,8 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("BootstrapExpect", json!(expected)),
         ("ConnectEnabled", json!(false)),
         ("CuriaVersion", json!(info.version)),
-        ("DNSAddrs", json!([])),
-        ("DNSPort", json!(-1)),
+        ("DNSAddrs", json!(dns_addresses)),
+        ("DNSPort", json!(dns_port)),
         ("DataDir", json!(info.data_dir.to_string_lossy())),
         ("Datacenter", json!(info.datacenter)),
         ("DevMode", json!(info.dev_mode)),

@@ -1,7 +1,7 @@
 //! Parses and validates a check definition.
 //!
-//! A check that would run a program, or needs a protocol that this server does not implement, is refused,
-//! because it would never report a result.
+//! A type of check that this agent does not implement is refused, because it would never report a result.
+//! Whether a script check is allowed depends on the agent's settings, and is not decided here.
 
 use curia_syntax::go_compat::quote;
 use http::{HeaderName, HeaderValue, Method};
@@ -9,8 +9,8 @@ use http::{HeaderName, HeaderValue, Method};
 use super::fields::{Fields, is_unset};
 use crate::{
     local::{
-        CHECK_OUTPUT_BYTES, CheckDefinition, CheckKind, HttpCheck, OUTPUT_BYTES_MAX, Status,
-        TcpCheck, TlsOptions, limits::check_name, status::Thresholds,
+        CHECK_OUTPUT_BYTES, CheckDefinition, CheckKind, GrpcCheck, HttpCheck, OUTPUT_BYTES_MAX,
+        Status, TcpCheck, TlsOptions, limits::check_name, status::Thresholds,
     },
     target::{CheckUrl, UrlError, has_port, redacted},
 };
@@ -21,23 +21,21 @@ const INTERVAL_NS_MIN: u64 = 1_000_000_000;
 /// Services are taken out for being critical no sooner than this, as in Consul.
 const DEREGISTER_NS_MIN: u64 = 60_000_000_000;
 
-/// Fields of a check that mean nothing here, and get a warning in a file.
+/// Fields of a check that mean nothing here, and get a warning in a file. The first does mean something to a
+/// gRPC check.
 const IGNORED: [&str; 5] = [
-    "shell",
     "grpc_use_tls",
+    "shell",
     "h2ping_use_tls",
     "namespace",
     "partition",
 ];
 
 /// Types of checks that are not run here, by the fields that ask for them.
-const UNSUPPORTED: [(&str, &str); 9] = [
-    ("script", "script"),
-    ("args", "script"),
-    ("script_args", "script"),
+const UNSUPPORTED: [(&str, &str); 6] = [
+    ("script", "shell script"),
     ("docker_container_id", "docker"),
-    ("shell", "script"),
-    ("grpc", "gRPC"),
+    ("shell", "shell script"),
     ("h2ping", "H2PING"),
     ("udp", "UDP"),
     ("os_service", "OS service"),
@@ -93,10 +91,11 @@ fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
         !ignored && fields.raw(name).is_some_and(|value| !is_unset(value))
     };
     if let Some((name, kind)) = UNSUPPORTED.into_iter().find(|(name, _)| is_set(*name)) {
-        let why =
-            format!("{kind} checks are not supported: this agent runs TTL, HTTP and TCP checks");
-        let in_file = "curia runs ttl, http, tcp and alias_service checks and no others: remove the \
-                       check, or run it externally and report the result to a ttl check";
+        let why = format!(
+            "{kind} checks are not supported: this agent runs TTL, HTTP, TCP, gRPC, alias and Args checks"
+        );
+        let in_file = "curia runs ttl, http, tcp, grpc, args and alias_service checks and no others: \
+                       remove the check, or run it externally and report the result to a ttl check";
         fields.refuse_field(name, &invalid(&why), in_file);
         return None;
     }
@@ -116,7 +115,10 @@ fn read(fields: &Fields<'_>, bad_status: &str) -> Option<CheckDefinition> {
         None | Some(0) => CHECK_OUTPUT_BYTES,
         Some(bytes) => OUTPUT_BYTES_MAX.min(bytes as usize),
     };
-    fields.close(&IGNORED);
+    fields.close(match kind {
+        Some((CheckKind::Grpc(_), _)) => &IGNORED[1..],
+        _ => &IGNORED,
+    });
     let (kind, interval_ns) = kind?;
     Some(CheckDefinition {
         id: if check_id.is_empty() { id } else { check_id },
@@ -160,31 +162,45 @@ fn thresholds(fields: &Fields<'_>) -> Thresholds {
 fn kind(fields: &Fields<'_>) -> Option<(CheckKind, u64)> {
     const NOT_BOTH: &str = "Interval and TTL cannot both be specified";
     const ONE_TYPE: &str =
-        "a check has exactly one type: give one of ttl, http, tcp and alias_service";
+        "a check has exactly one type: give one of ttl, http, tcp, grpc, args and alias_service";
     const ALIAS_NODE: &str =
         "AliasNode is not supported: a check is an alias of a service of its own agent";
     let errors = fields.error_count();
     let (ttl_ns, interval_ns) = (fields.duration_ns("ttl"), fields.duration_ns("interval"));
     let (service_id, alias_node) = (fields.text("alias_service"), fields.text("alias_node"));
     let (address, tcp_tls) = (fields.text("tcp"), fields.flag("tcp_use_tls"));
+    let target = fields.text("grpc");
+    let grpc_tls = !target.is_empty() && fields.flag("grpc_use_tls");
+    let (args, script_args) = (fields.texts("args"), fields.texts("script_args"));
+    let args = if args.is_empty() { script_args } else { args };
     let request = request(fields);
     if fields.error_count() > errors {
         return None;
     }
     let (http, tcp) = (!request.url.is_empty(), !address.is_empty());
+    let (grpc, script) = (!target.is_empty(), !args.is_empty());
+    let periodic = [http, tcp, grpc, script].iter().filter(|is| **is).count();
     let alias = !service_id.is_empty() || !alias_node.is_empty();
-    let (in_request, in_file) = match (http || tcp, alias) {
+    let (in_request, in_file) = match (periodic > 0, alias) {
         _ if interval_ns > 0 && ttl_ns > 0 => (NOT_BOTH, NOT_BOTH),
         (true, _) if interval_ns == 0 => (
             "Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks",
-            "Interval must be > 0 for HTTP or TCP checks",
+            "Interval must be > 0 for HTTP, TCP, gRPC or script checks",
         ),
         (true, true) => ("Interval cannot be set for Alias checks", ONE_TYPE),
         (true, false) if http && tcp => ("a check has one of HTTP and TCP, not both", ONE_TYPE),
+        (true, false) if periodic > 1 => {
+            ("a check has only one of HTTP, TCP, GRPC and Args", ONE_TYPE)
+        }
         (true, false) => {
-            let kind = match http {
-                true => http_kind(request, fields),
-                false => tcp_kind(address, tcp_tls.then_some(request.tls), fields),
+            let kind = if http {
+                http_kind(request, fields)
+            } else if tcp {
+                tcp_kind(address, tcp_tls.then_some(request.tls), fields)
+            } else if grpc {
+                grpc_kind(target, grpc_tls.then_some(request.tls), fields)
+            } else {
+                CheckKind::Script { args }
             };
             return Some((kind, interval_ns.max(INTERVAL_NS_MIN)));
         }
@@ -193,7 +209,7 @@ fn kind(fields: &Fields<'_>) -> Option<(CheckKind, u64)> {
         (false, true) => return Some((CheckKind::Alias { service_id }, 0)),
         (false, false) if ttl_ns == 0 => (
             "TTL must be > 0 for TTL checks",
-            "TTL must be > 0 for TTL checks; a check needs one of ttl, http, tcp and alias_service",
+            "TTL must be > 0 for TTL checks; a check needs one of ttl, http, tcp, grpc, args and alias_service",
         ),
         (false, false) => return Some((CheckKind::Ttl { ttl_ns }, 0)),
     };
@@ -229,6 +245,20 @@ fn tcp_kind(address: String, tls: Option<TlsOptions>, fields: &Fields<'_>) -> Ch
         );
     }
     CheckKind::Tcp(Box::new(TcpCheck { address, tls }))
+}
+
+fn grpc_kind(target: String, tls: Option<TlsOptions>, fields: &Fields<'_>) -> CheckKind {
+    let check = GrpcCheck { target, tls };
+    if !has_port(check.address_and_service().0) {
+        let target = quote(&check.target);
+        fields.refuse(
+            &invalid(&format!(
+                "GRPC {target} is not host:port or host:port/service"
+            )),
+            &format!("grpc: {target} is not HOST:PORT or HOST:PORT/SERVICE"),
+        );
+    }
+    CheckKind::Grpc(Box::new(check))
 }
 
 fn http_kind(request: HttpCheck, fields: &Fields<'_>) -> CheckKind {

@@ -83,8 +83,8 @@ fn services_are_refused_in_consuls_words() {
             "Status for checks must 'passing', 'warning', 'critical'",
         ),
         (
-            json!({"Name": "a", "Check": {"args": ["sh", "-c", "true"], "Interval": "1s"}}),
-            "Invalid check: script checks are not supported: this agent runs TTL, HTTP and TCP checks",
+            json!({"Name": "a", "Check": {"script": "true", "Interval": "1s"}}),
+            "Invalid check: shell script checks are not supported: this agent runs TTL, HTTP, TCP, gRPC, alias and Args checks",
         ),
         (
             json!({"Name": "a", "Connect": {"SidecarService": {}}}),
@@ -128,8 +128,12 @@ fn checks_are_refused_in_consuls_words() {
             "Invalid check: TCP \"localhost\" is not host:port",
         ),
         (
-            json!({"Name": "a", "GRPC": "x:1", "Interval": "1s"}),
-            "Invalid check: gRPC checks are not supported: this agent runs TTL, HTTP and TCP checks",
+            json!({"Name": "a", "GRPC": "x/y:1", "Interval": "1s"}),
+            "Invalid check: GRPC \"x/y:1\" is not host:port or host:port/service",
+        ),
+        (
+            json!({"Name": "a", "GRPC": "x:1", "Args": ["true"], "Interval": "1s"}),
+            "Invalid check: a check has only one of HTTP, TCP, GRPC and Args",
         ),
         (
             json!({"Name": "a", "TTL": "1s", "FailuresBeforeWarning": 2, "FailuresBeforeCritical": 1}),

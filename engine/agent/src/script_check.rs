@@ -1,0 +1,170 @@
+//! Runs a script check once.
+//!
+//! Each run has a thread of its own, so neither a slow `exec` nor a flood of output holds up the executor. The
+//! program runs without a shell, in a new process group that is killed at the timeout. Nothing runs in the child
+//! before `exec`, so the standard library does not fork the agent's memory.
+
+use std::{
+    io::{self, ErrorKind, PipeReader, Read},
+    os::{
+        fd::{AsRawFd, RawFd},
+        unix::process::CommandExt,
+    },
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use curia_registry::local::{Status, go_duration};
+use curia_runtime::{affinity, worker_thread::WorkerThread};
+use rustix::{
+    process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open},
+    thread::{CpuSet, sched_setaffinity},
+};
+
+use crate::check_runner::CheckResult;
+
+/// Longest run of a script without a timeout of its own, as in Consul.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// What one read takes from the pipe, bytes: its default capacity.
+const READ_BYTES: usize = 64 << 10;
+
+/// Runs `args`: exit status 0 is passing, 1 warning, anything else critical. `timeout_ns` is 0 for the default.
+pub(crate) async fn run(args: &[String], output_bytes_max: usize, timeout_ns: u64) -> CheckResult {
+    let timeout = match timeout_ns {
+        0 => TIMEOUT_DEFAULT,
+        given => Duration::from_nanos(given),
+    };
+    let owned = args.to_vec();
+    let job = move || run_blocking(&owned, output_bytes_max, timeout);
+    let result = WorkerThread::new("curia-script").run(job).await.flatten();
+    result.unwrap_or_else(|error| {
+        let why = format!("cannot run {:?}: {error}", args[0]);
+        (Status::Critical, why)
+    })
+}
+
+fn run_blocking(args: &[String], bytes_max: usize, timeout: Duration) -> io::Result<CheckResult> {
+    unpin();
+    let (pipe, writer) = io::pipe()?;
+    let mut child = Command::new(&args[0])
+        .args(&args[1..])
+        // systemd would take the script's messages for the agent's.
+        .env_remove("NOTIFY_SOCKET")
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .process_group(0)
+        .spawn()?;
+    let mut output = Tail::new(bytes_max);
+    let exited = collect(&child, pipe, &mut output, timeout);
+    if !matches!(exited, Ok(true)) {
+        // The child is not reaped yet, so the group's id cannot belong to another. A failure leaves only the wait.
+        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        // It may have moved to another group.
+        let _ = child.kill();
+    }
+    let code = child.wait()?.code();
+    let output = output.text();
+    Ok(match (exited?, code) {
+        (true, Some(0)) => (Status::Passing, output),
+        (true, Some(1)) => (Status::Warning, output),
+        (true, _) => (Status::Critical, output),
+        (false, _) => {
+            let timeout = go_duration(timeout.as_nanos() as u64);
+            let gap = if output.is_empty() { "" } else { "\n\n" };
+            let text = format!("Timed out ({timeout}) running check{gap}{output}");
+            (Status::Critical, text)
+        }
+    })
+}
+
+/// Lets this thread and its children leave the processor that its executor may be pinned to.
+fn unpin() {
+    let mut all = CpuSet::new();
+    let given = affinity::given().iter().copied();
+    (given.filter(|cpu| *cpu < CpuSet::MAX_CPU)).for_each(|cpu| all.set(cpu));
+    // On failure the script shares the executor's processor.
+    let _ = sched_setaffinity(None, &all);
+}
+
+/// Reads output until the child exits (true) or the time is over (false). A process that the child leaves behind
+/// may keep the pipe open, so its end is not awaited.
+fn collect(
+    child: &Child,
+    mut pipe: PipeReader,
+    output: &mut Tail,
+    timeout: Duration,
+) -> io::Result<bool> {
+    let started = Instant::now();
+    let exit = pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
+    let mut watched = [exit.as_raw_fd(), pipe.as_raw_fd()];
+    let mut buffer = vec![0; READ_BYTES];
+    while let Some(left) = timeout.checked_sub(started.elapsed()) {
+        // The exit is examined first, so all that the child wrote before it is readable in the same round.
+        let [exited, readable] = poll_readable(watched, left)?;
+        if readable {
+            match pipe.read(&mut buffer)? {
+                0 => watched[1] = -1,
+                read => output.push(&buffer[..read]),
+            }
+        }
+        if exited {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Waits until a descriptor is readable, for at most `timeout`. A negative descriptor is skipped.
+fn poll_readable(fds: [RawFd; 2], timeout: Duration) -> io::Result<[bool; 2]> {
+    let mut fds = fds.map(|fd| libc::pollfd {
+        fd,
+        events: libc::POLLIN,
+        revents: 0,
+    });
+    let timeout_ms = i32::try_from(timeout.as_millis() + 1).unwrap_or(i32::MAX);
+    // SAFETY: the pointer and the count describe the local array.
+    if unsafe { libc::poll(fds.as_mut_ptr(), fds.len() as libc::nfds_t, timeout_ms) } < 0 {
+        let error = io::Error::last_os_error();
+        if error.kind() != ErrorKind::Interrupted {
+            return Err(error);
+        }
+    }
+    Ok(fds.map(|fd| fd.revents != 0))
+}
+
+/// The last bytes of a program's output.
+struct Tail {
+    kept: Vec<u8>,
+    bytes_max: usize,
+    total: usize,
+}
+
+impl Tail {
+    fn new(bytes_max: usize) -> Self {
+        Self {
+            kept: Vec::new(),
+            bytes_max,
+            total: 0,
+        }
+    }
+
+    fn push(&mut self, bytes: &[u8]) {
+        self.total += bytes.len();
+        self.kept.extend_from_slice(bytes);
+        let excess = self.kept.len().saturating_sub(self.bytes_max);
+        self.kept.drain(..excess);
+    }
+
+    /// The output, with Consul's first line if a part is missing.
+    fn text(&self) -> String {
+        let text = String::from_utf8_lossy(&self.kept);
+        match (self.kept.len(), self.total) {
+            (kept, total) if kept < total => {
+                format!("Captured {kept} of {total} bytes\n...\n{text}")
+            }
+            _ => text.into_owned(),
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Validates the keys of the DNS interface.
+//!
+//! An unusable value is a warning, not an error: the first release starts with any value of these keys.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr, ToSocketAddrs},
+    time::Duration,
+};
+
+use curia_config::dns::{DNS_PORT, DnsOptions, SoaOptions};
+use curia_syntax::durations::parse_duration;
+
+use super::{
+    ConfigError,
+    addresses::{expanded, one_ip, port},
+    check::{duration, err, range},
+    layer::{Layer, Sourced},
+};
+
+/// The port of a recursor that is given without one.
+const RECURSOR_PORT: u16 = 53;
+/// Longest domain, bytes. A name has at most 253, and needs room for a service and a datacenter.
+const DOMAIN_BYTES_MAX: usize = 128;
+/// Longest TTL, seconds (RFC 2181, section 8).
+const TTL_S_MAX: i64 = i32::MAX as i64;
+
+/// Reads the options.
+pub(super) fn dns(layer: &Layer, warnings: &mut Vec<String>) -> DnsOptions {
+    let default = DnsOptions::default();
+    let addresses = addresses(layer).unwrap_or_else(|why| {
+        warnings.push(format!("{why}; DNS is not served"));
+        Vec::new()
+    });
+    let mut keys = Keys { layer, warnings };
+    let mut domains = keys.domain("domain").map_or(default.domains, |it| vec![it]);
+    domains.extend(keys.domain("alt_domain"));
+    let flag = |key, default| layer.flag(key).map_or(default, |flag| flag.value);
+    DnsOptions {
+        addresses,
+        domains,
+        recursors: keys.recursors(),
+        shuffle_recursors: keys.shuffle_recursors(),
+        recursor_timeout: (keys.time("dns_config.recursor_timeout"))
+            .unwrap_or(default.recursor_timeout),
+        allow_stale: flag("dns_config.allow_stale", default.allow_stale),
+        max_stale: (keys.time("dns_config.max_stale")).unwrap_or(default.max_stale),
+        use_cache: layer.is_on("dns_config.use_cache"),
+        cache_max_age: keys.time("dns_config.cache_max_age"),
+        node_ttl_s: keys.time("dns_config.node_ttl").map_or(0, ttl_s),
+        service_ttls_s: (layer.map("dns_config.service_ttl"))
+            .filter_map(|(name, ttl)| Some((name.to_ascii_lowercase(), keys.usable(ttl_of(ttl))?)))
+            .collect(),
+        only_passing: layer.is_on("dns_config.only_passing"),
+        enable_truncate: layer.is_on("dns_config.enable_truncate"),
+        udp_answers_max: keys.limit("dns_config.udp_answer_limit", default.udp_answers_max),
+        addresses_max: keys.limit("dns_config.a_record_limit", default.addresses_max),
+        node_meta_txt: flag(
+            "dns_config.enable_additional_node_meta_txt",
+            default.node_meta_txt,
+        ),
+        disable_compression: layer.is_on("dns_config.disable_compression"),
+        soa: SoaOptions {
+            refresh_s: keys.number("dns_config.soa.refresh", default.soa.refresh_s),
+            retry_s: keys.number("dns_config.soa.retry", default.soa.retry_s),
+            expire_s: keys.number("dns_config.soa.expire", default.soa.expire_s),
+            min_ttl_s: keys.number("dns_config.soa.min_ttl", default.soa.min_ttl_s),
+        },
+    }
+}
+
+/// `addresses.dns`, or else the IP addresses of `client_addr`. As in Consul, a port below 1 turns DNS off.
+fn addresses(layer: &Layer) -> Result<Vec<SocketAddr>, ConfigError> {
+    let port = port(
+        layer.number("ports.dns"),
+        "-dns-port",
+        DNS_PORT.into(),
+        true,
+    )?;
+    let Ok(port @ 1..) = u16::try_from(port) else {
+        return Ok(Vec::new());
+    };
+    let own = layer.said("addresses.dns");
+    let is_own = own.is_some();
+    let Some(Sourced { value, origin }) = own.or_else(|| layer.text("client_addr")) else {
+        return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
+    };
+    let mut addresses = Vec::new();
+    for text in expanded(value, &origin)?.split_whitespace() {
+        if is_own || !text.starts_with("unix://") {
+            let address = SocketAddr::new(one_ip(text, &origin)?, port);
+            addresses.extend(Some(address).filter(|address| !addresses.contains(address)));
+        }
+    }
+    // A wildcard takes its port at every address of both families.
+    let wildcard = addresses.iter().find(|it| it.ip().is_unspecified());
+    Ok(wildcard.copied().map_or(addresses, |it| vec![it]))
+}
+
+fn ttl_s(ttl: Duration) -> u32 {
+    ttl.as_secs().min(TTL_S_MAX as u64) as u32
+}
+
+fn ttl_of(Sourced { value, origin }: &Sourced<String>) -> Result<u32, ConfigError> {
+    match parse_duration(value) {
+        Some(nanos @ 0..) => Ok(ttl_s(Duration::from_nanos(nanos as u64))),
+        _ => err(format!(
+            "{origin}: must be a duration such as \"30s\", not {value:?}"
+        )),
+    }
+}
+
+/// An IP address or a host name, with or without a port. A name is resolved now, as in Consul.
+fn recursor(text: &str, origin: &str) -> Result<SocketAddr, ConfigError> {
+    if let Ok(ip) = one_ip(text, origin) {
+        return Ok(SocketAddr::new(ip, RECURSOR_PORT));
+    }
+    let found = match text.contains(':') {
+        true => text.to_socket_addrs(),
+        false => (text, RECURSOR_PORT).to_socket_addrs(),
+    };
+    match found.map(|mut all| all.next()) {
+        Ok(Some(address)) => Ok(address),
+        Ok(None) => err(format!("{origin}: {text:?} has no address")),
+        Err(why) => err(format!("{origin}: {text:?} is not IP or IP:PORT: {why}")),
+    }
+}
+
+/// Reads keys, and warns of unusable values.
+struct Keys<'a> {
+    layer: &'a Layer,
+    warnings: &'a mut Vec<String>,
+}
+
+impl Keys<'_> {
+    fn usable<T>(&mut self, found: Result<T, ConfigError>) -> Option<T> {
+        let warn = |why| self.warnings.push(format!("{why}: the value is ignored"));
+        found.map_err(warn).ok()
+    }
+
+    /// A duration, unless it is absent or 0.
+    fn time(&mut self, key: &'static str) -> Option<Duration> {
+        let given = duration(self.layer.number(key), Duration::ZERO, Duration::ZERO);
+        self.usable(given).filter(|time| !time.is_zero())
+    }
+
+    fn number(&mut self, key: &'static str, default: u32) -> u32 {
+        let given = self.usable(range(self.layer.number(key), 0, TTL_S_MAX));
+        given.flatten().map_or(default, |number| number as u32)
+    }
+
+    /// A limit, for which 0 is the default.
+    fn limit(&mut self, key: &'static str, default: usize) -> usize {
+        match self.number(key, 0) {
+            0 => default,
+            limit => limit as usize,
+        }
+    }
+
+    fn domain(&mut self, key: &'static str) -> Option<String> {
+        let Sourced { value, origin } = self.layer.said(key)?;
+        let domain = value.trim_matches('.').to_ascii_lowercase();
+        let is_label = |label: &str| {
+            let allowed = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
+            (1..=63).contains(&label.len()) && label.bytes().all(allowed)
+        };
+        let is_valid = domain.len() <= DOMAIN_BYTES_MAX && domain.split('.').all(is_label);
+        self.usable(match is_valid {
+            true => Ok(domain),
+            false => err(format!(
+                "{origin}: {value:?} is not a DNS name of at most {DOMAIN_BYTES_MAX} bytes"
+            )),
+        })
+    }
+
+    fn recursors(&mut self) -> Vec<SocketAddr> {
+        let mut recursors = Vec::new();
+        for Sourced { value, origin } in self.layer.texts("recursors") {
+            let texts = self.usable(expanded(value, origin)).unwrap_or_default();
+            for text in texts.split_whitespace() {
+                let address = self.usable(recursor(text, origin));
+                recursors.extend(address.filter(|address| !recursors.contains(address)));
+            }
+        }
+        recursors
+    }
+
+    fn shuffle_recursors(&mut self) -> bool {
+        let Some(Sourced { value, origin }) = self.layer.said("dns_config.recursor_strategy")
+        else {
+            return false;
+        };
+        let shuffle = match value {
+            "random" => Ok(true),
+            "sequential" => Ok(false),
+            _ => err(format!("{origin}: {value:?} is not sequential or random")),
+        };
+        self.usable(shuffle).unwrap_or(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn read(file: Value) -> (DnsOptions, Vec<String>) {
+        let mut layer = Layer::default();
+        layer.set_all(file, &|key| key.to_owned());
+        assert_eq!(layer.errors, []);
+        let mut warnings = layer.warnings.clone();
+        (dns(&layer, &mut warnings), warnings)
+    }
+
+    fn texts(addresses: &[SocketAddr]) -> Vec<String> {
+        addresses.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn dns_listens_where_clients_are_served() {
+        for (file, addresses) in [
+            (json!({}), &["127.0.0.1:8600"][..]),
+            (json!({"ports": {"dns": -1}}), &[]),
+            (json!({"ports": {"dns": 0}}), &[]),
+            (json!({"client_addr": "unix:///a ::1 ::1"}), &["[::1]:8600"]),
+            (json!({"client_addr": "::1 0.0.0.0"}), &["0.0.0.0:8600"]),
+            (
+                json!({"client_addr": "::1", "addresses": {"dns": "127.0.0.2"}, "ports": {"dns": 53}}),
+                &["127.0.0.2:53"],
+            ),
+        ] {
+            let (options, warnings) = read(file);
+            assert_eq!(texts(&options.addresses), addresses);
+            assert!(warnings.is_empty(), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn domains_recursors_and_ttls_are_normalised() {
+        let (options, warnings) = read(json!({
+            "domain": "Corp.Example.", "alt_domain": "a.".repeat(DOMAIN_BYTES_MAX / 2 - 1) + "aa",
+            "recursors": ["127.0.0.2", "::1", "[::1]:54", "127.0.0.2:53"],
+            "dns_config": {"service_ttl": {"*": "1s", "db*": "2s", "DB": "3500ms"}},
+        }));
+        assert!(warnings.is_empty(), "{warnings:?}");
+        assert_eq!(options.domains[0], "corp.example");
+        let recursors = ["127.0.0.2:53", "[::1]:53", "[::1]:54"];
+        assert_eq!(texts(&options.recursors), recursors);
+        let ttls = ["web", "db-1", "db"].map(|name| options.service_ttl_s(name));
+        assert_eq!(ttls, [1, 2, 3]);
+    }
+
+    #[test]
+    fn each_mistake_is_a_warning_and_leaves_the_default() {
+        let (options, warnings) = read(json!({
+            "domain": "a b", "alt_domain": "a.".repeat(DOMAIN_BYTES_MAX / 2) + "a",
+            "recursors": ["127.0.0.1:x"], "ports": {"dns": 70000},
+            "dns_config": {
+                "allow_stale": "no", "max_stale": "-1s", "unknown": 1, "service_ttl": {"*": "1"},
+                "recursor_strategy": "best", "soa": {"retry": -1},
+            },
+        }));
+        assert_eq!(options, DnsOptions::default());
+        assert_eq!(warnings.len(), 10, "{warnings:?}");
+    }
+}

@@ -1,0 +1,146 @@
+//! The answer to a question: encoded records, in the groups that are shuffled and dropped together.
+//!
+//! An answer depends on no single request, so it can be cached and shared.
+
+use std::{cell::Cell, rc::Rc};
+
+use curia_io::random::random_u64;
+use hickory_proto::{
+    op::ResponseCode,
+    rr::{Name, RData, Record, RecordType},
+    serialize::binary::{BinEncodable, BinEncoder, NameEncoding},
+};
+
+/// A resource record in wire format, without compression.
+#[derive(Clone, Debug)]
+pub(crate) struct Encoded {
+    pub(crate) wire: Rc<[u8]>,
+    /// Length of the owner name at its start.
+    pub(crate) owner_bytes: usize,
+    pub(crate) kind: RecordType,
+}
+
+impl Encoded {
+    /// `None` for a record that cannot be encoded.
+    pub(crate) fn new(owner: &Name, ttl_s: u32, data: RData) -> Option<Self> {
+        let record = Record::from_rdata(owner.clone(), ttl_s, data);
+        let mut wire = Vec::new();
+        let mut encoder = BinEncoder::new(&mut wire);
+        encoder.set_name_encoding(NameEncoding::Uncompressed);
+        record.emit(&mut encoder).ok()?;
+        Some(Self {
+            wire: wire.into(),
+            owner_bytes: wire_bytes(owner),
+            kind: record.record_type(),
+        })
+    }
+}
+
+/// Length of a name in wire format, without compression.
+pub(crate) fn wire_bytes(name: &Name) -> usize {
+    name.iter().map(|label| 1 + label.len()).sum::<usize>() + 1
+}
+
+/// Records that are sent together or not at all, such as those of one instance.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Group {
+    pub(crate) answers: Vec<Encoded>,
+    pub(crate) authorities: Vec<Encoded>,
+    /// For the additional section: the addresses of an SRV target.
+    pub(crate) addresses: Vec<Encoded>,
+    /// For the additional section, if there is room after all answers.
+    pub(crate) extras: Vec<Encoded>,
+    /// The host name in its CNAME or SRV record, whose addresses are yet to be looked up.
+    pub(crate) alias: Option<Name>,
+}
+
+impl Group {
+    /// A group with one answer.
+    pub(crate) fn of(answer: Encoded) -> Self {
+        Self {
+            answers: vec![answer],
+            ..Self::default()
+        }
+    }
+}
+
+/// The answer to a question.
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    pub(crate) code: ResponseCode,
+    pub(crate) groups: Vec<Group>,
+    /// Whether each response has the groups in a random order.
+    pub(crate) shuffled: bool,
+    /// Most groups in a response. Leaving out the rest does not count as truncation.
+    pub(crate) groups_max: usize,
+    /// Whether it may depend on the client's address.
+    pub(crate) per_client: bool,
+}
+
+impl Answer {
+    /// A successful answer with all of these groups, in this order.
+    pub(crate) fn of(groups: Vec<Group>) -> Self {
+        Self {
+            code: ResponseCode::NoError,
+            groups,
+            shuffled: false,
+            groups_max: usize::MAX,
+            per_client: false,
+        }
+    }
+
+    /// An answer without records.
+    pub(crate) fn empty(code: ResponseCode) -> Self {
+        Self {
+            code,
+            ..Self::of(Vec::new())
+        }
+    }
+
+    /// The groups for one response.
+    pub(crate) fn draw<'a>(&'a self, random: &'a Random) -> impl Iterator<Item = &'a Group> {
+        let random = self.shuffled.then_some(random);
+        permutation(&self.groups, random).take(self.groups_max)
+    }
+
+    /// Its memory, roughly, bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let of_group = |group: &Group| {
+            let records = (group.answers.iter().chain(&group.addresses)).chain(&group.extras);
+            let records = records.map(|record| size_of::<Encoded>() + record.wire.len());
+            size_of::<Group>() + records.sum::<usize>()
+        };
+        self.groups.iter().map(of_group).sum()
+    }
+}
+
+/// The items in a random order (Fisher-Yates, one step per item taken), or without `random` in their own.
+pub(crate) fn permutation<'a, T>(
+    items: &'a [T],
+    random: Option<&'a Random>,
+) -> impl Iterator<Item = &'a T> {
+    let mut order: Vec<&T> = items.iter().collect();
+    (0..items.len()).map(move |at| {
+        if let Some(random) = random {
+            order.swap(at, at + random.below(items.len() - at));
+        }
+        order[at]
+    })
+}
+
+/// SplitMix64, for shuffling without a system call. Not for values that must be unpredictable.
+pub(crate) struct Random(Cell<u64>);
+
+impl Random {
+    pub(crate) fn new() -> Self {
+        Self(Cell::new(random_u64()))
+    }
+
+    fn below(&self, bound: usize) -> usize {
+        let mut mixed = self.0.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.0.set(mixed);
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((u128::from(mixed ^ (mixed >> 31)) * bound as u128) >> 64) as usize
+    }
+}

@@ -1,0 +1,353 @@
+//! Turns the JSON results of the catalog into DNS records, by Consul's rules.
+//!
+//! A name that does not fit into DNS leaves out its record, never the whole answer.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use ahash::AHashSet;
+use curia_config::dns::DnsOptions;
+use hickory_proto::{
+    op::ResponseCode,
+    rr::{
+        Name, RData, RecordType,
+        rdata::{CNAME, NS, PTR, SOA, SRV, TXT},
+    },
+};
+use serde::Deserialize;
+
+use crate::{
+    answer::{Answer, Encoded, Group},
+    catalog::ReadError,
+};
+
+/// Name servers in an NS or SOA response, as in Consul.
+pub(crate) const NAME_SERVERS_MAX: usize = 3;
+
+/// Longest string of a TXT record, bytes.
+const TXT_STRING_BYTES_MAX: usize = 255;
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Node {
+    node: String,
+    address: String,
+    tagged_addresses: Option<BTreeMap<String, String>>,
+    meta: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Service {
+    address: String,
+    tagged_addresses: BTreeMap<String, Service>,
+    port: u64,
+    weights: BTreeMap<String, u64>,
+}
+
+#[derive(Deserialize)]
+struct Check {
+    #[serde(rename = "Status")]
+    status: String,
+}
+
+/// A row of a health result. The result of a node lookup has only its node.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Instance {
+    node: Node,
+    service: Service,
+    checks: Vec<Check>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Executed {
+    service: String,
+    nodes: Option<Vec<Instance>>,
+    #[serde(rename = "DNS")]
+    dns: BTreeMap<String, String>,
+    datacenter: String,
+}
+
+impl Instance {
+    fn has(&self, status: &str) -> bool {
+        self.checks.iter().any(|check| check.status == status)
+    }
+
+    fn weight(&self) -> u16 {
+        let status = if self.has("warning") {
+            "Warning"
+        } else {
+            "Passing"
+        };
+        let weight = self.service.weights.get(status).copied().unwrap_or(1);
+        u16::try_from(weight).unwrap_or(u16::MAX)
+    }
+}
+
+/// Builds the records for one question.
+#[derive(Clone, Copy)]
+pub(crate) struct Records<'a> {
+    pub(crate) name: &'a Name,
+    pub(crate) kind: RecordType,
+    pub(crate) domain: &'a Name,
+    /// The datacenter that the result is from.
+    pub(crate) datacenter: &'a str,
+    pub(crate) options: &'a DnsOptions,
+}
+
+impl Records<'_> {
+    /// The healthy instances of a service.
+    pub(crate) fn service(&self, service: &str, json: &[u8]) -> Result<Answer, ReadError> {
+        let answer = self.instances(&self.healthy(json)?, self.options.service_ttl_s(service));
+        Ok(Answer {
+            shuffled: true,
+            ..answer
+        })
+    }
+
+    /// The instances that a prepared query has selected, in its order.
+    pub(crate) fn executed(&self, json: &[u8]) -> Result<Answer, ReadError> {
+        let executed: Executed = serde_json::from_slice(json)?;
+        let own_ttl = executed.dns.get("TTL");
+        let ttl_s = match own_ttl.and_then(|ttl| curia_syntax::durations::parse_duration(ttl)) {
+            Some(nanos) => (nanos / 1_000_000_000).clamp(0, i32::MAX.into()) as u32,
+            None => self.options.service_ttl_s(&executed.service),
+        };
+        let there = Records {
+            datacenter: &executed.datacenter,
+            ..*self
+        };
+        Ok(Answer {
+            per_client: true,
+            ..there.instances(&executed.nodes.unwrap_or_default(), ttl_s)
+        })
+    }
+
+    /// A node's address, and its metadata as TXT records.
+    pub(crate) fn node(&self, json: &[u8]) -> Result<Answer, ReadError> {
+        let Some(Instance { node, .. }) = serde_json::from_slice(json)? else {
+            return Ok(Answer::empty(ResponseCode::NXDomain));
+        };
+        let ttl_s = self.options.node_ttl_s;
+        let texts = metadata(self.name, &node, ttl_s);
+        let mut groups = Vec::from_iter(self.host(self.node_address(&node), ttl_s));
+        match (self.kind, groups.first_mut()) {
+            (RecordType::TXT, _) => groups = texts.into_iter().map(Group::of).collect(),
+            (RecordType::ANY, _) => groups.extend(texts.into_iter().map(Group::of)),
+            (_, Some(group)) if self.options.node_meta_txt => group.extras = texts,
+            _ => {}
+        }
+        Ok(Answer::of(groups))
+    }
+
+    /// The address that an `addr` name encodes.
+    pub(crate) fn literal(&self, ip: IpAddr) -> Answer {
+        let group = self.host(&ip.to_string(), self.options.node_ttl_s);
+        Answer::of(Vec::from_iter(group))
+    }
+
+    /// The domain's NS records, from the instances of the service `consul`.
+    pub(crate) fn name_servers(&self, json: &[u8]) -> Result<Answer, ReadError> {
+        let ttl_s = self.options.node_ttl_s;
+        let group = |Instance { node, .. }: &Instance| {
+            let name = self.within(&node.node, "node")?;
+            let glue = (node.address.parse().ok()).and_then(|ip| address(&name, ip, ttl_s));
+            let record = Encoded::new(self.domain, ttl_s, RData::NS(NS(name)))?;
+            Some(Group {
+                extras: Vec::from_iter(glue),
+                ..Group::of(record)
+            })
+        };
+        Ok(Answer {
+            shuffled: true,
+            groups_max: NAME_SERVERS_MAX,
+            ..Answer::of(self.healthy(json)?.iter().filter_map(group).collect())
+        })
+    }
+
+    /// The domain's SOA record.
+    pub(crate) fn authority(&self, serial: u32) -> Option<Encoded> {
+        let soa = self.options.soa;
+        let server = self.domain.prepend_label(&b"ns"[..]).ok()?;
+        let mailbox = self.domain.prepend_label(&b"hostmaster"[..]).ok()?;
+        let [refresh, retry, expire] = [soa.refresh_s, soa.retry_s, soa.expire_s].map(|s| s as i32);
+        let data = SOA::new(
+            server,
+            mailbox,
+            serial,
+            refresh,
+            retry,
+            expire,
+            soa.min_ttl_s,
+        );
+        Encoded::new(self.domain, soa.min_ttl_s, RData::SOA(data))
+    }
+
+    /// A PTR record for the first of a list of nodes.
+    pub(crate) fn node_pointer(&self, json: &[u8]) -> Result<Option<Encoded>, ReadError> {
+        let nodes: Vec<Node> = serde_json::from_slice(json)?;
+        Ok((nodes.iter()).find_map(|node| self.pointer(&node.node, "node")))
+    }
+
+    /// A PTR record for the first of a map of service names.
+    pub(crate) fn service_pointer(&self, json: &[u8]) -> Result<Option<Encoded>, ReadError> {
+        let services: BTreeMap<String, serde_json::Value> = serde_json::from_slice(json)?;
+        Ok((services.keys()).find_map(|service| self.pointer(service, "service")))
+    }
+
+    fn pointer(&self, name: &str, kind: &str) -> Option<Encoded> {
+        Encoded::new(self.name, 0, RData::PTR(PTR(self.within(name, kind)?)))
+    }
+
+    fn healthy(&self, json: &[u8]) -> Result<Vec<Instance>, ReadError> {
+        let mut instances: Vec<Instance> = serde_json::from_slice(json)?;
+        instances.retain(|instance| match self.options.only_passing {
+            true => instance
+                .checks
+                .iter()
+                .all(|check| check.status == "passing"),
+            false => !instance.has("critical"),
+        });
+        Ok(instances)
+    }
+
+    fn instances(&self, instances: &[Instance], ttl_s: u32) -> Answer {
+        if instances.is_empty() {
+            return Answer::empty(ResponseCode::NXDomain);
+        }
+        let group = |instance: &Instance| match self.kind {
+            RecordType::SRV => self.target(instance, ttl_s),
+            _ => {
+                let own = self.service_address(&instance.service);
+                self.host(own.unwrap_or(self.node_address(&instance.node)), ttl_s)
+            }
+        };
+        let mut groups: Vec<Group> = instances.iter().filter_map(group).collect();
+        let mut seen = AHashSet::new();
+        groups.retain(|group| seen.insert(group.answers[0].wire.clone()));
+        // A name has either addresses or one CNAME (RFC 1034, section 3.6.2).
+        let groups_max = if self.kind == RecordType::SRV {
+            usize::MAX
+        } else if groups.iter().all(|group| group.alias.is_some()) {
+            1
+        } else {
+            groups.retain(|group| group.alias.is_none());
+            self.options.addresses_max
+        };
+        Answer {
+            groups_max,
+            ..Answer::of(groups)
+        }
+    }
+
+    /// An instance's SRV record, with its target's address and its node's metadata.
+    fn target(&self, instance: &Instance, ttl_s: u32) -> Option<Group> {
+        let Instance { node, service, .. } = instance;
+        let node_name = self.within(&node.node, "node");
+        let own = self.service_address(service);
+        let host = own.unwrap_or(&node.address);
+        let ip: Option<IpAddr> = host.parse().ok();
+        let target = match (ip, own, &node_name) {
+            (None, ..) => host_name(host)?,
+            (Some(_), None, Some(node_name)) => node_name.clone(),
+            (Some(ip), ..) => self.within(&hexadecimal(ip), "addr")?,
+        };
+        let port = u16::try_from(service.port).ok()?;
+        let data = SRV::new(1, instance.weight(), port, target.clone());
+        let described = node_name.filter(|_| self.options.node_meta_txt);
+        Some(Group {
+            addresses: Vec::from_iter(ip.and_then(|ip| address(&target, ip, ttl_s))),
+            extras: described.map_or_else(Vec::new, |name| metadata(&name, node, ttl_s)),
+            alias: ip.is_none().then_some(target),
+            ..Group::of(Encoded::new(self.name, ttl_s, RData::SRV(data))?)
+        })
+    }
+
+    /// The A or AAAA record of an IP address if that type is asked for, or the CNAME record of a host name.
+    fn host(&self, host: &str, ttl_s: u32) -> Option<Group> {
+        let Ok(ip) = host.parse() else {
+            let alias = host_name(host)?;
+            let record = Encoded::new(self.name, ttl_s, RData::CNAME(CNAME(alias.clone())))?;
+            return Some(Group {
+                alias: Some(alias),
+                ..Group::of(record)
+            });
+        };
+        let record = address(self.name, ip, ttl_s)?;
+        (self.kind == record.kind || self.kind == RecordType::ANY).then(|| Group::of(record))
+    }
+
+    /// The tagged address that stands in for `address` when the other IP version is asked for.
+    fn other_version(&self, address: &str) -> Option<&'static str> {
+        match (self.kind, address.parse().ok()?) {
+            (RecordType::A, IpAddr::V6(_)) => Some("lan_ipv4"),
+            (RecordType::AAAA, IpAddr::V4(_)) => Some("lan_ipv6"),
+            _ => None,
+        }
+    }
+
+    fn node_address<'n>(&self, node: &'n Node) -> &'n str {
+        let tag = self.other_version(&node.address);
+        let tagged = tag.and_then(|tag| node.tagged_addresses.as_ref()?.get(tag));
+        tagged.unwrap_or(&node.address)
+    }
+
+    /// An instance's own address. `None` if it has none, or if that is the name in question.
+    fn service_address<'s>(&self, service: &'s Service) -> Option<&'s str> {
+        let tag = self.other_version(&service.address);
+        let tagged = tag.and_then(|tag| service.tagged_addresses.get(tag));
+        let address = &tagged.unwrap_or(service).address;
+        let is_loop = host_name(address).is_some_and(|name| name == *self.name);
+        (!address.is_empty() && !is_loop).then_some(address.as_str())
+    }
+
+    /// `<name>.<kind>.<datacenter>.<domain>`.
+    fn within(&self, name: &str, kind: &str) -> Option<Name> {
+        let relative = host_name(&format!("{name}.{kind}.{}", self.datacenter))?;
+        relative.append_domain(self.domain).ok()
+    }
+}
+
+/// A name of letters, digits, `-` and `_`, with or without a final dot.
+pub(crate) fn host_name(text: &str) -> Option<Name> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let labels = text.strip_suffix('.').unwrap_or(text).split('.');
+    let name = Name::from_labels(labels.map(str::as_bytes)).ok();
+    name.filter(|_| text.bytes().all(allowed))
+}
+
+fn hexadecimal(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(ip) => format!("{:08x}", ip.to_bits()),
+        IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
+    }
+}
+
+fn address(owner: &Name, ip: IpAddr, ttl_s: u32) -> Option<Encoded> {
+    let data = match ip {
+        IpAddr::V4(ip) => RData::A(ip.into()),
+        IpAddr::V6(ip) => RData::AAAA(ip.into()),
+    };
+    Encoded::new(owner, ttl_s, data)
+}
+
+/// One TXT record per pair, as `key=value` (RFC 1464). A key that starts with `rfc1035-` gives the value alone.
+fn metadata(owner: &Name, node: &Node, ttl_s: u32) -> Vec<Encoded> {
+    let record = |(key, value): (&String, &String)| {
+        let text = match key.to_ascii_lowercase().starts_with("rfc1035-") {
+            true => value.clone(),
+            false => {
+                let key = key.replace('`', "``").replace('=', "`=");
+                format!("{key}={}", value.replace('`', "``"))
+            }
+        };
+        let mut strings: Vec<&[u8]> = text.as_bytes().chunks(TXT_STRING_BYTES_MAX).collect();
+        if strings.is_empty() {
+            strings.push(b"");
+        }
+        let data = TXT::try_new(strings.into_iter()).ok()?;
+        Encoded::new(owner, ttl_s, RData::TXT(data))
+    };
+    node.meta.iter().flatten().filter_map(record).collect()
+}

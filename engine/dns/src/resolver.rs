@@ -1,0 +1,455 @@
+//! Answers questions from the catalog, and passes the others to the recursors.
+
+use std::{
+    cell::{Cell, RefCell},
+    net::IpAddr,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use curia_acl::ANONYMOUS_SECRET;
+use curia_config::dns::DnsOptions;
+use curia_gateway::{
+    auth::unix_time_ns,
+    metrics::{Counted, Meter, Timed},
+};
+use curia_registry::tokens::{Tokens, View};
+use curia_runtime::log_throttle::{LogThrottle, left_out};
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use hickory_proto::{
+    op::{Message, Query, ResponseCode},
+    rr::{DNSClass, Name, RecordType},
+};
+
+use crate::{
+    answer::{Answer, Encoded, Group, Random},
+    cache::{Cache, Entry},
+    catalog::{Catalog, Document, Read, ReadError, Subject},
+    records::{Records, host_name},
+    recursor::Recursors,
+    request::{Request, Transport},
+    response,
+    route::{Lookup, Question, Route},
+};
+
+/// Host names whose addresses are looked up for one answer.
+pub(crate) const ALIASES_MAX: usize = 8;
+/// Length of a chain of CNAME records within the domain that is followed, as in Consul.
+pub(crate) const ALIAS_DEPTH_MAX: usize = 3;
+/// With `use_cache`: how long an answer is used without a read, and how long a read may then take.
+pub(crate) const CACHE_REFRESH: Duration = Duration::from_secs(1);
+/// A read counts as stale when its server has not heard from the leader for this long, as in Consul.
+const STALE_COUNTED_AFTER: Duration = Duration::from_secs(5);
+/// Between two log lines about failed lookups.
+const WARNINGS_PAUSE: Duration = Duration::from_secs(10);
+
+/// What DNS needs of its agent.
+pub struct Sources {
+    /// The catalog.
+    pub catalog: Box<dyn Catalog>,
+    /// The agent's tokens. Lookups use `dns`, else `default`, else the anonymous token.
+    pub tokens: Arc<Tokens>,
+    /// The agent's datacenter.
+    pub datacenter: String,
+    /// Where lookups are measured.
+    pub meter: Meter,
+}
+
+/// What a reload replaces.
+struct Settings {
+    options: DnsOptions,
+    domains: Vec<Name>,
+    cache: Cache,
+}
+
+impl Settings {
+    fn new(options: DnsOptions) -> Rc<Self> {
+        let domains = options.domains.iter().filter_map(|it| host_name(it));
+        Rc::new(Self {
+            domains: domains.collect(),
+            options,
+            cache: Cache::default(),
+        })
+    }
+}
+
+/// Answers requests.
+pub(crate) struct Resolver {
+    sources: Sources,
+    tokens: View,
+    settings: RefCell<Rc<Settings>>,
+    recursors: Recursors,
+    random: Random,
+    warnings: LogThrottle,
+}
+
+impl Resolver {
+    pub(crate) fn new(sources: Sources, options: DnsOptions) -> Self {
+        Self {
+            tokens: View::new(Arc::clone(&sources.tokens)),
+            sources,
+            settings: RefCell::new(Settings::new(options)),
+            recursors: Recursors::default(),
+            random: Random::new(),
+            warnings: LogThrottle::new(WARNINGS_PAUSE),
+        }
+    }
+
+    pub(crate) fn configure(&self, options: &DnsOptions) {
+        if self.settings.borrow().options != *options {
+            self.settings.replace(Settings::new(options.clone()));
+        }
+    }
+
+    pub(crate) fn route(&self, Request { query, .. }: &Request) -> Route {
+        Route::of(
+            query.name(),
+            query.query_type(),
+            &self.settings.borrow().domains,
+        )
+    }
+
+    /// The responses to requests that have the same question. There are several only if the route is shared.
+    pub(crate) async fn respond(&self, route: &Route, requests: &[Request]) -> Vec<Vec<u8>> {
+        let (started, first) = (Instant::now(), &requests[0]);
+        let settings = Rc::clone(&self.settings.borrow());
+        let tokens = self.tokens.now();
+        let token = tokens.dns.as_ref().or(tokens.default.as_ref());
+        let resolution = Resolution {
+            resolver: self,
+            settings: &settings,
+            token: token.map_or(ANONYMOUS_SECRET, |token| token.expose()),
+            client: first.client(),
+        };
+        let answer = match resolution.answer(route, first).await {
+            Ok(Some(answer)) => answer,
+            Ok(None) => {
+                let forwarded = (self.recursors).forward(first, &settings.options, &self.random);
+                match Box::pin(forwarded).await {
+                    Ok(response) => return vec![response],
+                    Err(why) => return self.fail(requests, &why),
+                }
+            }
+            Err(ReadError::NotFound) => Rc::new(Answer::empty(ResponseCode::NXDomain)),
+            Err(ReadError::Denied(why)) => {
+                return self.fail(requests, &format!("{why}; check the dns or default token"));
+            }
+            Err(ReadError::Failed(why)) => return self.fail(requests, &why),
+        };
+        let timed = match route {
+            Route::Domain(_) => Some(Timed::DnsDomainQuery),
+            Route::Reverse(_) => Some(Timed::DnsPtrQuery),
+            Route::Outside => None,
+        };
+        if let Some(timed) = timed {
+            (self.sources.meter).took(timed, started.elapsed(), requests.len() as u32);
+        }
+        self.encode(requests, &answer, &settings)
+    }
+
+    /// SERVFAIL for each of the requests, with the reason in the log.
+    pub(crate) fn fail(&self, requests: &[Request], why: &str) -> Vec<Vec<u8>> {
+        if let Some(others) = self.warnings.speak(Instant::now()) {
+            let (name, others) = (requests[0].query.name().to_ascii(), left_out(others));
+            log::warn!(target: "agent.dns", "cannot answer {name}: {why}{others}");
+        }
+        let answer = Answer::empty(ResponseCode::ServFail);
+        self.encode(requests, &answer, &self.settings.borrow())
+    }
+
+    fn encode(&self, requests: &[Request], answer: &Answer, settings: &Settings) -> Vec<Vec<u8>> {
+        let encode = |request| response::encode(request, answer, &settings.options, &self.random);
+        requests.iter().map(encode).collect()
+    }
+}
+
+/// The work on one question.
+struct Resolution<'a> {
+    resolver: &'a Resolver,
+    settings: &'a Settings,
+    token: &'a str,
+    client: IpAddr,
+}
+
+type Found = Result<Rc<Answer>, ReadError>;
+
+impl Resolution<'_> {
+    /// `None` if the request is for the recursors.
+    async fn answer(
+        &self,
+        route: &Route,
+        request: &Request,
+    ) -> Result<Option<Rc<Answer>>, ReadError> {
+        let query = &request.query;
+        let recurses = !self.settings.options.recursors.is_empty();
+        let is_internet = matches!(query.query_class(), DNSClass::IN | DNSClass::ANY);
+        let code = match (route, query.query_type()) {
+            _ if request.edns_version() > 0 => ResponseCode::BADVERS,
+            (_, RecordType::AXFR | RecordType::IXFR) => ResponseCode::NotImp,
+            (Route::Domain(question), _) if is_internet => {
+                return self.in_domain(question).await.map(Some);
+            }
+            (Route::Domain(_), _) => ResponseCode::Refused,
+            (Route::Reverse(Some(ip)), kind) => match Box::pin(self.pointer(query, *ip)).await {
+                Ok(Some(record)) if matches!(kind, RecordType::PTR | RecordType::ANY) => {
+                    return Ok(Some(Rc::new(Answer::of(vec![Group::of(record)]))));
+                }
+                Ok(Some(_)) => ResponseCode::NoError,
+                _ if recurses => return Ok(None),
+                Ok(None) => ResponseCode::NXDomain,
+                Err(error) => return Err(error),
+            },
+            _ if recurses => return Ok(None),
+            (Route::Reverse(None), _) => ResponseCode::NXDomain,
+            (Route::Outside, _) => ResponseCode::Refused,
+        };
+        Ok(Some(Rc::new(Answer::empty(code))))
+    }
+
+    async fn in_domain(&self, question: &Question) -> Found {
+        let found = match question.kind {
+            RecordType::SOA | RecordType::NS => Box::pin(self.authorities(question)).await,
+            _ => self.look_up(question, ALIAS_DEPTH_MAX).await,
+        };
+        let (code, per_client) = match found {
+            Ok(answer) if answer.groups.is_empty() => (answer.code, answer.per_client),
+            Err(ReadError::NotFound) => (ResponseCode::NXDomain, false),
+            found => return found,
+        };
+        // The SOA record tells resolvers how long to cache a negative answer (RFC 2308).
+        let group = Group {
+            authorities: self.soa(question),
+            ..Group::default()
+        };
+        Ok(Rc::new(Answer {
+            code,
+            per_client,
+            ..Answer::of(vec![group])
+        }))
+    }
+
+    fn soa(&self, question: &Question) -> Vec<Encoded> {
+        let serial = (unix_time_ns() / 1_000_000_000) as u32;
+        Vec::from_iter(self.records(question).authority(serial))
+    }
+
+    /// The domain's NS or SOA records. As in Consul, they are the answer for any name in it.
+    async fn authorities(&self, question: &Question) -> Found {
+        let of_domain = Question {
+            name: question.domain.clone(),
+            kind: RecordType::NS,
+            domain: question.domain.clone(),
+            datacenter: None,
+            lookup: Lookup::Nothing,
+        };
+        let subject = Subject::Instances {
+            service: "consul",
+            tag: None,
+            connect: false,
+        };
+        let servers = self.cached(&of_domain, subject).await?;
+        if question.kind == RecordType::NS {
+            return Ok(servers);
+        }
+        let mut group = Group {
+            answers: self.soa(question),
+            ..Group::default()
+        };
+        for server in servers.draw(&self.resolver.random) {
+            group.authorities.extend_from_slice(&server.answers);
+            group.extras.extend_from_slice(&server.extras);
+        }
+        Ok(Rc::new(Answer::of(vec![group])))
+    }
+
+    /// The records of a name. `depth` is the number of CNAME records that may still be followed.
+    async fn look_up(&self, question: &Question, depth: usize) -> Found {
+        let subject = match &question.lookup {
+            Lookup::Service {
+                service,
+                tag,
+                connect,
+            } => Subject::Instances {
+                service,
+                tag: tag.as_deref(),
+                connect: *connect,
+            },
+            Lookup::Node(node) => Subject::Node(node),
+            Lookup::Query(name) => Subject::Query {
+                name,
+                client: self.client,
+            },
+            Lookup::Address(ip) => return Ok(Rc::new(self.records(question).literal(*ip))),
+            Lookup::Nothing => return Err(ReadError::NotFound),
+        };
+        let answer = self.cached(question, subject).await?;
+        let has_alias = answer.groups.iter().any(|group| group.alias.is_some());
+        match has_alias && depth > 0 && question.kind != RecordType::CNAME {
+            true => Ok(Box::pin(self.follow(&answer, question.kind, depth - 1)).await),
+            false => Ok(answer),
+        }
+    }
+
+    /// The answer that follows from a read of `subject`.
+    async fn cached(&self, question: &Question, subject: Subject<'_>) -> Found {
+        let Settings { options, cache, .. } = self.settings;
+        let (key, started) = ((question.name.clone(), question.kind), Instant::now());
+        let entry = cache.get(&key, self.token);
+        let age = |entry: &Entry| started.saturating_duration_since(entry.read_at.get());
+        let reusable = entry.as_deref().filter(|entry| {
+            options.use_cache && options.cache_max_age.is_none_or(|max| age(entry) < max)
+        });
+        if let Some(entry) = reusable.filter(|entry| age(entry) < CACHE_REFRESH) {
+            return Ok(Rc::clone(&entry.answer));
+        }
+        let late = async {
+            match reusable {
+                Some(_) => sleep(CACHE_REFRESH).await,
+                None => std::future::pending().await,
+            };
+            Err(ReadError::Failed("the read is late".to_owned()))
+        };
+        let reading = self.read(subject, question.datacenter.as_deref());
+        let document = match (reading.or(late).await, reusable) {
+            (Ok(document), _) => document,
+            (Err(ReadError::Failed(_)), Some(entry)) => return Ok(Rc::clone(&entry.answer)),
+            (Err(error), _) => {
+                cache.remove(&key);
+                return Err(error);
+            }
+        };
+        if let Some(entry) = entry.as_ref().filter(|entry| entry.document.is(&document)) {
+            entry.read_at.set(started);
+            return Ok(Rc::clone(&entry.answer));
+        }
+        let (records, json) = (self.records(question), document.visible()?);
+        let answer = Rc::new(match subject {
+            _ if question.kind == RecordType::NS => records.name_servers(&json)?,
+            Subject::Instances { service, .. } => records.service(service, &json)?,
+            // Each execution has its own order, so it is not cached.
+            Subject::Query { .. } => return records.executed(&json).map(Rc::new),
+            _ => records.node(&json)?,
+        });
+        let entry = Entry {
+            answer: Rc::clone(&answer),
+            document,
+            token: self.token.to_owned(),
+            read_at: Cell::new(started),
+        };
+        cache.put(key, entry);
+        Ok(answer)
+    }
+
+    /// Reads the catalog, and again at the leader if the result is too stale.
+    async fn read(
+        &self,
+        subject: Subject<'_>,
+        datacenter: Option<&str>,
+    ) -> Result<Document, ReadError> {
+        let (sources, options) = (&self.resolver.sources, &self.settings.options);
+        let mut read = Read {
+            subject,
+            datacenter: datacenter.filter(|name| *name != sources.datacenter),
+            token: self.token,
+            // As in Consul, `use_cache` implies `allow_stale`.
+            stale: options.allow_stale || options.use_cache,
+        };
+        let document = sources.catalog.read(read).await?;
+        if read.stale && document.last_contact > options.max_stale {
+            read.stale = false;
+            return sources.catalog.read(read).await;
+        }
+        if document.last_contact > STALE_COUNTED_AFTER {
+            sources.meter.count(Counted::DnsStale);
+        }
+        Ok(document)
+    }
+
+    fn records<'r>(&'r self, question: &'r Question) -> Records<'r> {
+        let own = self.resolver.sources.datacenter.as_str();
+        Records {
+            name: &question.name,
+            kind: question.kind,
+            domain: &question.domain,
+            datacenter: question.datacenter.as_deref().unwrap_or(own),
+            options: &self.settings.options,
+        }
+    }
+
+    /// The PTR record of a node with this address, or else of a service.
+    async fn pointer(&self, query: &Query, ip: IpAddr) -> Result<Option<Encoded>, ReadError> {
+        let records = Records {
+            name: query.name(),
+            kind: RecordType::PTR,
+            domain: self.settings.domains.first().ok_or(ReadError::NotFound)?,
+            datacenter: &self.resolver.sources.datacenter,
+            options: &self.settings.options,
+        };
+        let nodes = self.read(Subject::NodesAt(ip), None).await?.visible()?;
+        if let Some(record) = records.node_pointer(&nodes)? {
+            return Ok(Some(record));
+        }
+        let services = self.read(Subject::ServicesAt(ip), None).await?.visible()?;
+        records.service_pointer(&services)
+    }
+
+    /// Draws the groups of an answer, and adds the addresses of the first host names among them.
+    async fn follow(&self, answer: &Answer, kind: RecordType, depth: usize) -> Rc<Answer> {
+        let started = Instant::now();
+        let mut groups: Vec<Group> = answer.draw(&self.resolver.random).cloned().collect();
+        let aliased = groups
+            .iter_mut()
+            .filter_map(|group| Some((group.alias.take()?, group)));
+        for (alias, group) in aliased.take(ALIASES_MAX) {
+            let mut records = self.addresses(alias, kind, depth).await;
+            records.retain(|it| it.kind.is_ip_addr() || it.kind == RecordType::CNAME);
+            match kind {
+                RecordType::SRV => group.addresses.extend(records),
+                _ => group.answers.extend(records),
+            }
+            if started.elapsed() >= self.settings.options.recursor_timeout {
+                break;
+            }
+        }
+        Rc::new(Answer {
+            per_client: answer.per_client,
+            ..Answer::of(groups)
+        })
+    }
+
+    /// The records of a host name, from the catalog or a recursor. None after a failure: the client can ask itself.
+    async fn addresses(&self, name: Name, asked: RecordType, depth: usize) -> Vec<Encoded> {
+        let (inside, outside) = match asked {
+            RecordType::A | RecordType::AAAA => (asked, asked),
+            RecordType::SRV | RecordType::ANY => (RecordType::ANY, RecordType::A),
+            _ => return Vec::new(),
+        };
+        let Route::Domain(question) = Route::of(&name, inside, &self.settings.domains) else {
+            return self.recursed(name, outside).await.unwrap_or_default();
+        };
+        let Ok(answer) = Box::pin(self.look_up(&question, depth)).await else {
+            return Vec::new();
+        };
+        // They share one group, which has to fit into a datagram.
+        let groups = answer.draw(&self.resolver.random).take(ALIASES_MAX);
+        groups.flat_map(|group| group.answers.clone()).collect()
+    }
+
+    async fn recursed(&self, name: Name, kind: RecordType) -> Option<Vec<Encoded>> {
+        let mut message = Message::query();
+        message.metadata.recursion_desired = true;
+        message.add_query(Query::query(name, kind));
+        let request = Request::parse(&message.to_vec().ok()?, self.client, Transport::Udp).ok()?;
+        let Resolver {
+            recursors, random, ..
+        } = self.resolver;
+        let response = recursors.forward(&request, &self.settings.options, random);
+        let answers = Message::from_vec(&response.await.ok()?).ok()?.answers;
+        let encoded = answers
+            .into_iter()
+            .map(|it| Encoded::new(&it.name, it.ttl, it.data));
+        encoded.collect()
+    }
+}

@@ -1,0 +1,158 @@
+//! Reads the catalog on a server: that of its own datacenter through the gateway, others over the WAN.
+
+use std::{net::IpAddr, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use curia_gateway::{
+    AnswerBody, Gateway,
+    auth::{AclFilter, AclResolver, Principal, executed, found, sees_none},
+};
+use curia_http::wan::Wan;
+use curia_io::random::random_u64;
+use curia_query::{
+    CatalogQuery, PreparedQueryRead, RecordQuery,
+    catalog::{About, Instances, Narrow},
+    prepared::Execution,
+};
+use wire::{Index, Query, QueryBody, ReadMode, Wait};
+
+use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Subject};
+
+/// The catalog as a server reads it.
+pub struct ServerCatalog<G> {
+    gateway: G,
+    /// `None` with ACLs disabled.
+    acl_resolver: Option<Rc<AclResolver>>,
+    wan: Rc<Wan>,
+    node: String,
+    datacenter: String,
+}
+
+impl<G: Gateway> ServerCatalog<G> {
+    /// Reads through `gateway`, with the permissions that `acl_resolver` finds.
+    pub fn new(gateway: G, acl_resolver: Option<Rc<AclResolver>>, wan: Rc<Wan>) -> Self {
+        let info = gateway.info();
+        Self {
+            gateway,
+            acl_resolver,
+            wan,
+            node: info.node_name,
+            datacenter: info.datacenter,
+        }
+    }
+
+    async fn local(&self, read: Read<'_>) -> Result<Document, ReadError> {
+        let resolver = self.acl_resolver.as_deref();
+        let principal = match resolver {
+            // Boxed, so that lookups without ACLs keep no room for it.
+            Some(resolver) => Box::pin(resolver.bearer_of(&self.gateway, read.token)).await?,
+            None => Principal::ANYONE,
+        };
+        let (about, filter) = match read.subject {
+            Subject::Instances {
+                service,
+                tag,
+                connect,
+            } => {
+                let instances = Instances {
+                    service: service.to_owned(),
+                    connect,
+                    tags: tag.into_iter().map(str::to_owned).collect(),
+                    passing: false,
+                };
+                (About::Health(instances), AclFilter::CheckedServices)
+            }
+            Subject::Node(node) => (About::Node { node: node.into() }, AclFilter::NodeServices),
+            Subject::NodesAt(_) => (About::Nodes, AclFilter::Nodes),
+            Subject::ServicesAt(_) => (About::Services, AclFilter::ServiceNames),
+            Subject::Query { name, client } => {
+                return Box::pin(self.execute(read, name, client, &principal)).await;
+            }
+        };
+        let narrow = Narrow {
+            filter: read.subject.filter(),
+            ..Narrow::default()
+        };
+        let question = RecordQuery::Catalog(CatalogQuery { about, narrow });
+        let mut document = self.ask(&question, mode(read)).await?;
+        if sees_none(&principal, &question) {
+            document.json = Bytes::from_static(b"[]");
+        }
+        document.acl = resolver.map(|_| (filter, principal));
+        Ok(document)
+    }
+
+    /// Executes a prepared query with its own token, if it has one, and with its failover.
+    async fn execute(
+        &self,
+        read: Read<'_>,
+        name: &str,
+        client: IpAddr,
+        principal: &Principal,
+    ) -> Result<Document, ReadError> {
+        let how = Execution {
+            asked: name.to_owned(),
+            agent: self.node.clone(),
+            ip: client.to_string(),
+            seed: random_u64(),
+            datacenter: self.datacenter.clone(),
+            ..Execution::default()
+        };
+        let question = PreparedQueryRead::Execute(how.clone()).into();
+        let document = self.ask(&question, mode(read)).await?;
+        let outcome = found(&document.json)?.ok_or(ReadError::NotFound)?;
+        let (resolver, gateway) = (self.acl_resolver.as_deref(), &self.gateway);
+        let local = executed(resolver, gateway, principal, outcome, 0)
+            .await?
+            .json;
+        let json = (self.wan).fail_over(gateway, &how, mode(read), read.token, local);
+        Ok(Document {
+            json: json.await?,
+            ..document
+        })
+    }
+
+    /// The unfiltered result of a query.
+    async fn ask(&self, question: &RecordQuery, mode: ReadMode) -> Result<Document, ReadError> {
+        let query = Query {
+            mode,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::Record(question.encode()),
+        };
+        let answer = self.gateway.read(query).await?;
+        let AnswerBody::Document(text) = answer.body else {
+            return Err(ReadError::Failed("the result is not a document".to_owned()));
+        };
+        Ok(Document {
+            json: text.whole().await?,
+            acl: None,
+            last_contact: Duration::from_millis(answer.last_contact_ms),
+        })
+    }
+
+    async fn remote(&self, read: Read<'_>, datacenter: &str) -> Result<Document, ReadError> {
+        let there = Read {
+            datacenter: None,
+            ..read
+        };
+        let response = (self.wan).get(&self.gateway, datacenter, there.http_target(), read.token);
+        Document::from_response(response.await?).await
+    }
+}
+
+fn mode(read: Read<'_>) -> ReadMode {
+    match read.stale {
+        true => ReadMode::Stale,
+        false => ReadMode::Default,
+    }
+}
+
+impl<G: Gateway> Catalog for ServerCatalog<G> {
+    fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
+        match read.datacenter {
+            None => Box::pin(self.local(read)),
+            Some(datacenter) => Box::pin(self.remote(read, datacenter)),
+        }
+    }
+}

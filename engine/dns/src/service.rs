@@ -1,0 +1,211 @@
+//! Serves DNS over UDP and TCP on one executor.
+//!
+//! Datagrams that are received together and have the same question share one read of the catalog. Each still gets
+//! its own order of records. A TCP connection answers its requests one after the other.
+
+use std::{io, net::TcpListener, rc::Rc, time::Duration};
+
+use curia_config::dns::DnsOptions;
+use curia_io::{Interest, Readiness};
+use curia_runtime::{
+    accept::{Acceptor, accept_clients},
+    reactor,
+    stream::Stream,
+};
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use socket2::Socket;
+
+use crate::{
+    datagrams::{BATCH_MAX, DatagramSocket, Inbox, Peer},
+    recursor::{read_message, write_message},
+    request::{Request, Transport},
+    resolver::{Resolver, Sources},
+    route::Route,
+};
+
+/// UDP requests in progress, for all sockets. Further ones get SERVFAIL.
+pub(crate) const REQUESTS_MAX: usize = 4096;
+/// TCP connections, for all listeners. Further ones are closed.
+pub(crate) const CONNECTIONS_MAX: usize = 256;
+/// How long a TCP client may take to send a request, or to receive a response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The UDP and TCP sockets of one address.
+pub struct Listener {
+    udp: DatagramSocket,
+    tcp: TcpListener,
+}
+
+impl Listener {
+    /// Binds the UDP port that has the address of `tcp`.
+    ///
+    /// # Errors
+    /// When that port is taken, for example.
+    pub fn beside(tcp: &TcpListener) -> io::Result<Self> {
+        Ok(Self {
+            udp: DatagramSocket::bind(tcp.local_addr()?)?,
+            tcp: tcp.try_clone()?,
+        })
+    }
+}
+
+/// The DNS interface of an agent.
+pub struct DnsService {
+    resolver: Resolver,
+    /// Each UDP request in progress holds a clone.
+    requests: Rc<()>,
+    /// Each TCP connection holds a clone.
+    connections: Rc<()>,
+}
+
+/// UDP requests with the same question.
+struct Batch {
+    route: Route,
+    requests: Vec<Request>,
+    peers: Vec<Peer>,
+}
+
+impl Batch {
+    fn takes(&self, request: &Request) -> bool {
+        let first = &self.requests[0];
+        self.route.is_shared()
+            && first.has_question_of(&request.message)
+            && first.edns_version() == request.edns_version()
+    }
+}
+
+impl DnsService {
+    /// Serves `listeners` on the current executor, for as long as that runs.
+    ///
+    /// # Errors
+    /// When the kernel gives no io_uring.
+    pub fn start(
+        listeners: Vec<Listener>,
+        sources: Sources,
+        options: DnsOptions,
+    ) -> io::Result<Rc<Self>> {
+        let service = Rc::new(Self {
+            resolver: Resolver::new(sources, options),
+            requests: Rc::default(),
+            connections: Rc::default(),
+        });
+        for Listener { udp, tcp } in listeners {
+            let readable = Readiness::new(reactor::ring()?, Interest::Read);
+            glommio::spawn_local(Rc::clone(&service).serve_udp(Rc::new(udp), readable)).detach();
+            let service = Rc::clone(&service);
+            let serve = move |socket| service.accept(socket);
+            glommio::spawn_local(accept_clients(Acceptor::new(tcp)?, serve, |_| {})).detach();
+        }
+        Ok(service)
+    }
+
+    /// Applies reloaded settings, except the addresses.
+    pub fn configure(&self, options: &DnsOptions) {
+        self.resolver.configure(options);
+    }
+
+    async fn serve_udp(self: Rc<Self>, socket: Rc<DatagramSocket>, mut readable: Readiness) {
+        readable.ready(socket.fd()).await;
+        let mut inbox = Inbox::new();
+        loop {
+            let datagrams = socket.receive(&mut inbox);
+            let is_drained = datagrams.len() < BATCH_MAX;
+            for batch in self.batches(&socket, datagrams) {
+                self.start_batch(&socket, batch);
+            }
+            match is_drained {
+                true => readable.ready(socket.fd()).await,
+                false => reactor::let_others_run().await,
+            }
+        }
+    }
+
+    /// Groups requests by their question, and rejects unusable ones.
+    fn batches(&self, socket: &DatagramSocket, datagrams: Vec<(&[u8], Peer)>) -> Vec<Batch> {
+        let mut batches: Vec<Batch> = Vec::new();
+        for (message, peer) in datagrams {
+            let request = match Request::parse(message, peer.ip(), Transport::Udp) {
+                Ok(request) => request,
+                Err(rejection) => {
+                    socket.send(rejection.as_slice(), &mut [peer]);
+                    continue;
+                }
+            };
+            match batches.iter_mut().find(|batch| batch.takes(&request)) {
+                Some(batch) => {
+                    batch.requests.push(request);
+                    batch.peers.push(peer);
+                }
+                None => batches.push(Batch {
+                    route: self.resolver.route(&request),
+                    requests: vec![request],
+                    peers: vec![peer],
+                }),
+            }
+        }
+        batches
+    }
+
+    fn start_batch(self: &Rc<Self>, socket: &Rc<DatagramSocket>, mut batch: Batch) {
+        let count = batch.requests.len();
+        if Rc::strong_count(&self.requests) - 1 + count > REQUESTS_MAX {
+            let responses = (self.resolver).fail(&batch.requests, "too many requests in progress");
+            return socket.send(&responses, &mut batch.peers);
+        }
+        let counted = vec![Rc::clone(&self.requests); count];
+        let (service, socket) = (Rc::clone(self), Rc::clone(socket));
+        let answering = async move {
+            let responses = service
+                .resolver
+                .respond(&batch.route, &batch.requests)
+                .await;
+            socket.send(&responses, &mut batch.peers);
+            drop(counted);
+        };
+        // Boxed, because the executor copies a task's future several times.
+        glommio::spawn_local(Box::pin(answering)).detach();
+    }
+
+    fn accept(self: &Rc<Self>, socket: Socket) {
+        if Rc::strong_count(&self.connections) > CONNECTIONS_MAX {
+            return;
+        }
+        let (service, counted) = (Rc::clone(self), Rc::clone(&self.connections));
+        let serving = async move {
+            // Every error only ends the connection.
+            let _ = service.serve_tcp(socket).await;
+            drop(counted);
+        };
+        glommio::spawn_local(serving).detach();
+    }
+
+    async fn serve_tcp(&self, socket: Socket) -> io::Result<()> {
+        let peer = socket.peer_addr()?.as_socket();
+        let source = peer.ok_or(io::ErrorKind::InvalidInput)?.ip().to_canonical();
+        socket.set_tcp_nodelay(true)?;
+        let mut stream = Stream::new(socket)?;
+        loop {
+            let message = read_message(&mut stream).or(timed_out()).await?;
+            let responses = match Request::parse(&message, source, Transport::Tcp) {
+                Ok(request) => {
+                    let route = self.resolver.route(&request);
+                    self.resolver.respond(&route, &[request]).await
+                }
+                Err(Some(rejection)) => vec![rejection],
+                Err(None) => return Ok(()),
+            };
+            for response in responses {
+                write_message(&mut stream, &response)
+                    .or(timed_out())
+                    .await?;
+            }
+            reactor::let_others_run().await;
+        }
+    }
+}
+
+async fn timed_out<T>() -> io::Result<T> {
+    sleep(CONNECTION_TIMEOUT).await;
+    Err(io::ErrorKind::TimedOut.into())
+}

@@ -1,0 +1,382 @@
+//! Tests of the resolver and the service on a fake catalog.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    io::Read as _,
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    rc::Rc,
+    sync::mpsc,
+    time::Duration,
+};
+
+use curia_config::dns::DnsOptions;
+use curia_registry::tokens::Tokens;
+use futures_lite::future::poll_once;
+use glommio::{LocalExecutorBuilder, Placement, timer::sleep};
+use hickory_proto::{
+    op::{Edns, Message, Query, ResponseCode},
+    rr::{Name, RecordType},
+};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use crate::{
+    DnsService, Listener, Sources,
+    catalog::{Catalog, Document, Read, ReadError, Reading},
+    datagrams::DATAGRAM_BYTES_MAX,
+    records::NAME_SERVERS_MAX,
+    recursor::RECURSIONS_MAX,
+    request::{Request, Transport},
+    resolver::{ALIAS_DEPTH_MAX, ALIASES_MAX, CACHE_REFRESH, Resolver},
+    service::{CONNECTIONS_MAX, REQUESTS_MAX},
+};
+
+const WEB: &str = "web.service.consul.";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Answers each read by its HTTP target, and holds back one about the service `slow`.
+#[derive(Clone)]
+struct Fake {
+    result: Rc<dyn Fn(&str) -> Value>,
+    error: Rc<RefCell<Option<ReadError>>>,
+    last_contact: Rc<Cell<Duration>>,
+    reads: Rc<RefCell<Vec<String>>>,
+}
+
+impl Catalog for Fake {
+    fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
+        let target = read.http_target();
+        self.reads.borrow_mut().push(target.clone());
+        Box::pin(async move {
+            if target.contains("/slow") {
+                sleep(PATIENCE).await;
+            }
+            let document = Document {
+                json: (self.result)(&target).to_string().into(),
+                acl: None,
+                last_contact: self.last_contact.get(),
+            };
+            self.error.borrow().clone().map_or(Ok(document), Err)
+        })
+    }
+}
+
+impl Fake {
+    fn new(result: impl Fn(&str) -> Value + 'static) -> Self {
+        Self {
+            result: Rc::new(result),
+            error: Rc::default(),
+            last_contact: Rc::default(),
+            reads: Rc::default(),
+        }
+    }
+
+    /// Every service has so many instances, each on its own node.
+    fn with_instances(count: u32) -> Self {
+        let address = |number| Ipv4Addr::from_bits(0x0a00_0000 + number).to_string();
+        let all: Value = (0..count).map(|it| instance(it, &address(it))).collect();
+        Self::new(move |_| all.clone())
+    }
+
+    fn sources(&self) -> Sources {
+        Sources {
+            catalog: Box::new(self.clone()),
+            tokens: Tokens::of(Default::default()),
+            datacenter: "dc1".into(),
+            meter: Default::default(),
+        }
+    }
+
+    fn resolver(&self, change: impl FnOnce(&mut DnsOptions)) -> Resolver {
+        let mut options = DnsOptions::default();
+        change(&mut options);
+        Resolver::new(self.sources(), options)
+    }
+}
+
+fn instance(number: u32, address: &str) -> Value {
+    json!({
+        "Node": {"Node": format!("n{number}"), "Address": address, "Meta": {"rack": "r1"}},
+        "Service": {"Port": 80},
+    })
+}
+
+fn on_executor(test: impl AsyncFnOnce() + Send + 'static) {
+    let executor = LocalExecutorBuilder::new(Placement::Unbound).spawn(move || test());
+    executor.unwrap().join().unwrap();
+}
+
+fn question(name: &str, kind: RecordType, edns_bytes: Option<u16>) -> Vec<u8> {
+    let mut message = Message::query();
+    message.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
+    if let Some(bytes) = edns_bytes {
+        let mut edns = Edns::new();
+        edns.set_max_payload(bytes);
+        message.set_edns(edns);
+    }
+    message.to_vec().unwrap()
+}
+
+/// The response, which must parse and respect the request's size limit.
+async fn respond(resolver: &Resolver, message: &[u8], transport: Transport) -> Option<Message> {
+    let request = Request::parse(message, Ipv4Addr::LOCALHOST.into(), transport).ok()?;
+    let (route, bytes_max) = (resolver.route(&request), request.response_bytes_max());
+    let response = resolver.respond(&route, &[request]).await.remove(0);
+    assert!(response.len() <= bytes_max, "{} bytes", response.len());
+    Some(Message::from_vec(&response).unwrap())
+}
+
+async fn ask(resolver: &Resolver, name: &str, kind: RecordType) -> Message {
+    let response = respond(resolver, &question(name, kind, None), Transport::Tcp).await;
+    response.unwrap()
+}
+
+#[test]
+fn responses_are_filled_with_whole_instances_up_to_the_size_limit() {
+    on_executor(async || {
+        let fake = Fake::with_instances(1500);
+        for (truncates, plain) in [(false, false), (true, true)] {
+            let resolver = fake.resolver(|options| {
+                (options.enable_truncate, options.disable_compression) = (truncates, plain);
+            });
+            for (transport, edns_bytes, at_least) in [
+                (Transport::Udp, None, 3),
+                (Transport::Udp, Some(1232), 10),
+                (Transport::Udp, Some(u16::MAX), 600),
+                (Transport::Tcp, None, 600),
+            ] {
+                let message = question(WEB, RecordType::SRV, edns_bytes);
+                let response = respond(&resolver, &message, transport).await.unwrap();
+                assert_eq!(response.truncation, truncates);
+                assert!((at_least..at_least * 3).contains(&response.answers.len()));
+                for (srv, address) in response.answers.iter().zip(&response.additionals) {
+                    assert_eq!(srv.data.to_string(), format!("1 1 80 {}", address.name));
+                }
+                assert!(response.additionals.len() >= response.answers.len());
+            }
+        }
+        let resolver = fake.resolver(|it| (it.addresses_max, it.enable_truncate) = (5, true));
+        let response = ask(&resolver, WEB, RecordType::A).await;
+        assert_eq!((response.answers.len(), response.truncation), (5, false));
+        let servers = ask(&resolver, "consul.", RecordType::NS).await;
+        assert_eq!(servers.answers.len(), NAME_SERVERS_MAX);
+    });
+}
+
+#[test]
+fn a_cached_answer_comes_in_every_order_and_each_lookup_reads() {
+    on_executor(async || {
+        let fake = Fake::with_instances(3);
+        let resolver = fake.resolver(|_| {});
+        let mut orders = BTreeSet::new();
+        for _ in 0..300 {
+            let answers = ask(&resolver, WEB, RecordType::A).await.answers;
+            orders.insert(Vec::from_iter(answers.iter().map(|it| it.data.to_string())));
+        }
+        assert_eq!((orders.len(), fake.reads.borrow().len()), (6, 300));
+    });
+}
+
+#[test]
+fn a_result_beyond_max_stale_is_read_again_at_the_leader() {
+    on_executor(async || {
+        let fake = Fake::with_instances(1);
+        let (stale, fresh) = ("/v1/health/service/web?stale=", "/v1/health/service/web?");
+        for (allow_stale, last_contact_s, reads) in [
+            (true, 5, &[stale][..]),
+            (true, 6, &[stale, fresh]),
+            (false, 0, &[fresh]),
+        ] {
+            let max_stale = Duration::from_secs(5);
+            let resolver =
+                fake.resolver(|it| (it.allow_stale, it.max_stale) = (allow_stale, max_stale));
+            fake.last_contact.set(Duration::from_secs(last_contact_s));
+            ask(&resolver, WEB, RecordType::A).await;
+            assert_eq!(fake.reads.take(), reads);
+        }
+    });
+}
+
+#[test]
+fn use_cache_outlasts_an_outage_but_not_its_max_age_or_a_denial() {
+    on_executor(async || {
+        let fake = Fake::with_instances(1);
+        let cached = fake.resolver(|it| it.use_cache = true);
+        let aged =
+            fake.resolver(|it| (it.use_cache, it.cache_max_age) = (true, Some(CACHE_REFRESH)));
+        let uncached = fake.resolver(|_| {});
+        let code = async |resolver| ask(resolver, WEB, RecordType::A).await.response_code;
+        for resolver in [&cached, &aged, &uncached] {
+            assert_eq!(code(resolver).await, ResponseCode::NoError);
+        }
+        sleep(CACHE_REFRESH).await;
+        fake.error
+            .replace(Some(ReadError::Failed("no leader".into())));
+        assert_eq!(code(&cached).await, ResponseCode::NoError);
+        assert_eq!(code(&aged).await, ResponseCode::ServFail);
+        assert_eq!(code(&uncached).await, ResponseCode::ServFail);
+        fake.error
+            .replace(Some(ReadError::Denied("no token".into())));
+        assert_eq!(code(&cached).await, ResponseCode::ServFail);
+        fake.error
+            .replace(Some(ReadError::Failed("no leader".into())));
+        assert_eq!(code(&cached).await, ResponseCode::ServFail);
+    });
+}
+
+#[test]
+fn aliases_max_and_alias_depth_max_are_reached() {
+    on_executor(async || {
+        let fake = Fake::new(|target| match target {
+            _ if target.contains("/ping") => json!([instance(0, "pong.service.consul")]),
+            _ if target.contains("/pong") => json!([instance(0, "ping.service.consul")]),
+            _ => (0..20)
+                .map(|it| instance(it, &format!("{it:08x}.addr.consul")))
+                .collect(),
+        });
+        let resolver =
+            fake.resolver(|it| (it.node_meta_txt, it.recursor_timeout) = (false, PATIENCE));
+        let endless = ask(&resolver, "ping.service.consul.", RecordType::A).await;
+        assert_eq!(endless.answers.len(), 1 + ALIAS_DEPTH_MAX);
+        let many = ask(&resolver, WEB, RecordType::SRV).await;
+        assert_eq!(
+            (many.answers.len(), many.additionals.len()),
+            (20, ALIASES_MAX)
+        );
+        let one = ask(&resolver, WEB, RecordType::A).await.answers;
+        let kinds = Vec::from_iter(one.iter().map(|record| record.record_type()));
+        assert_eq!(kinds, [RecordType::CNAME, RecordType::A]);
+    });
+}
+
+#[test]
+fn recursions_max_is_reached_and_local_names_are_still_answered() {
+    on_executor(async || {
+        let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let recursors = vec![silent.local_addr().unwrap()];
+        let resolver = Fake::with_instances(1)
+            .resolver(|it| (it.recursors, it.recursor_timeout) = (recursors, PATIENCE));
+        let mut waiting = Vec::new();
+        for _ in 0..RECURSIONS_MAX {
+            let mut asking = Box::pin(ask(&resolver, "example.test.", RecordType::A));
+            assert!(poll_once(&mut asking).await.is_none());
+            waiting.push(asking);
+        }
+        let refused = poll_once(ask(&resolver, "example.test.", RecordType::A)).await;
+        assert_eq!(refused.unwrap().response_code, ResponseCode::ServFail);
+        assert_eq!(ask(&resolver, WEB, RecordType::A).await.answers.len(), 1);
+    });
+}
+
+/// Runs `client` against a service on `ip`.
+fn with_service(ip: &'static str, client: impl FnOnce(u16)) {
+    let (tell, told) = mpsc::channel();
+    let (running, stopped) = mpsc::channel::<()>();
+    let serving = std::thread::spawn(move || {
+        on_executor(async move || {
+            let (port, listener) = std::iter::repeat_with(|| TcpListener::bind((ip, 0)).unwrap())
+                .find_map(|tcp| Some((tcp.local_addr().ok()?.port(), Listener::beside(&tcp).ok()?)))
+                .unwrap();
+            let sources = Fake::with_instances(1).sources();
+            DnsService::start(vec![listener], sources, DnsOptions::default()).unwrap();
+            tell.send(port).unwrap();
+            while stopped.try_recv() == Err(mpsc::TryRecvError::Empty) {
+                sleep(Duration::from_millis(10)).await;
+            }
+        });
+    });
+    client(told.recv().unwrap());
+    drop(running);
+    serving.join().unwrap();
+}
+
+fn udp_client(server: SocketAddr) -> UdpSocket {
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.connect(server).unwrap();
+    socket
+}
+
+fn exchange(socket: &UdpSocket, message: &[u8]) -> ResponseCode {
+    socket.send(message).unwrap();
+    let mut response = [0; 512];
+    let length = socket.recv(&mut response).unwrap();
+    assert_eq!(response[..2], message[..2]);
+    Message::from_vec(&response[..length])
+        .unwrap()
+        .response_code
+}
+
+#[test]
+fn requests_max_and_connections_max_are_reached() {
+    with_service("127.0.0.1", |port| {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let socket = udp_client(address);
+        let [slow, web] = ["slow.service.consul.", WEB].map(|it| question(it, RecordType::A, None));
+        for waiting in 1..REQUESTS_MAX {
+            socket.send(&slow).unwrap();
+            if waiting % 64 == 63 {
+                assert_eq!(exchange(&socket, &web), ResponseCode::NoError);
+            }
+        }
+        socket.send(&slow).unwrap();
+        assert_eq!(exchange(&socket, &web), ResponseCode::ServFail);
+
+        let connect = |_| TcpStream::connect(address).unwrap();
+        let mut connections: Vec<TcpStream> = (0..=CONNECTIONS_MAX).map(connect).collect();
+        assert_eq!(connections.pop().unwrap().read(&mut [0]).unwrap(), 0);
+        let last = connections.last_mut().unwrap();
+        last.set_nonblocking(true).unwrap();
+        assert!(last.read(&mut [0]).is_err(), "it is still open");
+    });
+}
+
+#[test]
+fn a_wildcard_socket_responds_from_the_address_that_was_asked_and_rejects_bad_requests() {
+    let has_ipv6 = TcpListener::bind("[::]:0").is_ok();
+    for wildcard in ["0.0.0.0", if has_ipv6 { "::" } else { "0.0.0.0" }] {
+        with_service(wildcard, |port| {
+            // A connected socket discards datagrams from other addresses.
+            let socket = udp_client(([127, 0, 0, 9], port).into());
+            let valid = question(WEB, RecordType::A, Some(1232));
+            let changed = |at: usize, byte: u8| [&valid[..at], &[byte], &valid[at + 1..]].concat();
+            // The padding option of EDNS, in place of the OPT record's empty data.
+            let padded = |bytes: usize| {
+                let data = bytes - valid.len();
+                let option = [data as u16, 12, data as u16 - 4].map(u16::to_be_bytes);
+                let mut message = [&valid[..valid.len() - 2], option.as_flattened()].concat();
+                message.resize(bytes, 0);
+                message
+            };
+            // Neither a fragment nor a response is answered.
+            socket.send(&valid[..5]).unwrap();
+            socket.send(&changed(2, 0x80)).unwrap();
+            for (message, code) in [
+                (valid.clone(), ResponseCode::NoError),
+                (valid[..20].to_vec(), ResponseCode::FormErr),
+                (padded(DATAGRAM_BYTES_MAX), ResponseCode::NoError),
+                (padded(DATAGRAM_BYTES_MAX + 1), ResponseCode::FormErr),
+                (changed(5, 2), ResponseCode::FormErr),
+                (changed(2, 0x28), ResponseCode::NotImp),
+            ] {
+                assert_eq!(exchange(&socket, &message), code);
+            }
+        });
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_request_is_rejected_or_gets_a_valid_response(
+        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
+    ) {
+        let mut message = question("_web._v1.service.dc1.consul.", RecordType::SRV, Some(600));
+        for (at, byte) in changes {
+            *at.get_mut(&mut message) = byte;
+        }
+        let resolver = Fake::with_instances(12).resolver(|_| {});
+        let response = futures_lite::future::block_on(respond(&resolver, &message, Transport::Udp));
+        prop_assert!(response.is_none_or(|it| it.id.to_be_bytes() == message[..2]));
+    }
+}
