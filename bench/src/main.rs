@@ -27,6 +27,8 @@ enum Mode {
     Compare(bench::measure::commands::compare::Options),
     /// Measure: health and catalog reads and blocking queries, alternating with Consul.
     Discovery(bench::measure::commands::discovery::Options),
+    /// Measure: DNS lookups of services, alternating with Consul.
+    Dns(bench::measure::commands::dns::Options),
     /// Measure: the cost of an operation and the memory per key at several numbers of keys.
     Scale(bench::measure::commands::scale::Options),
     /// Measure: memory use with a million keys, and restart time.
@@ -72,6 +74,7 @@ fn main() -> ExitCode {
         Mode::Floor(options) => bench::measure::commands::floor::run(options),
         Mode::Compare(options) => bench::measure::commands::compare::run(options),
         Mode::Discovery(options) => bench::measure::commands::discovery::run(options),
+        Mode::Dns(options) => bench::measure::commands::dns::run(options),
         Mode::Scale(options) => bench::measure::commands::scale::run(options),
         Mode::Memory(options) => bench::measure::commands::memory::run(options),
         Mode::Failover(options) => bench::measure::commands::failover::run(options),

@@ -2,6 +2,7 @@
 
 pub mod compare;
 pub mod discovery;
+pub mod dns;
 pub mod failover;
 pub mod floor;
 pub mod latency;
