@@ -140,10 +140,6 @@ fn a_cluster_is_rebuilt_from_s3_after_the_loss_of_the_leading_agent_and_all_serv
     let s3 = Seaweedfs::start(storage.home(), storage.ip(0));
     let file = |name: &str| storage.home().join(name);
     populate(&old[0]);
-    // A new SeaweedFS stalls the second write for some seconds, during which the load would only grow.
-    for key in ["first", "second"] {
-        s3.put(key, key);
-    }
     let addresses: Vec<_> = old.servers.iter().map(Server::http_address).collect();
     let load = Load::start(&addresses, 2, 100);
     load.wait_for_more(50);

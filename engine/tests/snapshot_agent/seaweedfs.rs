@@ -25,8 +25,6 @@ const PARTS: [&str; 4] = ["master", "volume", "filer", "s3"];
 /// A server with the bucket `backups`.
 pub struct Seaweedfs {
     _process: Running,
-    /// The HTTP port and the gRPC port of each of [`PARTS`].
-    ports: [[u16; 2]; 4],
     pub endpoint: String,
     bucket: Bucket,
     admin: Credentials,
@@ -58,7 +56,7 @@ impl Seaweedfs {
         )
         .unwrap();
 
-        // Its parts also talk over sockets in /tmp that are named by port, so an own address is not enough.
+        // Each part has an HTTP port and a gRPC port.
         let listeners = PARTS.map(|_| [(); 2].map(|()| TcpListener::bind((ip, 0)).unwrap()));
         let ports = listeners.map(|pair| pair.map(|one| one.local_addr().unwrap().port()));
         let mut command = Command::new(program);
@@ -87,7 +85,6 @@ impl Seaweedfs {
             .accept_encoding("identity");
         let s3 = Self {
             _process: Running::start(command, home.join("seaweedfs.out")),
-            ports,
             bucket: Bucket::new(
                 endpoint.parse().unwrap(),
                 UrlStyle::Path,
@@ -147,13 +144,5 @@ impl Seaweedfs {
             .collect();
         keys.sort();
         keys
-    }
-}
-
-impl Drop for Seaweedfs {
-    fn drop(&mut self) {
-        for (part, [_, grpc]) in PARTS.iter().zip(self.ports) {
-            let _ = fs::remove_file(format!("/tmp/seaweedfs-{part}-grpc-{grpc}.sock"));
-        }
     }
 }
