@@ -102,6 +102,8 @@ fn an_agent_that_cannot_save_says_so_and_hands_over() {
     };
     let (mut first, first_folder) = start("first");
     first.wait_for_output("Saved snapshot");
+    // It does not stop the agent, which the rest of the test needs.
+    first.signal(libc::SIGHUP);
     let (mut second, folder) = start("second");
     wait_for_checks(server, 3, &["passing"]);
     assert_eq!(names_in(&folder), [""; 0], "a standby saves nothing");
@@ -156,6 +158,34 @@ fn an_agent_that_cannot_save_says_so_and_hands_over() {
         let inspected = finish(curia(&["snapshot", "inspect", file.to_str().unwrap()]), "");
         assert!(inspected.out.contains("ACLToken"), "{inspected:?}");
     }
+}
+
+#[test]
+fn a_directory_that_fails_does_not_stop_the_other_destinations() {
+    let group = Group::formed(1, &[]);
+    let folders = ["first", "second"].map(|name| group.home().join(name));
+    for folder in &folders {
+        fs::create_dir(folder).unwrap();
+    }
+    let blocks = folders.each_ref().map(|path| json!({ "path": path }));
+    let config = json!({"snapshot_agent": {"backup_destinations": {"local_storage": blocks}}});
+    let file = group.home().join("snapshot-agent.json");
+    fs::write(&file, config.to_string()).unwrap();
+    let file = format!("-config-file={}", file.display());
+    let mut command = agent(&group[0], &["-interval=200ms", "-retain=0", &file]);
+    command.env("TMPDIR", group.home());
+    let running = Running::start(command, group.home().join("snapshot-agent.out"));
+    running.wait_for_output("Saved snapshot");
+
+    fs::rename(&folders[0], group.home().join("unmounted")).unwrap();
+    running.wait_for_output(&format!(
+        "Backup failed: directory {}: ",
+        folders[0].display()
+    ));
+    let count = names_in(&folders[1]).len();
+    wait_for("another archive", || {
+        check(names_in(&folders[1]).len() > count, || running.output())
+    });
 }
 
 #[test]

@@ -13,6 +13,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use signal_hook::consts::SIGHUP;
+
 use super::{
     LOG,
     backup::Backup,
@@ -103,6 +105,11 @@ impl Events {
                 return Ok(Wake::Deadline);
             };
             return match event {
+                // Scripts send it to reload, and a service manager would not restart after a clean exit.
+                Event::Signal(SIGHUP) => {
+                    log::warn!(target: LOG, "SIGHUP is ignored: restart the snapshot agent to reload its configuration");
+                    continue;
+                }
                 Event::Signal(signal) if child::ends(signal) => Err(End::Shutdown),
                 Event::News(News::BackupEnded(outcome)) => Ok(Wake::BackupEnded(outcome)),
                 Event::News(News::Lock(candidacy, change)) if candidacy == self.candidacy => {

@@ -90,11 +90,12 @@ pub(super) fn bucket(
             format!("s3.{region}.amazonaws.com{country}")
         });
     let endpoint = endpoint_url(&endpoint).ok_or(
-        "-aws-s3-endpoint (s3_endpoint, AWS_S3_ENDPOINT): must be https://HOST[:PORT] or \
-         http://HOST[:PORT], without credentials or a query",
+        "-aws-s3-endpoint (s3_endpoint, AWS_S3_ENDPOINT): must be an https:// or http:// URL \
+         without credentials or a query",
     )?;
     // An IP address has no subdomains, and a wildcard certificate covers only one label.
     let is_subdomain = matches!(endpoint.host(), Some(Host::Domain(host)) if host != "localhost")
+        && endpoint.path() == "/"
         && !name.contains(|c: char| c == '.' || c == '_' || c.is_ascii_uppercase());
     let style = match values.is_on("aws_storage.s3_force_path_style")? || !is_subdomain {
         true => UrlStyle::Path,
@@ -104,10 +105,9 @@ pub(super) fn bucket(
 }
 
 fn endpoint_url(text: &str) -> Option<Url> {
-    let url = match text.contains("://") {
-        true => Url::parse(text),
-        false => Url::parse(&format!("https://{text}")),
-    };
+    let scheme = if text.contains("://") { "" } else { "https://" };
+    // Without the final slash, the bucket's name would replace the last segment of a path.
+    let url = Url::parse(&format!("{scheme}{}/", text.trim_end_matches('/')));
     url.ok().filter(|url| {
         matches!(url.scheme(), "http" | "https")
             && url.username().is_empty()

@@ -69,10 +69,9 @@ impl Config {
         mut merged: Merged,
         environment: Environment<'_>,
     ) -> Result<Self, String> {
-        let Destinations {
-            all,
-            first_directory,
-        } = Destinations::new(&mut merged, environment)?;
+        let Destinations { all, directory } = Destinations::new(&mut merged, environment)?;
+        // With several destinations, a full or missing directory must not stop the download for the others.
+        let only_directory = directory.filter(|_| all.len() == 1);
         let Merged {
             values,
             mut warnings,
@@ -107,7 +106,7 @@ impl Config {
                 client: client(&flags)?,
                 scratch_path: scratch_path
                     .transpose()?
-                    .or(first_directory)
+                    .or(only_directory)
                     .unwrap_or_else(env::temp_dir),
                 destinations: all,
                 retain: retain.unwrap_or(RETAIN),
@@ -155,7 +154,8 @@ impl Election {
 #[derive(Default)]
 struct Destinations {
     all: Vec<Box<dyn Storage>>,
-    first_directory: Option<PathBuf>,
+    /// The last directory among them.
+    directory: Option<PathBuf>,
 }
 
 impl Destinations {
@@ -184,7 +184,7 @@ impl Destinations {
     }
 
     fn add_directory(&mut self, path: PathBuf) {
-        self.first_directory.get_or_insert_with(|| path.clone());
+        self.directory = Some(path.clone());
         self.all.push(Box::new(Directory(path)));
     }
 }

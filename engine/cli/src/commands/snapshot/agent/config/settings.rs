@@ -19,7 +19,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     ("max-failures", "snapshot.max_failures", "N", "Number of failed backups in a row after which the leader gives up the lock [default: 3]"),
     ("service", "snapshot.service", "NAME", "Name of the service that the agent registers [default: consul-snapshot]"),
     ("deregister-after", "snapshot.deregister_after", "DURATION", "Time after which the service of a dead agent is removed; 0 keeps it [default: 72h]"),
-    ("local-scratch-path", "snapshot.local_scratch_path", "DIR", "Directory that holds a snapshot until it is stored [default: the local path, or else $TMPDIR]"),
+    ("local-scratch-path", "snapshot.local_scratch_path", "DIR", "Directory that holds a snapshot until it is stored [default: the local path if it is the only destination, or else $TMPDIR]"),
     ("log-level", "log.level", "LEVEL", "trace, debug, info, warn or err [default: info]"),
     ("log-json", "log.json", SWITCH, "Writes the log as JSON lines"),
     ("local-path", "local_storage.path", "DIR", "Directory for snapshots, unless a bucket is set [default: .]"),

@@ -111,6 +111,12 @@ fn each_block_of_backup_destinations_is_a_destination() {
         destinations(&config),
         ["s3://a/", "s3://b/x/last.snap", "directory /"]
     );
+    assert_eq!(config.backup.scratch_path, env::temp_dir());
+}
+
+#[test]
+fn a_single_directory_is_also_the_scratch_path() {
+    let config = config("--local-path=/", "").unwrap();
     assert_eq!(config.backup.scratch_path, PathBuf::from("/"));
 }
 
@@ -128,6 +134,10 @@ fn the_bucket_is_a_subdomain_where_that_can_work() {
             "https://s3.example/b/",
         ),
         ("b --aws-s3-endpoint=http://[::1]:1", "http://[::1]:1/b/"),
+        (
+            "b --aws-s3-endpoint=s3.example/v1/s3",
+            "https://s3.example/v1/s3/b/",
+        ),
     ] {
         let given = command_line(&format!("--aws-s3-region=r --aws-s3-bucket={flags}"));
         let values = Merged::new(&given).values;
@@ -184,6 +194,14 @@ fn mistakes_are_refused_by_name_and_without_secrets() {
             "s3_kms_key: KMS is not",
         ),
         ("local_storage {} local_storage {}", "more than once"),
+        (
+            r#"backup_destinations { local_storage { path = "" } }"#,
+            "lacks local_storage.path",
+        ),
+        (
+            r#"backup_destinations { aws_storage { s3_bucket = "" } }"#,
+            "lacks aws_storage.s3_bucket",
+        ),
         (
             r#"backup_destinations { google_storage { bucket = "x" } }"#,
             "Google Cloud",

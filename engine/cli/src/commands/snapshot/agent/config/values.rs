@@ -158,6 +158,12 @@ impl Merged {
             for block in blocks(listed) {
                 let mut values = Values::default();
                 self.take(&mut values, kind, block, &origin);
+                if let Some(key) = required_key(kind).filter(|key| values.get(key).is_none()) {
+                    // Skipping the block would silently drop a destination.
+                    self.errors.push(format!(
+                        "{origin}: a block lacks {key}: set it, or remove the block"
+                    ));
+                }
                 self.destinations.push(values);
             }
         }
@@ -173,6 +179,15 @@ impl Merged {
             }
         }
         members
+    }
+}
+
+/// The key without which a block of `backup_destinations` names no destination.
+fn required_key(kind: &str) -> Option<&'static str> {
+    match kind {
+        "local_storage" => Some("local_storage.path"),
+        "aws_storage" => Some("aws_storage.s3_bucket"),
+        _ => None,
     }
 }
 
