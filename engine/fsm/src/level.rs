@@ -13,6 +13,7 @@ use crate::{
     records::{RecordOp, packed},
     replication,
     replication::Replication,
+    restore::piecewise,
     txn_catalog::MixedOp,
 };
 
@@ -35,7 +36,8 @@ pub fn raise(feature_level: u32) -> Bytes {
 }
 
 /// The feature level that an encoded command needs, and the name of the feature. `None` for level 1, and for
-/// a command that does not decode. Only the bodies of catalog, token and role writes are decoded.
+/// a command that does not decode. Only the bodies of catalog, token and role writes and of restores are
+/// decoded.
 pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
     use RecordKind::{AclBootstrap, AclRoleSet, AclTokenSet, Register};
 
@@ -44,6 +46,9 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
     };
     if Replication::decode(&record).is_some() {
         return Some((replication::LEVEL, "Replication between datacenters"));
+    }
+    if piecewise::Step::decode(&record).is_some() {
+        return Some((piecewise::LEVEL, "A restore into a staged state"));
     }
     if !matches!(
         record.kind,

@@ -7,6 +7,9 @@
 //! State, digest and applied index change in one step. No entry is applied twice or skipped: an entry's
 //! index must be the applied index plus one, or the server stops.
 //!
+//! Rows and outcomes carry the *client index*: the log index plus the state's index offset, which a restore
+//! raises. [`Fsm::applied`], views and digests use the log index.
+//!
 //! A command that this build cannot decode also stops the server, unless it is marked as safe to skip:
 //! continuing without it would make this replica diverge.
 //!
@@ -36,11 +39,12 @@ mod tests;
 mod txn;
 
 use curia_fault::mutant;
-use curia_state::{Store, TableViews, Txn, schema::Change};
+use curia_state::{Store, TableViews, Tables, Txn, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
 use lookahead::{Decoded, Lookahead};
 use records::RecordOp;
+use restore::piecewise::{self, Staged};
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
 
@@ -63,7 +67,7 @@ pub enum Outcome {
     Mixed(Box<TxnOutcome>),
 }
 
-/// Callback that receives the changes of each entry.
+/// Callback that receives the client index and the changes of each entry.
 pub type Watch<'w> = &'w mut dyn FnMut(Index, &[Change]);
 
 /// A fatal error: the server must stop, or it would serve a state that differs from the cluster's.
@@ -103,7 +107,7 @@ pub struct FsmView {
     pub index: Index,
     /// Term of the last applied entry.
     pub term: Term,
-    /// State digest at `index`.
+    /// Digest of `tables`.
     pub digest: u64,
     /// Feature level at `index`.
     pub feature_level: u32,
@@ -115,6 +119,10 @@ pub struct FsmView {
 #[derive(Debug)]
 pub struct Fsm {
     store: Store,
+    /// The state that a restore is building.
+    staged: Option<Staged>,
+    /// For each switch in the last run: its log index, and the index offset before it.
+    switches: Vec<(Index, u64)>,
     applied: Index,
     term: Term,
     digests: DigestHistory,
@@ -131,7 +139,10 @@ fn finish(mut txn: Txn<'_>, applied: Index, told: usize, watch: &mut Option<Watc
         // A blocking query on a service waits for the service's row in the index table.
         txn.settle();
         if txn.changes().len() > told {
-            watch(applied, &txn.changes()[told..]);
+            watch(
+                Index(applied.0 + txn.index_offset()),
+                &txn.changes()[told..],
+            );
         }
     }
     txn.commit();
@@ -154,6 +165,8 @@ impl Fsm {
         store.set_feature_level(feature_level);
         Self {
             store,
+            staged: None,
+            switches: Vec::new(),
             applied,
             term,
             digests: DigestHistory::default(),
@@ -201,12 +214,15 @@ impl Fsm {
     ) -> Result<(), FsmError> {
         let Self {
             store,
+            staged,
+            switches,
             applied,
             term: last_term,
             digests,
             scratch,
             ..
         } = self;
+        switches.clear();
         let mut txn = store.begin();
         let mut result = Ok(());
         // Number of this transaction's changes already reported to `watch`.
@@ -218,9 +234,11 @@ impl Fsm {
                 applied.0 + 1,
                 "entries are applied once, in order, without a gap"
             );
+            let (offset, first) = (txn.index_offset(), txn.changes().len());
+            let is_restoring = staged.is_some();
             let outcome = command
                 .map_err(|source| FsmError::UnknownCommand { index, source })
-                .and_then(|command| apply(&mut txn, index, command, digests, scratch));
+                .and_then(|command| apply(&mut txn, staged, index, command, digests, scratch));
             match outcome {
                 Ok(outcome) => outcomes.push(outcome),
                 Err(error) => {
@@ -229,17 +247,25 @@ impl Fsm {
                 }
             }
             (*applied, *last_term) = (index, term);
+            if is_restoring {
+                if txn.switch_index().0 >= index.0 + offset {
+                    switches.push((index, offset));
+                    told = 0;
+                } else {
+                    piecewise::follow(&mut txn, staged, first);
+                }
+            }
             if let Some(watch) = &mut watch
                 && txn.changes().len() > told
             {
-                watch(index, &txn.changes()[told..]);
+                watch(Index(index.0 + txn.index_offset()), &txn.changes()[told..]);
                 told = txn.changes().len();
             }
             if DigestHistory::wants(index) {
                 if !mutant!(DigestBeforeSettled) {
                     txn.settle();
                 }
-                digests.note(index, txn.tables().digest());
+                digests.note(index, digest(txn.tables(), staged.as_ref()));
             }
             // Committing early is safe: a later entry never undoes an earlier one. A transaction keeps every
             // row it replaced, and freeing those takes twice as long once they have left the CPU caches.
@@ -258,9 +284,17 @@ impl Fsm {
         (self.applied, self.term)
     }
 
-    /// Digest of the state at the applied index.
+    /// The index that clients see for a log index of the last run, or for a later one.
+    #[inline]
+    pub fn client_index(&self, log_index: Index) -> Index {
+        let mut switches = self.switches.iter();
+        let next = switches.find(|(switch, _)| log_index < *switch);
+        Index(log_index.0 + next.map_or(self.store.index_offset(), |(_, before)| *before))
+    }
+
+    /// Digest of the state at the applied index, including what a restore has staged.
     pub fn digest(&self) -> u64 {
-        self.store.digest()
+        digest(self.store.tables(), self.staged.as_ref())
     }
 
     /// The newest (index, digest) at a multiple of [`DIGEST_INTERVAL`]; `None` before there is one.
@@ -291,16 +325,33 @@ impl Fsm {
                 false => self.applied,
             },
             term: self.term,
-            digest: self.digest(),
+            digest: self.store.digest(),
             feature_level: self.feature_level(),
             tables: self.store.views(),
         }
+    }
+
+    /// The tables that a restore is building. A Raft snapshot must hold them beside [`Self::view`].
+    #[doc(hidden)]
+    pub fn staged(&self) -> Option<&Tables> {
+        self.staged.as_ref().map(|staged| staged.store.tables())
+    }
+
+    /// Adds the staged tables of a Raft snapshot. Fails if they do not match the restore that the state names.
+    #[doc(hidden)]
+    pub fn with_staged(mut self, staged: Tables) -> Result<Self, String> {
+        self.staged = Staged::resume(self.store.tables(), staged)?;
+        Ok(self)
     }
 
     /// Replaces the state with `new` (an installed snapshot). The old state is freed incrementally by
     /// [`Self::release_some`]; views of it stay valid.
     pub fn replace(&mut self, new: Self) {
         self.store.replace(new.store);
+        if let Some(old) = std::mem::replace(&mut self.staged, new.staged) {
+            self.store.discard(old.store);
+        }
+        self.switches.clear();
         self.applied = new.applied;
         self.term = new.term;
         self.digests = new.digests;
@@ -308,17 +359,29 @@ impl Fsm {
 
     /// See [`Store::release_some`].
     pub fn release_some(&mut self, rows: usize) -> bool {
-        self.store.release_some(rows)
+        let staged = self.staged.as_mut();
+        self.store.release_some(rows) | staged.is_some_and(|it| it.store.release_some(rows))
     }
+}
+
+fn digest(live: &Tables, staged: Option<&Staged>) -> u64 {
+    let staged = staged.map_or(0, |staged| staged.store.digest());
+    live.digest().wrapping_add(staged)
 }
 
 fn apply(
     txn: &mut Txn<'_>,
-    index: Index,
+    staged: &mut Option<Staged>,
+    log_index: Index,
     command: Option<Command<'_>>,
     digests: &DigestHistory,
     scratch: &mut Vec<u8>,
 ) -> Result<Outcome, FsmError> {
+    let index = Index(log_index.0 + txn.index_offset());
+    let unknown = |source| FsmError::UnknownCommand {
+        index: log_index,
+        source,
+    };
     match command {
         None | Some(Command::Ignorable) => Ok(Outcome::Done { ok: true }),
         Some(Command::Kv(kv)) => Ok(kv::apply(txn, index, &kv, scratch)),
@@ -330,13 +393,15 @@ fn apply(
             if let Some(command) = replication::Replication::decode(&record) {
                 return Ok(replication::apply(txn, index, command));
             }
-            level::apply(txn, &record).map_err(|source| FsmError::UnknownCommand { index, source })
+            level::apply(txn, &record).map_err(unknown)
         }
-        Some(Command::Record(record)) => {
-            let op = RecordOp::decode(&record)
-                .map_err(|source| FsmError::UnknownCommand { index, source })?;
-            Ok(records::apply(txn, index, &op))
-        }
+        Some(Command::Record(record)) => match RecordOp::decode(&record) {
+            Ok(op) => Ok(records::apply(txn, index, &op)),
+            Err(source) => {
+                let step = piecewise::Step::decode(&record).ok_or_else(|| unknown(source))?;
+                Ok(piecewise::apply(txn, staged, index, step))
+            }
+        },
         Some(Command::DigestCheck {
             index,
             digest: theirs,

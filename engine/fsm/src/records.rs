@@ -28,7 +28,7 @@ use crate::{
     replication,
     replication::Replication,
     restore,
-    restore::RestoreStep,
+    restore::{RestoreStep, piecewise},
     sessions,
     sessions::{SessionRequest, Tick},
     tombstones,
@@ -184,13 +184,11 @@ fn malformed(why: String) -> WireError {
 pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireError> {
     match Command::decode(bytes)? {
         Command::Ignorable => Err(malformed("it is of a later version".to_owned())),
-        command => match check_known(&command)? {
-            // Staged rows become the state, so a server must have validated the complete archive.
-            Some(RecordOp::Restore(_)) => Err(malformed(
-                "archives are restored over HTTP only (PUT /v1/snapshot)".to_owned(),
-            )),
-            op => Ok((command, op)),
-        },
+        // Staged rows become the state, so a server must have validated the complete archive.
+        Command::Record(record) if record.kind == RecordKind::Restore => Err(malformed(
+            "archives are restored over HTTP only (PUT /v1/snapshot)".to_owned(),
+        )),
+        command => check_known(&command).map(|op| (command, op)),
     }
 }
 
@@ -209,6 +207,7 @@ pub fn check(bytes: &[u8]) -> Result<(), WireError> {
 fn check_known(command: &Command<'_>) -> Result<Option<RecordOp>, WireError> {
     match command {
         Command::Kv(_) | Command::Txn(_) | Command::Ignorable => Ok(None),
+        Command::Record(record) if piecewise::Step::decode(record).is_some() => Ok(None),
         Command::Record(record) => match RecordOp::decode(record)? {
             RecordOp::Tombstone(_) => Err(leaders_own("Tombstone")),
             RecordOp::LeaseClock(_) => Err(leaders_own("LeaseClock")),

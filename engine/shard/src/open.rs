@@ -196,7 +196,7 @@ fn open_shard(
         settings.cache_bytes_max,
         settings.trailing_entries_max,
     );
-    let (image_index, _) = fsm.applied();
+    let image_index = fsm.client_index(fsm.applied().0);
     let (cluster, bytes_max) = (settings.cluster_id, settings.history_bytes_max);
     let mut history = History::new(cluster, shard, image_index, bytes_max);
     let replayed_bytes = replay(

@@ -17,6 +17,7 @@ use crate::event::{Answered, Effects, Reply, Ticket};
 #[derive(Debug)]
 pub struct Applied {
     index: Index,
+    client_index: Index,
     term: Term,
     outcome: Outcome,
 }
@@ -24,9 +25,10 @@ pub struct Applied {
 impl Applied {
     /// To be called for each entry of a committed run that the state machine has applied, and
     /// nowhere else.
-    pub(crate) fn new(index: Index, term: Term, outcome: Outcome) -> Self {
+    pub(crate) fn new(index: Index, client_index: Index, term: Term, outcome: Outcome) -> Self {
         Self {
             index,
+            client_index,
             term,
             outcome,
         }
@@ -74,14 +76,14 @@ impl Proposals {
             let result = match applied.outcome {
                 Outcome::Done { ok } => Ok(Reply::Written {
                     ok,
-                    index: applied.index,
+                    index: applied.client_index,
                 }),
                 Outcome::Txn(outcome) => Ok(Reply::Txn {
-                    index: applied.index,
+                    index: applied.client_index,
                     outcome,
                 }),
                 Outcome::Mixed(outcome) => Ok(Reply::Document {
-                    index: applied.index,
+                    index: applied.client_index,
                     json: txn::result(&outcome).into(),
                 }),
                 Outcome::Refused(why) => Err(Failure::new(FailureKind::Refused, why)),
@@ -136,7 +138,7 @@ mod tests {
     use super::*;
 
     fn done(index: u64, term: u64, ok: bool) -> Applied {
-        Applied::new(Index(index), Term(term), Outcome::Done { ok })
+        Applied::new(Index(index), Index(index), Term(term), Outcome::Done { ok })
     }
 
     #[test]

@@ -13,11 +13,17 @@
 //! A blocking query is a read that could be answered, but whose index the caller has already seen. It is
 //! parked in [`BlockingQueries`], and returns here, under the same rules, when it is woken.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeSet, VecDeque},
+};
 
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
-use curia_fsm::{Fsm, read_only, restore::restored_index};
+use curia_fsm::{
+    Fsm, read_only,
+    restore::{piecewise::replaced_index, restored_index},
+};
 use curia_query::{CatalogCache, RecordQuery, TooLong, wan::ShardQuery};
 use curia_state::Store;
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, WatchFrom};
@@ -49,7 +55,7 @@ pub struct ReadContext<'a> {
     now_ns: u64,
     replica: &'a Replica,
     store: &'a Store,
-    /// The state's applied index. After a snapshot is installed, the replica reports a lower index until the
+    /// The state's applied index, as clients see it. After a snapshot is installed, the replica reports a lower index until the
     /// checkpoint is durable.
     applied: Index,
     history: &'a History,
@@ -69,10 +75,15 @@ impl<'a> ReadContext<'a> {
             now_ns,
             replica,
             store: fsm.store(),
-            applied: fsm.applied().0,
+            applied: Index(fsm.applied().0.0 + fsm.store().index_offset()),
             history,
             catalog_cache,
         }
+    }
+
+    /// A log index as clients see it now.
+    fn client_index(&self, log_index: Index) -> Index {
+        Index(log_index.0 + self.store.index_offset())
     }
 }
 
@@ -112,7 +123,8 @@ impl Reads {
         effects: &mut Effects,
     ) {
         let replica = read_context.replica;
-        let fresh_enough = replica.applied_index() >= asked.query.min_index;
+        let fresh_enough =
+            read_context.client_index(replica.applied_index()) >= asked.query.min_index;
         match asked.query.mode {
             ReadMode::Stale if replica.is_leader() || replica.last_contact_ns() != 0 => {
                 if fresh_enough {
@@ -241,7 +253,7 @@ impl Reads {
             let confirmed = stale
                 || (echoed || lease.is_some() || mutant!(ReadWithoutRound))
                     && waiting.read_index.is_some_and(|index| applied >= index);
-            let behind = applied < query.min_index;
+            let behind = read_context.client_index(applied) < query.min_index;
             let patience_ns = waiting.arrived_ns.saturating_add(INDEX_PATIENCE_NS);
             if behind && read_context.now_ns > patience_ns.max(waiting.asked.deadline_ns) {
                 effects.fail(waiting.asked.ticket, not_applied(query.min_index));
@@ -295,15 +307,26 @@ fn has_news(asked: &Asked, read_context: ReadContext<'_>) -> bool {
     !asked.query.waits()
         || asked.deadline_ns <= read_context.now_ns
         || matches!(asked.query.body, QueryBody::KvWatch { .. })
-        || index_of(&asked.query.body, read_context) > asked.query.wait.index
-        || is_of_another_cluster(asked.query.wait.index, read_context)
+        || is_outdated(asked.query.wait.index, &asked.query.body, read_context)
         || mutant!(WokenForNothing)
 }
 
-/// Whether `index` comes from the cluster whose snapshot archive was restored here. The client gets a lower
-/// index immediately and starts over, as Consul's documentation requires.
-fn is_of_another_cluster(index: Index, read_context: ReadContext<'_>) -> bool {
-    index > read_context.applied && index <= restored_index(read_context.store.tables())
+/// Whether the result has changed since the client got the index `seen`. After a restore that may show as a lower
+/// index, from which the client starts over, as Consul's documentation requires.
+fn is_outdated(seen: Index, body: &QueryBody, read_context: ReadContext<'_>) -> bool {
+    let tables = read_context.store.tables();
+    match index_of(body, read_context).cmp(&seen) {
+        Ordering::Greater => true,
+        Ordering::Equal => false,
+        // It is an index of the archive's cluster, and the restore did not raise the index offset.
+        Ordering::Less if seen > read_context.applied => seen <= restored_index(tables),
+        Ordering::Less => seen <= replaced_index(tables),
+    }
+}
+
+/// The `X-Consul-Index` of a record query. A restore does not raise the index of each service and node.
+fn record_index(query: &ShardQuery, store: &Store) -> Index {
+    query.index(store.tables()).max(store.switch_index())
 }
 
 /// The record query in a request that was accepted.
@@ -383,10 +406,10 @@ fn index_of(body: &QueryBody, read_context: ReadContext<'_>) -> Index {
         QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {
             read_context.store.kv_prefix_index(prefix)
         }
-        QueryBody::Status => read_context.replica.commit(),
+        QueryBody::Status => read_context.client_index(read_context.replica.commit()),
         // These queries do not block on an index.
         QueryBody::Txn(_) | QueryBody::KvWatch { .. } => read_context.applied,
-        QueryBody::Record(question) => asked_of(question).index(read_context.store.tables()),
+        QueryBody::Record(question) => record_index(&asked_of(question), read_context.store),
     }
 }
 
@@ -415,7 +438,7 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             (keys.index(), ReadBody::Keys(keys))
         }
         QueryBody::Status => (
-            replica.commit(),
+            read_context.client_index(replica.commit()),
             ReadBody::Status(status(replica, read_context.now_ns)),
         ),
         QueryBody::Txn(command) => {
@@ -427,7 +450,7 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
         }
         QueryBody::Record(encoded) => {
             let (question, tables) = (asked_of(encoded), store.tables());
-            let index = question.index(tables);
+            let index = record_index(&question, store);
             let document = match question {
                 ShardQuery::Record(RecordQuery::Catalog(question)) => {
                     read_context.catalog_cache.begin(encoded, question, tables)

@@ -328,7 +328,7 @@ impl Shard {
         if !self.does_duties() {
             return;
         }
-        let applied = self.replica.applied_index().0;
+        let applied = self.replica.applied_index().0 + self.fsm.store().index_offset();
         let mut due = self.duties.due(now_ns, applied, self.fsm.store().tables());
         due.extend(self.look_at_servers(now_ns));
         // Validate like a client's command: an undecodable command would stop every server that applies it.
@@ -409,7 +409,11 @@ impl Shard {
         self.fetch_entries(log, effects);
         self.turns = self.turns.wrapping_add(1);
         if self.releases || self.turns.is_multiple_of(TURNS_WITHOUT_RELEASE) {
-            self.releases = self.fsm.release_some(RELEASE_ROWS_PER_TURN);
+            let rows = match self.fsm.store().has_leftovers() {
+                true => RELEASE_REPLACED_ROWS_PER_TURN,
+                false => RELEASE_ROWS_PER_TURN,
+            };
+            self.releases = self.fsm.release_some(rows);
         }
     }
 
@@ -436,7 +440,7 @@ impl Shard {
                     .resume(waiter, read_context, &mut self.watches, effects);
             } else if let Some(mut late) = self.watches.next_late(now_ns) {
                 late.query.wait = Wait::default();
-                let (applied, _) = self.fsm.applied();
+                let applied = self.fsm.client_index(self.fsm.applied().0);
                 self.history.skip_to_end(&mut late.query, applied);
                 self.reads
                     .take(late, read_context, &mut self.watches, effects);
@@ -507,7 +511,7 @@ impl Shard {
         let (watches, history) = (&mut self.watches, &mut self.history);
         let somebody_waits = !watches.is_empty();
         if !watches.has_woken() {
-            history.wakes_from(run[0].0);
+            history.wakes_from(self.fsm.client_index(run[0].0));
         }
         let mut changed = |index, changes: &[Change]| {
             if somebody_waits {
@@ -523,6 +527,7 @@ impl Shard {
             return;
         }
         self.watches.applied(self.fsm.store().tables());
+        self.catalog_cache.applied(self.fsm.store().tables());
         if let Some(trace) = &mut effects.trace {
             trace.applied.extend(committed.iter().map(|entry| {
                 let (index, term) = (Index(entry.index), Term(entry.term));
@@ -539,8 +544,8 @@ impl Shard {
         let mut bytes = 0;
         for ((index, term, data), outcome) in run.iter().zip(self.outcomes.drain(..)) {
             bytes += data.len() as u64 + ENTRY_LOG_OVERHEAD_BYTES;
-            self.tickets
-                .applied(Applied::new(*index, *term, outcome), effects);
+            let applied = Applied::new(*index, self.fsm.client_index(*index), *term, outcome);
+            self.tickets.applied(applied, effects);
         }
         self.images.count_applied(run.len() as u64, bytes);
         let deletes = |(.., command): &(Index, Term, &[u8])| Growth::of(command) == Growth::Shrinks;
@@ -715,8 +720,10 @@ fn unreadable(shard: ShardId, wanted: &WantedEntries, error: &LogError) -> Notic
 pub const WOKEN_PER_TURN_MAX: usize = 1024;
 /// Turns between checks for rows to free; a check visits dozens of lists.
 const TURNS_WITHOUT_RELEASE: u8 = 32;
-/// Rows of dropped views and replaced states freed in each turn: bounds the time it takes.
+/// Rows of dropped views freed in each turn: bounds the time it takes.
 const RELEASE_ROWS_PER_TURN: usize = 256;
+/// The same while a replaced state is freed, which an idle server must complete within seconds.
+const RELEASE_REPLACED_ROWS_PER_TURN: usize = 4096;
 /// What an entry costs in the log beside its payload, bytes.
 pub const ENTRY_LOG_OVERHEAD_BYTES: u64 = 32;
 

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | one key that exists | its modify index |
 //! | one key that does not | greatest of the tables `kvs` and `tombstones` |
-//! | a prefix | greatest of the matching rows and the tombstones under it; if there are none, of the tables |
+//! | a prefix | greatest of the matching rows, the tombstones under it and the last restore; if there are none, of the tables |
 //! | the empty prefix | greatest of the tables |
 //!
 //! An index of 0 is reported as 1. The index is known before the first row of a listing is read,
@@ -85,7 +85,8 @@ impl Store {
             let rows = self.tables.kvs.view().max_stamp(prefix);
             let tombstones = self.tables.tombstones.view().max_stamp(prefix);
             if rows.max(tombstones) > 0 {
-                return Index(rows.max(tombstones));
+                // A restore removes keys without leaving tombstones.
+                return Index(rows.max(tombstones)).max(self.switch_index());
             }
         }
         kv_tables_index(&self.tables)

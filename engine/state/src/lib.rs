@@ -8,7 +8,8 @@
 //!
 //! From the bottom: `tree` and `point` hold rows; `row` and `records` define them; `index` and
 //! `secondary` find them by other keys; `table` keeps one table's parts consistent; `schema` lists the
-//! tables; `txn` changes them; `kv` reads them as Consul's KV endpoints do.
+//! tables; `txn` changes them; `switch` replaces them after a restore; `kv` reads them as Consul's KV
+//! endpoints do.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
@@ -21,6 +22,7 @@ pub mod records;
 pub mod row;
 pub mod schema;
 mod secondary;
+mod switch;
 pub mod table;
 pub mod tree;
 pub mod txn;
@@ -37,6 +39,8 @@ pub use records::RecordRow;
 pub use row::{IndexRow, KvRow};
 use schema::Change;
 pub use schema::{TableViews, Tables};
+use switch::LastSwitch;
+pub use switch::is_switch;
 use table::Release;
 pub use txn::Txn;
 
@@ -49,6 +53,7 @@ pub struct Store {
     tables: Tables,
     /// Selects the rules by which commands are applied; 1 at the start of every log.
     feature_level: u32,
+    last_switch: LastSwitch,
     /// Undo log of the transaction under way; empty between transactions.
     changes: Vec<Change>,
     /// Tables of replaced states, to be freed incrementally.
@@ -70,6 +75,7 @@ impl Store {
     /// A store that holds `tables`, as loaded from a snapshot.
     pub fn with_tables(tables: Tables) -> Self {
         Self {
+            last_switch: LastSwitch::of(&tables),
             tables,
             feature_level: 1,
             changes: Vec::new(),
@@ -111,6 +117,7 @@ impl Store {
     pub fn replace(&mut self, new: Self) {
         let old = std::mem::replace(&mut self.tables, new.tables);
         self.feature_level = new.feature_level;
+        self.last_switch = new.last_switch;
         self.leftovers.extend(old.discard());
         self.leftovers.extend(new.leftovers);
     }

@@ -51,7 +51,7 @@ pub enum PutError {
 /// An atomic transaction over all tables; rolled back if it is dropped without a commit.
 #[derive(Debug)]
 pub struct Txn<'s> {
-    store: &'s mut Store,
+    pub(crate) store: &'s mut Store,
     touched: Touched,
     /// In call order; the last entry for a name wins.
     named: Vec<Named>,

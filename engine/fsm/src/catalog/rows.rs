@@ -77,7 +77,7 @@ pub(super) fn services_of(txn: &mut Txn<'_>, index: Index, node: &str) {
 }
 
 /// Updates index rows and usage counts after an instance was added.
-pub(super) fn instance_came(txn: &mut Txn<'_>, index: Index, came: &Service) {
+pub(crate) fn instance_came(txn: &mut Txn<'_>, index: Index, came: &Service) {
     service(txn, index, came);
     txn.touch_named(node_row(&came.node), index);
     usage::instance(txn, index, None, Some(came));

@@ -1,5 +1,8 @@
 //! Restores a snapshot archive into the state.
 //!
+//! From feature level 3 a restore takes the steps of `piecewise`. The steps described here are those of the
+//! lower levels, and of their logs.
+//!
 //! A restore goes through the log like every other change, so servers need no other source for it, the
 //! log has no gap, and cluster membership stays as it is. The server that receives an archive validates
 //! all of it and converts it to curia's rows (`curia_query::archive`). The rows arrive in pieces and
@@ -26,6 +29,8 @@
 //! sessions that only Consul's gossip would invalidate are invalidated at once.
 
 mod keys;
+#[doc(hidden)]
+pub mod piecewise;
 mod records;
 mod staged;
 #[cfg(test)]
@@ -91,7 +96,7 @@ pub enum RestoreStep {
         #[serde(default)]
         last_index: u64,
     },
-    /// Drops the staged pieces if they belong to this restore.
+    /// Drops the staged pieces, or the staged state, if they belong to this restore.
     Abort {
         /// Id of the restore.
         id: String,

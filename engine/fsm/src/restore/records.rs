@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use curia_state::{
     RecordRow, Tables, Txn,
     records::{
-        AclPolicy, AclRole, AclToken, AutopilotConfig, Check, ConfigEntry, Coordinate, Node,
-        PreparedQuery, Record, Service, Session,
+        AclPolicy, AclRole, AclToken, AutopilotConfig, Check, ConfigEntry, Coordinate, NOT_BEGUN,
+        Node, PreparedQuery, Record, Service, Session, catalog::SERF_HEALTH,
     },
     row::Row,
     schema::{
@@ -82,7 +82,7 @@ fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), String>
 }
 
 /// A record that an archive holds.
-trait Restored: Record {
+pub(super) trait Restored: Record {
     /// Sets the create and modify indexes, if the record has them.
     fn set_indexes(&mut self, create: u64, modify: u64);
     /// The create index; 0 if the record has none.
@@ -91,6 +91,8 @@ trait Restored: Record {
     fn shown(&self) -> &str;
     /// Clears the fields that the server sets and clients do not see.
     fn forget_ours(&mut self) {}
+    /// Makes the TTL start with the next ticks of the lease clock, if the record has one.
+    fn restart_ttl(&mut self) {}
 }
 
 macro_rules! restored {
@@ -135,6 +137,9 @@ impl Restored for Session {
     fn forget_ours(&mut self) {
         self.renewed_at_ms = 0;
     }
+    fn restart_ttl(&mut self) {
+        self.renewed_at_ms = if self.ttl_ms > 0 { NOT_BEGUN } else { 0 };
+    }
 }
 
 impl Restored for Coordinate {
@@ -148,7 +153,7 @@ impl Restored for Coordinate {
 }
 
 /// Whether two records are equal except for their indexes and internal fields.
-fn is_same<T: Restored>(a: &T, b: &T) -> bool {
+pub(super) fn is_same<T: Restored>(a: &T, b: &T) -> bool {
     let plain = |record: &T| {
         let mut record = record.clone();
         record.set_indexes(0, 0);
@@ -238,6 +243,14 @@ fn keep_servers(
     Ok(())
 }
 
+/// Whether only a failure of its node's `serfHealth` check ends a session.
+pub(super) fn depends_on_gossip(session: &Session) -> bool {
+    session.ttl_ms == 0
+        && session.service_checks.is_empty()
+        && !session.node_checks.is_empty()
+        && session.node_checks.iter().all(|id| id == SERF_HEALTH)
+}
+
 /// Invalidates, with their lock-delays, the restored sessions that would never end: those without a TTL that
 /// are bound only to the `serfHealth` check of a node that is not a server of this cluster. In Consul, gossip
 /// would fail that check.
@@ -250,14 +263,10 @@ pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
     let mut endless = Vec::new();
     let mut held = tables.sessions.view().cursor();
     while held.scan(|session| {
-        let mut checks = session.node_checks.iter();
-        let by_gossip = !session.node_checks.is_empty()
-            && session.service_checks.is_empty()
-            && checks.all(|id| id == curia_state::records::catalog::SERF_HEALTH);
         // A session that predates the restore was created in this cluster, by a client that maintains
         // that check.
         let is_new = session.create_index == index.0;
-        if is_new && by_gossip && session.ttl_ms == 0 && !is_server(&session.node) {
+        if is_new && depends_on_gossip(session) && !is_server(&session.node) {
             endless.push(session.clone());
         }
         true

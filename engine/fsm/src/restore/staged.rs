@@ -19,6 +19,15 @@ pub fn stage<D: TableDef>(row: &D::Row, out: &mut Vec<u8>) {
     out[length..length + 4].copy_from_slice(&bytes.to_le_bytes());
 }
 
+/// Takes the first row off `bytes` and returns it with its table; `None` if it is incomplete.
+pub(super) fn split_row<'b>(bytes: &mut &'b [u8]) -> Option<(u16, &'b [u8])> {
+    let (table, rest) = bytes.split_first_chunk()?;
+    let (length, rest) = rest.split_first_chunk()?;
+    let (row, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *bytes = rest;
+    Some((u16::from_le_bytes(*table), row))
+}
+
 /// A reader of the staged rows.
 pub(super) struct Staged {
     pieces: Vec<RecordRow<RestorePiece>>,

@@ -18,9 +18,9 @@ use crate::{
 };
 
 /// Node id of this cluster's only server.
-const SERVER: &str = "aaaaaaaa-0000-4000-8000-000000000001";
+pub(super) const SERVER: &str = "aaaaaaaa-0000-4000-8000-000000000001";
 
-fn carry_out(fsm: &mut Fsm, command: &[u8]) -> Outcome {
+pub(super) fn carry_out(fsm: &mut Fsm, command: &[u8]) -> Outcome {
     let index = Index(fsm.applied().0.0 + 1);
     let mut outcomes = Vec::new();
     fsm.apply_run(&[(index, Term(1), command)], &mut outcomes)
@@ -58,7 +58,7 @@ fn committed(id: &str, pieces: u64, bytes: &[u8]) -> RestoreStep {
     }
 }
 
-fn set(fsm: &mut Fsm, verb: KvVerb, key: &[u8], value: &[u8], session: &str) -> Outcome {
+pub(super) fn set(fsm: &mut Fsm, verb: KvVerb, key: &[u8], value: &[u8], session: &str) -> Outcome {
     let kv = KvCommand {
         verb,
         key,
@@ -70,7 +70,7 @@ fn set(fsm: &mut Fsm, verb: KvVerb, key: &[u8], value: &[u8], session: &str) -> 
     carry_out(fsm, &Command::Kv(kv).encode())
 }
 
-fn key(key: &[u8], value: &[u8], session: &[u8]) -> Vec<u8> {
+pub(super) fn key(key: &[u8], value: &[u8], session: &[u8]) -> Vec<u8> {
     let row = KvRowRef {
         key,
         value,
@@ -196,7 +196,7 @@ fn a_restore_is_told_key_by_key() {
     assert_eq!((told, done), (vec![(b'-', b'a'), (b'+', b'b')], 1));
 }
 
-fn register(id: &str, address: &str) -> Vec<u8> {
+pub(super) fn register(id: &str, address: &str) -> Vec<u8> {
     let request = RegisterRequest {
         id: id.into(),
         node: "s1".into(),
@@ -206,7 +206,7 @@ fn register(id: &str, address: &str) -> Vec<u8> {
     RecordOp::Register(request).encode().to_vec()
 }
 
-fn create(fsm: &mut Fsm, session: Session) {
+pub(super) fn create(fsm: &mut Fsm, session: Session) {
     let op = SessionVerb::Create;
     let request = SessionRequest { op, session };
     let made = carry_out(fsm, &RecordOp::Session(request).encode());
@@ -260,7 +260,7 @@ fn a_lock_is_its_sessions_however_the_id_is_spelled() {
     assert_eq!(fsm.store().kv_get(b"lock").1.unwrap().session(), b"");
 }
 
-fn node(id: &str, name: &str, rows: &mut Vec<u8>) {
+pub(super) fn node(id: &str, name: &str, rows: &mut Vec<u8>) {
     let node = Node {
         id: id.into(),
         node: name.into(),

@@ -183,7 +183,8 @@ pub(crate) fn bind_all(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
     Ok(())
 }
 
-fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), String> {
+/// Binds a session to its checks.
+pub(crate) fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), String> {
     for id in bound_checks(session) {
         let bound = SessionCheck {
             node: session.node.clone(),
@@ -226,10 +227,7 @@ fn remove(txn: &mut Txn<'_>, index: Index, id: &str) -> Vec<RecordRow<Check>> {
         txn.remove::<SessionChecks>(bound.key());
         txn.touch::<SessionChecks>(index);
     }
-    let held = found(|each| {
-        let tables = txn.tables();
-        search(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), each));
-    });
+    let held = keys_of(txn.tables(), session);
     for row in held.iter().filter(|_| !mutant!(SessionKeepsLocks)) {
         let_go(txn, index, session, row);
     }
@@ -238,6 +236,11 @@ fn remove(txn: &mut Txn<'_>, index: Index, id: &str) -> Vec<RecordRow<Check>> {
         txn.touch::<PreparedQueries>(index);
     }
     health::fail(txn, index, session)
+}
+
+/// The keys that a session holds.
+fn keys_of(tables: &Tables, session: &Session) -> Vec<KvRow> {
+    found(|each| search(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), each)))
 }
 
 /// The prepared queries that are bound to a session.
@@ -270,13 +273,24 @@ fn let_go(txn: &mut Txn<'_>, index: Index, session: &Session, row: &KvRow) {
             .expect("no index of kvs can refuse a row");
         txn.touch::<Kvs>(index);
     }
+    delay_lock(txn, session, row.key());
+}
+
+/// Gives the keys that a session holds its lock-delay.
+pub(crate) fn delay_locks(txn: &mut Txn<'_>, session: &Session) {
+    for row in keys_of(txn.tables(), session) {
+        delay_lock(txn, session, row.key());
+    }
+}
+
+fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
     let delay_ms = session
         .lock_delay
         .min(LOCK_DELAY_NS_MAX)
         .div_ceil(1_000_000);
     if delay_ms > 0 {
         let moved = lease_clock_moved(txn.tables());
-        let delay = LockDelay::not_begun(row.key(), moved, delay_ms);
+        let delay = LockDelay::not_begun(key, moved, delay_ms);
         put::<LockDelays, _>(txn, delay).expect("a key that kvs holds");
     }
 }

@@ -158,6 +158,10 @@ impl StatusCache {
                     ("curia.raft.term", replica.term().0 as f64),
                     ("curia.raft.commit_index", replica.commit().0 as f64),
                     ("curia.raft.applied_index", replica.applied_index().0 as f64),
+                    (
+                        "curia.raft.index_offset",
+                        member.fsm().store().index_offset() as f64,
+                    ),
                     ("curia.raft.last_index", replica.last_index().0 as f64),
                     (
                         "curia.raft.is_leader",

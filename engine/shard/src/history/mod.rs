@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 
 use curia_fault::mutant;
 use curia_state::{
-    KvRow,
+    KvRow, is_switch,
     schema::{Change, RowChange},
 };
 use wire::{
@@ -198,7 +198,8 @@ impl History {
         self.changes.is_empty()
     }
 
-    /// Records an entry's changes. Entries come in order; those without changes may be omitted.
+    /// Records an entry's changes. Entries come in order; those without changes may be omitted. The switch to a
+    /// restored state clears the history.
     pub fn record(&mut self, index: Index, changes: &[Change]) {
         if !self.is_on() {
             return;
@@ -210,6 +211,8 @@ impl History {
                 let kept = Kept::of(Cursor { index, position }, change);
                 self.bytes += kept.bytes();
                 self.changes.push_back(kept);
+            } else if is_switch(change) {
+                return self.replaced(index);
             }
         }
         while self.bytes > self.bytes_max && !mutant!(HistoryUnbounded) {

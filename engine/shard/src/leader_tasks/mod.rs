@@ -300,7 +300,7 @@ fn last_of_next(tables: &Tables, start_after: &[u8]) -> Option<Vec<u8>> {
     last
 }
 
-/// Detects an abandoned restore. If the server that ran it has stopped, the staged pieces would occupy memory
+/// Detects an abandoned restore. If the server that ran it has stopped, what it staged would occupy memory
 /// on every server until the next restore.
 #[derive(Debug, Default)]
 pub struct Staging(Option<Staged>);
@@ -309,20 +309,21 @@ pub struct Staging(Option<Staged>);
 #[derive(Debug)]
 struct Staged {
     restore: String,
-    pieces: usize,
+    /// Digest of the table `restore-pieces`, which every step changes.
+    digest: u64,
     since_ns: u64,
 }
 
 impl Staging {
     /// The abort that a leader should propose now, if any.
     pub fn due(&mut self, now_ns: u64, tables: &Tables) -> Option<RestoreStep> {
-        let pieces = tables.restore_pieces.len();
         let Some(first) = tables.restore_pieces.get(&0u64.to_be_bytes()) else {
             self.0 = None;
             return None;
         };
+        let digest = tables.restore_pieces.digest();
         match &mut self.0 {
-            Some(seen) if seen.pieces == pieces && seen.restore == first.restore => {
+            Some(seen) if seen.digest == digest => {
                 if now_ns < seen.since_ns + RESTORE_SILENCE_NS_MAX {
                     return None;
                 }
@@ -334,7 +335,7 @@ impl Staging {
             seen => {
                 *seen = Some(Staged {
                     restore: first.restore.clone(),
-                    pieces,
+                    digest,
                     since_ns: now_ns,
                 });
                 None

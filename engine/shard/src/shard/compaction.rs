@@ -61,7 +61,7 @@ impl Shard {
         if let Some(trace) = &mut effects.trace {
             trace.installed.push((self.shard, name.index));
         }
-        self.history.replaced(name.index);
+        self.history.replaced(self.fsm.client_index(name.index));
         self.catalog_cache.replaced(self.fsm.store().tables());
         self.watches.wake_all();
         self.duties.role_changed();
@@ -118,7 +118,8 @@ impl Shard {
             if mutant!(ImageAheadOfItself) {
                 view.index = self.replica.last_index();
             }
-            self.images.begin(view, configuration, effects);
+            self.images
+                .begin(view, self.fsm.staged(), configuration, effects);
         }
         self.images.resume(wanted || pinned, effects);
     }

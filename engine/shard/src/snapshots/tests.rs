@@ -79,7 +79,7 @@ fn an_image_is_written_when_its_own_name_is_durable() {
         let result = Ok(Bytes::new());
         images.file_done(0, FileDone { token, result }, &mut Effects::default())
     };
-    images.begin(view(7), Bytes::new(), &mut effects);
+    images.begin(view(7), None, Bytes::new(), &mut effects);
     let published = loop {
         match effects.files.pop() {
             Some(FileOp::Publish { token, .. }) => break token,
@@ -92,7 +92,7 @@ fn an_image_is_written_when_its_own_name_is_durable() {
     };
     images.take_loaded(&mut effects);
     effects.files.clear();
-    images.begin(view(9), Bytes::new(), &mut effects);
+    images.begin(view(9), None, Bytes::new(), &mut effects);
     assert!(matches!(
         done(&mut images, published),
         SnapshotEvent::Nothing
@@ -186,7 +186,7 @@ fn an_image_that_nobody_can_use_is_written_anew() {
     (view.index, view.term) = (Index(5), Term(1));
     let mut now_ns = 0;
     for silences in 1..=SILENCES_MAX {
-        images.begin(view.clone(), Bytes::new(), &mut effects);
+        images.begin(view.clone(), None, Bytes::new(), &mut effects);
         assert!(effects.files.is_empty(), "it is there");
         images.offered(now_ns, ServerId(2));
         now_ns += 6_000_000_000;
@@ -195,7 +195,7 @@ fn an_image_that_nobody_can_use_is_written_anew() {
         let due = images.is_due(now_ns, false, false);
         assert_eq!(due, silences == SILENCES_MAX);
     }
-    images.begin(view, Bytes::new(), &mut effects);
+    images.begin(view, None, Bytes::new(), &mut effects);
     assert!(!effects.files.is_empty());
     let name = images.newest().unwrap();
     images.keep(name, 10, Lsn(1));
@@ -272,7 +272,7 @@ fn a_snapshot_waits_for_a_transfer_unless_it_is_needed() {
         let mut images = images(1, 0);
         let mut effects = Effects::default();
         images.offered(0, ServerId(2));
-        images.begin(Fsm::new().view(), Bytes::new(), &mut effects);
+        images.begin(Fsm::new().view(), None, Bytes::new(), &mut effects);
         images.resume(false, &mut effects);
         assert!(effects.files.is_empty());
         if !needed {
@@ -448,7 +448,7 @@ fn a_snapshot_that_lags_behind_the_log_is_written_several_slices_at_a_time() {
         let mut images = images(1, 0);
         images.config.slice_bytes = 1;
         let mut effects = Effects::default();
-        images.begin(fsm.view(), Bytes::new(), &mut effects);
+        images.begin(fsm.view(), None, Bytes::new(), &mut effects);
         images.count_applied(1, applied);
         let Some(FileOp::Write { token, .. }) = effects.files.pop() else {
             panic!("the header is written")

@@ -11,6 +11,7 @@ use curia_fault::{buggify, mutant};
 use curia_fsm::FsmView;
 use curia_io::FileOp;
 use curia_snapshot::{format::SnapshotWriter, names::SnapshotName};
+use curia_state::Tables;
 
 use super::{Purpose, SnapshotEvent, Snapshots};
 use crate::event::Effects;
@@ -34,8 +35,14 @@ pub(super) struct Writing {
 }
 
 impl Snapshots {
-    /// Begins a snapshot of `view`.
-    pub fn begin(&mut self, view: FsmView, configuration: Bytes, effects: &mut Effects) {
+    /// Begins a snapshot of `view`, and of the tables that a restore has `staged`.
+    pub fn begin(
+        &mut self,
+        view: FsmView,
+        staged: Option<&Tables>,
+        configuration: Bytes,
+        effects: &mut Effects,
+    ) {
         let name = SnapshotName {
             shard: self.shard,
             index: view.index,
@@ -45,7 +52,8 @@ impl Snapshots {
         if self.newest() == Some(name) && !self.is_in_doubt() {
             return;
         }
-        let writer = SnapshotWriter::new(view, self.cluster_id, self.shard, configuration);
+        let writer =
+            SnapshotWriter::with_staged(view, staged, self.cluster_id, self.shard, configuration);
         self.begun_bytes += self.applied_bytes;
         (self.applied_bytes, self.applied_entries) = (0, 0);
         // Slices of a failed attempt under the same name may still be in flight.

@@ -12,8 +12,8 @@ use curia_state::{Store, Tables, schema::TablesBuilder};
 use wire::limits;
 
 use super::{
-    CHUNK_HEADER_BYTES, CHUNK_MAGIC, FOOTER_BYTES, FOOTER_MAGIC, SnapshotError, SnapshotMeta,
-    header,
+    CHUNK_HEADER_BYTES, CHUNK_MAGIC, FOOTER_BYTES, FOOTER_MAGIC, STAGED_TABLES, SnapshotError,
+    SnapshotMeta, header,
     header::{HEADER_START_BYTES, u16_at, u32_at, u64_at},
 };
 
@@ -26,7 +26,8 @@ pub struct SnapshotLoader {
     offset: u64,
     stage: Stage,
     header: Option<(SnapshotMeta, Vec<(u16, u64)>)>,
-    builder: TablesBuilder,
+    /// Of the live state, and of the staged state of a restore.
+    builders: Box<[TablesBuilder; 2]>,
     /// Position, in the header's table list, of the last chunk's table.
     table_at: usize,
     offsets: Vec<u64>,
@@ -164,10 +165,11 @@ impl SnapshotLoader {
         if !tables.is_sorted_by(|a, b| a.0 < b.0) {
             return Err(self.malformed("header", "tables are not in ascending order".to_owned()));
         }
-        if let Some((table, _)) = tables
-            .iter()
-            .find(|(table, _)| !Tables::ALL.iter().any(|(known, _)| known == table))
-        {
+        let is_known = |table: u16| {
+            let mut all = Tables::ALL.iter();
+            all.any(|(known, _)| table == *known || table == STAGED_TABLES + known)
+        };
+        if let Some((table, _)) = tables.iter().find(|(table, _)| !is_known(*table)) {
             return Err(self.malformed(
                 "header",
                 format!("table {table} is not known to this build"),
@@ -235,8 +237,8 @@ impl SnapshotLoader {
             let Some((row, rest)) = row else {
                 return Err(self.malformed("chunk", "a row runs past its end".to_owned()));
             };
-            self.builder
-                .push(table, row)
+            self.builders[usize::from(table / STAGED_TABLES)]
+                .push(table % STAGED_TABLES, row)
                 .map_err(|why| self.malformed("chunk", why.to_string()))?;
             payload = rest;
         }
@@ -286,22 +288,21 @@ impl SnapshotLoader {
                 });
             }
         };
-        if let Some((table, rows)) = tables
-            .iter()
-            .find(|(table, rows)| self.builder.rows(*table) != *rows)
-        {
-            let why = format!(
-                "table {table} has {} rows, not {rows}",
-                self.builder.rows(*table)
-            );
-            return Err(SnapshotError::Malformed {
-                what: "header",
-                offset: 0,
-                why,
-            });
+        let malformed = |why| SnapshotError::Malformed {
+            what: "header",
+            offset: 0,
+            why,
+        };
+        for (table, rows) in tables {
+            let builder = &self.builders[usize::from(table / STAGED_TABLES)];
+            let found = builder.rows(table % STAGED_TABLES);
+            if found != rows {
+                let why = format!("table {table} has {found} rows, not {rows}");
+                return Err(malformed(why));
+            }
         }
-        let store = Store::with_tables(self.builder.finish());
-        let found = store.digest();
+        let [live, staged] = (*self.builders).map(TablesBuilder::finish);
+        let found = live.digest().wrapping_add(staged.digest());
         for (place, named) in [("footer", self.footer_digest), ("header", meta.digest)] {
             if named != found {
                 return Err(SnapshotError::Digest {
@@ -311,9 +312,8 @@ impl SnapshotLoader {
                 });
             }
         }
-        Ok((
-            Fsm::from_parts(store, meta.index, meta.term, meta.feature_level),
-            meta,
-        ))
+        let store = Store::with_tables(live);
+        let fsm = Fsm::from_parts(store, meta.index, meta.term, meta.feature_level);
+        Ok((fsm.with_staged(staged).map_err(malformed)?, meta))
     }
 }

@@ -33,6 +33,9 @@
 //! opaque here. The footer is found from the end of the file, and its offsets let a reader start at any
 //! chunk.
 //!
+//! During a restore, the tables of the staged state follow, with [`STAGED_TABLES`] added to their numbers. The
+//! digests are then the sums over both states.
+//!
 //! The digest in the header is the one that the state machine maintained incrementally. The digest in the
 //! footer is computed from the rows as they are written, and the loader computes a third. All three must
 //! agree, so that a snapshot that cannot reproduce the state is detected before the log is compacted up
@@ -61,6 +64,9 @@ pub const CHUNK_FILL_BYTES: usize = 128 * 1024;
 
 /// Longest configuration that a snapshot can carry, bytes.
 pub const CONFIGURATION_BYTES_MAX: usize = 64 * 1024;
+
+/// What is added to the number of a table that belongs to the staged state of a restore.
+const STAGED_TABLES: u16 = 256;
 
 const HEADER_MAGIC: &[u8; 8] = b"CURIAIMG";
 const CHUNK_MAGIC: &[u8; 4] = b"CHNK";

@@ -499,3 +499,61 @@ fn the_golden_image_loads_and_is_what_we_write() {
         "the digest is part of the format"
     );
 }
+
+#[test]
+fn a_snapshot_holds_the_staged_state_of_a_restore() {
+    use curia_fsm::restore::{piecewise::Step, stage};
+
+    let mut rows = Vec::new();
+    for key in [b"k\x01", b"k\x02"] {
+        stage::<curia_state::schema::Kvs>(&small().store().kv_get(key).1.unwrap(), &mut rows);
+    }
+    let (first, rest) = rows.split_at(rows.len() - 3);
+    let id = || "r".to_owned();
+    let load = |number, bytes: &[u8]| {
+        let (id, bytes) = (id(), bytes.to_vec());
+        Step::Load { id, number, bytes }.encode()
+    };
+    let open = Step::Open {
+        id: id(),
+        last_index: 1,
+        cluster_index: 0,
+        reserve: 100,
+    };
+    let switch = Step::Switch {
+        id: id(),
+        pieces: 2,
+        servers: Vec::new(),
+    };
+    let reloaded = |fsm: &Fsm, staged: Option<&curia_state::Tables>| {
+        let writer =
+            SnapshotWriter::with_staged(fsm.view(), staged, CLUSTER, ShardId(3), Bytes::new());
+        let mut loader = SnapshotLoader::new();
+        loader.push(&pieces(writer, 64).concat())?;
+        loader.finish().map(|(fsm, _)| fsm)
+    };
+    let (mut running, mut restarted) = (small(), small());
+    let raise = curia_fsm::level::raise(3);
+    for command in [
+        raise,
+        open.encode(),
+        load(1, first),
+        load(2, rest),
+        switch.encode(),
+    ] {
+        for fsm in [&mut running, &mut restarted] {
+            let entry = (Index(fsm.applied().0.0 + 1), Term(9), command.clone());
+            fsm.apply_run(&[entry], &mut Vec::new()).unwrap();
+        }
+        let staged = restarted.staged();
+        if staged.is_some_and(|tables| !tables.kvs.is_empty()) {
+            let error = reloaded(&running, None).unwrap_err().to_string();
+            assert!(error.contains("a restore has staged"), "{error}");
+        }
+        restarted = reloaded(&restarted, staged).unwrap();
+        assert_eq!(restarted.digest(), running.digest());
+    }
+    let [offset, expected] = [&restarted, &running].map(|fsm| fsm.store().index_offset());
+    assert_eq!((restarted.store().kv_len(), offset), (2, expected));
+    assert_eq!(expected, 97);
+}

@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use curia_fault::mutant;
 use curia_fsm::FsmView;
-use curia_state::{schema::RowSource, table::digest_weight};
+use curia_state::{Tables, schema::RowSource, table::digest_weight};
 use wire::{ClusterId, ShardId, limits};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    CHUNK_FILL_BYTES, CHUNK_HEADER_BYTES, CHUNK_MAGIC, FOOTER_BYTES, FOOTER_MAGIC, SnapshotMeta,
-    header,
+    CHUNK_FILL_BYTES, CHUNK_HEADER_BYTES, CHUNK_MAGIC, FOOTER_BYTES, FOOTER_MAGIC, STAGED_TABLES,
+    SnapshotMeta, header,
 };
 
 /// Writes a snapshot in slices; the pieces in order are the snapshot.
@@ -37,6 +37,18 @@ impl SnapshotWriter {
     /// A snapshot of `view`, of which index, term, digest and feature level go into the header.
     /// `configuration` is the raft configuration at the view's index, opaque here.
     pub fn new(view: FsmView, cluster_id: ClusterId, shard: ShardId, configuration: Bytes) -> Self {
+        Self::with_staged(view, None, cluster_id, shard, configuration)
+    }
+
+    /// As [`Self::new`], with the tables that a restore has staged at the view's index.
+    #[doc(hidden)]
+    pub fn with_staged(
+        view: FsmView,
+        staged: Option<&Tables>,
+        cluster_id: ClusterId,
+        shard: ShardId,
+        configuration: Bytes,
+    ) -> Self {
         let meta = SnapshotMeta {
             cluster_id,
             shard,
@@ -44,11 +56,14 @@ impl SnapshotWriter {
             term: view.term,
             configuration,
             feature_level: view.feature_level,
-            digest: view.digest,
+            digest: view.digest.wrapping_add(staged.map_or(0, Tables::digest)),
         };
         // Empty tables are not listed, so that an older build can read a newer build's snapshots as long as
         // the tables that it does not know are empty.
         let mut sources = view.tables.sources();
+        for (table, rows, source) in staged.iter().flat_map(|it| it.views().sources()) {
+            sources.push((STAGED_TABLES + table, rows, source));
+        }
         sources.retain(|(_, rows, _)| *rows > u64::from(mutant!(ImageMissesRow)));
         let counts: Vec<(u16, u64)> = sources
             .iter()
@@ -101,7 +116,7 @@ impl SnapshotWriter {
             let (table, source) = self.tables.front_mut()?;
             chunk.resize(CHUNK_HEADER_BYTES, 0);
             let digest = &mut self.digest;
-            let weight = digest_weight(*table);
+            let weight = digest_weight(*table % STAGED_TABLES);
             let mut each = |row: &[u8]| {
                 *digest = digest.wrapping_add(xxh3_64(row).wrapping_mul(weight));
             };

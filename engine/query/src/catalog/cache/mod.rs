@@ -42,6 +42,8 @@ const RENDERINGS_MAX: usize = 8;
 pub struct CatalogCache {
     entries: Rc<RefCell<Entries>>,
     changes: ChangeLog,
+    /// Whether a restore has replaced the state in the current run.
+    is_replaced: bool,
     names: RefCell<Names>,
     stats: Cell<CacheStats>,
     /// Each rendering in progress holds a clone.
@@ -77,6 +79,7 @@ impl CatalogCache {
         Self {
             entries: Rc::default(),
             changes: ChangeLog::default(),
+            is_replaced: false,
             names: RefCell::new(Names::new(tables)),
             stats: Cell::default(),
             permits: Rc::default(),
@@ -96,9 +99,21 @@ impl CatalogCache {
     pub fn changed(&mut self, changes: &[Change]) {
         for change in changes {
             self.changes.add(change);
-            if let Change::Services(change) = change {
-                self.names.get_mut().changed(change);
+            match change {
+                Change::Services(change) if !self.is_replaced => {
+                    self.names.get_mut().changed(change);
+                }
+                change if curia_state::is_switch(change) => self.is_replaced = true,
+                _ => {}
             }
+        }
+    }
+
+    /// Ends a run of [`Self::changed`]; `tables` is the state after it.
+    #[inline]
+    pub fn applied(&mut self, tables: &Tables) {
+        if self.is_replaced {
+            self.replaced(tables);
         }
     }
 

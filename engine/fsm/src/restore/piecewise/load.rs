@@ -1,0 +1,177 @@
+//! Loads one piece of an archive into the staged state, with the rows that are derived from it.
+//!
+//! A piece may end within a row. Those bytes wait in the staged table `restore-pieces` for the next piece.
+
+use curia_state::{
+    IndexRow, KvRow, RecordRow, Store, Tables, Txn,
+    row::Row,
+    schema::{
+        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
+        InSchema, Indexes, Kvs, Nodes, PreparedQueries, RestorePieces, Services, Sessions,
+    },
+    table::TableDef,
+    tree::Keyed,
+};
+use wire::{Index, KvRowRef, limits};
+
+use super::Progress;
+use crate::{
+    acl,
+    catalog::{CATALOG_NAME_BYTES_MAX, rows},
+    restore::{PIECE_BYTES, keep, records::Restored, staged::split_row},
+    sessions, usage,
+};
+
+/// Loads a piece. On an error the staged state is unchanged.
+pub(super) fn piece(
+    staged: &mut Store,
+    live: &Tables,
+    progress: &Progress,
+    piece: &[u8],
+) -> Result<(), String> {
+    let mut loader = Loader {
+        txn: staged.begin(),
+        live,
+        progress,
+        scratch: Vec::new(),
+    };
+    let mut bytes = loader.take_unfinished_row();
+    bytes.extend_from_slice(piece);
+    let mut rest = &bytes[..];
+    while let Some((table, row)) = split_row(&mut rest) {
+        loader.row(table, row)?;
+    }
+    if rest.len() > 2 * limits::COMMAND_BYTES_MAX {
+        return Err("a row of the archive is too long".to_owned());
+    }
+    for (number, part) in (0..).zip(rest.chunks(PIECE_BYTES)) {
+        keep(&mut loader.txn, "", number, part.to_vec())?;
+    }
+    loader.txn.commit();
+    Ok(())
+}
+
+struct Loader<'a> {
+    txn: Txn<'a>,
+    live: &'a Tables,
+    progress: &'a Progress,
+    scratch: Vec<u8>,
+}
+
+impl Loader<'_> {
+    fn take_unfinished_row(&mut self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut parts = self.txn.tables().restore_pieces.view().cursor();
+        while parts.scan(|part| {
+            bytes.extend_from_slice(&part.bytes);
+            true
+        }) {}
+        self.txn.remove_prefix::<RestorePieces>(b"");
+        bytes
+    }
+
+    fn row(&mut self, table: u16, bytes: &[u8]) -> Result<(), String> {
+        let index = Index(self.progress.index);
+        match table {
+            Kvs::ID => self.key(bytes)?,
+            Indexes::ID => self.bootstrap_index(bytes)?,
+            Nodes::ID => {
+                let node = self.record::<Nodes, _>(bytes)?;
+                check_names(&[&node.node])?;
+                self.txn.touch_named(rows::node_row(&node.node), index);
+                usage::add(&mut self.txn, index, usage::NODES, 1);
+            }
+            Services::ID => {
+                let service = self.record::<Services, _>(bytes)?;
+                check_names(&[&service.node, &service.service, &service.kind])?;
+                rows::instance_came(&mut self.txn, index, &service);
+            }
+            Sessions::ID => {
+                let session = self.record::<Sessions, _>(bytes)?;
+                sessions::bind(&mut self.txn, &session)?;
+            }
+            ConfigEntries::ID => {
+                let entry = self.record::<ConfigEntries, _>(bytes)?;
+                usage::config_entry(&mut self.txn, index, &entry.kind, 1);
+            }
+            Checks::ID => drop(self.record::<Checks, _>(bytes)?),
+            Coordinates::ID => drop(self.record::<Coordinates, _>(bytes)?),
+            PreparedQueries::ID => drop(self.record::<PreparedQueries, _>(bytes)?),
+            AutopilotConfigs::ID => drop(self.record::<AutopilotConfigs, _>(bytes)?),
+            AclTokens::ID => drop(self.record::<AclTokens, _>(bytes)?),
+            AclPolicies::ID => drop(self.record::<AclPolicies, _>(bytes)?),
+            AclRoles::ID => drop(self.record::<AclRoles, _>(bytes)?),
+            other => return Err(format!("table {other} is not restored")),
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let given = KvRow::decode(bytes).map_err(|error| error.to_string())?;
+        let key = given.key();
+        if key.is_empty() || self.txn.get::<Kvs>(key).is_some() {
+            return Err(format!(
+                "key \"{}\" is empty or occurs twice",
+                key.escape_ascii()
+            ));
+        }
+        // A lock without a session could never be released, so it is dropped. Locks are looked up by the id as
+        // the session record spells it.
+        let holder = std::str::from_utf8(given.session()).ok();
+        let holder = holder.filter(|id| !id.is_empty());
+        let holder = holder.and_then(|id| sessions::get(self.txn.tables(), id));
+        let wanted = KvRowRef {
+            session: holder.map_or(&b""[..], |session| session.id.as_bytes()),
+            ..given.as_ref()
+        };
+        let live = self.live.kvs.get(key);
+        let row = self.progress.key(wanted, live, &mut self.scratch)?;
+        self.txn
+            .put_over::<Kvs>(None, row)
+            .map_err(|error| error.to_string())
+    }
+
+    fn record<D, T>(&mut self, bytes: &[u8]) -> Result<RecordRow<T>, String>
+    where
+        D: InSchema<Row = RecordRow<T>>,
+        T: Restored,
+    {
+        let given = RecordRow::<T>::decode(bytes).map_err(|error| error.to_string())?;
+        let named = |why: String| format!("{:?} of table '{}': {why}", given.shown(), D::NAME);
+        let fits = D::primary().keys_of(&given, &mut Default::default());
+        fits.map_err(|error| named(error.to_string()))?;
+        if self.txn.get::<D>(given.key()).is_some() {
+            return Err(named("it occurs twice".to_owned()));
+        }
+        // The record must fit with any indexes, because a write to the live row changes them.
+        let mut longest = T::clone(&given);
+        longest.set_indexes(u64::MAX, u64::MAX);
+        longest.restart_ttl();
+        RecordRow::new(longest).map_err(|error| named(error.to_string()))?;
+        let live = D::of(self.live).get(given.key());
+        let row = self.progress.record::<T>(&given, live).map_err(named)?;
+        let put = self.txn.put_over::<D>(None, row.clone());
+        put.map_err(|error| named(error.to_string()))?;
+        Ok(row)
+    }
+
+    /// Loads the only row of the index table that is not derived: the index of the ACL bootstrap.
+    fn bootstrap_index(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let given = IndexRow::decode(bytes).map_err(|error| error.to_string())?;
+        let index = match acl::bootstrapped_index(self.live).0 {
+            _ if self.progress.keeps_indexes => self.progress.kept(given.index().0)?,
+            0 => self.progress.index,
+            live => live,
+        };
+        self.txn.touch_named(acl::BOOTSTRAPPED, Index(index));
+        Ok(())
+    }
+}
+
+/// Refuses names that are too long for a row of the index table.
+fn check_names(names: &[&str]) -> Result<(), String> {
+    match names.iter().all(|it| it.len() <= CATALOG_NAME_BYTES_MAX) {
+        true => Ok(()),
+        false => Err("a node or service has too long a name".to_owned()),
+    }
+}

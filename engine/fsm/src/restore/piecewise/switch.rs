@@ -1,0 +1,161 @@
+//! Switches from the live state to the staged one.
+//!
+//! The time that this takes depends on the number of servers, sessions and locks, not on keys or the catalog.
+
+use curia_fault::mutant;
+use curia_state::{
+    RecordRow, Tables, Txn,
+    records::{Node, Session},
+    schema::{
+        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
+        Kvs, LockDelays, Nodes, PreparedQueries, Services, SessionChecks, Sessions,
+    },
+    table::TableDef,
+    tree::{Keyed, View},
+};
+use wire::Index;
+
+use super::Staged;
+use crate::{
+    catalog::{checks, nodes},
+    restore::{LAST_RESTORE, note, records::depends_on_gossip},
+    sessions,
+};
+
+/// System metadata key: see [`replaced_index`].
+const REPLACED_INDEX: &str = "replaced-index";
+/// Primary key of [`REPLACED_INDEX`].
+const REPLACED_INDEX_KEY: &[u8] = b"replaced-index\0";
+
+/// The tables that a restore replaces and that have a row in the index table.
+const REPLACED_TABLES: [&str; 13] = [
+    Kvs::NAME,
+    Nodes::NAME,
+    Services::NAME,
+    Checks::NAME,
+    Coordinates::NAME,
+    Sessions::NAME,
+    SessionChecks::NAME,
+    ConfigEntries::NAME,
+    PreparedQueries::NAME,
+    AutopilotConfigs::NAME,
+    AclTokens::NAME,
+    AclPolicies::NAME,
+    AclRoles::NAME,
+];
+
+/// The last index before a restore that kept the archive's indexes. A client that holds such an index may have
+/// it from a row that was replaced by one with a lower index.
+pub fn replaced_index(tables: &Tables) -> Index {
+    let row = tables.system_metadata.get(REPLACED_INDEX_KEY);
+    Index(row.map_or(0, |row| row.value.parse().unwrap_or(0)))
+}
+
+/// Completes the staged state for a switch at `index`, and returns the index that the switch gets instead. On an
+/// error nothing is changed.
+pub(super) fn prepare(
+    live: &Tables,
+    ours: &mut Staged,
+    index: Index,
+    servers: &[String],
+) -> Result<Index, String> {
+    let to = match ours.progress.keeps_indexes {
+        true => index.max(Index(ours.progress.index + 1)),
+        false => Index(ours.progress.index),
+    };
+    let mut txn = ours.store.begin();
+    for server in servers.iter().filter_map(|id| nodes::by_id(live, id)) {
+        keep_server(&mut txn, to, &server)?;
+    }
+    for table in REPLACED_TABLES {
+        txn.touch_named(table, to);
+    }
+    if mutant!(RestoreKeepsKeys) {
+        for row in rows(&live.kvs.view(), |row| txn.get::<Kvs>(row.key()).is_none()) {
+            txn.put::<Kvs>(row).map_err(|error| error.to_string())?;
+        }
+    }
+    txn.commit();
+    Ok(to)
+}
+
+/// Keeps a server's id and addresses if the archive has another node with its name, typically the machine that
+/// it replaces. Otherwise that node would reserve the name while it appears alive.
+fn keep_server(
+    staged: &mut Txn<'_>,
+    modify_index: Index,
+    server: &RecordRow<Node>,
+) -> Result<(), String> {
+    let named = staged.get::<Nodes>(server.key()).cloned();
+    let Some(other) = named.filter(|node| !node.id.eq_ignore_ascii_case(&server.id)) else {
+        return Ok(());
+    };
+    // The archive may hold this id under an earlier node name, and ids must be unique.
+    let former = nodes::by_id(staged.tables(), &server.id).map(|former| Node {
+        id: String::new(),
+        ..Node::clone(&former)
+    });
+    let node = Node {
+        id: server.id.clone(),
+        address: server.address.clone(),
+        tagged_addresses: server.tagged_addresses.clone(),
+        ..Node::clone(&other)
+    };
+    for mut node in former.into_iter().chain([node]) {
+        node.modify_index = modify_index.0;
+        let put = staged.put_record::<Nodes, _>(node);
+        put.map_err(|error| format!("node {:?}: {error}", server.node))?;
+    }
+    Ok(())
+}
+
+/// Switches to a prepared state. The entry gets the index `to` instead of `from`.
+pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, servers: &[String]) {
+    let Staged { store, progress } = ours;
+    let earlier = txn.tables().sessions.view();
+    let restored = &store.tables().sessions;
+    // Their holders do not know yet that these sessions end.
+    for session in rows(&earlier, |session| restored.get(session.key()).is_none()) {
+        sessions::delay_locks(txn, &session);
+    }
+    txn.switch_to(store, from, to);
+
+    let tables = txn.tables();
+    let is_held = |key: &[u8]| (tables.kvs.get(key)).is_some_and(|row| !row.session().is_empty());
+    for delay in rows(&tables.lock_delays.view(), |delay| is_held(delay.key())) {
+        txn.remove::<LockDelays>(delay.key());
+    }
+    let tables = txn.tables();
+    let is_endless = |session: &RecordRow<Session>| {
+        depends_on_gossip(session)
+            && earlier.get(session.key()).is_none()
+            && !is_watched(tables, &session.node, servers)
+    };
+    for session in rows(&tables.sessions.view(), is_endless) {
+        sessions::end(txn, to, &session);
+    }
+    if progress.keeps_indexes {
+        note(txn, to, REPLACED_INDEX, (from.0 - 1).to_string()).expect("it is short");
+    }
+    note(txn, to, LAST_RESTORE, progress.id).expect("it is short");
+    txn.settle();
+}
+
+/// Whether the leader fails this node's `serfHealth` if its agent stays silent.
+fn is_watched(tables: &Tables, node: &str, servers: &[String]) -> bool {
+    let is_server = |node: &RecordRow<Node>| {
+        (servers.iter()).any(|server| server.eq_ignore_ascii_case(&node.id))
+    };
+    let health = checks::get(tables, node, curia_state::records::catalog::SERF_HEALTH);
+    nodes::get(tables, node).is_some_and(is_server)
+        || health.is_some_and(|check| check.status != "critical")
+}
+
+fn rows<R: Keyed>(view: &View<R>, is_wanted: impl Fn(&R) -> bool) -> Vec<R> {
+    let (mut cursor, mut found) = (view.cursor(), Vec::new());
+    while cursor.scan(|row| {
+        found.extend(is_wanted(row).then(|| row.clone()));
+        true
+    }) {}
+    found
+}
