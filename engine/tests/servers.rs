@@ -36,6 +36,7 @@ mod cluster_partition;
 mod cluster_pause;
 mod cluster_queries;
 mod cluster_quiet;
+mod cluster_restore;
 mod cluster_sessions;
 mod cluster_storage;
 mod cluster_torment;

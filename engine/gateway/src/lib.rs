@@ -202,6 +202,17 @@ pub trait Gateway: Clone + 'static {
     /// what more than one shard would have to answer.
     fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
 
+    /// As [`read`](Self::read), for a query that every shard answers for itself: its status, or its part of a
+    /// snapshot archive. The default serves a cluster of one shard.
+    fn read_shard(
+        &self,
+        shard: ShardId,
+        query: Query,
+    ) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>> {
+        assert_eq!(shard, ShardId(0), "this gateway has one shard");
+        self.read(query)
+    }
+
     /// Has a request carried out by this server's agent.
     fn agent(&self, request: AgentRequest) -> impl Future<Output = AgentReply>;
 

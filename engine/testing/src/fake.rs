@@ -67,6 +67,7 @@ pub struct State {
     pub last_contact_ms: u64,
     /// The server was cut off and has not caught up yet.
     pub is_behind: bool,
+    pub feature_level: u32,
     pub batch_rows: usize,
     /// Batches that were read of row streams.
     pub batches_read: usize,
@@ -128,6 +129,7 @@ impl Default for State {
             known_leader: true,
             last_contact_ms: 0,
             is_behind: false,
+            feature_level: 3,
             batch_rows: 100,
             batches_read: 0,
             fail_after_batches: None,
@@ -454,7 +456,7 @@ impl Gateway for Fake {
     type Rows = FakeRows;
 
     fn feature_level(&self) -> u32 {
-        2
+        self.0.lock().unwrap().feature_level
     }
 
     async fn record_with_answer(&self, _command: Bytes) -> Result<(Index, Bytes), Failure> {
@@ -478,6 +480,9 @@ impl Gateway for Fake {
 
     async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
         assert_eq!(shard, ShardId(0));
+        if let Ok(Command::Record(_)) = Command::decode(&command) {
+            return self.record(command).await;
+        }
         self.0.lock().unwrap().held += 1;
         while self.0.lock().unwrap().hold {
             glommio::timer::sleep(Duration::from_millis(1)).await;

@@ -96,7 +96,36 @@ fn each_step_of_a_restore_is_tried_again() {
     let state = server.state();
     let steps = state.records.chunk_by(|a, b| a == b);
     let tries: Vec<_> = steps.map(<[_]>::len).collect();
-    assert_eq!(tries, [3, 3, 3], "Begin, Stage and Commit");
+    assert_eq!(tries, [3, 3, 3], "Open, Load and Switch");
+}
+
+#[test]
+fn an_index_above_two_to_the_53_is_refused() {
+    let server = Server::with(HttpLimits::default(), |_| {});
+    let restore = |index: u64| {
+        let key = json!({"Key": "k", "CreateIndex": 1, "ModifyIndex": index});
+        server.put("/v1/snapshot", archive_of(2, &key))
+    };
+    let why = "the snapshot has index 9007199254740993, which is over the limit of 9007199254740992 (2^53); nothing was changed";
+    assert_eq!(restore((1 << 53) + 1).outcome(), (400, why));
+    assert!(server.state().records.is_empty());
+    assert_eq!(restore(1 << 53).status, 200);
+}
+
+#[test]
+fn a_cluster_with_an_older_server_takes_the_older_steps_and_warns() {
+    let server = Server::with(HttpLimits::default(), |state| state.feature_level = 2);
+    let done = server.put("/v1/snapshot", archive());
+    assert_eq!(done.status, 200, "{}", done.text());
+    let is_warning = |value: &str| value.contains("indexes are not kept at feature level 2");
+    assert!(done.headers.iter().any(|(_, value)| is_warning(value)));
+    let state = server.state();
+    assert_eq!(state.records.len(), 3);
+    let mut levels = state
+        .records
+        .iter()
+        .map(|it| curia_fsm::level::required(it));
+    assert!(levels.all(|level| level.is_none()));
 }
 
 #[test]

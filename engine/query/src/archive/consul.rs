@@ -241,6 +241,14 @@ rows! {
         flags: u64,
         lock_index: u64,
         session: ByteBuf,
+        create_index: u64,
+        modify_index: u64,
+    }
+
+    /// The indexes of any row. Consul: `structs.RaftIndex`.
+    RaftIndex {
+        create_index: u64,
+        modify_index: u64,
     }
 
     /// Consul: `state.IndexEntry`.

@@ -52,7 +52,8 @@ pub(super) fn service_of(
         enable_tag_override: given.enable_tag_override,
         proxy: shapes::from_go(given.proxy).ok()?,
         connect: shapes::from_go(given.connect).ok()?,
-        ..Service::default()
+        create_index: given.create_index,
+        modify_index: given.modify_index,
     })
 }
 
@@ -76,7 +77,8 @@ pub(super) fn check_of(node: String, given: consul::Check, losses: &mut Losses) 
         timeout: given.timeout,
         exposed_port: losses.unsigned(PORT, given.exposed_port),
         definition: shapes::from_go(given.definition).ok()?,
-        ..Check::default()
+        create_index: given.create_index,
+        modify_index: given.modify_index,
     })
 }
 

@@ -19,6 +19,7 @@ pub(super) enum Loss {
     LegacyToken,
     Unsupported(&'static str),
     FromPeer,
+    Session,
     OverLimit(&'static str),
     Dependent(&'static str),
     InvalidCoordinate,
@@ -51,6 +52,10 @@ impl fmt::Display for Loss {
                 ("skipped snapshot rows that curia does not support: ", kind)
             }
             Self::FromPeer => ("skipped nodes, services and checks imported from peers", ""),
+            Self::Session => (
+                "skipped sessions and released their locks, because a cluster of several shards has no sessions",
+                "",
+            ),
             Self::OverLimit(kind) => ("skipped records that exceed curia's size limits: ", kind),
             Self::Dependent(kind) => ("skipped records that depend on a skipped record: ", kind),
             Self::InvalidCoordinate => ("skipped network coordinates that are invalid", ""),

@@ -19,6 +19,7 @@ pub mod decode;
 mod export;
 pub mod inspect;
 mod losses;
+mod merge;
 mod read;
 mod shapes;
 #[cfg(test)]
@@ -30,7 +31,8 @@ use std::io;
 
 use curia_state::Tables;
 pub use losses::GossipSessions;
-pub use read::{ConvertError, Records, convert, convert_with_sessions};
+pub use merge::merge;
+pub use read::{ConvertError, Converted, Records, Target, convert, convert_for};
 use wire::Index;
 
 use crate::list::Made;

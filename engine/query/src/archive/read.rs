@@ -6,8 +6,8 @@
 //!
 //! What Consul has and curia cannot hold is skipped or adjusted, and counted in [`Losses`]. A malformed row
 //! rejects the entire archive, with an error that names the row. So does a key or an ACL object that is too
-//! large: nothing registers those again, and applications would run on incomplete data. The archive's
-//! indexes are dropped: see `curia_fsm::restore`.
+//! large: nothing registers those again, and applications would run on incomplete data. Rows keep
+//! the archive's indexes; `curia_fsm::restore` decides whether they apply.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,8 @@ use curia_state::{
     locality::Locality,
     records::{
         AclPolicy, AclRole, AclToken, AutopilotConfig, ConfigEntry, Coord, Coordinate, NOT_BEGUN,
-        Node, Record, RecordRow, RoleLink, ServiceCheck, Session, catalog::SERF_HEALTH,
+        Node, PreparedQuery, Record, RecordRow, RoleLink, ServiceCheck, Session,
+        catalog::SERF_HEALTH,
     },
     row::SESSION_BYTES_MAX,
     schema::{
@@ -101,30 +102,59 @@ pub fn convert(
     keys: &mut impl Write,
     records_bytes_max: u64,
 ) -> Result<Records, ConvertError> {
-    convert_with_sessions(state, keys, records_bytes_max, 1).map(|(records, _)| records)
+    let target = Target {
+        feature_level: 1,
+        shards: 1,
+    };
+    let keys = |_: &[u8], row: &[u8]| keys.write_all(row);
+    convert_for(state, keys, records_bytes_max, target).map(|converted| converted.records)
 }
 
-/// As [`convert`], for a cluster at `feature_level`. Also returns the sessions that the restore may end.
+/// The cluster that an archive is converted for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Target {
+    /// Its feature level.
+    pub feature_level: u32,
+    /// Its number of shards.
+    pub shards: u16,
+}
+
+/// The result of [`convert_for`].
+#[derive(Debug)]
+pub struct Converted {
+    /// All rows except the keys.
+    pub records: Records,
+    /// The sessions that the restore may end.
+    pub sessions: GossipSessions,
+    /// The greatest index in the rows and their header.
+    pub last_index: u64,
+}
+
+/// As [`convert`], for any cluster. `keys` receives each key with its row.
 ///
 /// # Errors
 /// Those of [`convert`].
-pub fn convert_with_sessions(
+pub fn convert_for(
     state: impl Read,
-    keys: &mut impl Write,
+    mut keys: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
     records_bytes_max: u64,
-    feature_level: u32,
-) -> Result<(Records, GossipSessions), ConvertError> {
+    target: Target,
+) -> Result<Converted, ConvertError> {
     let mut rows = Rows::new(state);
-    let _: consul::Header = rows.value("header")?;
+    let header: consul::Header = rows.value("header")?;
     let mut found = Found {
-        feature_level,
+        target,
+        last_index: header.last_index,
         ..Found::default()
     };
     while let Some(kind) = rows.next_kind()? {
         let name = consul::kind_name(kind).unwrap_or("unknown");
         let wrong = |why: String| ArchiveError(format!("{name} row of the snapshot: {why}"));
         match kind {
-            consul::KVS => keys.write_all(found.key(rows.value(name)?).map_err(wrong)?)?,
+            consul::KVS => {
+                found.key(rows.value(name)?).map_err(wrong)?;
+                keys(&found.last_key, &found.row)?;
+            }
             consul::REGISTER => found.register(rows.value(name)?).map_err(wrong)?,
             consul::SESSION => found.session(rows.value(name)?).map_err(wrong)?,
             consul::COORDINATES => {
@@ -135,8 +165,9 @@ pub fn convert_with_sessions(
                 }
             }
             consul::PREPARED_QUERY => {
-                let query: Definition = rows.value(name)?;
-                found.query(&query).map_err(wrong)?;
+                let (query, bytes) = rows.value_and_bytes::<Definition>(name)?;
+                let indexes = Rows::new(&bytes[..]).value(name)?;
+                found.query(&query, &indexes).map_err(wrong)?;
             }
             consul::AUTOPILOT => found.autopilot(rows.value(name)?).map_err(wrong)?,
             consul::ACL_TOKEN => found.token(rows.value(name)?).map_err(wrong)?,
@@ -145,13 +176,14 @@ pub fn convert_with_sessions(
             consul::CONFIG_ENTRY => found.entry(&rows.raw(name)?).map_err(wrong)?,
             consul::INDEX => {
                 let index: consul::IndexEntry = rows.value(name)?;
+                found.last_index = found.last_index.max(index.value);
                 if index.key == BOOTSTRAPPED && index.value > 0 {
-                    found.bootstrapped().map_err(wrong)?;
+                    found.bootstrapped(index.value).map_err(wrong)?;
                 }
             }
             consul::ACL_BOOTSTRAP => {
                 rows.skip(name)?;
-                found.bootstrapped().map_err(wrong)?;
+                found.bootstrapped(1).map_err(wrong)?;
             }
             // What was deleted is remembered here by itself; the others follow from other rows, or say how
             // far Consul is with changing its own formats.
@@ -188,7 +220,11 @@ pub fn convert_with_sessions(
     };
     try_out(&records.staged)
         .map_err(|why| ArchiveError(format!("the snapshot cannot be restored: {why}")))?;
-    Ok((records, found.gossip_sessions))
+    Ok(Converted {
+        records,
+        sessions: found.gossip_sessions,
+        last_index: found.last_index,
+    })
 }
 
 /// What to do about a key that curia cannot hold.
@@ -204,19 +240,28 @@ pub(super) struct Rows<R> {
     from: R,
     /// Bytes so far.
     read: u64,
+    /// Receives the bytes that are read, if it is set.
+    copy: Option<Vec<u8>>,
 }
 
 impl<R: Read> Read for Rows<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(buf)?;
         self.read += read as u64;
+        if let Some(copy) = &mut self.copy {
+            copy.extend_from_slice(&buf[..read]);
+        }
         Ok(read)
     }
 }
 
 impl<R: Read> Rows<R> {
     pub(super) fn new(from: R) -> Self {
-        Self { from, read: 0 }
+        Self {
+            from,
+            read: 0,
+            copy: None,
+        }
     }
 
     /// Bytes that were read.
@@ -253,6 +298,17 @@ impl<R: Read> Rows<R> {
         })
     }
 
+    /// The next value, and its encoding.
+    pub(super) fn value_and_bytes<T: for<'de> Deserialize<'de>>(
+        &mut self,
+        name: &str,
+    ) -> Result<(T, Vec<u8>), ArchiveError> {
+        self.copy = Some(Vec::new());
+        let value = self.value(name);
+        let bytes = self.copy.take().unwrap_or_default();
+        Ok((value?, bytes))
+    }
+
     /// How many values the next one is a list of; they follow.
     fn length(&mut self, name: &str) -> Result<u32, ArchiveError> {
         let at = self.read;
@@ -287,7 +343,8 @@ fn digest<D: TableDef>(names: &[&str]) -> (u16, u128) {
 /// What was read so far.
 #[derive(Default)]
 struct Found {
-    feature_level: u32,
+    target: Target,
+    last_index: u64,
     /// Records as they are staged, by table and primary key.
     records: BTreeMap<(u16, Vec<u8>), Vec<u8>>,
     /// Length of all of them as they are staged.
@@ -305,6 +362,7 @@ impl Found {
     fn row<D: TableDef>(&mut self, row: &D::Row) -> Result<(), String> {
         let fits = D::primary().keys_of(row, &mut Default::default());
         fits.map_err(|error| error.to_string())?;
+        self.last_index = self.last_index.max(row.stamp());
         let mut staged = Vec::new();
         stage::<D>(row, &mut staged);
         self.records_bytes += staged.len() as u64;
@@ -346,12 +404,12 @@ impl Found {
         !self.skipped.is_empty() && self.skipped.contains(&digest::<D>(names))
     }
 
-    fn bootstrapped(&mut self) -> Result<(), String> {
-        self.row::<Indexes>(&IndexRow::new(BOOTSTRAPPED.as_bytes(), Index(1)))
+    fn bootstrapped(&mut self, index: u64) -> Result<(), String> {
+        self.row::<Indexes>(&IndexRow::new(BOOTSTRAPPED.as_bytes(), Index(index)))
     }
 
-    /// A key as it is staged.
-    fn key(&mut self, given: consul::Key) -> Result<&[u8], String> {
+    /// Sets `last_key`, and `row` to its staged form.
+    fn key(&mut self, given: consul::Key) -> Result<(), String> {
         let (key, value, session) = (&given.key[..], &given.value[..], &given.session[..]);
         let shown = || String::from_utf8_lossy(key).into_owned();
         if key.is_empty() {
@@ -378,8 +436,8 @@ impl Found {
             key,
             value,
             flags: given.flags,
-            create_index: Index(0),
-            modify_index: Index(0),
+            create_index: Index(given.create_index),
+            modify_index: Index(given.modify_index),
             lock_index: given.lock_index,
             session,
         };
@@ -403,7 +461,11 @@ impl Found {
         }
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
-        Ok(&self.row)
+        self.last_index = self
+            .last_index
+            .max(given.create_index)
+            .max(given.modify_index);
+        Ok(())
     }
 
     fn register(&mut self, mut given: consul::Register) -> Result<(), String> {
@@ -425,7 +487,7 @@ impl Found {
     fn locate(&self, meta: &mut BTreeMap<String, String>, given: Option<consul::Locality>) -> bool {
         let consul::Locality { region, zone } = given.unwrap_or_default();
         locality::set(meta, Locality { region, zone });
-        self.feature_level < locality::LEVEL && locality::remove(meta)
+        self.target.feature_level < locality::LEVEL && locality::remove(meta)
     }
 
     /// Counts a token or role whose templated policies will not all take effect.
@@ -433,7 +495,7 @@ impl Found {
         let is_invalid = |policy: &consul::TemplatedPolicy| {
             Template::rules_of(&policy.template_name, &policy.template_variables.name).is_none()
         };
-        let is_early = self.feature_level < TEMPLATED_POLICIES && !given.is_empty();
+        let is_early = self.target.feature_level < TEMPLATED_POLICIES && !given.is_empty();
         self.losses.add_if(is_early, Loss::TemplatedPolicies(kind));
         self.losses
             .add_if(given.iter().any(is_invalid), Loss::InvalidTemplate(kind));
@@ -449,7 +511,8 @@ impl Found {
             datacenter: given.datacenter,
             tagged_addresses: given.tagged_addresses,
             meta: given.node_meta,
-            ..Node::default()
+            create_index: given.create_index,
+            modify_index: given.modify_index,
         });
         let node = node.ok().filter(|_| fits(&name));
         let records = self.records.len();
@@ -506,12 +569,17 @@ impl Found {
         Ok(())
     }
 
-    fn query(&mut self, given: &Definition) -> Result<(), String> {
+    fn query(&mut self, given: &Definition, indexes: &consul::RaftIndex) -> Result<(), String> {
         if self.is_skipped::<Sessions>(&[&given.session]) {
             self.losses.add(Loss::Dependent("prepared queries"));
             return Ok(());
         }
-        let query = RecordRow::new(given.record()).ok();
+        let query = RecordRow::new(PreparedQuery {
+            create_index: indexes.create_index,
+            modify_index: indexes.modify_index,
+            ..given.record()
+        })
+        .ok();
         let query = query.filter(|_| given.name.len() <= QUERY_NAME_BYTES_MAX);
         if !self.row_or_skip::<PreparedQueries>("prepared queries", query)? {
             return Ok(());
@@ -563,6 +631,11 @@ impl Found {
         if given.id.len() > limits::SESSION_BYTES_MAX {
             return Err(format!("session id {:?} is too long", given.id));
         }
+        if self.target.shards > 1 {
+            self.losses.add(Loss::Session);
+            self.skipped.insert(digest::<Sessions>(&[&given.id]));
+            return Ok(());
+        }
         let ttl_ns = match &*given.ttl {
             "" => 0,
             ttl => parse_duration(ttl)
@@ -593,7 +666,8 @@ impl Found {
                 .collect(),
             ttl_ms,
             renewed_at_ms: if ttl_ms > 0 { NOT_BEGUN } else { 0 },
-            ..Session::default()
+            create_index: given.create_index,
+            modify_index: given.modify_index,
         };
         let of_services = session.service_checks.iter().map(|check| &check.id);
         let mut checks = session.node_checks.iter().chain(of_services);
@@ -630,8 +704,8 @@ impl Found {
             redundancy_zone_tag: given.redundancy_zone_tag,
             disable_upgrade_migration: given.disable_upgrade_migration,
             upgrade_version_tag: given.upgrade_version_tag,
-            create_index: 0,
-            modify_index: 0,
+            create_index: given.create_index,
+            modify_index: given.modify_index,
         })
     }
 
@@ -664,7 +738,8 @@ impl Found {
             expiration_time: consul::from_go_time(&ends),
             create_time: consul::from_go_time(&given.create_time),
             hash: given.hash.into_vec(),
-            ..AclToken::default()
+            create_index: given.create_index,
+            modify_index: given.modify_index,
         })
     }
 
@@ -679,7 +754,8 @@ impl Found {
             rules: given.rules,
             datacenters: given.datacenters,
             hash: given.hash.into_vec(),
-            ..AclPolicy::default()
+            create_index: given.create_index,
+            modify_index: given.modify_index,
         })
     }
 
@@ -694,7 +770,8 @@ impl Found {
             node_identities: node_identities(given.node_identities),
             templated_policies: templated_policies(given.templated_policies),
             hash: given.hash.into_vec(),
-            ..AclRole::default()
+            create_index: given.create_index,
+            modify_index: given.modify_index,
         })
     }
 
@@ -707,8 +784,8 @@ impl Found {
         let Value::Object(mut fields) = request.entry.0 else {
             return Err(format!("{kind:?}: the config entry is missing"));
         };
-        fields.remove("CreateIndex");
-        fields.remove("ModifyIndex");
+        let [create_index, modify_index] = ["CreateIndex", "ModifyIndex"]
+            .map(|name| fields.remove(name).and_then(|it| it.as_u64()).unwrap_or(0));
         let name = match fields.get("Name").and_then(Value::as_str) {
             Some(name) if !name.is_empty() => name.to_owned(),
             // There is one, and Consul does not write its name.
@@ -724,7 +801,8 @@ impl Found {
                 kind,
                 name,
                 body,
-                ..ConfigEntry::default()
+                create_index,
+                modify_index,
             };
             RecordRow::new(entry).ok()
         });

@@ -1,5 +1,6 @@
 //! Tests of snapshot archives: the state survives a round trip, and damaged archives are rejected.
 
+mod indexes;
 mod migration;
 
 use std::{
@@ -58,11 +59,26 @@ fn rows(fsm: &Fsm) -> Vec<u8> {
         .expect("of any length")
 }
 
-/// Restores rows as a server does, in pieces of so many bytes.
-fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String>, String> {
+/// The records and the keys of an archive, converted for a cluster.
+fn converted(
+    state: &[u8],
+    feature_level: u32,
+    shards: u16,
+) -> Result<(Converted, Vec<u8>), String> {
     let mut keys = Vec::new();
-    let (found, _) = convert_with_sessions(state, &mut keys, u64::MAX, fsm.feature_level())
-        .map_err(|error| error.to_string())?;
+    let target = Target {
+        feature_level,
+        shards,
+    };
+    let each_key = |_: &[u8], row: &[u8]| io::Write::write_all(&mut keys, row);
+    let converted = convert_for(state, each_key, u64::MAX, target);
+    Ok((converted.map_err(|error| error.to_string())?, keys))
+}
+
+/// Restores rows as a server below feature level 3 does, in pieces of so many bytes.
+fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String>, String> {
+    let (converted, keys) = converted(state, fsm.feature_level(), 1)?;
+    let found = converted.records;
     let staged = [found.staged, keys].concat();
     let begun = fsm.applied().0;
     let id = || format!("restore-{begun}");

@@ -90,7 +90,7 @@ fn packed<D: InSchema, T: Serialize>(
     })
 }
 
-fn pack(value: &impl Serialize, out: &mut Vec<u8>) {
+pub(super) fn pack(value: &impl Serialize, out: &mut Vec<u8>) {
     rmp_serde::encode::write_named(out, value).expect("plain structures can be written to memory");
 }
 

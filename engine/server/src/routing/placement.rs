@@ -27,11 +27,14 @@ impl Placement {
         let wanted = match request {
             Request::Write(command) => self.of_command(command)?,
             Request::Operator(_) => ShardId(0),
-            // Each shard has a status.
-            Request::Read(query) if query.body == QueryBody::Status => return Ok(()),
+            // Each shard has a status, and its own part of an archive.
+            Request::Read(query) if query.body == QueryBody::Status || is_archive(query) => {
+                return Ok(());
+            }
             Request::Read(query) => self.of_query(query)?,
         };
-        if wanted == shard {
+        // Each shard restores its own part of an archive.
+        if wanted == shard || matches!(request, Request::Write(command) if is_restore(command)) {
             return Ok(());
         }
         let shards = self.0;
@@ -60,13 +63,6 @@ impl Placement {
             {
                 let why = format!(
                     "sessions and transactions on the catalog span shards, which a cluster of {} shards does not support",
-                    self.0
-                );
-                Err(Failure::new(FailureKind::SpansShards, why))
-            }
-            Ok(Command::Record(record)) if record.kind == RecordKind::Restore && self.0 > 1 => {
-                let why = format!(
-                    "an archive spans shards, which a cluster of {} shards does not support",
                     self.0
                 );
                 Err(Failure::new(FailureKind::SpansShards, why))
@@ -111,11 +107,7 @@ impl Placement {
         };
         match &query.body {
             QueryBody::KvGet { key } => Ok(shard_of(key, self.0)),
-            QueryBody::Record(question)
-                if RecordQuery::decode(question) == Ok(RecordQuery::Archive) =>
-            {
-                spans("an archive")
-            }
+            _ if is_archive(query) => spans("a single query for an archive"),
             // Records live in the system shard.
             QueryBody::Status | QueryBody::Record(_) => Ok(ShardId(0)),
             QueryBody::Txn(command) => self.of_command(command),
@@ -131,6 +123,14 @@ impl Placement {
             },
         }
     }
+}
+
+fn is_restore(command: &[u8]) -> bool {
+    matches!(Command::decode(command), Ok(Command::Record(it)) if it.kind == RecordKind::Restore)
+}
+
+fn is_archive(query: &Query) -> bool {
+    matches!(&query.body, QueryBody::Record(it) if RecordQuery::decode(it) == Ok(RecordQuery::Archive))
 }
 
 /// Whether every key with this prefix lies in one shard: its first segment is complete.

@@ -548,6 +548,11 @@ impl Gateway for Router {
         self.hold_read(shard, query).await
     }
 
+    async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<Rows>, Failure> {
+        self.placed().await?;
+        self.hold_read(shard, query).await
+    }
+
     async fn agent(&self, request: AgentRequest) -> AgentReply {
         self.0.calls.ask(request).await
     }

@@ -5,7 +5,7 @@
 //! is aborted on a failure, so a client cannot mistake a partial archive for a complete one.
 //!
 //! *Restoring*: nothing is proposed until the whole archive has been read and verified. It then enters the
-//! log in pieces ([`curia_fsm::restore`]), to the end even if the client disconnects. Every server must hold
+//! log in pieces ([`steps`]), to the end even if the client disconnects. Every server must hold
 //! the restored state, so an archive for which this server lacks the memory is not proposed at all.
 //! The response reports what the restore left out ([`warnings`]).
 //!
@@ -13,29 +13,25 @@
 
 mod memory;
 mod spool;
+mod steps;
 mod warnings;
 
-use std::{
-    fs::File,
-    io, mem,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{fs::File, io, mem, path::PathBuf};
 
 use bytes::{Bytes, BytesMut};
-use curia_fsm::{records::RecordOp, restore::RestoreStep};
-use curia_gateway::{Gateway, Written, auth::unix_time_ns, json_stream::JsonStream};
+use curia_fsm::restore::piecewise::{self, RESTORED_INDEX_MAX};
+use curia_gateway::{AnswerBody, Gateway, auth::unix_time_ns, json_stream::JsonStream};
 use curia_query::{
     RecordQuery,
     archive::{
-        ConvertError,
+        ConvertError, Target,
         container::{Configuration, Meta, Server},
     },
 };
 use futures_lite::stream;
-use glommio::timer::sleep;
 use http::{HeaderValue, Method, StatusCode, header};
-use wire::{ClusterStatus, Failure, FailureKind, ReadMode};
+use steps::Steps;
+use wire::{ClusterStatus, Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
 use super::sessions::random_uuid;
 use crate::{
@@ -46,24 +42,16 @@ use crate::{
     response::{
         json::Style,
         json_body::JsonBody,
-        reply::{Content, Reply},
+        reply::{self, Content, Reply},
     },
 };
 
-/// How long a step is tried again while leaders change, or a log prepares its next segment.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(100);
-/// Memory that a restore takes of each server, for each byte that is staged: twice in its piece, and then beside it
-/// as the row that it becomes, with its places in the tables.
+/// Memory that a server needs for each byte of records, and below feature level 3 for each byte of keys too.
 const MEMORY_PER_BYTE: u64 = 6;
+/// Memory that a key takes in the state beside its row, bytes.
+const KEY_OVERHEAD_BYTES: u64 = 64;
 
 pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
-    let shards = call.context.gateway.info().shards;
-    if shards > 1 {
-        return Err(HttpError::bad(format!(
-            "an archive spans shards, which a cluster of {shards} shards does not support"
-        )));
-    }
     match call.parts.method {
         Method::PUT => restore(call).await,
         _ => save(call).await,
@@ -73,10 +61,19 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.admit_archive()?;
     let asked = ReadOptions::parse(&call.params)?.at_once().confirmed();
-    let (meta, text) = call.ask_list(asked, RecordQuery::Archive).await?;
+    let (meta, shards) = match call.context.gateway.info().shards {
+        1 => {
+            let (meta, text) = call.ask_list(asked, RecordQuery::Archive).await?;
+            (meta, vec![text])
+        }
+        shards => {
+            let max_stale_ms = call.params.freshness()?.max_stale_ms;
+            read_shards(&call.context.gateway, shards, asked.mode(), max_stale_ms).await?
+        }
+    };
     let made_ns = unix_time_ns();
     let making = Making::Rows {
-        text,
+        shards,
         folder: call.context.info.data_dir.clone(),
         about: about(&call.context.gateway.status(), meta.index, made_ns),
         made_s: made_ns / 1_000_000_000,
@@ -87,6 +84,35 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::new(StatusCode::OK, content)
         .header(header::CONTENT_TYPE, gzip)
         .meta(meta))
+}
+
+/// The rows of every shard, each at an index of its own, and the headers for the greatest of those.
+async fn read_shards<G: Gateway>(
+    gateway: &G,
+    shards: u16,
+    mode: ReadMode,
+    max_stale_ms: Option<u64>,
+) -> Result<(reply::Meta, Vec<JsonStream>), HttpError> {
+    let query = |mode| Query {
+        mode,
+        min_index: Index(0),
+        wait: Wait::default(),
+        body: QueryBody::Record(RecordQuery::Archive.encode()),
+    };
+    let (mut metas, mut rows) = (Vec::new(), Vec::new());
+    for shard in (0..shards).map(ShardId) {
+        let mut answer = gateway.read_shard(shard, query(mode)).await?;
+        if max_stale_ms.is_some_and(|most| answer.last_contact_ms > most) {
+            answer = gateway.read_shard(shard, query(ReadMode::Default)).await?;
+        }
+        metas.push(reply::Meta::of(&answer));
+        let AnswerBody::Document(text) = answer.body else {
+            return Err(HttpError::internal("internal error: a shard sent no rows"));
+        };
+        rows.push(text);
+    }
+    let newest = metas.into_iter().max_by_key(|meta| meta.index);
+    Ok((newest.expect("a cluster has a shard"), rows))
 }
 
 fn about(status: &ClusterStatus, index: u64, made_ns: u64) -> Meta {
@@ -114,7 +140,7 @@ fn about(status: &ClusterStatus, index: u64, made_ns: u64) -> Meta {
 enum Making {
     /// Its rows are to be gathered.
     Rows {
-        text: JsonStream,
+        shards: Vec<JsonStream>,
         folder: PathBuf,
         about: Meta,
         made_s: u64,
@@ -132,13 +158,14 @@ impl Making {
     async fn next(self) -> Option<(Result<Bytes, Failure>, Self)> {
         let next = match self {
             Self::Rows {
-                text,
+                shards,
                 folder,
                 about,
                 made_s,
-            } => match gathered(text, folder).await {
-                Ok((workshop, spool)) => {
-                    let packed = workshop.run(move || spool.pack(about, made_s)).await;
+            } => match gathered(shards, folder).await {
+                Ok((workshop, spools)) => {
+                    let pack = move || Spool::merge(spools)?.pack(about, made_s);
+                    let packed = workshop.run(pack).await;
                     match packed.and_then(|packed| packed) {
                         Ok(file) => sent(workshop, file).await,
                         Err(error) => Err(not_made(&error)),
@@ -160,23 +187,25 @@ impl Making {
     }
 }
 
-/// All of a text in a file, and who looks after it.
+/// The rows of each shard in a file, and the worker for these files.
 async fn gathered(
-    mut text: JsonStream,
+    shards: Vec<JsonStream>,
     folder: PathBuf,
-) -> Result<(ArchiveWorker, Spool), Failure> {
+) -> Result<(ArchiveWorker, Vec<Spool>), Failure> {
     let not_made = |error| not_made(&error);
     let workshop = ArchiveWorker::open().await.map_err(not_made)?;
-    let spool = workshop.run(move || Spool::new(folder)).await;
-    let mut spool = spool.and_then(|spool| spool).map_err(not_made)?;
-    loop {
-        let (piece, more) = text.piece().await?;
-        let taken = workshop.with(spool, move |spool| spool.take(&piece)).await;
-        (spool, ()) = taken.map_err(not_made)?;
-        if !more {
-            return Ok((workshop, spool));
+    let mut spools = Vec::new();
+    for mut text in shards {
+        let folder = folder.clone();
+        let spool = workshop.run(move || Spool::new(folder)).await;
+        let mut spool = spool.and_then(|spool| spool).map_err(not_made)?;
+        while let Some(piece) = text.next().await.transpose()? {
+            let taken = workshop.with(spool, move |spool| spool.take(&piece)).await;
+            (spool, ()) = taken.map_err(not_made)?;
         }
+        spools.push(spool);
     }
+    Ok((workshop, spools))
 }
 
 async fn sent(workshop: ArchiveWorker, file: File) -> Result<(Bytes, Making), Failure> {
@@ -199,9 +228,15 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;
     let spool = taken_in(&mut call, &workshop, bytes_max).await?;
     let memory_bytes_max = call.context.limits().restore_memory_bytes_max as u64;
-    let level = call.context.gateway.feature_level();
-    let read = workshop.run(move || unpacked(spool, bytes_max as u64, memory_bytes_max, level));
+    let target = target(&call.context.gateway).await?;
+    let read = workshop.run(move || unpacked(spool, bytes_max as u64, memory_bytes_max, target));
     let mut staged = read.await.map_err(not_read)??;
+    if target.feature_level < piecewise::LEVEL {
+        staged.notes.push(format!(
+            "the snapshot's indexes are not kept at feature level {}; upgrade all servers to keep them",
+            target.feature_level
+        ));
+    }
     let id = random_uuid()?;
     log::info!(
         target: "agent.snapshot",
@@ -213,7 +248,13 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let sessions = mem::take(&mut staged.sessions);
     let gateway = call.context.gateway.clone();
     let task = glommio::spawn_local(async move {
-        let written = put_into_log(gateway.clone(), workshop, staged, id).await?;
+        let steps = Steps {
+            gateway: gateway.clone(),
+            worker: workshop,
+            id,
+            feature_level: target.feature_level,
+        };
+        let written = steps.run(staged).await?;
         let ended = warnings::ended_sessions(&gateway, sessions, written.index).await;
         Ok((written, warnings::logged(&ended)))
     })
@@ -228,23 +269,50 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     Ok(reply)
 }
 
+/// The cluster that the archive is for.
+async fn target<G: Gateway>(gateway: &G) -> Result<Target, HttpError> {
+    let feature_level = steps::feature_level(gateway).await?;
+    let shards = gateway.info().shards;
+    if shards > 1 && feature_level < piecewise::LEVEL {
+        return Err(HttpError::bad(format!(
+            "a restore into {shards} shards needs feature level {}, and the cluster is at level {feature_level}; upgrade and start all servers",
+            piecewise::LEVEL
+        )));
+    }
+    Ok(Target {
+        feature_level,
+        shards,
+    })
+}
+
 /// What the log is to be told. Refuses what would end this server while it reads, or all of them later, and again at
 /// each start, for it would be in their logs.
 fn unpacked(
     spool: Spool,
     bytes_max: u64,
     memory_bytes_max: u64,
-    feature_level: u32,
+    target: Target,
 ) -> Result<Staged, HttpError> {
     let available_bytes = || memory::available_bytes().min(memory_bytes_max);
     let at_first = available_bytes();
-    let staged = spool.unpack(bytes_max, at_first / MEMORY_PER_BYTE, feature_level);
+    let staged = spool.unpack(bytes_max, at_first / MEMORY_PER_BYTE, target);
     let staged = staged.map_err(|error| match error {
         ConvertError::Archive(error) => HttpError::internal(error.to_string()),
         ConvertError::NoMemory => no_memory(&format!("more than {at_first}"), at_first),
     })?;
+    if staged.last_index > RESTORED_INDEX_MAX {
+        return Err(HttpError::bad(format!(
+            "the snapshot has index {}, which is over the limit of {RESTORED_INDEX_MAX} (2^53); nothing was changed",
+            staged.last_index
+        )));
+    }
     // Only now it is known how long the keys are, and others took memory meanwhile.
-    let needed = staged.bytes.saturating_mul(MEMORY_PER_BYTE);
+    let keys_bytes = staged.bytes_left().iter().sum::<u64>() - staged.records_bytes;
+    let for_keys = match target.feature_level >= piecewise::LEVEL {
+        true => (keys_bytes + staged.keys * KEY_OVERHEAD_BYTES) * 3 / 2,
+        false => keys_bytes * MEMORY_PER_BYTE,
+    };
+    let needed = for_keys + staged.records_bytes * MEMORY_PER_BYTE;
     let available = available_bytes();
     match needed <= available {
         true => Ok(staged),
@@ -293,79 +361,5 @@ async fn taken_in<G: Gateway>(
         if is_last {
             return Ok(spool);
         }
-    }
-}
-
-/// Has an archive restored by every server.
-async fn put_into_log<G: Gateway>(
-    gateway: G,
-    workshop: ArchiveWorker,
-    staged: Staged,
-    id: String,
-) -> Result<Written, HttpError> {
-    let written = steps(&gateway, &workshop, staged, &id).await;
-    if written.is_err() {
-        // Staged pieces take memory on every server. The client need not wait for this step; if it is lost,
-        // the leader drops the pieces itself after a while (`curia_shard::leader_tasks`).
-        let abort = async move { say(&gateway, RestoreStep::Abort { id }).await };
-        glommio::spawn_local(abort).detach();
-    }
-    written
-}
-
-async fn steps<G: Gateway>(
-    gateway: &G,
-    workshop: &ArchiveWorker,
-    mut staged: Staged,
-    id: &str,
-) -> Result<Written, HttpError> {
-    let id = id.to_owned();
-    say(gateway, RestoreStep::Begin { id: id.clone() }).await?;
-    for number in 1.. {
-        let read = workshop.with(staged, Staged::next_piece).await;
-        let (read_on, piece) = read.map_err(not_read)?;
-        staged = read_on;
-        let Some(bytes) = piece else { break };
-        let id = id.clone();
-        say(gateway, RestoreStep::Stage { id, number, bytes }).await?;
-    }
-    let (pieces, digest) = staged.sum();
-    let status = gateway.status();
-    let servers = status.members.iter();
-    let commit = RestoreStep::Commit {
-        id,
-        pieces,
-        digest,
-        servers: servers.map(|member| member.node_id.to_string()).collect(),
-        last_index: staged.meta.index,
-    };
-    say(gateway, commit).await
-}
-
-/// Takes a step, which does no harm if it is taken twice, until it is known to be taken.
-async fn say<G: Gateway>(gateway: &G, step: RestoreStep) -> Result<Written, HttpError> {
-    use FailureKind::{Busy, DiskFull, NoLeader, NotLeader, OutcomeUnknown};
-    let command = RecordOp::Restore(step).encode();
-    let until = Instant::now() + PATIENCE;
-    let mut unknown = None;
-    loop {
-        let failure = match gateway.record(command.clone()).await {
-            Ok(written) => return Ok(written),
-            Err(failure) => failure,
-        };
-        let passes = matches!(
-            failure.kind,
-            Busy | DiskFull | NoLeader | NotLeader | OutcomeUnknown
-        );
-        if !passes {
-            return Err(failure.into());
-        }
-        // That this try did nothing does not say so of an earlier one.
-        let failure = unknown.take().unwrap_or(failure);
-        if Instant::now() >= until {
-            return Err(failure.into());
-        }
-        unknown = Some(failure).filter(|failure| failure.kind == OutcomeUnknown);
-        sleep(PAUSE).await;
     }
 }

@@ -9,7 +9,7 @@
 //! archive fails while some space is still free.
 //!
 //! ```text
-//!   save      rows ──► Spool::take ──► Spool::pack ──► a file to be sent
+//!   save      rows ──► Spool::take ──► Spool::merge ──► Spool::pack ──► a file to be sent
 //!   restore   body ──► Spool::take ──► Spool::unpack ──► Staged: pieces for the log
 //! ```
 
@@ -24,13 +24,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_fsm::restore::PIECE_BYTES;
 use curia_query::archive::{
-    ConvertError, GossipSessions, Records, container, container::Meta, convert_with_sessions,
+    self, ConvertError, GossipSessions, Target, container, container::Meta,
 };
 use curia_runtime::{affinity, worker_thread::WorkerThread};
 use rustix::thread::{CpuSet, sched_setaffinity};
-use xxhash_rust::xxh3::Xxh3;
+use wire::shard_of;
 
 /// Bytes of a file that are read or written at a time.
 pub const FILE_PIECE_BYTES: usize = 256 * 1024;
@@ -225,8 +224,26 @@ impl Spool {
         rewound(container::pack(&meta, made_s, state, packed)?)
     }
 
-    /// Reads an archive to its end, and makes of it what the log is to be told. `unpacked_bytes_max`: of its rows.
-    /// `records_bytes_max`: of what is staged beside the keys, which lies in memory.
+    /// Merges the rows of all shards, in shard order, into the rows of one archive.
+    ///
+    /// # Errors
+    /// Those of the file system, and when the log needs the room.
+    pub fn merge(mut shards: Vec<Self>) -> io::Result<Self> {
+        if shards.len() == 1 {
+            return Ok(shards.remove(0));
+        }
+        let mut merged = Bounded {
+            spool: Self::at(shards[0].place.clone())?,
+            bytes_max: u64::MAX,
+        };
+        let read = |shard: Self| rewound(shard.file).map(BufReader::new);
+        let states = shards.into_iter().map(read).collect::<io::Result<_>>()?;
+        archive::merge::<BufReader<File>>(states, &mut merged).map_err(io::Error::other)?;
+        Ok(merged.spool)
+    }
+
+    /// Reads an archive to its end, and converts it into the rows of each shard. `unpacked_bytes_max` limits its
+    /// rows, and `records_bytes_max` the converted records, which are held in memory.
     ///
     /// # Errors
     /// When it is no archive that can be restored, or too long, and those of the file system.
@@ -234,7 +251,7 @@ impl Spool {
         self,
         unpacked_bytes_max: u64,
         records_bytes_max: u64,
-        feature_level: u32,
+        target: Target,
     ) -> Result<Staged, ConvertError> {
         let packed = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(self.file)?);
         let mut state = Bounded {
@@ -243,18 +260,31 @@ impl Spool {
         };
         let meta = container::unpack(packed, &mut state)?;
         let state = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(state.spool.file)?);
-        let mut keys = self.place.nameless()?;
-        let (Records { staged, notes }, sessions) =
-            convert_with_sessions(state, &mut keys, records_bytes_max, feature_level)?;
-        let keys = rewound(keys)?;
+        let spools = (0..target.shards).map(|_| Self::at(self.place.clone()));
+        let (mut spools, mut keys) = (spools.collect::<io::Result<Vec<_>>>()?, 0);
+        let each_key = |key: &[u8], row: &[u8]| {
+            keys += 1;
+            spools[usize::from(shard_of(key, target.shards).0)].take(row)
+        };
+        let converted = archive::convert_for(state, each_key, records_bytes_max, target)?;
+        let mut records = converted.records.staged;
+        let records_bytes = records.len() as u64;
+        let mut shards = Vec::new();
+        for spool in spools {
+            // The records go to the first shard.
+            let records = std::mem::take(&mut records);
+            let bytes = records.len() as u64 + spool.bytes;
+            let rows = io::Cursor::new(records).chain(rewound(spool.file)?);
+            shards.push(rows.take(bytes));
+        }
         Ok(Staged {
+            last_index: converted.last_index.max(meta.index),
             meta,
-            notes,
-            sessions,
-            bytes: staged.len() as u64 + keys.metadata()?.len(),
-            rows: Box::new(io::Cursor::new(staged).chain(keys)),
-            sum: Xxh3::new(),
-            pieces: 0,
+            notes: converted.records.notes,
+            sessions: converted.sessions,
+            records_bytes,
+            keys,
+            shards,
         })
     }
 }
@@ -291,32 +321,31 @@ pub struct Staged {
     pub notes: Vec<String>,
     /// Its sessions that the restore may end.
     pub sessions: GossipSessions,
-    /// Length of all its pieces.
-    pub bytes: u64,
-    rows: Box<dyn Read + Send>,
-    sum: Xxh3,
-    pieces: u64,
+    /// The greatest index in it.
+    pub last_index: u64,
+    /// Length of its converted records.
+    pub records_bytes: u64,
+    /// Number of its keys.
+    pub keys: u64,
+    /// The converted rows of each shard.
+    shards: Vec<io::Take<io::Chain<io::Cursor<Vec<u8>>, File>>>,
 }
 
 impl Staged {
-    /// The next piece; `None` at the end.
+    /// For each shard, the length of the rows that are not read yet.
+    pub fn bytes_left(&self) -> Vec<u64> {
+        self.shards.iter().map(io::Take::limit).collect()
+    }
+
+    /// The next piece of a shard's rows.
     ///
     /// # Errors
     /// Those of the file system.
-    pub fn next_piece(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
-        let mut rows = (&mut self.rows).take(PIECE_BYTES as u64);
-        if rows.read_to_end(&mut piece)? == 0 {
-            return Ok(None);
-        }
-        self.sum.update(&piece);
-        self.pieces += 1;
-        Ok(Some(piece))
-    }
-
-    /// How many pieces there were, and the XXH3-64 of all.
-    pub fn sum(&self) -> (u64, u64) {
-        (self.pieces, self.sum.digest())
+    pub fn next_piece(&mut self, shard: usize, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let rows = &mut self.shards[shard];
+        let mut piece = vec![0; rows.limit().min(bytes_max as u64) as usize];
+        rows.read_exact(&mut piece)?;
+        Ok(piece)
     }
 }
 

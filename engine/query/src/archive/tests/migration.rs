@@ -269,8 +269,7 @@ fn ended_sessions_are_counted_with_what_they_held() {
         ),
     ]);
     let notes = |existing: &[u8]| {
-        let (_, sessions) =
-            convert_with_sessions(&state[..], &mut io::sink(), u64::MAX, 1).unwrap();
+        let sessions = converted(&state, 1, 1).unwrap().0.sessions;
         sessions.notes(existing.iter().map(|number| uuid(5, *number)))
     };
     assert!(notes(&[1, 2, 3]).is_empty());

@@ -1,0 +1,220 @@
+//! Proposes the steps of a restore to the shards.
+//!
+//! All shards load their pieces before the first one switches, so a failure while loading changes nothing. Every
+//! step may be repeated, and is retried until its outcome is known.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use curia_fsm::{
+    records::RecordOp,
+    restore::{
+        PIECE_BYTES, RestoreStep,
+        piecewise::{self, LOAD_BYTES, Step},
+    },
+};
+use curia_gateway::{Gateway, Written};
+use glommio::timer::sleep;
+use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    not_read,
+    spool::{ArchiveWorker, Staged},
+};
+use crate::error::HttpError;
+
+/// How long a step is tried again while leaders change, or a log prepares its next segment.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long a restore waits for a new cluster to raise its feature level.
+const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+/// Writes that a shard may apply during a restore that reserves its index: this many, and more for each piece.
+const RESERVED_INDEXES_MIN: u64 = 1_000_000;
+const RESERVED_INDEXES_PER_PIECE: u64 = 10_000;
+
+/// The cluster's feature level, once it has a leader.
+pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpError> {
+    index_of(gateway, ShardId(0)).await?;
+    let until = Instant::now() + LEVEL_PATIENCE;
+    while gateway.feature_level() < piecewise::LEVEL && Instant::now() < until {
+        sleep(PAUSE).await;
+    }
+    Ok(gateway.feature_level())
+}
+
+/// The newest index of a shard.
+async fn index_of<G: Gateway>(gateway: &G, shard: ShardId) -> Result<Index, Failure> {
+    let query = Query {
+        mode: ReadMode::Default,
+        min_index: Index(0),
+        wait: Wait::default(),
+        body: QueryBody::Status,
+    };
+    Ok(gateway.read_shard(shard, query).await?.index)
+}
+
+/// One restore.
+pub(super) struct Steps<G> {
+    pub(super) gateway: G,
+    pub(super) worker: ArchiveWorker,
+    pub(super) id: String,
+    pub(super) feature_level: u32,
+}
+
+impl<G: Gateway> Steps<G> {
+    /// Has every server restore the archive. Returns the result of the system shard.
+    pub(super) async fn run(self, staged: Staged) -> Result<Written, HttpError> {
+        let shards = staged.bytes_left().len();
+        let written = match self.feature_level >= piecewise::LEVEL {
+            true => self.piecewise(staged).await,
+            false => self.in_one_transaction(staged).await,
+        };
+        if written.is_err() {
+            // What is staged takes memory on every server. The client need not wait for this step; if it is
+            // lost, the leader takes it after a while (`curia_shard::leader_tasks`).
+            let abort = RecordOp::Restore(RestoreStep::Abort {
+                id: self.id.clone(),
+            });
+            let aborts = async move {
+                for shard in 0..shards {
+                    let _ = self.propose(shard, abort.encode()).await;
+                }
+            };
+            glommio::spawn_local(aborts).detach();
+        }
+        written
+    }
+
+    async fn piecewise(&self, mut staged: Staged) -> Result<Written, HttpError> {
+        let sizes = staged.bytes_left();
+        let mut cluster_index = 0;
+        if sizes.len() > 1 {
+            for shard in 0..sizes.len() {
+                let index = index_of(&self.gateway, ShardId(shard as u16)).await?;
+                cluster_index = cluster_index.max(index.0);
+            }
+        }
+        let pieces: u64 = sizes.iter().map(|it| it.div_ceil(LOAD_BYTES as u64)).sum();
+        let open = Step::Open {
+            id: self.id.clone(),
+            last_index: staged.last_index,
+            cluster_index,
+            reserve: RESERVED_INDEXES_MIN + RESERVED_INDEXES_PER_PIECE * pieces,
+        };
+        // A leader aborts a restore that rests. So a shard is opened when its turn comes, and the one with the
+        // most bytes left goes next: all finish together.
+        let mut loaded = vec![0; sizes.len()];
+        while let Some(shard) = largest(&staged.bytes_left()) {
+            if loaded[shard] == 0 {
+                self.propose(shard, open.encode()).await?;
+            }
+            let bytes;
+            (staged, bytes) = self.next_piece(staged, shard, LOAD_BYTES).await?;
+            loaded[shard] += 1;
+            let (id, number) = (self.id.clone(), loaded[shard]);
+            let load = Step::Load { id, number, bytes };
+            self.propose(shard, load.encode()).await?;
+        }
+        self.worker.run(|| drop(staged)).await.map_err(not_read)?;
+        for shard in (0..loaded.len()).filter(|shard| loaded[*shard] == 0) {
+            self.propose(shard, open.encode()).await?;
+        }
+        self.switch_all(&loaded).await
+    }
+
+    /// Switches the system shard last, so that the caller's token remains valid if another shard fails.
+    async fn switch_all(&self, pieces: &[u64]) -> Result<Written, HttpError> {
+        let mut shard = pieces.len() - 1;
+        loop {
+            let switch = Step::Switch {
+                id: self.id.clone(),
+                pieces: pieces[shard],
+                servers: self.servers(),
+            };
+            match self.propose(shard, switch.encode()).await {
+                Ok(Written { ok: false, .. }) => {}
+                Ok(written) if shard == 0 => return Ok(written),
+                Ok(_) => shard -= 1,
+                Err(failure) if shard + 1 == pieces.len() => return Err(failure.into()),
+                Err(failure) => {
+                    return Err(HttpError::internal(format!(
+                        "only the shards above {shard} are known to be restored: {}; restore the snapshot again",
+                        failure.message
+                    )));
+                }
+            }
+        }
+    }
+
+    /// The steps of the feature levels below [`piecewise::LEVEL`], for one shard.
+    async fn in_one_transaction(&self, mut staged: Staged) -> Result<Written, HttpError> {
+        let id = || self.id.clone();
+        let propose = |step| self.propose(0, RecordOp::Restore(step).encode());
+        propose(RestoreStep::Begin { id: id() }).await?;
+        let (mut number, mut digest) = (0, Box::new(Xxh3::new()));
+        while staged.bytes_left()[0] > 0 {
+            let bytes;
+            (staged, bytes) = self.next_piece(staged, 0, PIECE_BYTES).await?;
+            number += 1;
+            digest.update(&bytes);
+            let id = id();
+            propose(RestoreStep::Stage { id, number, bytes }).await?;
+        }
+        let commit = RestoreStep::Commit {
+            id: id(),
+            pieces: number,
+            digest: digest.digest(),
+            servers: self.servers(),
+            last_index: staged.last_index,
+        };
+        Ok(propose(commit).await?)
+    }
+
+    async fn next_piece(
+        &self,
+        staged: Staged,
+        shard: usize,
+        bytes_max: usize,
+    ) -> Result<(Staged, Vec<u8>), HttpError> {
+        let read = move |staged: &mut Staged| staged.next_piece(shard, bytes_max);
+        self.worker.with(staged, read).await.map_err(not_read)
+    }
+
+    fn servers(&self) -> Vec<String> {
+        let members = self.gateway.status().members;
+        members.iter().map(|it| it.node_id.to_string()).collect()
+    }
+
+    async fn propose(&self, shard: usize, command: Bytes) -> Result<Written, Failure> {
+        use FailureKind::{Busy, DiskFull, NoLeader, NotLeader, OutcomeUnknown};
+        let (shard, until) = (ShardId(shard as u16), Instant::now() + PATIENCE);
+        let mut unknown = None;
+        loop {
+            let failure = match self.gateway.write(shard, command.clone()).await {
+                Ok(written) => return Ok(written),
+                Err(failure) => failure,
+            };
+            let is_transient = matches!(
+                failure.kind,
+                Busy | DiskFull | NoLeader | NotLeader | OutcomeUnknown
+            );
+            if !is_transient {
+                return Err(failure);
+            }
+            // That this try did nothing does not say so of an earlier one.
+            let failure = unknown.take().unwrap_or(failure);
+            if Instant::now() >= until {
+                return Err(failure);
+            }
+            unknown = Some(failure).filter(|failure| failure.kind == OutcomeUnknown);
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// The position of the greatest size, unless all are 0.
+fn largest(sizes: &[u64]) -> Option<usize> {
+    let left = (0..sizes.len()).filter(|at| sizes[*at] > 0);
+    left.max_by_key(|at| sizes[*at])
+}

@@ -1,0 +1,225 @@
+//! Tests of restores into real clusters: rows and their indexes, waiting clients, restarts and several shards.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    thread,
+};
+
+use serde_json::{Value, json};
+
+use crate::cluster::{
+    PATIENCE, check,
+    group::{Group, STEADY},
+    http::{Answer, Http},
+    server::Server,
+    wait_for,
+};
+
+/// Raft snapshots are taken all the time, so also between the pieces of a restore.
+const SNAPSHOTS: [&str; 3] = [
+    "-set=raft_snapshot_threshold=2",
+    "-set=raft_snapshot_interval=20ms",
+    "-set=raft_trailing_logs=0",
+];
+/// First segments of the keys.
+const FOLDERS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+/// Everything that [`populate`] writes beside keys.
+const RECORDS: [&str; 7] = [
+    "/v1/health/service/web",
+    "/v1/catalog/node/external",
+    "/v1/session/list",
+    "/v1/query",
+    "/v1/config/service-defaults",
+    "/v1/operator/autopilot/configuration",
+    "/v1/coordinate/node/external",
+];
+
+fn get(server: &Server, path: &str) -> Answer {
+    wait_for(path, || {
+        let answer = server.http().get(path).map_err(|why| format!("{why:?}"))?;
+        check(answer.status == 200, || answer.text()).map(|()| answer)
+    })
+}
+
+fn put(server: &Server, path: &str, body: impl AsRef<[u8]>) -> Answer {
+    let http = Http::new(server.http_address(), PATIENCE);
+    let answer = http.put(path, body.as_ref()).expect("an answer");
+    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    answer
+}
+
+fn index(answer: &Answer) -> u64 {
+    answer.header("x-consul-index").parse().expect("an index")
+}
+
+/// Writes keys that take several pieces, and passes the index that a new cluster reaches by itself.
+fn write_keys(server: &Server) {
+    for round in 0..8 {
+        for folder in FOLDERS {
+            put(server, &format!("/v1/kv/{folder}/small"), round.to_string());
+        }
+    }
+    for folder in FOLDERS {
+        let path = format!("/v1/kv/{folder}/large?flags=7");
+        put(server, &path, folder.repeat(100_000));
+    }
+}
+
+/// Writes records of each kind; returns the id of the session that holds `a/lock`.
+fn populate(server: &Server) -> String {
+    let put = |path: &str, body: Value| put(server, path, body.to_string());
+    for port in [80, 81] {
+        let service = json!({"Service": "web", "Port": port});
+        let check = json!({"CheckID": "up", "Status": "passing", "ServiceID": "web"});
+        let node =
+            json!({"Node": "external", "Address": "10.0.0.9", "Service": service, "Check": check});
+        put("/v1/catalog/register", node);
+    }
+    let session = json!({"Node": "external", "NodeChecks": ["up"], "TTL": "1h"});
+    let session = put("/v1/session/create", session).json();
+    let session = session["ID"].as_str().expect("an id");
+    put(&format!("/v1/kv/a/lock?acquire={session}"), json!(1));
+    let entry = json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
+    put("/v1/config", entry);
+    put(RECORDS[5], json!({"MaxTrailingLogs": 777}));
+    let place = json!({"Vec": vec![0.5; 8], "Error": 1.0, "Adjustment": 0.0, "Height": 0.1});
+    let coordinate = json!({"Node": "external", "Coord": place});
+    put("/v1/coordinate/update", coordinate);
+    let query = json!({"Name": "q", "Service": {"Service": "web"}}).to_string();
+    let created = server.http().post("/v1/query", query.as_bytes());
+    assert_eq!(created.expect("an answer").status, 200);
+    session.to_owned()
+}
+
+/// The keys and these records, with their indexes.
+fn rows(server: &Server, records: &[&str], mode: &str) -> Vec<Value> {
+    let keys = FOLDERS.map(|folder| format!("/v1/kv/{folder}/?recurse&{mode}"));
+    let records = records.iter().map(|path| format!("{path}?{mode}"));
+    let paths = keys.into_iter().chain(records);
+    paths.map(|path| get(server, &path).json()).collect()
+}
+
+fn wait_for_rows(group: &Group, records: &[&str], expected: &[Value]) {
+    for server in group.servers.iter().filter(|it| it.is_running()) {
+        wait_for("the archive's rows", || {
+            let found = rows(server, records, "stale");
+            let differs = found.iter().zip(expected).find(|(a, b)| a != b);
+            check(differs.is_none(), || {
+                format!("{}: {:.2000}", server.name, format!("{differs:?}"))
+            })
+        });
+    }
+}
+
+#[test]
+fn rebuilt_clusters_of_one_and_three_have_every_row_with_its_indexes() {
+    let source = Group::formed(1, &[]);
+    let session = populate(&source[0]);
+    write_keys(&source[0]);
+    let expected = rows(&source[0], &RECORDS, "consistent");
+    let archive = get(&source[0], "/v1/snapshot");
+    drop(source);
+
+    for size in [1, 3] {
+        let mut group = Group::formed(size, &[&SNAPSHOTS[..], &[STEADY]].concat());
+        let through = (group.wait_for_leader() + 1) % size;
+        let restored = put(&group[through], "/v1/snapshot", &archive.body);
+        assert_eq!(restored.header("x-curia-warning"), "");
+        assert!(index(&restored) > index(&archive));
+        wait_for_rows(&group, &RECORDS, &expected);
+
+        group.servers.iter_mut().for_each(Server::kill);
+        group.start_all();
+        let server = &group[group.wait_for_leader()];
+        wait_for_rows(&group, &RECORDS, &expected);
+        put(server, &format!("/v1/session/renew/{session}"), "");
+        let modified = index(&get(server, "/v1/kv/a/small"));
+        let written = put(server, &format!("/v1/kv/a/small?cas={modified}"), "new");
+        assert!(written.is_true() && index(&written) > index(&restored));
+        assert_eq!(index(&get(server, "/v1/kv/a/small")), index(&written));
+        assert!(index(&get(server, "/v1/snapshot")) >= index(&written));
+    }
+}
+
+/// Opens a watch of `a/` that resumes after `index`.
+fn watch(server: &Server, index: u64) -> impl Iterator<Item = String> + use<> {
+    let mut socket = TcpStream::connect(server.http_address()).expect("a connection");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    let request = format!("GET /v1/kv/a/?watch&index={index} HTTP/1.1\r\nHost: curia\r\n\r\n");
+    socket.write_all(request.as_bytes()).expect("a request");
+    let lines = BufReader::new(socket).lines();
+    lines.map(|line| line.expect("an event"))
+}
+
+#[test]
+fn a_restore_into_a_running_cluster_answers_waiting_clients_and_reaches_a_stopped_server() {
+    let mut group = Group::formed(3, &[&SNAPSHOTS[..], &[STEADY]].concat());
+    let (leader, stopped) = (group.wait_for_leader(), group.followers()[0]);
+    write_keys(&group[leader]);
+    let archive = get(&group[leader], "/v1/snapshot");
+    group[stopped].kill();
+    let server = &group[leader];
+    let same = index(&get(server, "/v1/kv/b/small"));
+    let changed = index(&put(server, "/v1/kv/a/small", "changed"));
+
+    let http = Http::new(server.http_address(), PATIENCE);
+    let blocked = thread::spawn(move || http.get(&format!("/v1/kv/b/small?index={same}")));
+    let mut events = watch(server, changed);
+    wait_for("the query and the watch wait", || {
+        let waiters = server.metric("curia.waiters");
+        check(waiters >= 2.0, || format!("{waiters} wait"))
+    });
+    let restored = index(&put(server, "/v1/snapshot", &archive.body));
+    assert_eq!(index(&blocked.join().unwrap().expect("an answer")), same);
+    assert!(events.any(|line| line == "event: reset"));
+    assert_eq!(index(&get(server, "/v1/kv/a/small")), restored);
+    assert!(!put(server, &format!("/v1/kv/a/small?cas={changed}"), "").is_true());
+
+    // A watch resumes from an index that includes the offset.
+    let written = index(&put(server, "/v1/kv/a/next", "1"));
+    let mut events = watch(server, restored);
+    let event = events.find(|line| line.contains("a/next") || line == "event: reset");
+    let event = event.expect("an event");
+    let modify_index = format!("\"ModifyIndex\":{written}");
+    assert!(event.contains(&modify_index), "{event}");
+
+    let expected = rows(server, &[], "consistent");
+    group.start_all();
+    wait_for_rows(&group, &[], &expected);
+}
+
+#[test]
+fn archives_move_between_clusters_with_different_numbers_of_shards() {
+    let source = Group::formed(3, &["-shards=4", "-executors=2", STEADY]);
+    write_keys(&source[0]);
+    let expected = rows(&source[0], &[], "consistent");
+    let archive = get(&source[1], "/v1/snapshot");
+
+    // The shards are at different indexes, and none of them may go back.
+    let changed = FOLDERS.map(|it| index(&put(&source[0], &format!("/v1/kv/{it}/small"), "new")));
+    let beyond = || {
+        check(
+            index(&put(&source[0], "/v1/kv/g/k", "")) > index(&archive),
+            String::new,
+        )
+    };
+    wait_for("an index above the archive's", beyond);
+    put(&source[2], "/v1/snapshot", &archive.body);
+    for (folder, changed) in FOLDERS.iter().zip(changed) {
+        let row = get(&source[0], &format!("/v1/kv/{folder}/small?raw"));
+        assert!(row.text() == "7" && index(&row) > changed);
+    }
+    assert_eq!(source[0].http().get("/v1/kv/g/k").unwrap().status, 404);
+    drop(source);
+
+    for shards in ["-shards=1", "-shards=3"] {
+        let group = Group::formed(1, &[shards]);
+        put(&group[0], "/v1/snapshot", &archive.body);
+        wait_for_rows(&group, &[], &expected);
+        for folder in FOLDERS {
+            let written = put(&group[0], &format!("/v1/kv/{folder}/next"), "1");
+            assert!(index(&written) > index(&archive));
+        }
+    }
+}
