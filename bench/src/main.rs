@@ -33,6 +33,8 @@ enum Mode {
     Scale(bench::measure::commands::scale::Options),
     /// Measure: memory use with a million keys, and restart time.
     Memory(bench::measure::commands::memory::Options),
+    /// Measure: elections, pauses and memory while a large snapshot archive is restored.
+    Restore(bench::measure::commands::restore::Options),
     /// Measure: how long writes are unavailable after the leader is killed.
     Failover(bench::measure::commands::failover::Options),
     /// Measure: the cost of leader changes, a new server, a slow or full disk, and an upgrade.
@@ -77,6 +79,7 @@ fn main() -> ExitCode {
         Mode::Dns(options) => bench::measure::commands::dns::run(options),
         Mode::Scale(options) => bench::measure::commands::scale::run(options),
         Mode::Memory(options) => bench::measure::commands::memory::run(options),
+        Mode::Restore(options) => bench::measure::commands::restore::run(options),
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),

@@ -11,6 +11,7 @@ pub mod memory;
 pub mod pairs;
 pub mod plot;
 pub mod prove;
+pub mod restore;
 pub mod scale;
 pub mod smoke;
 pub mod starts;

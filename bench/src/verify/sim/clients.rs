@@ -297,7 +297,11 @@ impl World {
             Ok(reply) => {
                 self.checks.heard(shard, &reply);
                 let decided = self.recorder.shard(shard).decided(ticket.0);
-                check_decided(&reply, decided)?;
+                // The restorers' model knows the index offset of their shard, and checks their answers.
+                match self.plan.restore_shard == Some(shard) {
+                    true if decided.is_some() => {}
+                    _ => check_decided(&reply, decided)?,
+                }
                 let answer = match (&asking.body, reply) {
                     (Body::Operation(_, _, wanted), reply) => Some(wanted.answer(reply)?),
                     (Body::Lock(..) | Body::Restore(..), Reply::Written { ok, index }) => {

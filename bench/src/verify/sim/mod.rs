@@ -15,7 +15,7 @@
 //! | [`clients`], [`workload`] | client requests and their responses |
 //! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
 //! | [`readers`] | listings and watches, and checks of their results |
-//! | [`restorers`] | snapshot archive restores, and checks of their atomicity |
+//! | [`restorers`] | snapshot archive restores, and checks of their rows and indexes |
 //! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | fault injection, and limits on what it may destroy |
 //! | [`operator`] | joins, removals, wipes, moves and leadership transfers |
 //! | [`repair`] | the startup of a server, and checks of its repairs |
