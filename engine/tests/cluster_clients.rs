@@ -334,3 +334,25 @@ fn a_client_joins_by_command_and_refuses_the_directory_of_a_server() {
         "{said}"
     );
 }
+
+#[test]
+fn restored_clients_keep_their_locks_unless_they_stay_silent() {
+    let mut group = Group::formed(1, &[]);
+    let mut clients = [(4, "a"), (5, "b")].map(|(slot, name)| client(&group, slot, name, 0, &[]));
+    let sessions = [lock(&clients[0], "a"), lock(&clients[1], "b")];
+    let archive = group[0].http().get("/v1/snapshot").unwrap();
+    clients.iter_mut().for_each(Server::kill);
+    group[0].kill();
+    group[0].wipe();
+    group.start_all();
+    let server = &group[group.wait_for_leader()];
+
+    let restored = server.http().put("/v1/snapshot", &archive.body).unwrap();
+    assert_eq!(restored.status, 200, "{}", restored.text());
+    assert_eq!(restored.header("x-curia-warning"), "");
+    clients[0].start();
+    assert_eq!(holder(server, "b"), sessions[1]);
+    wait_for_serf_health(server, "b", "critical");
+    assert_eq!(holder(server, "b"), Value::Null);
+    assert_eq!(holder(&clients[0], "a"), sessions[0]);
+}

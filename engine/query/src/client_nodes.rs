@@ -1,42 +1,18 @@
 //! Finds the nodes of client agents in the catalog.
 //!
 //! Nothing else records which agents are clients, so a node that a snapshot restore brings back counts like
-//! any other. A client's node has an id and the `serfHealth` check that servers write, and no service `consul`.
-//! A node from `/v1/catalog/register` lacks that check, even if it has another with the same id.
+//! any other.
 
 use std::collections::BTreeMap;
 
+use curia_fsm::catalog::agents::client_health;
+pub use curia_fsm::catalog::agents::{SERVER_SERVICE, serf_health};
 use curia_state::{
     RecordRow, Tables,
-    index::Key,
-    records::{Check, Node, Service, catalog::SERF_HEALTH},
+    records::{Check, Node, Service},
     tree::{Cursor, View},
 };
 use wire::{NodeId, Uuid};
-
-/// The service that the leader registers on the node of each server.
-pub const SERVER_SERVICE: &str = "consul";
-const CHECK_NAME: &str = "Serf Health Status";
-
-/// The `serfHealth` check of an agent, with Consul's texts.
-pub fn serf_health(node: &str, is_alive: bool) -> Check {
-    let (status, output) = serf_status(is_alive);
-    Check {
-        node: node.to_owned(),
-        check_id: SERF_HEALTH.to_owned(),
-        name: CHECK_NAME.to_owned(),
-        status: status.to_owned(),
-        output: output.to_owned(),
-        ..Check::default()
-    }
-}
-
-fn serf_status(is_alive: bool) -> (&'static str, &'static str) {
-    match is_alive {
-        true => ("passing", "Agent alive and reachable"),
-        false => ("critical", "Agent not live or unreachable"),
-    }
-}
 
 /// A client agent, as the catalog shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,21 +88,13 @@ impl Scan {
             let Some(id) = Uuid::parse(&node.id).filter(|id| !self.servers.contains(id)) else {
                 continue;
             };
-            let Some(check) = self.checks.get(key(&node.node, SERF_HEALTH).as_bytes()) else {
+            let Some(check) = client_health(node, &self.services, &self.checks) else {
                 continue;
             };
-            let is_alive = check.status != "critical";
-            let service = key(&node.node, SERVER_SERVICE);
-            if check.name != CHECK_NAME
-                || check.output != serf_status(is_alive).1
-                || self.services.get(service.as_bytes()).is_some()
-            {
-                continue;
-            }
             let client = ClientNode {
                 name: node.node.clone(),
                 address: node.address.clone(),
-                is_alive,
+                is_alive: check.status != "critical",
                 check_index: check.modify_index,
             };
             self.found.by_name.insert(node.node.to_lowercase(), id);
@@ -134,10 +102,4 @@ impl Scan {
         }
         None
     }
-}
-
-fn key(node: &str, id: &str) -> Key {
-    let mut key = Key::default();
-    key.lower(node).lower(id);
-    key
 }

@@ -17,7 +17,7 @@ use wire::Index;
 
 use super::Staged;
 use crate::{
-    catalog::{checks, nodes},
+    catalog::{agents::client_health, nodes},
     restore::{LAST_RESTORE, note, records::depends_on_gossip},
     sessions,
 };
@@ -143,12 +143,12 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
 
 /// Whether the leader fails this node's `serfHealth` if its agent stays silent.
 fn is_watched(tables: &Tables, node: &str, servers: &[String]) -> bool {
-    let is_server = |node: &RecordRow<Node>| {
-        (servers.iter()).any(|server| server.eq_ignore_ascii_case(&node.id))
-    };
-    let health = checks::get(tables, node, curia_state::records::catalog::SERF_HEALTH);
-    nodes::get(tables, node).is_some_and(is_server)
-        || health.is_some_and(|check| check.status != "critical")
+    let (services, checks) = (tables.services.view(), tables.checks.view());
+    nodes::get(tables, node).is_some_and(|node| {
+        let health = client_health(node, &services, &checks);
+        health.is_some_and(|check| check.status != "critical")
+            || servers.iter().any(|id| id.eq_ignore_ascii_case(&node.id))
+    })
 }
 
 fn rows<R: Keyed>(view: &View<R>, is_wanted: impl Fn(&R) -> bool) -> Vec<R> {

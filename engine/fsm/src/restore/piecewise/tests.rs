@@ -6,15 +6,18 @@ use std::path::Path;
 
 use curia_state::{
     RecordRow,
-    records::{Check, Node, Session},
-    schema::{Checks, Nodes, Sessions},
+    records::{Node, Service, Session},
+    schema::{Checks, Nodes, Services, Sessions},
 };
 use wire::{KvCommand, KvVerb, Term};
 
 use super::*;
 use crate::{
     Fsm,
-    catalog::nodes,
+    catalog::{
+        agents::{SERVER_SERVICE, serf_health},
+        nodes,
+    },
     level,
     records::{RecordOp, check, check_sent},
     restore::{
@@ -347,25 +350,31 @@ fn sessions_that_the_archive_lacks_end_with_their_lock_delay() {
 fn nodes_of_client_agents_keep_their_health_and_their_sessions() {
     let mut fsm = empty();
     let mut rows = Vec::new();
-    node("cccccccc-0000-4000-8000-000000000001", "client", &mut rows);
-    node("", "external", &mut rows);
-    let health = Check {
-        node: "client".into(),
-        check_id: "serfHealth".into(),
-        status: "passing".into(),
-        ..Check::default()
-    };
-    stage::<Checks>(&RecordRow::new(health).unwrap(), &mut rows);
-    for node in ["client", "external"] {
-        stage::<Sessions>(&RecordRow::new(session(node, node)).unwrap(), &mut rows);
+    let nodes = ["client", "external", "former-server"];
+    for (number, name) in nodes.into_iter().enumerate() {
+        let id = format!("cccccccc-0000-4000-8000-00000000000{number}");
+        node(&id, name, &mut rows);
+        if name != "external" {
+            stage::<Checks>(&RecordRow::new(serf_health(name, true)).unwrap(), &mut rows);
+        }
+        stage::<Sessions>(&RecordRow::new(session(name, name)).unwrap(), &mut rows);
+        rows.extend(key(name.as_bytes(), b"1", name.as_bytes()));
     }
-    rows.extend([key(b"a", b"1", b"client"), key(b"b", b"1", b"external")].concat());
+    let service = Service {
+        node: nodes[2].into(),
+        id: SERVER_SERVICE.into(),
+        service: SERVER_SERVICE.into(),
+        ..Service::default()
+    };
+    stage::<Services>(&RecordRow::new(service).unwrap(), &mut rows);
     restore(&mut fsm, &rows);
     let holder = |key: &[u8]| fsm.store().kv_get(key).1.unwrap().session().to_vec();
-    assert_eq!(holder(b"a"), b"client");
-    // No check would ever end that session.
-    assert_eq!(holder(b"b"), b"");
-    assert!(sessions::is_delayed(fsm.store().tables(), b"b"));
+    assert_eq!(holder(b"client"), b"client");
+    // Nothing would ever end the sessions of the other nodes.
+    for key in nodes[1..].iter().map(|name| name.as_bytes()) {
+        assert_eq!(holder(key), b"");
+        assert!(sessions::is_delayed(fsm.store().tables(), key));
+    }
 }
 
 #[test]
