@@ -1,22 +1,37 @@
 //! The `curia` binary.
 
-use std::process::ExitCode;
+use std::{
+    process::ExitCode,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use curia_cli::process::signals::SignalFd;
 use curia_config::{AgentConfig, changes::Source};
 use curia_server::{Signals, run_agent};
+use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 /// Places the state on transparent huge pages, so that a row costs a cache miss but no page walk.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Whether the process was started with transparent huge pages allowed.
+static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
+
 fn main() -> ExitCode {
+    // Huge pages would be half of a client agent's memory, and parsing the configuration already touches several.
+    // If the kernel refuses, the process only takes more memory.
+    let was_disabled = transparent_huge_pages_are_disabled().unwrap_or(false);
+    let _ = disable_transparent_huge_pages(true);
+    HAD_HUGE_PAGES.store(!was_disabled, Ordering::Relaxed);
     curia_cli::run(std::env::args_os(), start_agent)
 }
 
-/// Starts a server and runs it until it is signalled.
+/// Starts an agent and runs it until it is signalled.
 fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     refuse_planted_faults()?;
+    if !config.is_client() && HAD_HUGE_PAGES.load(Ordering::Relaxed) {
+        let _ = disable_transparent_huge_pages(false);
+    }
     // A disk may keep this waiting. Until signals are taken they end the process.
     let log_file = curia_cli::logging::logger::open_file(&config)?;
     // Before any thread is started: threads inherit what is blocked.

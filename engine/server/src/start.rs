@@ -63,9 +63,6 @@ const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 /// sentence for the operator.
 pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> Result<(), String> {
     let descriptors = getrlimit(Resource::Nofile);
-    if config.is_client() {
-        host::use_small_pages();
-    }
     host::prepare(config.executors)?;
     let as_read = config.clone();
     let temporary = TemporaryDir::for_config(&config)?;

@@ -32,13 +32,6 @@ pub(crate) fn prepare(executors: u16) -> Result<(), String> {
     tried.map(drop).map_err(|error| io_uring_error(&error))
 }
 
-/// Turns off transparent huge pages for this process. They speed up a server's large state, but would be most of
-/// the memory of a client agent.
-pub(crate) fn use_small_pages() {
-    // If this is refused, the agent only takes more memory.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
-
 /// Raises a soft limit to the hard one, and returns the limit in force.
 fn raise(resource: Resource) -> u64 {
     let maximum = getrlimit(resource).maximum;
