@@ -121,6 +121,7 @@ fn a_client_serves_the_api_for_its_own_node() {
     wait_for_serf_health(server, "a", "passing");
     wait_until(server, "/v1/health/service/web?passing", is_on_a);
 
+    assert!(response(send(&a, "HEAD /v1/session/list")).starts_with("HTTP/1.1 405"));
     let session = lock(&a, "lock");
     let info = a.document(&format!("/v1/session/info/{session}")).unwrap();
     assert_eq!(info[0]["Node"], "a");

@@ -2,15 +2,18 @@
 
 use std::{net::Ipv4Addr, rc::Rc};
 
-use curia_http::link::{Link, LinkError, LinkRequest};
-use curia_membership::{Directory, LinkDetails};
+use bytes::Bytes;
+use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
+use curia_http::link::{Link, LinkError, LinkRequest, open};
+use curia_membership::{Directory, LinkDetails, clients::CatalogWrite};
+use curia_query::{AgentQuery, RecordQuery};
 use curia_server::transport::{
     greeter::{Greeter, SharedDirectory},
     link::dial,
 };
 use http::Method;
 use serde_json::json;
-use wire::{Hello, ServerId};
+use wire::{FailureKind, Hello, Index, Query, QueryBody, ReadMode, ServerId, Wait};
 
 use crate::cluster::acl::{ROOT, configured};
 
@@ -20,6 +23,44 @@ async fn send(link: &Link, method: Method, target: &str, token: &str) -> (u16, S
     let body = response.body_mut().whole(1 << 20).await.unwrap();
     let text = String::from_utf8_lossy(&body).into_owned();
     (response.status().as_u16(), text)
+}
+
+/// The failure of a call to an internal route; `None` if it succeeds.
+async fn refusal(link: &Link, route: &str, body: Bytes) -> Option<FailureKind> {
+    let request = LinkRequest::internal(route, Bytes::new(), false);
+    let failure = open(link, &request, body.into()).await.err();
+    failure.map(|failure| failure.kind)
+}
+
+async fn check_internal_routes(link: &Link) {
+    use FailureKind::{Forbidden, Invalid};
+    let register = RecordOp::Register(RegisterRequest {
+        node: "n".into(),
+        address: "10.0.0.1".into(),
+        ..RegisterRequest::default()
+    });
+    let txn = RecordOp::Txn(Default::default());
+    for (op, tokens, kind) in [
+        (&register, vec!["anonymous", "unknown"], Some(Forbidden)),
+        (&register, vec![], Some(Invalid)),
+        (&register, vec![ROOT; 17], Some(Invalid)),
+        (&txn, vec![ROOT], Some(Invalid)),
+        (&register, vec!["unknown", ROOT], None),
+    ] {
+        let tokens = tokens.into_iter().map(str::to_owned).collect();
+        let write = CatalogWrite::encode(&op.encode(), tokens);
+        assert_eq!(refusal(link, "sync", write).await, kind, "{op:?}");
+    }
+    let rows_of_node = RecordQuery::Agent(AgentQuery::Node { node: "n".into() });
+    for (question, kind) in [(rows_of_node, Forbidden), (RecordQuery::Archive, Invalid)] {
+        let query = Query {
+            mode: ReadMode::Default,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::Record(question.encode()),
+        };
+        assert_eq!(refusal(link, "query", query.encode()).await, Some(kind));
+    }
 }
 
 #[test]
@@ -54,6 +95,8 @@ fn a_link_serves_the_api_with_the_callers_rights_only() {
                 "{target}: {answer:?}"
             );
         }
+
+        check_internal_routes(&link).await;
 
         let blocking = LinkRequest::new(Method::GET, "/v1/kv/a?index=999999".into());
         let blocking = blocking.with_token(ROOT);

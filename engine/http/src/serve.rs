@@ -21,7 +21,11 @@ use curia_config::{
     options::TelemetryOptions,
 };
 use curia_fsm::records::RecordOp;
-use curia_gateway::{Gateway, RowStream, metrics::Counted, route_table::TIMED_ROUTES};
+use curia_gateway::{
+    Gateway, RowStream,
+    metrics::Counted,
+    route_table::{ROUTES, TIMED_ROUTES},
+};
 use curia_runtime::stream::Stream;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -420,6 +424,7 @@ pub(crate) async fn answer<G: Gateway>(
     }
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
+        && served.is_some_and(|at| ROUTES[at].methods.contains(method))
         && Box::pin(servers.takes(&route)).await
     {
         let relay = forward::relay(context, servers, link, parts, body, admitted);

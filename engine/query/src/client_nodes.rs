@@ -1,15 +1,16 @@
 //! Finds the nodes of client agents in the catalog.
 //!
 //! Nothing else records which agents are clients, so a node that a snapshot restore brings back counts like
-//! any other.
+//! any other. Every [agent's node](agent_health) that is not in the peer set is a client's. So the servers of a
+//! restored archive's cluster count too, and are failed and removed in the same way.
 
 use std::collections::BTreeMap;
 
-use curia_fsm::catalog::agents::client_health;
-pub use curia_fsm::catalog::agents::{SERVER_SERVICE, serf_health};
+use curia_fsm::catalog::agents::agent_health;
+pub use curia_fsm::catalog::agents::serf_health;
 use curia_state::{
     RecordRow, Tables,
-    records::{Check, Node, Service},
+    records::{Check, Node},
     tree::{Cursor, View},
 };
 use wire::{NodeId, Uuid};
@@ -55,7 +56,6 @@ impl ClientNodes {
 /// A search of the catalog for client agents, which proceeds in slices of bounded work.
 pub struct Scan {
     nodes: Cursor<RecordRow<Node>>,
-    services: View<RecordRow<Service>>,
     checks: View<RecordRow<Check>>,
     servers: Vec<NodeId>,
     found: ClientNodes,
@@ -71,7 +71,6 @@ impl Scan {
     pub fn new(tables: &Tables, servers: Vec<NodeId>) -> Self {
         Self {
             nodes: tables.nodes.view().cursor(),
-            services: tables.services.view(),
             checks: tables.checks.view(),
             servers,
             found: ClientNodes::default(),
@@ -88,7 +87,7 @@ impl Scan {
             let Some(id) = Uuid::parse(&node.id).filter(|id| !self.servers.contains(id)) else {
                 continue;
             };
-            let Some(check) = client_health(node, &self.services, &self.checks) else {
+            let Some(check) = agent_health(node, &self.checks) else {
                 continue;
             };
             let client = ClientNode {

@@ -16,10 +16,12 @@
 use std::collections::BTreeMap;
 
 use curia_fsm::{
-    catalog::{DeregisterRequest, RegisterRequest},
+    catalog::{
+        DeregisterRequest, RegisterRequest,
+        agents::{SERVER_SERVICE as SERVICE, serf_health},
+    },
     records::RecordOp,
 };
-use curia_query::client_nodes::{SERVER_SERVICE as SERVICE, serf_health};
 use curia_state::{
     Tables,
     index::{Arg, Key},

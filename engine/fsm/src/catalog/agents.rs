@@ -35,19 +35,24 @@ fn serf_status(is_alive: bool) -> (&'static str, &'static str) {
     }
 }
 
-/// The `serfHealth` check of a node, if the node is a client agent's. The outcome of a restore depends on this, so
-/// a change needs a new feature level.
+/// The `serfHealth` check of a node, if the node is an agent's. The outcome of a restore depends on this, so a
+/// change needs a new feature level.
+pub fn agent_health<'c>(node: &Node, checks: &'c View<RecordRow<Check>>) -> Option<&'c Check> {
+    Uuid::parse(&node.id)?;
+    let check = checks.get(key(&node.node, SERF_HEALTH).as_bytes())?;
+    let is_agent =
+        check.name == CHECK_NAME && check.output == serf_status(check.status != "critical").1;
+    is_agent.then_some(&**check)
+}
+
+/// As [`agent_health`], if the agent is not a server.
 pub fn client_health<'c>(
     node: &Node,
     services: &View<RecordRow<Service>>,
     checks: &'c View<RecordRow<Check>>,
 ) -> Option<&'c Check> {
-    Uuid::parse(&node.id)?;
-    let check = checks.get(key(&node.node, SERF_HEALTH).as_bytes())?;
-    let is_client = check.name == CHECK_NAME
-        && check.output == serf_status(check.status != "critical").1
-        && (services.get(key(&node.node, SERVER_SERVICE).as_bytes())).is_none();
-    is_client.then_some(&**check)
+    let service = services.get(key(&node.node, SERVER_SERVICE).as_bytes());
+    agent_health(node, checks).filter(|_| service.is_none())
 }
 
 fn key(node: &str, id: &str) -> Key {

@@ -221,10 +221,13 @@ impl ClientAgents {
     /// Scans the catalog if it has changed, and returns the time that the work took.
     async fn scan(&self) -> Duration {
         let scanned = self.scanned.get();
-        let servers = self.members().iter().map(|it| it.node_id).collect();
+        let directory = self.event_loop.directory().clone();
         let started = self.event_loop.inspect(move |core| {
             let tables = core.member(SYSTEM)?.fsm().store().tables();
             let version = Some(Scan::version(tables));
+            // In the same turn as the tables, so that a new server is not taken for a client.
+            let peers = directory.with(|it| it.system().cloned())?;
+            let servers = peers.members.iter().map(|it| it.node_id).collect();
             (version != scanned).then(|| (version, Scan::new(tables, servers)))
         });
         let Some((version, mut scan)) = started.await.flatten() else {

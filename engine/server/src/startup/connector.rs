@@ -8,7 +8,7 @@ use std::{
     cell::RefCell,
     net::SocketAddr,
     rc::Rc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use bytes::Bytes;
@@ -30,6 +30,8 @@ use crate::{routing::upstream::Upstream, transport::lines::Lines};
 /// First and longest pause between two searches for a server.
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Heartbeats leave at multiples of this time, so that a server wakes up once for those of many clients.
+const HEARTBEAT_SLOT: Duration = Duration::from_millis(50);
 /// Between two log lines about the same problem.
 const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
 /// How long the writes in flight on a retired link may take before it is closed.
@@ -207,8 +209,8 @@ impl Connector {
             }
         };
         let beat = async {
-            // Clients that have moved together must not keep beating together.
-            sleep(HEARTBEAT_INTERVAL.mul_f64(random_fraction())).await;
+            // Clients that have moved together must not all keep beating together.
+            sleep(to_slot(HEARTBEAT_INTERVAL.mul_f64(random_fraction()))).await;
             loop {
                 if !has_answered.replace(false) {
                     return format!("no answer to a heartbeat within {HEARTBEAT_INTERVAL:?}");
@@ -218,7 +220,7 @@ impl Connector {
                 }
                 // `listen` reports a stream that has ended.
                 let _ = (attached.heartbeats).unbounded_send(Bytes::from_static(b"\n"));
-                sleep(HEARTBEAT_INTERVAL).await;
+                sleep(to_slot(HEARTBEAT_INTERVAL)).await;
             }
         };
         let retired = async {
@@ -281,6 +283,13 @@ impl Connector {
             log::warn!(target: "agent.client", "{text}");
         }
     }
+}
+
+/// Rounds a wait so that it ends at a multiple of [`HEARTBEAT_SLOT`] on the wall clock.
+fn to_slot(wait: Duration) -> Duration {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let beyond = (now + wait + HEARTBEAT_SLOT / 2).as_nanos() % HEARTBEAT_SLOT.as_nanos();
+    (wait + HEARTBEAT_SLOT / 2).saturating_sub(Duration::from_nanos(beyond as u64))
 }
 
 /// A random time between half of `pause` and all of it.
