@@ -43,6 +43,8 @@ enum Mode {
     Pairs(bench::measure::commands::pairs::Options),
     /// Measure: the memory and throughput cost of blocked queries.
     Waiters(bench::measure::commands::waiters::Options),
+    /// Measure: the cost of idle client agents, and how soon a dead one loses its locks.
+    Clients(bench::measure::commands::clients::Options),
     /// Measure: startup and shutdown time.
     Starts(bench::measure::commands::starts::Options),
     /// Draw the stored reports as SVG plots.
@@ -84,6 +86,7 @@ fn main() -> ExitCode {
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
+        Mode::Clients(options) => bench::measure::commands::clients::run(options),
         Mode::Starts(options) => bench::measure::commands::starts::run(options),
         Mode::Plot(options) => bench::measure::commands::plot::run(options),
         Mode::Images(options) => bench::verify::commands::images::run(options),

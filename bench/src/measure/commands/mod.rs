@@ -1,5 +1,6 @@
 //! The `curia-bench` subcommands that measure.
 
+pub mod clients;
 pub mod compare;
 pub mod discovery;
 pub mod dns;
