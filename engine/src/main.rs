@@ -17,12 +17,22 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Whether the process was started with transparent huge pages allowed.
 static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
 
-fn main() -> ExitCode {
-    // Huge pages would be half of a client agent's memory, and parsing the configuration already touches several.
+/// Huge pages would be most of a client agent's heap, and Rust's runtime touches two of them before `main`. So
+/// they are off from the start, and a server turns them on again.
+// SAFETY: the loader calls the entries of this section once, before `main`. The function only makes two system
+// calls and stores an atomic.
+#[unsafe(link_section = ".init_array.00099")]
+#[used]
+static BEFORE_MAIN: extern "C" fn() = disable_huge_pages;
+
+extern "C" fn disable_huge_pages() {
     // If the kernel refuses, the process only takes more memory.
     let was_disabled = transparent_huge_pages_are_disabled().unwrap_or(false);
     let _ = disable_transparent_huge_pages(true);
     HAD_HUGE_PAGES.store(!was_disabled, Ordering::Relaxed);
+}
+
+fn main() -> ExitCode {
     curia_cli::run(std::env::args_os(), start_agent)
 }
 
