@@ -43,7 +43,8 @@ pub mod cli {
 /// the leader until their timeout. [`blocking`](client::blocking) works without a glommio executor.
 pub mod client {
     pub use curia_client::{
-        Client, ClientError, ClientOptions, PutOptions, Read, Written, blocking, fuzz as doors,
+        Client, ClientError, ClientOptions, ClientTls, PutOptions, Read, Written, blocking,
+        fuzz as doors,
     };
 }
 

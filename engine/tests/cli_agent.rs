@@ -325,9 +325,8 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
             "-node-meta.: node_meta is invalid: Key cannot be blank",
         ),
         (
-            &["-dev", "-encrypt=cg8StVXbQJ0gPvMd9o7yrg=="],
-            "-encrypt: curia cannot do this yet, and ignoring it would leave the server less \
-             protected than this file asks for: remove the key to run without this protection",
+            &["-dev", "-encrypt=c2hvcnQ="],
+            "-encrypt: a key must be 16, 24 or 32 bytes in Base64: create one with `curia keygen`",
         ),
         (
             &["-dev", "-set=session_ttl_min=25h"],
@@ -597,8 +596,8 @@ fn mistakes_in_files_name_file_and_key() {
         ),
         (
             r#"{"verify_incoming": true}"#,
-            "FILE: verify_incoming: curia cannot do this yet, and ignoring it would leave the server \
-             less protected than this file asks for: remove the key to run without this protection",
+            "FILE: verify_incoming: verifying connections needs a CA and a certificate: set ca_file, \
+             cert_file and key_file",
         ),
     ] {
         let path = file(&dir, "bad.json", text);

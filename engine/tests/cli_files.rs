@@ -138,7 +138,7 @@ limits { http_max_conns_per_client = 400 }
         ["addresses.grpc", "connect", "ports.grpc_tls"]
     );
 
-    // The same guide has them encrypt and verify: refused by name, all of it at once.
+    // The same guide has them encrypt and verify, which needs certificates.
     let safer = format!(
         "{text}encrypt = \"qDOPBEr+/oUVeOFQOnVypxwDaHzLrD+lvjo5vCEBbZ0=\"\n\
          tls {{\n  defaults {{\n    verify_incoming = true\n  }}\n}}\n"
@@ -153,7 +153,7 @@ limits { http_max_conns_per_client = 400 }
         .lines()
         .filter_map(|line| line.split(": ").nth(2))
         .collect();
-    assert_eq!(refused, ["encrypt", "tls"], "{error}");
+    assert_eq!(refused, ["tls.defaults.verify_incoming"], "{error}");
 }
 
 #[test]

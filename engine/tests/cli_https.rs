@@ -1,4 +1,4 @@
-//! Tests of the command line over HTTPS, through a TLS proxy in front of a server, which serves only HTTP.
+//! Tests of the command line over HTTPS, through a TLS proxy in front of a server.
 
 use std::{
     fs,

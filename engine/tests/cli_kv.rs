@@ -281,7 +281,7 @@ fn mistakes_are_named_and_exit_1() {
         ),
         (
             &["keyring", "-list"],
-            "Error: `curia` has no keyring: curia does not use gossip, so it has no gossip encryption key",
+            "Error: `curia` has no keyring: to rotate the cluster key, set encrypt and encrypt_accept and run `curia reload`",
         ),
         (
             &["kv", "get", "-recruse", "a"],

@@ -7,6 +7,7 @@ use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
 use curia_http::link::{Link, LinkError, LinkRequest, open};
 use curia_membership::{Directory, LinkDetails, clients::CatalogWrite};
 use curia_query::{AgentQuery, RecordQuery};
+use curia_runtime::security::Security;
 use curia_server::transport::{
     greeter::{Greeter, SharedDirectory},
     link::dial,
@@ -74,6 +75,7 @@ fn a_link_serves_the_api_with_the_callers_rights_only() {
     let greeter = Greeter {
         directory: SharedDirectory::new(Directory::new(ServerId(0), 0)),
         bind: Ipv4Addr::UNSPECIFIED.into(),
+        security: Security::new(&Default::default()),
         hello: Rc::new(Hello::default),
     };
     glommio::LocalExecutor::default().run(async {

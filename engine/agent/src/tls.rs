@@ -9,12 +9,12 @@
 use std::{cell::RefCell, io, net::IpAddr, rc::Rc, sync::Arc};
 
 use curia_runtime::{stream::Stream, worker_thread::WorkerThread};
+use curia_tls::verify::Verifier;
 use futures_rustls::{TlsConnector, client::TlsStream};
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    ClientConfig, Error, RootCertStore,
+    crypto::{CryptoProvider, ring},
+    pki_types::ServerName,
 };
 
 /// The TLS configurations of checks.
@@ -62,13 +62,12 @@ impl Trust {
         if let Some(config) = &*self.believing.borrow() {
             return Ok(Arc::clone(config));
         }
-        let verifier = Arc::new(Anyone(Arc::clone(&self.provider)));
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| format!("tls: {error}"))?;
         let builder = builder
             .dangerous()
-            .with_custom_certificate_verifier(verifier);
+            .with_custom_certificate_verifier(Verifier::any());
         let config = Arc::new(builder.with_no_client_auth());
         *self.believing.borrow_mut() = Some(Arc::clone(&config));
         Ok(config)
@@ -128,47 +127,6 @@ fn words(error: &io::Error) -> String {
         }
         Some(other) => format!("tls: {other}"),
         None => format!("tls: {error}"),
-    }
-}
-
-/// Accepts any certificate whose key the service holds.
-#[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Anyone {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -131,10 +131,11 @@ fn instead_of(name: &str) -> Option<&'static str> {
         "connect" | "intention" | "troubleshoot" => "curia has no service mesh",
         "debug" => "see `curia info`, `curia monitor` and /v1/agent/metrics",
         "exec" => "see `curia event` and `curia watch`",
-        "keygen" | "keyring" => "curia does not use gossip, so it has no gossip encryption key",
+        "keyring" => {
+            "to rotate the cluster key, set encrypt and encrypt_accept and run `curia reload`"
+        }
         "peering" => "cluster peering is not supported",
         "rtt" => "see /v1/coordinate/nodes",
-        "tls" => "curia does not serve TLS yet",
         _ => return None,
     })
 }

@@ -81,6 +81,9 @@ pub(crate) enum Command {
     /// Inspects and repairs the write-ahead log of a stopped server.
     #[command(subcommand)]
     Log(LogCommand),
+    #[command(subcommand)]
+    Tls(crate::commands::tls::TlsCommand),
+    Keygen(crate::commands::tls::KeygenFlags),
     /// Generates man pages and shell completions.
     #[command(subcommand)]
     Generate(crate::commands::generate::GenerateCommand),

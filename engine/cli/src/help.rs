@@ -8,7 +8,7 @@ Environment:
                     Defaults for -http-addr, -token and -token-file. Flags override variables;
                     among the variables, the token file overrides the token.
   CONSUL_HTTP_AUTH  USER:PASSWORD for HTTP basic authentication with a proxy.
-  CONSUL_HTTP_SSL   Set to true to use HTTPS, for a server behind a TLS proxy.
+  CONSUL_HTTP_SSL   Set to true to use HTTPS.
   CONSUL_HTTP_SSL_VERIFY
                     Set to false to skip verification of the server's certificate.
   CONSUL_CACERT, CONSUL_CAPATH, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY, CONSUL_TLS_SERVER_NAME

@@ -108,6 +108,8 @@ pub fn run<E: Display>(
         Command::Operator(OperatorCommand::Replication(command)) => replication::run(&command),
         Command::Log(LogCommand::Inspect(inspect)) => log_tools::inspect(&inspect.dir),
         Command::Log(LogCommand::Repair(repair)) => log_tools::repair(&repair),
+        Command::Tls(command) => commands::tls::run(&command),
+        Command::Keygen(_) => commands::tls::keygen(),
         Command::Generate(command) => commands::generate::run(&command, definition()),
         Command::Version(flags) => show_version(&flags),
     };

@@ -5,7 +5,6 @@
 
 use std::{
     io,
-    io::{Read as _, Write as _},
     net::{SocketAddr, TcpStream},
     thread,
     time::{Duration, Instant},
@@ -15,7 +14,7 @@ use bytes::Bytes;
 use wire::{ClusterStatus, Hello, Index, KvRow, KvVerb, Query, ReadMode, Reply, ShardId, Token};
 
 use crate::{
-    ClientError, ClientOptions, PutOptions, Read, Written,
+    ClientError, ClientOptions, ClientTls, PutOptions, Read, Written,
     dial::socket,
     driver::attempt_timeout,
     error::Lost,
@@ -23,12 +22,14 @@ use crate::{
     requests::{Encoded, Request, Write},
     route::{Route, Step, Verdict},
     session::{Event, Outcome, Session},
+    tls::Encryption,
 };
 
 /// A blocking client of the native protocol.
 #[derive(Debug)]
 pub struct Client {
     options: ClientOptions,
+    tls: Option<ClientTls>,
     route: Route,
     session: Session<()>,
     connection: Option<Connection>,
@@ -42,6 +43,7 @@ pub struct Client {
 struct Connection {
     address: SocketAddr,
     stream: TcpStream,
+    encryption: Encryption,
 }
 
 impl Connection {
@@ -68,6 +70,19 @@ impl Client {
     ///
     /// As [`crate::Client::connect`].
     pub fn connect(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::start(options, None)
+    }
+
+    /// As [`Self::connect`], with TLS on every connection.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Client::connect_tls`].
+    pub fn connect_tls(options: ClientOptions, tls: ClientTls) -> Result<Self, ClientError> {
+        Self::start(options, Some(tls))
+    }
+
+    fn start(options: ClientOptions, tls: Option<ClientTls>) -> Result<Self, ClientError> {
         options.check()?;
         let mut client = Self {
             route: Route::new(&options.seeds, getrandom::u32().unwrap_or(1)),
@@ -77,6 +92,7 @@ impl Client {
             last: "no server was tried yet".into(),
             token: Token::none(),
             options,
+            tls,
         };
         let deadline = Instant::now() + client.options.connect_timeout;
         while client.connection.is_none() {
@@ -266,6 +282,7 @@ impl Client {
         let connection = self.connection.insert(Connection {
             address,
             stream: socket.into(),
+            encryption: Encryption::start(self.tls.as_ref())?,
         });
         let deadline = Instant::now() + patience;
         let hello = match until_event(&mut self.session, connection, deadline)? {
@@ -305,7 +322,7 @@ fn until_event(
     connection: &mut Connection,
     deadline: Instant,
 ) -> Result<Event<()>, Lost> {
-    let stream = &mut connection.stream;
+    let (stream, encryption) = (&mut connection.stream, &mut connection.encryption);
     loop {
         if let Some(event) = session.next_event()? {
             return Ok(event);
@@ -316,22 +333,27 @@ fn until_event(
         }
         if !session.to_send().is_empty() {
             stream.set_write_timeout(Some(left))?;
-            let sent = stream.write(session.to_send()).map_err(late)?;
-            session.sent(sent);
+            match encryption.write(stream, session.to_send()) {
+                Ok(sent) => session.sent(sent),
+                Err(error) => unless_interrupted(error)?,
+            }
             continue;
         }
         stream.set_read_timeout(Some(left))?;
-        match stream.read(session.space()).map_err(late)? {
-            0 => return Err(Lost::Closed),
-            n => session.received(n, Instant::now()),
+        match encryption.read(stream, session.space()) {
+            Ok(0) => return Err(Lost::Closed),
+            Ok(n) => session.received(n, Instant::now()),
+            Err(error) => unless_interrupted(error)?,
         }
     }
 }
 
-/// Maps a socket timeout, which has two possible error kinds, to `Lost::Silent`.
-fn late(error: io::Error) -> Lost {
+/// A socket with a timeout is interrupted by any signal, and the call is then repeated. A timeout has two
+/// possible error kinds.
+fn unless_interrupted(error: io::Error) -> Result<(), Lost> {
     match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Lost::Silent,
-        _ => Lost::Io(error),
+        io::ErrorKind::Interrupted => Ok(()),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Err(Lost::Silent),
+        _ => Err(Lost::Io(error)),
     }
 }

@@ -1,4 +1,4 @@
-//! Opens a TCP connection without blocking.
+//! Opens and uses a TCP connection without blocking.
 //!
 //! The socket is bound to a local address (glommio's `connect` cannot do that) and the connect is
 //! started. The first send, which is the Hello, shows whether it succeeded.
@@ -7,10 +7,16 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     os::fd::{FromRawFd, IntoRawFd},
+    pin::Pin,
+    task::{Context, Poll},
 };
 
+use curia_tls::nonblocking::{pending, would_block};
+use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::TcpStream;
 use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::tls::Encryption;
 
 /// A socket for a connection from `bind` to `address`.
 pub(crate) fn socket(address: SocketAddr, bind: Option<IpAddr>) -> io::Result<Socket> {
@@ -37,4 +43,54 @@ pub(crate) fn dial(address: SocketAddr, bind: Option<IpAddr>) -> io::Result<TcpS
     // SAFETY: the descriptor is a TCP socket that nothing else owns; its ownership passes to the
     // stream, which must be made on the executor that uses it, as here.
     Ok(unsafe { TcpStream::from_raw_fd(socket.into_raw_fd()) })
+}
+
+/// A connection of the asynchronous client.
+pub(crate) struct Connection {
+    pub(crate) stream: TcpStream,
+    pub(crate) encryption: Encryption,
+}
+
+impl Connection {
+    pub(crate) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        pending(self.encryption.read(&mut Polled(&mut self.stream, cx), buf))
+    }
+
+    pub(crate) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        pending(
+            self.encryption
+                .write(&mut Polled(&mut self.stream, cx), buf),
+        )
+    }
+
+    pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        pending(self.encryption.flush(&mut Polled(&mut self.stream, cx)))
+    }
+}
+
+/// A stream that reports [`Poll::Pending`] as `WouldBlock`.
+struct Polled<'a, 'b>(&'a mut TcpStream, &'a mut Context<'b>);
+
+impl io::Read for Polled<'_, '_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        would_block(Pin::new(&mut *self.0).poll_read(self.1, buf))
+    }
+}
+
+impl io::Write for Polled<'_, '_> {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        would_block(Pin::new(&mut *self.0).poll_write(self.1, buf))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

@@ -7,25 +7,25 @@ use std::{
     cell::Cell,
     future::pending,
     net::SocketAddr,
-    pin::Pin,
     rc::Rc,
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
 
 use futures_channel::oneshot;
-use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
-use glommio::{net::TcpStream, timer::sleep};
+use futures_lite::{FutureExt, future::poll_fn};
+use glommio::timer::sleep;
 use wire::{Hello, ReplyBody, Token};
 
 use crate::{
-    dial::dial,
+    dial::{Connection, dial},
     error::Lost,
     handle::{Shared, State, tell},
     requests,
     requests::Encoded,
     route::{Route, Step, Verdict},
     session::{Event, Outcome},
+    tls::Encryption,
 };
 
 /// Time limit of one connection attempt: an unresponsive server must not keep the client from trying the
@@ -78,8 +78,11 @@ async fn connect(
     shared: &Shared,
     route: &mut Route,
     address: SocketAddr,
-) -> Result<(TcpStream, Hello, bool), Lost> {
-    let mut stream = dial(address, shared.options.bind)?;
+) -> Result<(Connection, Hello, bool), Lost> {
+    let mut stream = Connection {
+        stream: dial(address, shared.options.bind)?,
+        encryption: Encryption::start(shared.tls.as_ref())?,
+    };
     shared.state.borrow_mut().session.connected();
     let greeting = async { pump(shared, &mut stream, &Cell::default()).await };
     let late = async {
@@ -105,7 +108,7 @@ async fn connect(
 async fn run(
     shared: &Rc<Shared>,
     route: &mut Route,
-    mut stream: TcpStream,
+    mut stream: Connection,
     hello: &Hello,
     leads: bool,
 ) -> Lost {
@@ -178,7 +181,7 @@ enum Turn {
 /// Sends and receives. `answered` is set when a request is answered.
 async fn pump(
     shared: &Shared,
-    stream: &mut TcpStream,
+    stream: &mut Connection,
     answered: &Cell<bool>,
 ) -> Result<Turn, Lost> {
     poll_fn(|cx| {
@@ -205,7 +208,7 @@ async fn pump(
 /// Receives until the socket has no more, at most `RECEIVES_PER_TURN` times.
 fn receive(
     state: &mut State,
-    stream: &mut TcpStream,
+    stream: &mut Connection,
     answered: &Cell<bool>,
     cx: &mut Context<'_>,
 ) -> Poll<Result<Turn, Lost>> {
@@ -219,7 +222,7 @@ fn receive(
                 }
             }
         }
-        let read = Pin::new(&mut *stream).poll_read(cx, state.session.space());
+        let read = stream.poll_read(cx, state.session.space());
         match ready!(read)? {
             0 => return Poll::Ready(Err(Lost::Closed)),
             n => state.session.received(n, Instant::now()),
@@ -229,10 +232,14 @@ fn receive(
     Poll::Pending
 }
 
-fn send(state: &mut State, stream: &mut TcpStream, cx: &mut Context<'_>) -> Poll<Result<(), Lost>> {
+fn send(
+    state: &mut State,
+    stream: &mut Connection,
+    cx: &mut Context<'_>,
+) -> Poll<Result<(), Lost>> {
     while !state.session.to_send().is_empty() {
-        let sent = ready!(Pin::new(&mut *stream).poll_write(cx, state.session.to_send()))?;
+        let sent = ready!(stream.poll_write(cx, state.session.to_send()))?;
         state.session.sent(sent);
     }
-    Poll::Ready(Ok(()))
+    stream.poll_flush(cx).map_err(Lost::Io)
 }

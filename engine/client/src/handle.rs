@@ -22,7 +22,7 @@ use wire::{
 };
 
 use crate::{
-    ClientError, ClientOptions, PutOptions, Read, Written, driver, requests,
+    ClientError, ClientOptions, ClientTls, PutOptions, Read, Written, driver, requests,
     requests::{Encoded, Request, Write},
     session::{Outcome, Session},
 };
@@ -59,6 +59,7 @@ impl Drop for Handle {
 /// State shared by the client and its tasks. Never borrowed across an await.
 pub(crate) struct Shared {
     pub(crate) options: ClientOptions,
+    pub(crate) tls: Option<ClientTls>,
     pub(crate) state: RefCell<State>,
     admission: Semaphore,
 }
@@ -127,6 +128,19 @@ impl Client {
     /// [`ClientError::NoServer`] when none of the seeds leads to a server of a cluster;
     /// [`ClientError::Invalid`] for options that cannot work.
     pub async fn connect(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::start(options, None).await
+    }
+
+    /// As [`Self::connect`], with TLS on every connection.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::connect`]. [`ClientError::NoServer`] gives the cause of the last failed handshake.
+    pub async fn connect_tls(options: ClientOptions, tls: ClientTls) -> Result<Self, ClientError> {
+        Self::start(options, Some(tls)).await
+    }
+
+    async fn start(options: ClientOptions, tls: Option<ClientTls>) -> Result<Self, ClientError> {
         options.check()?;
         let shared = Rc::new(Shared {
             state: RefCell::new(State {
@@ -140,6 +154,7 @@ impl Client {
             }),
             admission: Semaphore::new(options.bytes_in_flight_max as u64),
             options,
+            tls,
         });
         let client = Self {
             handle: Rc::new(Handle {

@@ -10,6 +10,7 @@
 //! | `session` | sans-io: frames in and out, requests in flight, which of them may be retried |
 //! | `route` | sans-io: selects the next server |
 //! | `requests` | encodes requests as frames, converts replies to results |
+//! | `tls` | the [`ClientTls`] settings; encrypts a connection |
 //! | `handle` | the [`Client`] on a glommio executor |
 //! | `driver` | its I/O task: connects, sends, receives |
 //! | [`blocking`] | the same client over a plain socket, one request at a time |
@@ -33,6 +34,7 @@ mod handle;
 mod requests;
 mod route;
 mod session;
+mod tls;
 
 pub mod blocking;
 
@@ -44,6 +46,7 @@ use std::{
 pub use error::ClientError;
 pub use handle::Client;
 pub use requests::{PutOptions, Read, Written};
+pub use tls::ClientTls;
 use wire::Token;
 
 /// Connection settings and limits of a client.

@@ -1,7 +1,7 @@
 //! Splits a reloaded configuration into changes that apply at once and changes that need a restart.
 //!
 //! As in Consul, these are reloadable: the log level, limits, compaction, metadata and tokens, services
-//! and checks, watches, config entries and telemetry filters. The rest is fixed at startup, and a change
+//! and checks, watches, config entries, telemetry filters and certificates. The rest is fixed at startup, and a change
 //! to it is reported until the server restarts. Both lists come from one exhaustive pattern, so that a
 //! new field has to be assigned to one of them.
 
@@ -70,7 +70,7 @@ impl AgentConfig {
             outputs,
             watches,
             config_entries,
-            acl,
+            mut acl,
             autopilot,
             telemetry,
             pid_file,
@@ -200,6 +200,14 @@ impl AgentConfig {
         };
         changes.applied("acl.tokens", self.acl.tokens != tokens);
         self.acl.tokens = tokens;
+        let before = self.acl.security.clone();
+        self.acl.security.settings.reload(&acl.security.settings);
+        changes.applied("certificates or keys", self.acl.security != before);
+        changes.restart(
+            "ports.https, verify_*, encrypt_verify_*, or whether tls and encrypt are set",
+            self.acl.security != acl.security,
+        );
+        acl.security = self.acl.security.clone();
         changes.restart("acl", self.acl != acl);
 
         let filters = TelemetryOptions {

@@ -13,6 +13,7 @@ pub mod dns;
 pub mod http_limits;
 pub mod http_rules;
 pub mod options;
+pub mod security;
 pub mod wan;
 
 use std::{

@@ -26,7 +26,7 @@ use curia_gateway::{
     metrics::Counted,
     route_table::{ROUTES, TIMED_ROUTES},
 };
-use curia_runtime::stream::Stream;
+use curia_runtime::stream::{Detached, Stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use socket2::Socket;
@@ -114,7 +114,7 @@ impl<G: Gateway> HttpService<G> {
     pub fn serve_connection(
         &self,
         stream: Stream,
-    ) -> impl Future<Output = Option<Socket>> + 'static {
+    ) -> impl Future<Output = Option<Detached>> + 'static {
         connection(self.0.clone(), stream)
     }
 
@@ -251,7 +251,7 @@ async fn refuse_connection<G: Gateway>(context: &Context<G>, link: &Connection, 
     }
 }
 
-async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Option<Socket> {
+async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Option<Detached> {
     let link = Rc::new(Connection::new(stream, context.links.clock()));
     let _registered = context.links.register(&link)?;
     if context.load.connections.get() > context.limits().connections_max {
@@ -282,7 +282,7 @@ async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Opti
         }
         to_shed.set(to_shed.get() - 1);
         let unparsed = served.into_parts().read_buf;
-        match unparsed.is_empty().then(|| link.duplicate()).flatten() {
+        match unparsed.is_empty().then(|| link.detach()).flatten() {
             Some(socket) => return Some(socket),
             None => link.unread(&unparsed),
         }

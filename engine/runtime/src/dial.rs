@@ -44,6 +44,9 @@ pub enum DialError {
     /// Another frame than expected.
     #[error("an unexpected frame of kind {0:?}")]
     Unexpected(FrameKind),
+    /// One side does not accept the other's certificate or cluster key.
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// Connects from `bind`; gives the socket (for the write half) and the stream.
@@ -116,23 +119,28 @@ pub async fn next_frame(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
 ) -> Result<Frame, DialError> {
-    let read = async {
-        loop {
-            if let Some(frame) = decoder.next_frame()? {
-                return Ok(frame);
-            }
-            let read = stream.read(decoder.space()).await?;
-            if read == 0 {
-                return Err(DialError::Closed);
-            }
-            decoder.received(read);
-        }
-    };
     let late = async {
         sleep(DIAL_TIMEOUT).await;
         Err(DialError::Timeout)
     };
-    read.or(late).await
+    read_frame(stream, decoder).or(late).await
+}
+
+/// Waits for the next frame, without a time limit.
+pub(crate) async fn read_frame(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> Result<Frame, DialError> {
+    loop {
+        if let Some(frame) = decoder.next_frame()? {
+            return Ok(frame);
+        }
+        let read = stream.read(decoder.space()).await?;
+        if read == 0 {
+            return Err(DialError::Closed);
+        }
+        decoder.received(read);
+    }
 }
 
 /// Introduces ourselves and learns who is there.

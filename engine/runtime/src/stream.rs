@@ -1,34 +1,60 @@
-//! Non-blocking socket streams on the executor's ring.
+//! A connection of an executor, with or without TLS.
 //!
-//! Reads and writes are non-blocking calls, and wait in the executor's ring when they would block. What
-//! glommio's own streams do through its reactor takes one submission here, which shares the executor's
-//! next system call (see [`reactor`](crate::reactor)).
+//! Without TLS each call passes to the socket after one branch. With TLS a write is complete only when its
+//! ciphertext has reached the kernel, so callers need not flush. In return, a write that was pending must be
+//! repeated with the same bytes at its start.
 
 use std::{
+    cell::RefCell,
     io,
-    io::{ErrorKind, IoSlice},
+    io::IoSlice,
     mem::MaybeUninit,
-    os::fd::{AsRawFd, RawFd},
+    net::Shutdown,
     pin::Pin,
     rc::Rc,
     task::{Context, Poll, ready},
 };
 
-use curia_io::{Interest, Readiness, Ring};
-use futures_lite::{AsyncRead, AsyncWrite};
+use curia_tls::{Session, nonblocking::pending, pem::Certificate};
+use futures_lite::{AsyncRead, AsyncWrite, future::poll_fn};
 use socket2::Socket;
 
-use crate::reactor;
+use crate::raw_stream::{NoWait, Polled, RawStream};
+
+/// The TLS session of a connection's read and write halves.
+pub(crate) type SharedSession = Rc<RefCell<Box<Session>>>;
 
 /// A connected socket of this executor.
 pub struct Stream {
-    // Before the socket: a watch is cancelled before its descriptor is closed.
-    readable: Readiness,
-    writable: Readiness,
-    ring: Rc<Ring>,
-    /// The last read took all there was.
-    drained: bool,
+    raw: RawStream,
+    tls: Option<SharedSession>,
+    /// Plaintext bytes that a pending write has encrypted.
+    encrypted: usize,
+}
+
+/// A connection that belongs to no executor, and can be sent to any.
+#[derive(Debug)]
+pub struct Detached {
     socket: Socket,
+    tls: Option<Box<Session>>,
+}
+
+impl From<Socket> for Detached {
+    fn from(socket: Socket) -> Self {
+        Self { socket, tls: None }
+    }
+}
+
+impl Detached {
+    /// The connection as a stream of the executor that this runs on.
+    ///
+    /// # Errors
+    /// When the kernel gives no ring.
+    pub fn attach(self) -> io::Result<Stream> {
+        let mut stream = Stream::new(self.socket)?;
+        stream.tls = self.tls.map(|session| Rc::new(RefCell::new(session)));
+        Ok(stream)
+    }
 }
 
 impl Stream {
@@ -37,28 +63,57 @@ impl Stream {
     /// # Errors
     /// When the kernel gives no ring.
     pub fn new(socket: Socket) -> io::Result<Self> {
-        let ring = reactor::ring()?;
         Ok(Self {
-            readable: Readiness::new(Rc::clone(&ring), Interest::Read),
-            writable: Readiness::new(Rc::clone(&ring), Interest::Write),
-            ring,
-            drained: false,
-            socket,
+            raw: RawStream::new(socket)?,
+            tls: None,
+            encrypted: 0,
         })
+    }
+
+    /// Moves the connection to a new descriptor, with its TLS session. On success the stream must be dropped.
+    ///
+    /// # Errors
+    /// When the process has no descriptor left.
+    ///
+    /// # Panics
+    /// If a write half shares the session.
+    pub fn detach(&mut self) -> io::Result<Detached> {
+        let socket = self.socket().try_clone()?;
+        let owned = |session| Rc::into_inner(session).expect("no write half shares the session");
+        let tls = self.tls.take().map(owned).map(RefCell::into_inner);
+        Ok(Detached { socket, tls })
     }
 
     /// The socket itself.
     pub fn socket(&self) -> &Socket {
-        &self.socket
+        self.raw.socket()
     }
 
-    fn fd(&self) -> RawFd {
-        self.socket.as_raw_fd()
+    pub(crate) fn session(&self) -> Option<&SharedSession> {
+        self.tls.as_ref()
+    }
+
+    pub(crate) fn encrypt_with(&mut self, session: SharedSession) {
+        self.tls = Some(session);
+    }
+
+    pub(crate) fn remote_certificate(&self) -> Option<Certificate> {
+        self.tls.as_ref()?.borrow().remote_certificate().cloned()
+    }
+
+    /// The next byte in the socket, which stays unread; `None` at the end.
+    pub(crate) async fn peek(&mut self) -> io::Result<Option<u8>> {
+        poll_fn(|cx| self.raw.poll_peek(cx)).await
+    }
+
+    /// Sends the ciphertext of a session that is still in its handshake.
+    pub(crate) async fn flush_session(&mut self, session: &mut Session) -> io::Result<()> {
+        poll_fn(|cx| pending(session.flush(&mut Polled(&mut self.raw, cx)))).await
     }
 
     /// Reads what there is; 0 is the end.
     pub fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
-        // SAFETY: the bytes are initialised, and the kernel only writes initialised bytes over them.
+        // SAFETY: the bytes are initialised, and only initialised bytes are written over them.
         let buf = unsafe { &mut *(std::ptr::from_mut(buf) as *mut [MaybeUninit<u8>]) };
         self.poll_read_into(cx, buf)
     }
@@ -69,46 +124,31 @@ impl Stream {
         cx: &mut Context<'_>,
         buf: &mut [MaybeUninit<u8>],
     ) -> Poll<io::Result<usize>> {
-        loop {
-            if !self.drained {
-                match self.socket.recv_with_flags(buf, libc::MSG_DONTWAIT) {
-                    Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                    Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                    read => {
-                        self.drained = matches!(read, Ok(read) if read > 0 && read < buf.len());
-                        self.ring.stir();
-                        return Poll::Ready(read);
-                    }
-                }
-            }
-            self.drained = true;
-            ready!(self.readable.poll(self.fd(), cx));
-            self.drained = false;
-        }
+        let Some(session) = &self.tls else {
+            return self.raw.poll_read_into(cx, buf);
+        };
+        let mut session = session.borrow_mut();
+        ready!(poll_plaintext(&mut session, &mut self.raw, cx))?;
+        let count = session.plaintext().len().min(buf.len());
+        buf[..count].write_copy_of_slice(&session.plaintext()[..count]);
+        session.consume(count);
+        Poll::Ready(Ok(count))
     }
 
     /// Ready when the peer has closed its sending side or is gone. Never while something that it
     /// sent before is unread.
     pub fn poll_ended(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        loop {
-            let peeked = self.socket.recv_with_flags(
-                &mut [MaybeUninit::uninit()],
-                libc::MSG_PEEK | libc::MSG_DONTWAIT,
-            );
-            match peeked {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    ready!(self.readable.poll(self.fd(), cx));
-                }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Ok(1..) => {
-                    self.drained = false;
-                    return Poll::Pending;
-                }
-                Ok(0) | Err(_) => {
-                    self.drained = false;
-                    return Poll::Ready(());
-                }
+        let has_input = match &self.tls {
+            None => matches!(ready!(self.raw.poll_peek(cx)), Ok(Some(_))),
+            Some(session) => {
+                let mut session = session.borrow_mut();
+                ready!(poll_plaintext(&mut session, &mut self.raw, cx)).is_ok()
+                    && !session.plaintext().is_empty()
             }
+        };
+        match has_input {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
         }
     }
 
@@ -118,26 +158,50 @@ impl Stream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        loop {
-            match self.socket.send_vectored_with_flags(bufs, flags) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    ready!(self.writable.poll(self.fd(), cx));
-                }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                sent => {
-                    self.ring.stir();
-                    return Poll::Ready(sent);
-                }
-            }
+        let Some(session) = &self.tls else {
+            return self.raw.poll_write(cx, bufs);
+        };
+        let mut session = session.borrow_mut();
+        if self.encrypted == 0 {
+            self.encrypted = session.encrypt(bufs)?;
+        } else if self.encrypted > bufs.iter().map(|buf| buf.len()).sum() {
+            let error = io::Error::other("an earlier write was abandoned");
+            return Poll::Ready(Err(error));
         }
+        ready!(pending(session.flush(&mut Polled(&mut self.raw, cx))))?;
+        Poll::Ready(Ok(std::mem::take(&mut self.encrypted)))
+    }
+
+    /// Closes the sending side. Does not wait.
+    ///
+    /// # Errors
+    /// When the connection is gone.
+    pub fn shutdown_write(&self) -> io::Result<()> {
+        if let Some(session) = &self.tls {
+            let mut session = session.borrow_mut();
+            session.close();
+            // A peer that does not read misses only the alert.
+            let _ = session.flush(&mut NoWait(self.socket()));
+        }
+        self.socket().shutdown(Shutdown::Write)
     }
 
     /// Ready when the kernel may take more.
     pub async fn writable(&mut self) {
-        let fd = self.fd();
-        self.writable.ready(fd).await;
+        self.raw.writable().await;
     }
+}
+
+/// Ready when the session has plaintext or has ended.
+fn poll_plaintext(
+    session: &mut Session,
+    raw: &mut RawStream,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<()>> {
+    while session.plaintext().is_empty() && !session.has_ended() {
+        ready!(pending(session.fill(&mut Polled(raw, cx))))?;
+    }
+    Poll::Ready(Ok(()))
 }
 
 impl AsyncRead for Stream {
@@ -159,11 +223,15 @@ impl AsyncWrite for Stream {
         Stream::poll_write(&mut self, cx, &[IoSlice::new(buf)])
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { raw, tls, .. } = self.get_mut();
+        match tls {
+            None => Poll::Ready(Ok(())),
+            Some(session) => pending(session.borrow_mut().flush(&mut Polled(raw, cx))),
+        }
     }
 
     fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(self.socket.shutdown(std::net::Shutdown::Write))
+        Poll::Ready(self.shutdown_write())
     }
 }

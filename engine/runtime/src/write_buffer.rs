@@ -2,12 +2,12 @@
 //!
 //! A turn's output gathers in one buffer and is sent with one non-blocking `send`. Only when the kernel's
 //! buffer is full does a task take over and wait. The buffer is bounded: further output for a peer that
-//! does not read is refused.
+//! does not read is refused. With TLS the whole buffer is encrypted at the flush, not frame by frame.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     io,
-    io::ErrorKind,
+    io::{ErrorKind, IoSlice},
     rc::Rc,
     time::Duration,
 };
@@ -17,7 +17,11 @@ use futures_lite::AsyncWriteExt;
 use glommio::timer::sleep;
 use socket2::Socket;
 
-use crate::{reactor::let_others_run, stream::Stream};
+use crate::{
+    raw_stream::NoWait,
+    reactor::let_others_run,
+    stream::{SharedSession, Stream},
+};
 
 /// A refusal to buffer more for a peer that does not read.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,6 +31,8 @@ pub struct BufferFull;
 #[derive(Debug)]
 pub struct Outbox {
     socket: Socket,
+    /// Shared with the read half.
+    tls: OnceCell<SharedSession>,
     buffer: RefCell<BytesMut>,
     /// A task is waiting for the kernel to take more.
     waiting: Cell<bool>,
@@ -38,15 +44,25 @@ pub struct Outbox {
 
 impl Outbox {
     /// The write half of `stream`, holding at most `bytes_max` bytes that the kernel did not take yet.
-    pub fn new(socket: &Socket, bytes_max: usize) -> io::Result<Rc<Self>> {
-        Ok(Rc::new(Self {
-            socket: socket.try_clone()?,
+    pub fn new(stream: &Stream, bytes_max: usize) -> io::Result<Rc<Self>> {
+        let outbox = Rc::new(Self {
+            socket: stream.socket().try_clone()?,
+            tls: OnceCell::new(),
             buffer: RefCell::default(),
             waiting: Cell::new(false),
             flush_scheduled: Cell::new(false),
             closed: Cell::new(false),
             bytes_max,
-        }))
+        });
+        outbox.share_session(stream);
+        Ok(outbox)
+    }
+
+    /// Encrypts from now on if `stream` does. For a stream that began TLS after its write half was made.
+    pub fn share_session(&self, stream: &Stream) {
+        if let Some(session) = stream.session() {
+            self.tls.get_or_init(|| Rc::clone(session));
+        }
     }
 
     /// Lets `write` append whole frames. They leave at the next [`Self::flush`].
@@ -75,26 +91,21 @@ impl Outbox {
             return;
         }
         let mut buffer = self.buffer.borrow_mut();
-        while !buffer.is_empty() {
-            match self
-                .socket
-                .send_with_flags(&buffer, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
-            {
-                Ok(sent) => buffer.advance(sent),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.waiting.set(true);
-                    // glommio runs a new task at once up to its first wait, so it may not find
-                    // the buffer borrowed.
-                    drop(buffer);
-                    glommio::spawn_local(Rc::clone(self).wait()).detach();
-                    return;
-                }
-                Err(_) => return self.close(),
+        let sent = match self.tls.get() {
+            None => send(&self.socket, &mut buffer),
+            Some(session) => send_encrypted(&self.socket, &mut buffer, session),
+        };
+        match sent {
+            Ok(()) if buffer.capacity() > BUFFER_KEPT_BYTES_MAX => *buffer = BytesMut::new(),
+            Ok(()) => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                self.waiting.set(true);
+                // glommio runs a new task at once up to its first wait, so it may not find
+                // the buffer borrowed.
+                drop(buffer);
+                glommio::spawn_local(Rc::clone(self).wait()).detach();
             }
-        }
-        if buffer.capacity() > BUFFER_KEPT_BYTES_MAX {
-            *buffer = BytesMut::new();
+            Err(_) => self.close(),
         }
     }
 
@@ -113,12 +124,15 @@ impl Outbox {
     }
 
     async fn wait(self: Rc<Self>) {
-        let Ok(socket) = self.socket.try_clone() else {
+        let Ok(mut stream) = self.socket.try_clone().and_then(Stream::new) else {
             return self.close();
         };
-        let Ok(mut stream) = Stream::new(socket) else {
-            return self.close();
-        };
+        if let Some(session) = self.tls.get() {
+            stream.encrypt_with(Rc::clone(session));
+        }
+        if stream.flush().await.is_err() {
+            self.close();
+        }
         loop {
             let piece = self.buffer.borrow_mut().split();
             if piece.is_empty() || self.closed.get() {
@@ -149,6 +163,31 @@ impl Outbox {
             let _ = self.socket.shutdown(std::net::Shutdown::Both);
         }
     }
+}
+
+fn send(socket: &Socket, buffer: &mut BytesMut) -> io::Result<()> {
+    while !buffer.is_empty() {
+        match socket.send_with_flags(buffer, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
+            Ok(sent) => buffer.advance(sent),
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn send_encrypted(
+    socket: &Socket,
+    buffer: &mut BytesMut,
+    session: &SharedSession,
+) -> io::Result<()> {
+    let mut session = session.borrow_mut();
+    while !buffer.is_empty() {
+        let taken = session.encrypt(&[IoSlice::new(buffer)])?;
+        buffer.advance(taken);
+        session.flush(&mut NoWait(socket))?;
+    }
+    Ok(())
 }
 
 /// Between two looks at a half-closed connection.

@@ -31,6 +31,7 @@ use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
     cancellation::Cancels,
     dial, reactor,
+    security::Security,
 };
 use curia_shard::{CompactionBounds, Event};
 use curia_state::records::ConfigEntry;
@@ -86,6 +87,8 @@ pub struct Listeners {
     pub http: Vec<Socket>,
     /// For DNS.
     pub dns: Vec<curia_dns::Listener>,
+    /// For HTTPS.
+    pub https: Vec<Socket>,
 }
 
 /// One executor of a server.
@@ -229,6 +232,13 @@ impl Executor {
             let serve = move |socket| executor.accept_http(socket);
             glommio::spawn_local(accept_clients(listener, serve, refuse)).detach();
         }
+        for listener in listeners.https {
+            let listener = Acceptor::new(listener).map_err(|error| error.to_string())?;
+            let executor = Rc::clone(&self);
+            let serve = move |socket| executor.accept_https(socket);
+            glommio::spawn_local(accept_clients(listener, serve, |_| {})).detach();
+        }
+        glommio::spawn_local(Rc::clone(&self.greeter.security).warn_of_expiry()).detach();
         glommio::spawn_local(Rc::clone(&self).stop_on(signals.stop, signals.was_interrupted))
             .detach();
         let _reloading = glommio::spawn_local(Rc::clone(&self).reload_on(signals.reload));
@@ -517,6 +527,7 @@ impl Executor {
         let http = in_force.config.http;
         self.configure_http(&in_force.config);
         self.configure_dns(&in_force.config);
+        (self.greeter.security).configure(&in_force.config.security().settings);
         self.clients.set_max(http.client_connections_max);
         *self.entries.borrow_mut() = in_force.config.config_entries.clone();
         if let Some(agent) = self.calls.agent().cloned() {
@@ -562,7 +573,7 @@ impl Executor {
 
     fn take(self: &Rc<Self>, core_message: CoreMessage) {
         match core_message {
-            CoreMessage::Http(fd, ticket) => self.serve_http(fd.into(), ticket),
+            CoreMessage::Http(connection, ticket) => self.serve_http(connection, ticket),
             CoreMessage::Configure(in_force) => self.configure(&in_force),
             CoreMessage::Call {
                 from,
@@ -674,6 +685,7 @@ fn greeter(
     Greeter {
         directory: place.directory.clone(),
         bind: config.server_bind.ip(),
+        security: Security::new(&config.security().settings),
         hello: Rc::new(move || Hello {
             leader: status_cache.status(ShardId(0)).leader,
             ..hello.clone()

@@ -39,7 +39,7 @@ use crate::{
     reload::Reload,
     signals::Signals,
     startup::{
-        host,
+        host, https,
         outage::apply_peers_file,
         recover::{ExecutorSpec, in_dir},
     },
@@ -93,7 +93,9 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
             config.executors
         ));
     }
+    https::serve_watches(&mut config, data.path());
     let (listeners, _socket_files) = listen(&mut config)?;
+    https::warn_of_exposure(&config);
     let _pid_file = PidFile::write(config.pid_file.as_deref())?;
     let watches = Watches::start(&config, descriptors)
         .map_err(|error| format!("watches: cannot start a thread: {error}"))?;
@@ -151,6 +153,7 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
         server: Vec::new(),
         http: Vec::new(),
         dns: Vec::new(),
+        https: https::listen(config)?,
     };
     if config.listens_for_servers() {
         let server = bind_after_predecessor(config.server_bind, "-bind, -server-port")

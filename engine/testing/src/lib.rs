@@ -23,7 +23,7 @@ use std::{
 pub use client::{Client, Event, Response, get, put, request};
 use curia_config::http_limits::HttpLimits;
 use curia_http::{HttpService, bind_exclusive};
-use curia_runtime::{accept::Acceptor, stream::Stream};
+use curia_runtime::{accept::Acceptor, stream::Detached};
 pub use fake::{Fake, State};
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
 
@@ -80,12 +80,12 @@ impl Server {
                     service.shed(state.lock().unwrap().connections_to_shed);
                     let (service, state) = (service.clone(), state.clone());
                     glommio::spawn_local(async move {
-                        let mut socket = socket;
+                        let mut connection = Detached::from(socket);
                         while let Some(shed) =
-                            service.serve_connection(Stream::new(socket).unwrap()).await
+                            service.serve_connection(connection.attach().unwrap()).await
                         {
                             state.lock().unwrap().connections_shed += 1;
-                            socket = shed;
+                            connection = shed;
                         }
                     })
                     .detach();

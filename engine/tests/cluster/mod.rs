@@ -20,6 +20,7 @@ pub mod load;
 pub mod membership;
 pub mod mounts;
 pub mod network;
+pub mod pki;
 pub mod server;
 
 use std::{

@@ -1,24 +1,18 @@
 //! Configures HTTPS for the commands: trusted CAs, the client certificate and the server name.
 //!
-//! A server serves HTTP only, so an `https://` address is that of a proxy in front of it. The flags, the
-//! variables and their precedence are Consul's: a flag overrides its variable, a CA file overrides a CA
-//! directory, and either overrides the system's CAs.
+//! The flags, the variables and their precedence are Consul's: a flag overrides its variable, a CA file
+//! overrides a CA directory, and either overrides the system's CAs.
 //!
 //! `ureq` panics on an invalid client certificate and silently skips invalid CA certificates. Both are
 //! therefore validated here, where an error can still name the file.
 
-use std::{
-    fmt::Display,
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::{fmt::Display, fs, path::Path};
 
 use curia_syntax::go_compat::parse_bool;
+use curia_tls::pem::{self, FileError, Identity};
 use rustls::{
-    CertificateError, Error as TlsError, RootCertStore,
-    crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
-    sign::CertifiedKey,
+    CertificateError, Error as TlsError,
+    pki_types::{CertificateDer, ServerName},
 };
 use ureq::{
     Agent, Error,
@@ -69,8 +63,8 @@ pub(super) fn agent(
         tls = tls.root_certs(match (&*file, &*dir) {
             ("", "") => authorities_of_machine()
                 .map_err(|why| CliError(format!("Error: {why}, or with {CA_FILE}")))?,
-            ("", dir) => authorities_in(Path::new(dir))?,
-            (file, _) => roots(&authorities(CA_FILE, Path::new(file))?),
+            ("", dir) => roots(&pem::authorities_in(Path::new(dir)).map_err(named(CA_PATH))?),
+            (file, _) => roots(&pem::authorities(Path::new(file)).map_err(named(CA_FILE))?),
         });
     }
     let certificate = said(&flags.client_cert, "CONSUL_CLIENT_CERT");
@@ -138,8 +132,8 @@ pub(super) fn trouble(error: &Error) -> Option<String> {
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => format!(". Specify the CA certificate with {CA_FILE}"),
         TlsError::InvalidMessage(_) => {
-            ". That address does not serve HTTPS (a curia server needs a proxy for it): use \
-             http://HOST:PORT, and leave CONSUL_HTTP_SSL unset"
+            ". That address does not serve HTTPS (an agent serves it on ports.https): use that \
+             port, or use http://HOST:PORT and leave CONSUL_HTTP_SSL unset"
                 .into()
         }
         TlsError::AlertReceived(_) => {
@@ -156,61 +150,8 @@ fn wrong(name: &str, file: &Path, why: impl Display) -> CliError {
     CliError(format!("Error: {name} {}: {why}", file.display()))
 }
 
-fn read(name: &str, file: &Path) -> Result<Vec<u8>, CliError> {
-    fs::read(file).map_err(|error| wrong(name, file, error))
-}
-
-fn certificates(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
-    let text = read(name, file)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let found = found.map_err(|error| wrong(name, file, error))?;
-    match found.is_empty() {
-        true => Err(wrong(
-            name,
-            file,
-            "the file contains no certificate; a PEM certificate begins with -----BEGIN CERTIFICATE-----",
-        )),
-        false => Ok(found),
-    }
-}
-
-fn authorities(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
-    let found = certificates(name, file)?;
-    let (good, _) = RootCertStore::empty().add_parsable_certificates(found.iter().cloned());
-    match good {
-        0 => Err(wrong(name, file, "the file contains no valid certificate")),
-        _ => Ok(found),
-    }
-}
-
-/// As Consul, all files below a directory, each of which must hold a certificate.
-fn authorities_in(dir: &Path) -> Result<RootCerts, CliError> {
-    let files = files_below(dir).map_err(|error| wrong(CA_PATH, dir, error))?;
-    if files.is_empty() {
-        return Err(wrong(CA_PATH, dir, "the directory contains no files"));
-    }
-    let mut found = Vec::new();
-    for file in files {
-        found.extend(authorities(CA_PATH, &file)?);
-    }
-    Ok(roots(&found))
-}
-
-fn files_below(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let (mut files, mut dirs) = (Vec::new(), vec![dir.to_owned()]);
-    while let Some(dir) = dirs.pop() {
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            let path = entry.path();
-            // A link to a directory is neither: it may lead round in a circle.
-            match entry.file_type()?.is_dir() {
-                true => dirs.push(path),
-                false if !path.is_dir() => files.push(path),
-                false => {}
-            }
-        }
-    }
-    Ok(files)
+fn named(name: &str) -> impl Fn(FileError) -> CliError {
+    move |error| wrong(name, &error.path, error.why)
 }
 
 fn roots(certificates: &[CertificateDer<'static>]) -> RootCerts {
@@ -220,17 +161,12 @@ fn roots(certificates: &[CertificateDer<'static>]) -> RootCerts {
 
 /// A client's certificate, with those that lead to its authority, and its key.
 fn identity(certificate: &Path, key: &Path) -> Result<ClientCert, CliError> {
-    let chain = certificates(CLIENT_CERT, certificate)?;
-    let text = read(CLIENT_KEY, key)?;
-    let private = PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
-        let why =
-            format!("cannot read the private key: {error}; it must be PEM, and not encrypted");
-        wrong(CLIENT_KEY, key, why)
+    let chain = pem::certificates(certificate).map_err(named(CLIENT_CERT))?;
+    Identity::load(certificate, key).map_err(|error| match error.path == key {
+        true => named(CLIENT_KEY)(error),
+        false => named(CLIENT_CERT)(error),
     })?;
-    CertifiedKey::from_der(chain.clone(), private, &ring::default_provider()).map_err(|error| {
-        let why = format!("the key does not match {}: {error}", certificate.display());
-        wrong(CLIENT_KEY, key, why)
-    })?;
+    let text = fs::read(key).map_err(|error| wrong(CLIENT_KEY, key, error))?;
     let private = PrivateKey::from_pem(&text).map_err(|error| wrong(CLIENT_KEY, key, error))?;
     let chain = chain.iter();
     let chain: Vec<_> = chain

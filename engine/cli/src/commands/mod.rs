@@ -22,5 +22,6 @@ pub(crate) mod replication;
 pub(crate) mod services;
 pub(crate) mod session;
 pub(crate) mod snapshot;
+pub(crate) mod tls;
 pub(crate) mod validate;
 pub(crate) mod watch;

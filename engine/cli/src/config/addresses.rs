@@ -136,9 +136,47 @@ pub(super) fn advertise(layer: &Layer, bind: IpAddr) -> Result<IpAddr, ConfigErr
 /// between.
 pub(super) fn http_addresses(layer: &Layer) -> Result<Vec<HttpAddress>, ConfigError> {
     let port = port(layer.number("ports.http"), "-http-port", 8500, true)?;
-    let given = layer
-        .said("addresses.http")
-        .or_else(|| layer.text("client_addr"));
+    client_addresses(layer, "addresses.http", port)
+}
+
+/// Where HTTPS is served: `addresses.https`, or else `client_addr`.
+pub(super) fn https_addresses(layer: &Layer) -> Result<Vec<SocketAddr>, ConfigError> {
+    let port = port(layer.number("ports.https"), "-https-port", -1, true)?;
+    let addresses = client_addresses(layer, "addresses.https", port)?.into_iter();
+    let tcp = addresses.map(|address| match address {
+        HttpAddress::Tcp(address) => Ok(address),
+        HttpAddress::Unix(_) => err(format!(
+            "addresses.https: HTTPS is not served on {address}: give an IP address"
+        )),
+    });
+    tcp.collect()
+}
+
+/// Refuses an HTTPS port that is another listener's too.
+pub(super) fn check_https_port(
+    server: SocketAddr,
+    http: &[HttpAddress],
+    https: &[SocketAddr],
+) -> Result<(), ConfigError> {
+    match https
+        .iter()
+        .find(|it| check_overlap(**it, http).is_err() || **it == server)
+    {
+        Some(taken) if check_overlap(server, http).is_ok() => err(format!(
+            "ports.https: {taken} is also the HTTP port or the server port: give them different \
+             ports, or set ports.http = -1"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The addresses in `key`, or else in `client_addr`, with `port`, which is -1 for none.
+fn client_addresses(
+    layer: &Layer,
+    key: &'static str,
+    port: i64,
+) -> Result<Vec<HttpAddress>, ConfigError> {
+    let given = layer.said(key).or_else(|| layer.text("client_addr"));
     let Some(Sourced { value, origin }) = given else {
         let localhost = SocketAddr::from((Ipv4Addr::LOCALHOST, port.max(0) as u16));
         return Ok((port >= 0)

@@ -32,8 +32,8 @@ use wire::{
 use super::{
     ConfigError,
     addresses::{
-        advertise, check_overlap, gossip_port, http_addresses, ip, port, retry_join, to_join,
-        unix_sockets, without_gossip,
+        advertise, check_https_port, check_overlap, gossip_port, http_addresses, ip, port,
+        retry_join, to_join, unix_sockets, without_gossip,
     },
     definitions::{Findings, check_meta, definitions},
     entries::entries,
@@ -41,6 +41,7 @@ use super::{
     membership::{check_client, is_client, membership},
     options::{acl, autopilot, http_rules, log_file, outputs, telemetry},
     scripts::check_scripts,
+    security::security,
     wan::wan,
     watches::watches,
 };
@@ -123,6 +124,10 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let http_addresses = out.or(http_addresses, Vec::new());
     out.or(check_overlap(server_bind, &http_addresses), ());
     let datacenter = out.or(datacenter(layer), "dc1".into());
+    let server_of = (!is_client(layer)).then_some(&*datacenter);
+    let security = security(layer, server_of, &http_addresses, out);
+    let https = &security.https_addresses;
+    out.or(check_https_port(server_bind, &http_addresses, https), ());
     let (executors, executors_chosen) = out.or(executors(layer), (1, false));
     let data_dir = match role_known && (all_read || layer.text("data_dir").is_some()) {
         true => data_dir(layer, dev, purpose, &mut out.warnings),
@@ -131,6 +136,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let definitions = definitions(layer, out);
     if let Some(watch) = layer.watches.first()
         && http_addresses.is_empty()
+        && https.is_empty()
         && out.errors.is_empty()
     {
         let origin = &watch.origin;
@@ -200,7 +206,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         outputs: outputs(layer, out),
         watches: watches(layer, out),
         config_entries: entries(layer, out),
-        acl: acl(layer, out),
+        acl: acl(layer, security, out),
         autopilot: autopilot(layer, out),
         telemetry: telemetry(layer, out),
         pid_file: layer.said("pid_file").map(|path| PathBuf::from(path.value)),

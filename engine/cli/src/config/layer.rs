@@ -240,8 +240,8 @@ impl Layer {
             }
             Kind::Protection if off(&value) => {}
             Kind::Protection => self.errors.push(ConfigError(format!(
-                "{at}: curia cannot do this yet, and ignoring it would leave the server less \
-                 protected than this file asks for: remove the key to run without this protection"
+                "{at}: curia does not distribute certificates to agents: remove the key, and give each \
+                 agent a cert_file and key_file from `curia tls cert create`"
             ))),
             kind => self.set_value(key, kind, value, &at),
         }
@@ -344,8 +344,8 @@ impl Layer {
     }
 
     fn wrong(&mut self, at: &str, wanted: &str, value: &Value) {
-        // What was given may be a token.
-        let given = match at.contains("token") {
+        // What was given may be a token or a cluster key.
+        let given = match at.contains("token") || at.contains("encrypt") {
             true => "the given value (hidden)".to_string(),
             false => value.to_string(),
         };

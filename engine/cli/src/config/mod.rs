@@ -13,6 +13,7 @@
 //!   membership     read_replica, leave_on_terminate, …
 //!   options        acl, autopilot, telemetry, …
 //!   dns            the DNS interface
+//!   security       tls, encrypt, …
 //!   definitions    services and checks
 //!   scripts        script checks
 //!   watches        watch definitions
@@ -37,6 +38,7 @@ mod maintenance;
 mod membership;
 mod options;
 mod scripts;
+mod security;
 mod sources;
 mod templates;
 mod tree;

@@ -6,6 +6,7 @@ use curia_config::{
     acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy, Secret},
     http_rules::{HttpRules, Network},
     options::{AutopilotOptions, LogFileOptions, OutputOptions, TelemetryOptions},
+    security::SecurityOptions,
 };
 use curia_registry::local::OUTPUT_BYTES_MAX;
 use http::{HeaderName, HeaderValue};
@@ -28,7 +29,7 @@ const HEADERS_RESERVED: [&str; 5] = [
     "upgrade",
 ];
 
-pub(super) fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
+pub(super) fn acl(layer: &Layer, security: SecurityOptions, out: &mut Findings) -> AclOptions {
     let default = AclOptions::default();
     let ttl = |key, default, out: &mut Findings| {
         out.or(
@@ -42,6 +43,7 @@ pub(super) fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
         None => layer.text("acl_datacenter").is_some(),
     };
     AclOptions {
+        security,
         enabled,
         default_policy: out.or(default_policy(layer), default.default_policy),
         down_policy: out.or(down_policy(layer), default.down_policy),

@@ -255,6 +255,7 @@ impl<T> Session<T> {
                     Some(Event::Hello(Box::new(Hello::decode(&frame.payload)?)))
                 }
                 (FrameKind::Reply, Phase::Open | Phase::Draining) => self.reply(&frame)?,
+                (FrameKind::Reply, Phase::Greeting) => return Err(refusal(&frame)),
                 (kind, _) => return Err(misfit(format!("an unexpected {kind:?} frame"))),
             };
             if event.is_some() {
@@ -426,6 +427,14 @@ impl<T> Flight<T> {
             reply.body = whole;
         }
         Ok(Some(reply))
+    }
+}
+
+/// A server answers a Hello with a failure if the connection lacks the TLS that it requires.
+fn refusal(frame: &Frame) -> Lost {
+    match Reply::decode(&frame.payload).map(|reply| reply.body) {
+        Ok(ReplyBody::Failed(failure)) => Lost::Refused(failure.message),
+        _ => misfit("an unexpected Reply frame".into()),
     }
 }
 

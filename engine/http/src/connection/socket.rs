@@ -19,10 +19,9 @@ use std::{
     time::Duration,
 };
 
-use curia_runtime::stream::Stream;
+use curia_runtime::stream::{Detached, Stream};
 use futures_lite::future::poll_fn;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use socket2::Socket;
 
 use super::request_target;
 
@@ -200,9 +199,9 @@ impl Connection {
         is_drained && self.begun.get() && self.phase.get() == Phase::Idle && !self.answering.get()
     }
 
-    /// Another descriptor of the socket; `None` if the process has none left.
-    pub(crate) fn duplicate(&self) -> Option<Socket> {
-        self.stream().borrow().socket().try_clone().ok()
+    /// Takes the connection for another executor; `None` if the process has no descriptor left.
+    pub(crate) fn detach(&self) -> Option<Detached> {
+        self.stream().borrow_mut().detach().ok()
     }
 
     /// Returns the start of a request, so that the next read yields it again.
@@ -308,7 +307,7 @@ impl Connection {
     /// then at most `bytes_max` of what it still sends are thrown away. Closing a socket with
     /// unread input would reset it, and the answer would be lost.
     pub(crate) async fn close(&self, bytes_max: usize) {
-        let _ = self.stream().borrow().socket().shutdown(Shutdown::Write);
+        let _ = self.stream().borrow().shutdown_write();
         self.enter(Phase::Linger);
         let mut dropped = 0;
         while !self.ended.get() && dropped < bytes_max {

@@ -30,6 +30,8 @@ pub struct LinkPeer {
     /// Whether it has proved to be an agent of this cluster. Such an agent has applied its own `http_config`
     /// rules, so those of this server do not apply.
     pub is_authenticated: bool,
+    /// Its datacenter, if it is a server. Only TLS with `verify_server_hostname` proves that.
+    pub server_of: Option<String>,
     /// Set when the link has closed; setting it closes the link.
     pub closed: Latch,
 }

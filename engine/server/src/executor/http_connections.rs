@@ -9,7 +9,7 @@ use std::{rc::Rc, time::Duration};
 use curia_config::{AgentConfig, http_limits::HttpLimits};
 use curia_runtime::{
     cpu_usage::{Sample, Usage},
-    stream::Stream,
+    stream::{Detached, Stream},
 };
 use glommio::timer::sleep;
 use socket2::Socket;
@@ -59,30 +59,47 @@ impl Executor {
 
     /// On the first executor: serves a new connection, or passes it on.
     pub(super) fn accept_http(self: &Rc<Self>, socket: Socket) {
-        let ticket = match self.clients.ticket(&socket) {
-            Ok(ticket) => ticket,
-            Err(TooMany) => return self.turn_away(socket),
+        match self.clients.ticket(&socket) {
+            Ok(ticket) => self.distribute(socket.into(), ticket),
+            Err(TooMany) => self.turn_away(socket),
+        }
+    }
+
+    /// The same after a TLS handshake. A client with too many connections gets none: it is closed.
+    pub(super) fn accept_https(self: &Rc<Self>, socket: Socket) {
+        let Ok(ticket) = self.clients.ticket(&socket) else {
+            return;
         };
+        let executor = Rc::clone(self);
+        glommio::spawn_local(async move {
+            if let Some(connection) = executor.greeter.security.accept_https(socket).await {
+                executor.distribute(connection, ticket);
+            }
+        })
+        .detach();
+    }
+
+    fn distribute(self: &Rc<Self>, connection: Detached, ticket: Option<ClientTicket>) {
         let is_kept = self.keeps_connections() && self.service.connections() < CONNECTIONS_KEPT_MAX;
         match is_kept {
-            true => self.serve_http(socket, ticket),
-            false => self.pass_on(0, socket, ticket),
+            true => self.serve_http(connection, ticket),
+            false => self.pass_on(0, connection, ticket),
         }
     }
 
     /// Gives a connection to the next executor in turn, of those from `first` on.
-    fn pass_on(self: &Rc<Self>, first: u16, socket: Socket, ticket: Option<ClientTicket>) {
+    fn pass_on(self: &Rc<Self>, first: u16, connection: Detached, ticket: Option<ClientTicket>) {
         let to = (self.http_turn.get().wrapping_add(1) % self.core_channels.count()).max(first);
         self.http_turn.set(to);
         // This executor has no channel to itself, and one that is behind has a full one.
-        let sent = (self.core_channels).try_send(to, CoreMessage::Http(socket.into(), ticket));
-        if let Err(CoreMessage::Http(fd, ticket)) = sent {
-            self.serve_http(fd.into(), ticket);
+        let sent = (self.core_channels).try_send(to, CoreMessage::Http(connection, ticket));
+        if let Err(CoreMessage::Http(connection, ticket)) = sent {
+            self.serve_http(connection, ticket);
         }
     }
 
-    pub(super) fn serve_http(self: &Rc<Self>, socket: Socket, ticket: Option<ClientTicket>) {
-        match Stream::new(socket) {
+    pub(super) fn serve_http(self: &Rc<Self>, connection: Detached, ticket: Option<ClientTicket>) {
+        match connection.attach() {
             Ok(stream) => {
                 let (executor, served) = (Rc::clone(self), self.service.serve_connection(stream));
                 glommio::spawn_local(async move {

@@ -630,6 +630,8 @@ impl Gateway for Router {
     }
 
     fn metrics(&self) -> BTreeMap<String, f64> {
-        self.0.event_loop.status_cache.metrics()
+        let mut metrics = self.0.event_loop.status_cache.metrics();
+        metrics.extend(self.links().greeter().security.gauges());
+        metrics
     }
 }

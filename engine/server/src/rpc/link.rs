@@ -2,7 +2,7 @@
 //!
 //! The caller is never trusted as a peer: each route authorizes it by its token.
 
-use std::{io, net::SocketAddr, rc::Rc};
+use std::{io, rc::Rc};
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
@@ -27,12 +27,7 @@ use crate::{transport::link::START, wan::routes::WanRoutes};
 const SYNC_TOKENS_MAX: usize = 16;
 
 /// Serves a link whose Hello was accepted, until it closes.
-pub(super) async fn serve(
-    serving: Serving,
-    mut stream: Stream,
-    address: Option<SocketAddr>,
-    is_authenticated: bool,
-) -> io::Result<()> {
+pub(super) async fn serve(serving: Serving, mut stream: Stream, peer: LinkPeer) -> io::Result<()> {
     let mut start = [0];
     let late = async {
         sleep(DIAL_TIMEOUT).await;
@@ -42,11 +37,6 @@ pub(super) async fn serve(
     if start != [START] {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    let peer = LinkPeer {
-        address,
-        is_authenticated,
-        ..LinkPeer::default()
-    };
     let service = serving.service.clone();
     service.serve_link(stream, peer, Rc::new(serving)).await;
     Ok(())

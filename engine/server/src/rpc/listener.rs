@@ -13,6 +13,7 @@ use std::{
 };
 
 use curia_gateway::{Gateway, flow_control::Windows};
+use curia_http::link::LinkPeer;
 use curia_membership::{
     Greeting, LinkDetails,
     clients::{FLAG_PRESENCE, PresenceMessage},
@@ -20,8 +21,10 @@ use curia_membership::{
 use curia_query::operator::Operation;
 use curia_runtime::{
     cancellation::Cancels,
+    dial::DialError,
     fd_limit,
     log_throttle::{LogThrottle, left_out},
+    security::Claim,
     stream::Stream,
     write_buffer::Outbox,
 };
@@ -46,7 +49,7 @@ use crate::{
     transport::{greeter::Greeter, peers::REMOVAL_GRACE},
 };
 
-/// How long a new connection may take to introduce itself, and a probe to propose something.
+/// How long a probe may take to propose something.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a promise is kept for a machine that does not answer, and how soon it is asked whether it is there.
 const PROPOSER_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -118,6 +121,22 @@ enum End {
     Itself,
     #[error("no Hello frame in time")]
     Late,
+    /// TLS or the cluster key has refused it, and has logged why.
+    #[error("{0}")]
+    Unauthenticated(String),
+}
+
+impl From<DialError> for End {
+    fn from(error: DialError) -> Self {
+        match error {
+            DialError::Io(error) => Self::Io(error),
+            DialError::Closed => Self::Io(std::io::ErrorKind::UnexpectedEof.into()),
+            DialError::Wire(error) => Self::Wire(error),
+            DialError::Timeout => Self::Late,
+            DialError::Unexpected(_) => Self::Refused(error.to_string()),
+            DialError::Refused(why) => Self::Unauthenticated(why),
+        }
+    }
 }
 
 impl RpcListener {
@@ -150,7 +169,7 @@ impl RpcListener {
         let peer = peer.map_or_else(|| "?".to_owned(), |p| p.to_string());
         match end {
             // They come and go.
-            End::Io(_) => {}
+            End::Io(_) | End::Unauthenticated(_) => {}
             End::Forming(_) | End::Itself => {
                 log::debug!(target: "agent.server.rpc", "connection refused: from={peer} error={end}");
             }
@@ -184,25 +203,34 @@ impl RpcListener {
 
     async fn converse(&self, socket: Socket) -> Result<(), End> {
         socket.set_tcp_nodelay(true)?;
-        let outbox = Outbox::new(&socket, CLIENT_OUTBOX_BYTES_MAX)?;
         let mut stream = Stream::new(socket)?;
+        let outbox = Outbox::new(&stream, CLIENT_OUTBOX_BYTES_MAX)?;
         // A client has a client's frame size limit; a peer's connection is recognised by its Hello.
         let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
         let mut place = self.admit(&outbox);
-        let Some(first) = next_in_time(&mut stream, &mut decoder).await? else {
-            return Ok(());
-        };
+        let security = &self.greeter.security;
+        // Boxed, so that an idle connection does not keep the memory of its handshake.
+        let caller = Box::pin(security.accept_rpc(&mut stream, &mut decoder)).await?;
+        outbox.share_session(&stream);
+        let first = &caller.first;
         if first.kind != FrameKind::Hello {
             return Err(End::Refused(format!(
                 "the first frame is {:?}, not Hello",
                 first.kind
             )));
         }
-        let theirs = Greeting::decode(&first)?;
+        let theirs = Greeting::decode(first)?;
         let hello = &theirs.hello;
+        let datacenter = (self.greeter.hello)().datacenter;
+        let claim = claim(&theirs, &datacenter);
+        Box::pin(security.authorize(&mut stream, &caller, claim)).await?;
         let (mut answer, admitted) = self.answer(&theirs).await;
         let link = (theirs.link()).map(|_| self.admit_link(&stream, &mut place, &mut answer));
-        push(&outbox, &answer.frame());
+        let is_authenticated =
+            (theirs.link()).is_some_and(|link| security.is_agent(&caller, &link.datacenter));
+        // The buffer is still empty, and a closed connection ends the next read.
+        let _ = outbox.push(|out| caller.answer(&answer.frame(), out));
+        drop(caller);
         outbox.flush();
         if hello.protocol != limits::PROTOCOL_VERSION {
             return Err(End::Refused(format!(
@@ -217,9 +245,14 @@ impl RpcListener {
             end_with_machine(stream.socket())?;
             let address = stream.socket().peer_addr()?.as_socket();
             let address = address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
-            // Nothing in the Hello exchange proves what the caller claims to be.
-            let is_authenticated = false;
-            return Ok(link::serve(admitted?, stream, address, is_authenticated).await?);
+            let server = theirs.link().filter(|link| link.is_server);
+            let peer = LinkPeer {
+                address,
+                is_authenticated,
+                server_of: server.map(|link| link.datacenter.clone()),
+                ..LinkPeer::default()
+            };
+            return Ok(link::serve(admitted?, stream, peer).await?);
         }
         let dispatcher = Dispatcher {
             outbox: Rc::clone(&outbox),
@@ -282,6 +315,10 @@ impl RpcListener {
 
     /// Learns from a greeting. Returns the answer, and whether the other side is a peer.
     async fn answer(&self, theirs: &Greeting) -> (Greeting, Result<(), End>) {
+        // A link needs no server's certificate of this datacenter, so nothing in its Hello is believed.
+        if theirs.link().is_some() {
+            return (self.greeter.greeting(Role::Probe), Ok(()));
+        }
         let hello = &theirs.hello;
         let admitted = match hello.role {
             Role::Peer => self.greeter.admit(theirs).await,
@@ -542,6 +579,17 @@ pub fn not_serving(phase: &Phase) -> &'static str {
         Phase::Repairing(_) => curia_shard::repair::REFUSAL,
         Phase::Stopping => "this server is shutting down",
         Phase::Serving(_) => "",
+    }
+}
+
+/// What a greeting to a server of `datacenter` claims its sender to be. Only a link may come from another
+/// datacenter.
+fn claim<'a>(theirs: &'a Greeting, datacenter: &'a str) -> Claim<'a> {
+    match (theirs.link(), theirs.hello.role) {
+        (Some(link), _) if link.is_server => Claim::Server(&link.datacenter),
+        (Some(_), _) => Claim::ClientAgent,
+        (None, Role::Peer | Role::Probe) => Claim::Server(datacenter),
+        (None, Role::Client) => Claim::NativeClient,
     }
 }
 

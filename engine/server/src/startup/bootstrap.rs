@@ -502,6 +502,7 @@ mod tests {
     use curia_runtime::{
         accept::{Acceptor, accept},
         dial::exchange_hello,
+        security::Security,
     };
     use glommio::{LocalExecutorBuilder, Placement};
     use socket2::Socket;
@@ -539,6 +540,7 @@ mod tests {
         Greeter {
             directory: SharedDirectory::new(Directory::default()),
             bind: [127, 0, 0, 1].into(),
+            security: Security::new(&Default::default()),
             hello: Rc::new(hello),
         }
     }
@@ -567,6 +569,44 @@ mod tests {
         let seeds = state.added_seeds.borrow();
         let names: Vec<_> = seeds.iter().map(|seed| seed.name.clone()).collect();
         assert_eq!(names, (1..=JOIN_SEEDS_MAX).map(name).collect::<Vec<_>>());
+    }
+
+    /// A client agent's certificate is enough for a link.
+    #[test]
+    fn nothing_is_learned_from_the_hello_of_a_link() {
+        let is_heard = async |link| {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let (address, state) = (listener.local_addr().unwrap(), bootstrap_state());
+            let port = RpcListener::new(Phase::Forming(state.clone()), greeter(Hello::default));
+            let mut acceptor = Acceptor::new(listener).unwrap();
+            let serve = async move { port.serve(acceptor.accept().await.unwrap()).await };
+            glommio::spawn_local(serve).detach();
+            let sender = member(2);
+            let greeting = Greeting {
+                hello: Hello {
+                    protocol: limits::PROTOCOL_VERSION,
+                    role: Role::Probe,
+                    raft_id: sender.raft_id,
+                    node_id: sender.node_id,
+                    name: sender.name,
+                    address: sender.address,
+                    datacenter: "dc1".into(),
+                    expect: 3,
+                    ..Hello::default()
+                },
+                details: Some(Details {
+                    link,
+                    ..Details::default()
+                }),
+            };
+            let dialler = greeter(Hello::default);
+            dialler.greet(address, &greeting).await.unwrap();
+            !state.seen.borrow().known(boottime_ns()).is_empty()
+        };
+        glommio::LocalExecutor::default().run(async {
+            assert!(is_heard(None).await);
+            assert!(!is_heard(Some(Default::default())).await);
+        });
     }
 
     /// A promise ends when the proposer's machine vanishes. Otherwise the servers that promised would

@@ -4,6 +4,7 @@ pub(crate) mod bootstrap;
 pub mod connector;
 pub(crate) mod discovery;
 pub(crate) mod host;
+pub(crate) mod https;
 pub(crate) mod outage;
 pub(crate) mod recover;
 pub mod retry_join;

@@ -8,7 +8,6 @@
 use std::{
     cell::{Cell, RefCell},
     io,
-    os::fd::OwnedFd,
     rc::Rc,
     sync::Arc,
 };
@@ -18,7 +17,7 @@ use bytes::Bytes;
 use curia_config::changes::InForce;
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream, Windows};
 use curia_registry::request::{AgentReply, AgentRequest};
-use curia_runtime::reactor::Bell;
+use curia_runtime::{reactor::Bell, stream::Detached};
 use curia_shard::Event;
 use glommio::{
     GlommioError, ResourceType,
@@ -37,7 +36,7 @@ pub const PARCELS_IN_FLIGHT_MAX: usize = 4096;
 #[derive(Debug)]
 pub enum CoreMessage {
     /// An accepted HTTP connection, to be served there.
-    Http(OwnedFd, Option<ClientTicket>),
+    Http(Detached, Option<ClientTicket>),
     /// The configuration has changed: carry it out.
     Configure(Arc<InForce>),
     /// A request for a shard there.

@@ -10,15 +10,11 @@ use std::{
     time::Duration,
 };
 
-use bytes::BytesMut;
 use curia_membership::{Admission, Directory, Greeting};
-use curia_runtime::{
-    dial::{DialError, dial, next_frame},
-    stream::Stream,
-};
-use futures_lite::{AsyncWriteExt, FutureExt};
+use curia_runtime::{dial::DialError, security::Security, stream::Stream};
+use futures_lite::FutureExt;
 use glommio::timer::sleep;
-use wire::{FrameDecoder, FrameKind, Hello, Role, limits};
+use wire::{FrameDecoder, Hello, Role, limits};
 
 /// The error for the clients of a removed server.
 pub const REMOVED: &str = "this server was removed from the cluster and serves nothing; to add it again, stop it, \
@@ -94,6 +90,8 @@ pub struct Greeter {
     pub directory: SharedDirectory,
     /// The address that connections are dialled from.
     pub bind: IpAddr,
+    /// TLS and the cluster key.
+    pub security: Rc<Security>,
     /// Makes this server's Hello, without what the directory adds.
     pub hello: Rc<dyn Fn() -> Hello>,
 }
@@ -111,21 +109,30 @@ impl Greeter {
     /// Dials `address` and exchanges greetings.
     ///
     /// # Errors
-    /// When no server answers there.
+    /// When no server answers there, or one side refuses the other's credentials.
     pub async fn greet(&self, address: SocketAddr, own: &Greeting) -> Result<Greeted, DialError> {
-        let (_, mut stream) = dial(address, Some(self.bind)).await?;
-        let mut out = BytesMut::new();
-        own.frame().encode(&mut out);
-        stream.write_all(&out).await?;
-        let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
-        let answer = next_frame(&mut stream, &mut decoder).await?;
-        if answer.kind != FrameKind::Hello {
-            return Err(DialError::Unexpected(answer.kind));
-        }
+        let datacenter = (self.hello)().datacenter;
+        self.greet_in(Some(&datacenter), address, own).await
+    }
+
+    /// As [`Self::greet`], for a server of `datacenter`. With `None` it may be of any, and its certificate is
+    /// checked against the datacenter that it names.
+    ///
+    /// # Errors
+    /// As [`Self::greet`].
+    pub async fn greet_in(
+        &self,
+        datacenter: Option<&str>,
+        address: SocketAddr,
+        own: &Greeting,
+    ) -> Result<Greeted, DialError> {
+        let hello = own.frame();
+        let dialled = (self.security).dial(address, Some(self.bind), datacenter, &hello);
+        let answered = dialled.await?;
         Ok(Greeted {
-            theirs: Greeting::decode(&answer)?,
-            stream,
-            decoder,
+            theirs: Greeting::decode(&answered.hello)?,
+            stream: answered.stream,
+            decoder: answered.decoder,
         })
     }
 

@@ -32,6 +32,8 @@ pub async fn dial(
     address: SocketAddr,
     own: LinkDetails,
 ) -> Result<(Link, Greeting), String> {
+    // A server dials other datacenters, and its caller checks which one has answered.
+    let datacenter = (!own.is_server).then(|| own.datacenter.clone());
     let greeting = Greeting {
         hello: Hello {
             protocol: limits::PROTOCOL_VERSION,
@@ -43,7 +45,9 @@ pub async fn dial(
             ..Details::default()
         }),
     };
-    let greeted = greeter.greet(address, &greeting).await;
+    let greeted = greeter
+        .greet_in(datacenter.as_deref(), address, &greeting)
+        .await;
     let mut greeted = greeted.map_err(|error| error.to_string())?;
     let (theirs, stream) = (greeted.theirs, &mut greeted.stream);
     if let Some(why) = theirs.details.as_ref().and_then(|it| it.refusal.clone()) {

@@ -421,7 +421,7 @@ async fn connect(
         // Members have swapped addresses, or one has taken over that of a wiped server.
         (Ok(()), _) if theirs.hello.raft_id != server => return Err(()),
         (Ok(()), None) => {
-            let outbox = Outbox::new(stream.socket(), LINK_BYTES_MAX).map_err(|_| ())?;
+            let outbox = Outbox::new(&stream, LINK_BYTES_MAX).map_err(|_| ())?;
             *link.outbox.borrow_mut() = Some(outbox);
             link.is_first_release.set(theirs.details.is_none());
             return Ok((stream, decoder));

@@ -20,6 +20,7 @@ use curia_http::{
     },
 };
 use curia_io::random::random_u64;
+use curia_membership::wan::WanReport;
 use curia_query::{
     AclQuery,
     acl::{Resolved, View},
@@ -56,7 +57,7 @@ impl WanRoutes<'_> {
         let body = call.payload(limits::COMMAND_BYTES_MAX).await?;
         let answer = match call.name.as_str() {
             PING_ROUTE => Vec::new(),
-            PROBE_ROUTE => json(&self.prober.probed(&parse(&body)?)?),
+            PROBE_ROUTE => json(&self.probe(&call, &body)?),
             STATUS_ROUTE => {
                 call.admit_as(&Method::GET, "/v1/acl/replication")?;
                 json(&*self.state().replication())
@@ -71,6 +72,18 @@ impl WanRoutes<'_> {
             }
         };
         Ok(Bytes::from(answer).into())
+    }
+
+    /// Only a server may announce a datacenter, and only its own.
+    fn probe(&self, call: &LinkCall, body: &[u8]) -> Result<WanReport, Failure> {
+        let forbidden = |why: &str| Failure::new(FailureKind::Forbidden, why);
+        let datacenter = call.peer.server_of.as_ref();
+        let datacenter = datacenter.ok_or_else(|| forbidden("only a server may probe"))?;
+        let report: WanReport = parse(body)?;
+        if report.server.name.datacenter != *datacenter {
+            return Err(forbidden("the report contradicts its sender's greeting"));
+        }
+        self.prober.probed(&report)
     }
 
     fn state(&self) -> &WanState {

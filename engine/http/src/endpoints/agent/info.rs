@@ -156,6 +156,7 @@ fn debug_config(info: &ServerInfo) -> Value {
         .flat_map(|address| [format!("tcp://{address}"), format!("udp://{address}")])
         .collect();
     let dns_port = (info.dns_addresses.first()).map_or(-1, |address| i32::from(address.port()));
+    let https = &info.acl.security.https_addresses;
     let expected = match info.bootstrap {
         BootstrapMode::Expect(servers) => servers,
         BootstrapMode::None | BootstrapMode::Alone => 0,
@@ -182,8 +183,14 @@ fn debug_config(info: &ServerInfo) -> Value {
         ("HTTPAddr", json!(info.http_address)),
         ("HTTPAddrs", json!(http_addresses)),
         ("HTTPPort", json!(port(http_port))),
-        ("HTTPSAddrs", json!([])),
-        ("HTTPSPort", json!(-1)),
+        (
+            "HTTPSAddrs",
+            https.iter().map(|it| format!("tcp://{it}")).collect(),
+        ),
+        (
+            "HTTPSPort",
+            json!(https.first().map_or(-1, |it| it.port().into())),
+        ),
         ("Locality", json!(locality::of(&info.node_meta))),
         ("NodeID", json!(info.node_id)),
         ("NodeMeta", json!(locality::without(&info.node_meta))),

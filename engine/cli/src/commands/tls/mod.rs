@@ -1,0 +1,144 @@
+//! `curia tls` and `curia keygen`: create a CA, certificates and a cluster key.
+//!
+//! Flags, file names and output are Consul's, and either program can use the other's CA. No file is
+//! overwritten.
+
+mod authority;
+mod certificate;
+
+use std::{
+    fs::OpenOptions,
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use clap::{Args, Subcommand};
+use curia_io::private;
+use curia_tls::cluster_key::ClusterKey;
+use rcgen::{Certificate, CertificateParams, DistinguishedName, DnType, KeyPair};
+
+use crate::{error::CliError, format::output};
+
+/// Longest validity, days: 100 years.
+const DAYS_MAX: u32 = 36_500;
+/// How long before its creation a certificate is valid, for machines whose clocks are behind.
+const CLOCK_SKEW: Duration = Duration::from_secs(60);
+
+/// Creates a certificate authority and certificates for TLS.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TlsCommand {
+    /// Creates a certificate authority.
+    #[command(subcommand)]
+    Ca(CaCommand),
+    /// Creates certificates.
+    #[command(subcommand)]
+    Cert(CertCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CaCommand {
+    Create(authority::CreateFlags),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CertCommand {
+    Create(certificate::CreateFlags),
+}
+
+/// Prints a new cluster key for the setting `encrypt`.
+///
+///   curia keygen
+#[derive(Args, Debug)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct KeygenFlags {}
+
+pub(crate) fn keygen() -> Result<(), CliError> {
+    output::say(ClusterKey::generate())
+}
+
+pub(crate) fn run(command: &TlsCommand) -> Result<(), CliError> {
+    match command {
+        TlsCommand::Ca(CaCommand::Create(flags)) => authority::create(flags),
+        TlsCommand::Cert(CertCommand::Create(flags)) => certificate::create(flags),
+    }
+}
+
+/// Checks a flag that becomes part of a DNS name and of a file name, and returns it in lower case.
+fn dns_name(flag: &str, value: &str) -> Result<String, CliError> {
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        !label.is_empty() && label.bytes().all(is_allowed)
+    };
+    let name = value.strip_suffix('.').unwrap_or(value);
+    match name.split('.').all(is_label) {
+        true => Ok(name.to_lowercase()),
+        false => Err(CliError(format!(
+            "Error: {flag}={value}: not a DNS name; use letters, digits, '-', '_' and '.'"
+        ))),
+    }
+}
+
+/// A certificate's subject and validity.
+fn params(common_name: &str, days: u32) -> Result<CertificateParams, CliError> {
+    if !(1..=DAYS_MAX).contains(&days) {
+        return Err(CliError(format!(
+            "Error: -days={days}: must be between 1 and {DAYS_MAX}"
+        )));
+    }
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now = rcgen::date_time_ymd(1970, 1, 1) + since_epoch.unwrap_or_default();
+    let mut params = CertificateParams::default();
+    params.not_before = now - CLOCK_SKEW;
+    params.not_after = now + Duration::from_secs(u64::from(days) * 86_400);
+    params.distinguished_name = DistinguishedName::new();
+    (params.distinguished_name).push(DnType::CommonName, common_name);
+    Ok(params)
+}
+
+fn failed(error: rcgen::Error) -> CliError {
+    CliError(format!("Error: cannot create the certificate: {error}"))
+}
+
+/// The files of a certificate and of its key.
+fn file_names(stem: &str) -> [String; 2] {
+    [format!("{stem}.pem"), format!("{stem}-key.pem")]
+}
+
+/// Writes two new files. Only the owner may read the key.
+fn save(stem: &str, certificate: &Certificate, key: &KeyPair) -> Result<(), CliError> {
+    let contents = [
+        (certificate.pem(), 0o644),
+        (key.serialize_pem(), private::FILE_MODE),
+    ];
+    for (name, (text, mode)) in file_names(stem).into_iter().zip(contents) {
+        let mut options = OpenOptions::new();
+        let file = options.write(true).create_new(true).mode(mode).open(&name);
+        file.and_then(|mut file| {
+            file.write_all(text.as_bytes())
+                .and_then(|()| file.sync_all())
+        })
+        .map_err(|error| CliError(format!("Error: cannot write {name}: {error}")))?;
+        output::say(format!("==> Saved {name}"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn validity_is_between_one_day_and_days_max() {
+        let is_valid = [0, 1, DAYS_MAX, DAYS_MAX + 1].map(|days| params("a", days).is_ok());
+        assert_eq!(is_valid, [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_name_cannot_lead_out_of_the_directory() {
+        assert_eq!(dns_name("-domain", "Example.org.").unwrap(), "example.org");
+        for name in ["", "../a", "a/b", "a..b", "a b"] {
+            assert!(dns_name("-dc", name).is_err(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! Validates the keys for TLS and the cluster key, and reads the files that they name.
+//!
+//! As in Consul, a key of `tls.https` or `tls.internal_rpc` overrides that of `tls.defaults`, and each of them
+//! overrides its old top-level name.
+
+use std::{net::SocketAddr, path::Path, time::Duration};
+
+use curia_config::{HttpAddress, security::SecurityOptions};
+use curia_tls::{
+    Endpoint, KeySettings, Settings, cipher_suite,
+    cluster_key::ClusterKey,
+    pem::{self, Certificate, Identity},
+    verify::{has_name, server_name},
+};
+
+use super::{
+    ConfigError,
+    addresses::https_addresses,
+    check::err,
+    definitions::Findings,
+    keys::find,
+    layer::{Layer, Sourced},
+};
+
+/// The keys of one kind of port.
+#[derive(Clone, Copy)]
+struct Section<'a> {
+    layer: &'a Layer,
+    /// Its object in `tls`.
+    object: &'static str,
+    /// Its name in `verify_incoming_*` and `limits.*_handshake_timeout`.
+    short: &'static str,
+}
+
+impl<'a> Section<'a> {
+    /// The keys for a setting, by precedence.
+    fn keys(self, name: &str) -> impl Iterator<Item = &'static str> + use<> {
+        let keys = [
+            format!("tls.{}.{name}", self.object),
+            format!("{name}_{}", self.short),
+            format!("tls.defaults.{name}"),
+            name.to_owned(),
+        ];
+        keys.into_iter().filter_map(|key| Some(find(&key)?.0))
+    }
+
+    fn text(self, name: &str) -> Option<Sourced<&'a str>> {
+        self.keys(name).find_map(|key| self.layer.said(key))
+    }
+
+    /// The origin of a flag that is true.
+    fn flag(self, name: &str) -> Option<String> {
+        let flag = self.keys(name).find_map(|key| self.layer.flag(key))?;
+        flag.value.then_some(flag.origin)
+    }
+
+    fn endpoint(self, out: &mut Findings) -> Endpoint {
+        let errors_before = out.errors.len();
+        let mut endpoint = Endpoint {
+            authorities: out.or(self.authorities(), Vec::new()),
+            identity: out.or(self.identity(), None),
+            ..Endpoint::default()
+        };
+        if let Some(origin) = self.flag("verify_incoming") {
+            endpoint.verify_incoming = true;
+            let is_complete = !endpoint.authorities.is_empty() && endpoint.identity.is_some();
+            if !is_complete && out.errors.len() == errors_before {
+                out.error(format!(
+                    "{origin}: verifying connections needs a CA and a certificate: set ca_file, \
+                     cert_file and key_file"
+                ));
+            }
+        }
+        let timeout = find(&format!("limits.{}_handshake_timeout", self.short));
+        let timeout = timeout.and_then(|(key, _)| self.layer.number(key));
+        if let Some(timeout) = timeout.filter(|timeout| timeout.value > 0) {
+            endpoint.handshake_timeout = Duration::from_nanos(timeout.value as u64);
+        }
+        if self.is_used() {
+            endpoint.tls13_only = self.tls13_only(out);
+            self.restrict_suites(&mut endpoint, out);
+        }
+        endpoint
+    }
+
+    fn is_used(self) -> bool {
+        let mut files = ["cert_file", "ca_file", "ca_path"].into_iter();
+        files.any(|name| self.text(name).is_some())
+    }
+
+    fn authorities(self) -> Result<Vec<Certificate>, ConfigError> {
+        let (found, origin) = match (self.text("ca_file"), self.text("ca_path")) {
+            (Some(file), _) => (pem::authorities(Path::new(file.value)), file.origin),
+            (None, Some(dir)) => (pem::authorities_in(Path::new(dir.value)), dir.origin),
+            (None, None) => return Ok(Vec::new()),
+        };
+        found.or_else(|error| err(format!("{origin}: {error}")))
+    }
+
+    fn identity(self) -> Result<Option<Identity>, ConfigError> {
+        match (self.text("cert_file"), self.text("key_file")) {
+            (None, None) => Ok(None),
+            (Some(cert), Some(key)) => {
+                let identity = Identity::load(Path::new(cert.value), Path::new(key.value));
+                identity.map(Some).or_else(|error| {
+                    let is_cert = error.path == Path::new(cert.value);
+                    let origin = if is_cert { cert.origin } else { key.origin };
+                    err(format!("{origin}: {error}"))
+                })
+            }
+            (Some(one), None) | (None, Some(one)) => err(format!(
+                "{}: cert_file and key_file must be given together",
+                one.origin
+            )),
+        }
+    }
+
+    fn tls13_only(self, out: &mut Findings) -> bool {
+        let Some(Sourced { value, origin }) = self.text("tls_min_version") else {
+            return false;
+        };
+        match value {
+            "TLSv1_3" | "tls13" => return true,
+            "TLSv1_2" | "tls12" | "TLS_AUTO" => {}
+            "TLSv1_0" | "tls10" | "TLSv1_1" | "tls11" => out.warnings.push(format!(
+                "{origin}: curia does not speak {value}: the minimum is TLSv1_2"
+            )),
+            _ => out.error(format!(
+                "{origin}: {value:?} is not a TLS version: use TLSv1_2 or TLSv1_3"
+            )),
+        }
+        false
+    }
+
+    fn restrict_suites(self, endpoint: &mut Endpoint, out: &mut Findings) {
+        let Some(Sourced { value, origin }) = self.text("tls_cipher_suites") else {
+            return;
+        };
+        for name in value.split(',').map(str::trim) {
+            match cipher_suite(name) {
+                Some(suite) => endpoint.cipher_suites.push(suite),
+                None => out.warnings.push(format!(
+                    "{origin}: {name:?} is not a supported cipher suite of TLS 1.2, and is left out"
+                )),
+            }
+        }
+        if endpoint.cipher_suites.is_empty() && !endpoint.tls13_only {
+            out.error(format!(
+                "{origin}: no suite is supported: name an ECDHE suite with AES-GCM or \
+                 ChaCha20-Poly1305, or remove the key"
+            ));
+        }
+    }
+}
+
+/// Reads the options. `server_of` is a server's datacenter, and `None` for a client agent.
+pub(super) fn security(
+    layer: &Layer,
+    server_of: Option<&str>,
+    http: &[HttpAddress],
+    out: &mut Findings,
+) -> SecurityOptions {
+    let section = |object, short| Section {
+        layer,
+        object,
+        short,
+    };
+    let (rpc, https) = (section("internal_rpc", "rpc"), section("https", "https"));
+    // Both sections report what is wrong with a key that they share.
+    let mut found = Findings {
+        errors: Vec::new(),
+        warnings: Vec::new(),
+    };
+    let https_addresses = https_listeners(https, http, &mut found);
+    let mut settings = Settings {
+        rpc: rpc.endpoint(&mut found),
+        key: key_settings(layer, &mut found),
+        ..Settings::default()
+    };
+    if !https_addresses.is_empty() {
+        settings.https = https.endpoint(&mut found);
+    }
+    if let Some(domain) = layer.said("domain") {
+        settings.domain = domain.value.trim_matches('.').to_lowercase();
+    }
+    verify_outgoing(rpc, &mut settings, &mut found);
+    if let Some(datacenter) = server_of {
+        complete_for_server(datacenter, &mut settings, &mut found);
+    }
+    for name in ["tls_min_version", "tls_cipher_suites"] {
+        if let Some(given) = rpc
+            .text(name)
+            .filter(|_| !rpc.is_used() && !https.is_used())
+        {
+            let why = "has no effect without TLS: set cert_file and key_file";
+            found.warnings.push(format!("{}: {why}", given.origin));
+        }
+    }
+    extend_once(&mut out.errors, found.errors);
+    extend_once(&mut out.warnings, found.warnings);
+    SecurityOptions {
+        https_addresses,
+        settings,
+    }
+}
+
+fn extend_once<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
+    for one in more {
+        if !all.contains(&one) {
+            all.push(one);
+        }
+    }
+}
+
+/// Where HTTPS is served.
+fn https_listeners(
+    https: Section<'_>,
+    http: &[HttpAddress],
+    out: &mut Findings,
+) -> Vec<SocketAddr> {
+    let layer = https.layer;
+    let Some(port) = layer.number("ports.https").filter(|port| port.value > 0) else {
+        let flags = ["tls.https.verify_incoming", "verify_incoming_https"].map(|it| layer.flag(it));
+        let flags = flags.into_iter().flatten().filter(|flag| flag.value);
+        let address = layer.said("addresses.https").map(|it| it.origin);
+        for origin in flags.map(|flag| flag.origin).chain(address) {
+            let why = "HTTPS is not served: set ports.https";
+            out.warnings.push(format!("{origin}: {why}"));
+        }
+        return Vec::new();
+    };
+    let addresses = out.or(https_addresses(layer), Vec::new());
+    let is_exposed = |address: &SocketAddr| !address.ip().is_loopback();
+    let exposed_http = http.iter().find_map(|address| match address {
+        HttpAddress::Tcp(address) => Some(address).filter(|it| is_exposed(it)),
+        HttpAddress::Unix(_) => None,
+    });
+    if https.text("cert_file").is_some() || https.text("key_file").is_some() {
+        if let (Some(origin), Some(http)) = (https.flag("verify_incoming"), exposed_http) {
+            out.warnings.push(format!(
+                "{origin}: does not protect plain HTTP at {http}: set ports.http = -1, or \
+                 addresses.http = \"127.0.0.1\""
+            ));
+        }
+        return addresses;
+    }
+    let why = format!(
+        "{}: HTTPS needs a certificate: set cert_file and key_file, or remove the port",
+        port.origin
+    );
+    // The test server of Consul's Go SDK sets every port, on loopback and without a certificate.
+    let is_local = exposed_http.is_none() && !addresses.iter().any(is_exposed);
+    let is_test_server = is_local && layer.number("ports.serf_lan").is_some() && !http.is_empty();
+    match is_test_server && !https.is_used() && https.flag("verify_incoming").is_none() {
+        true => out.warnings.push(why + "; the port stays closed"),
+        false => out.error(why),
+    }
+    Vec::new()
+}
+
+fn verify_outgoing(rpc: Section<'_>, settings: &mut Settings, out: &mut Findings) {
+    let by_name = rpc.flag("verify_server_hostname");
+    settings.verify_server_hostname = by_name.is_some();
+    // As in Consul, the name implies the rest.
+    let Some(origin) = rpc.flag("verify_outgoing").or(by_name) else {
+        return;
+    };
+    settings.verify_outgoing = true;
+    if rpc.text("ca_file").or(rpc.text("ca_path")).is_none() {
+        out.error(format!(
+            "{origin}: verifying servers needs a CA: set ca_file or ca_path"
+        ));
+    }
+}
+
+/// A server offers its peers what it requires of them: they have the same configuration.
+fn complete_for_server(datacenter: &str, settings: &mut Settings, out: &mut Findings) {
+    settings.verify_outgoing |= settings.rpc.verify_incoming;
+    if let Some(key) = &mut settings.key {
+        key.verify_outgoing |= key.verify_incoming;
+    }
+    let name = server_name(datacenter, &settings.domain);
+    match &settings.rpc.identity {
+        Some(own) if settings.verify_server_hostname && !has_name(&own.chain()[0], &name) => {
+            out.warnings.push(format!(
+                "{} is not valid for the name {name}, so other agents will refuse this server: \
+                 create a certificate with `curia tls cert create -server -dc={datacenter}`",
+                own.file.display()
+            ));
+        }
+        None if settings.verify_outgoing => out.warnings.push(
+            "this server has no certificate, so agents with verify_outgoing cannot connect to it: \
+             set cert_file and key_file"
+                .into(),
+        ),
+        _ => {}
+    }
+}
+
+fn key_settings(layer: &Layer, out: &mut Findings) -> Option<KeySettings> {
+    let flags = ["encrypt_verify_incoming", "encrypt_verify_outgoing"].map(|key| layer.flag(key));
+    let accepted = layer.texts("encrypt_accept");
+    let Some(primary) = layer.said("encrypt") else {
+        let flags = flags.iter().flatten().filter(|flag| flag.value);
+        let others = accepted.first().map(|key| &key.origin);
+        for origin in flags.map(|flag| &flag.origin).chain(others) {
+            out.error(format!(
+                "{origin}: there is no cluster key: set encrypt to the output of `curia keygen`"
+            ));
+        }
+        return None;
+    };
+    let mut parse = |text: &str, origin: &str| {
+        let key = ClusterKey::parse(text);
+        if key.is_none() {
+            out.error(format!(
+                "{origin}: a key must be 16, 24 or 32 bytes in Base64: create one with `curia keygen`"
+            ));
+        }
+        key
+    };
+    let accepted = accepted
+        .iter()
+        .filter_map(|key| parse(&key.value, &key.origin));
+    let accepted = accepted.collect();
+    let [verify_incoming, verify_outgoing] = flags.map(|flag| flag.is_none_or(|flag| flag.value));
+    Some(KeySettings {
+        primary: parse(primary.value, &primary.origin)?,
+        accepted,
+        verify_incoming,
+        verify_outgoing,
+    })
+}

@@ -1,0 +1,23 @@
+//! The settings for TLS and the cluster key.
+
+use std::net::SocketAddr;
+
+pub use curia_tls::Settings;
+
+use crate::AgentConfig;
+
+/// How an agent protects its ports and the connections that it makes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SecurityOptions {
+    /// `ports.https`, `addresses.https`: where to listen for HTTPS, each once.
+    pub https_addresses: Vec<SocketAddr>,
+    /// `tls`, `encrypt` and related keys.
+    pub settings: Settings,
+}
+
+impl AgentConfig {
+    /// The settings for TLS and the cluster key.
+    pub fn security(&self) -> &SecurityOptions {
+        &self.acl.security
+    }
+}

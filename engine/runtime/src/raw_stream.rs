@@ -1,0 +1,170 @@
+//! A non-blocking socket on the executor's ring, below any encryption.
+//!
+//! Reads and writes are non-blocking calls, and wait in the executor's ring when they would block. What
+//! glommio's own streams do through its reactor takes one submission here, which shares the executor's
+//! next system call (see [`reactor`](crate::reactor)).
+
+use std::{
+    io,
+    io::{ErrorKind, IoSlice},
+    mem::MaybeUninit,
+    os::fd::{AsRawFd, RawFd},
+    rc::Rc,
+    task::{Context, Poll, ready},
+};
+
+use curia_io::{Interest, Readiness, Ring};
+use curia_tls::nonblocking::would_block;
+use socket2::Socket;
+
+use crate::reactor;
+
+/// A connected socket of this executor.
+pub(crate) struct RawStream {
+    // Before the socket: a watch is cancelled before its descriptor is closed.
+    readable: Readiness,
+    writable: Readiness,
+    ring: Rc<Ring>,
+    /// The last read took all there was.
+    drained: bool,
+    socket: Socket,
+}
+
+impl RawStream {
+    /// The connection as a stream of the executor that this runs on.
+    ///
+    /// # Errors
+    /// When the kernel gives no ring.
+    pub(crate) fn new(socket: Socket) -> io::Result<Self> {
+        let ring = reactor::ring()?;
+        Ok(Self {
+            readable: Readiness::new(Rc::clone(&ring), Interest::Read),
+            writable: Readiness::new(Rc::clone(&ring), Interest::Write),
+            ring,
+            drained: false,
+            socket,
+        })
+    }
+
+    /// The socket itself.
+    pub(crate) fn socket(&self) -> &Socket {
+        &self.socket
+    }
+
+    fn fd(&self) -> RawFd {
+        self.socket.as_raw_fd()
+    }
+
+    /// Reads what there is; 0 is the end.
+    pub(crate) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        // SAFETY: the bytes are initialised, and the kernel only writes initialised bytes over them.
+        let buf = unsafe { &mut *(std::ptr::from_mut(buf) as *mut [MaybeUninit<u8>]) };
+        self.poll_read_into(cx, buf)
+    }
+
+    /// As [`Self::poll_read`]; so much of the beginning of `buf` is initialised then.
+    pub(crate) fn poll_read_into(
+        &mut self,
+        cx: &mut Context<'_>,
+        buf: &mut [MaybeUninit<u8>],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            if !self.drained {
+                match self.socket.recv_with_flags(buf, libc::MSG_DONTWAIT) {
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                    Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                    read => {
+                        self.drained = matches!(read, Ok(read) if read > 0 && read < buf.len());
+                        self.ring.stir();
+                        return Poll::Ready(read);
+                    }
+                }
+            }
+            self.drained = true;
+            ready!(self.readable.poll(self.fd(), cx));
+            self.drained = false;
+        }
+    }
+
+    /// The next byte, which stays unread; `None` at the end.
+    pub(crate) fn poll_peek(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<u8>>> {
+        let mut byte = [MaybeUninit::new(0)];
+        loop {
+            match (self.socket).recv_with_flags(&mut byte, libc::MSG_PEEK | libc::MSG_DONTWAIT) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    ready!(self.readable.poll(self.fd(), cx));
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                peeked => {
+                    self.drained = false;
+                    // SAFETY: the byte was initialised above.
+                    let byte = unsafe { byte[0].assume_init() };
+                    return Poll::Ready(peeked.map(|count| (count > 0).then_some(byte)));
+                }
+            }
+        }
+    }
+
+    /// Writes what the kernel takes at once, in one call.
+    pub(crate) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        loop {
+            match self.socket.send_vectored_with_flags(bufs, flags) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    ready!(self.writable.poll(self.fd(), cx));
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                sent => {
+                    self.ring.stir();
+                    return Poll::Ready(sent);
+                }
+            }
+        }
+    }
+
+    /// Ready when the kernel may take more.
+    pub(crate) async fn writable(&mut self) {
+        let fd = self.fd();
+        self.writable.ready(fd).await;
+    }
+}
+
+/// A [`RawStream`] for a TLS session, which takes `WouldBlock` for [`Poll::Pending`].
+pub(crate) struct Polled<'a, 'b>(pub(crate) &'a mut RawStream, pub(crate) &'a mut Context<'b>);
+
+impl io::Read for Polled<'_, '_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        would_block(self.0.poll_read(self.1, buf))
+    }
+}
+
+impl io::Write for Polled<'_, '_> {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        would_block(self.0.poll_write(self.1, &[IoSlice::new(buf)]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes what the kernel takes at once, and never waits.
+pub(crate) struct NoWait<'a>(pub(crate) &'a Socket);
+
+impl io::Write for NoWait<'_> {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        (self.0).send_with_flags(buf, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

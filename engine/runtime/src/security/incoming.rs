@@ -1,0 +1,248 @@
+//! Authenticates the connections that the HTTPS port and the server port accept.
+//!
+//! The server port tells TLS from plain text by the first byte, and takes both until `verify_incoming` is
+//! set. A refused connection is told why, and both sides log it.
+
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use bytes::BytesMut;
+use curia_tls::{
+    Claim, Credentials, HANDSHAKE_RECORD, Policy, Port, TlsError,
+    cluster_key::{ClusterKey, Nonce, Transcript, nonce},
+};
+use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt, io};
+use glommio::timer::sleep;
+use socket2::Socket;
+use wire::{Frame, FrameDecoder};
+
+use super::{
+    Security,
+    challenge::{challenge, encoded, is_challenge, nonce_in, proof_in, refusal},
+};
+use crate::{
+    dial::{DialError, read_frame},
+    stream::{Detached, Stream},
+};
+
+/// How long a refused connection stays open, and how many bytes it may still send. Closing a socket with
+/// unread input resets it, and the reason could be lost.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES_MAX: u64 = 64 << 10;
+
+/// The response of Go's HTTP server, and so of Consul.
+const NOT_HTTPS: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Length: 48\r\n\r\n\
+    Client sent an HTTP request to an HTTPS server.\n";
+
+/// A connection to the server port whose credentials are known, and whose claim is not yet authorized.
+pub struct Caller {
+    /// The first frame after the challenge, which should be a Hello.
+    pub first: Frame,
+    credentials: Credentials,
+    /// The key that the caller has proved, and the nonces of the challenge.
+    proved: Option<(ClusterKey, [Nonce; 2])>,
+}
+
+impl Caller {
+    /// Encodes the Hello that answers this caller, after the proof that it expects.
+    pub fn answer(&self, hello: &Frame, out: &mut BytesMut) {
+        let answer = encoded(hello);
+        if let Some((key, nonces)) = &self.proved {
+            let proof = key.prove(&Transcript {
+                nonces,
+                hello: &encoded(&self.first),
+                answer: Some(&answer),
+            });
+            out.extend_from_slice(&challenge(&proof));
+        }
+        out.extend_from_slice(&answer);
+    }
+}
+
+impl Security {
+    /// Completes the handshake of a connection to the HTTPS port. A failure is logged.
+    pub async fn accept_https(&self, socket: Socket) -> Option<Detached> {
+        socket.set_tcp_nodelay(true).ok()?;
+        let (from, mut stream) = (remote_address(&socket), Stream::new(socket).ok()?);
+        let policy = self.policy();
+        let accept = async {
+            if stream.peek().await?.ok_or(DialError::Closed)? != HANDSHAKE_RECORD {
+                stream.write_all(NOT_HTTPS).await?;
+                let why = "plain text on the HTTPS port; connect with https://";
+                return Err(DialError::Refused(why.into()));
+            }
+            let session = policy.accept(Port::Https).map_err(DialError::Refused)?;
+            self.https_handshakes.accept(&mut stream, session).await
+        };
+        let timeout = policy.settings().https.handshake_timeout;
+        let late = async {
+            sleep(timeout).await;
+            Err(late_handshake(timeout, "https"))
+        };
+        match self.https_handshakes.bounded(accept.or(late)).await {
+            Ok(()) => stream.detach().ok(),
+            Err(error) => {
+                self.end(Port::Https, from, &mut stream, error).await;
+                None
+            }
+        }
+    }
+
+    /// Completes the TLS handshake and the challenge of a connection to the server port, as far as the caller
+    /// asks for them.
+    ///
+    /// # Errors
+    /// [`DialError::Timeout`] after `limits.rpc_handshake_timeout`. [`DialError::Refused`] has been logged.
+    pub async fn accept_rpc(
+        &self,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+    ) -> Result<Caller, DialError> {
+        let (from, policy) = (remote_address(stream.socket()), self.policy());
+        let is_handshaking = std::cell::Cell::new(false);
+        let accept = async {
+            if stream.peek().await?.ok_or(DialError::Closed)? == HANDSHAKE_RECORD {
+                let session = match policy.accept(Port::Rpc) {
+                    Ok(session) => session,
+                    Err(why) => return Err(refuse(stream, why).await),
+                };
+                is_handshaking.set(true);
+                let handshake = self.rpc_handshakes.accept(stream, session);
+                self.rpc_handshakes.bounded(handshake).await?;
+                is_handshaking.set(false);
+            } else if let Err(why) = policy.authorize(Claim::NativeClient, &Credentials::default())
+            {
+                return Err(refuse(stream, why).await);
+            }
+            identify(&policy, stream, decoder).await
+        };
+        let timeout = policy.settings().rpc.handshake_timeout;
+        let late = async {
+            sleep(timeout).await;
+            Err(match is_handshaking.get() {
+                true => late_handshake(timeout, "rpc"),
+                false => DialError::Timeout,
+            })
+        };
+        match accept.or(late).await {
+            Ok(caller) => Ok(caller),
+            Err(error) => Err(self.end(Port::Rpc, from, stream, error).await),
+        }
+    }
+
+    /// Checks the caller's credentials against what its Hello claims.
+    ///
+    /// # Errors
+    /// [`DialError::Refused`], which has been logged and sent to the caller.
+    pub async fn authorize(
+        &self,
+        stream: &mut Stream,
+        caller: &Caller,
+        claim: Claim<'_>,
+    ) -> Result<(), DialError> {
+        let Err(why) = self.policy().authorize(claim, &caller.credentials) else {
+            return Ok(());
+        };
+        let from = remote_address(stream.socket());
+        let error = refuse(stream, why).await;
+        Err(self.end(Port::Rpc, from, stream, error).await)
+    }
+
+    /// Whether the caller has proved to be an agent of `datacenter`, and not just any client.
+    pub fn is_agent(&self, caller: &Caller, datacenter: &str) -> bool {
+        self.policy().is_agent(datacenter, &caller.credentials)
+    }
+
+    /// Logs a refusal or a failure of TLS, and lets the remote side read the reason.
+    async fn end(
+        &self,
+        port: Port,
+        from: Option<SocketAddr>,
+        stream: &mut Stream,
+        error: DialError,
+    ) -> DialError {
+        let why = match error {
+            DialError::Refused(why) => why,
+            DialError::Io(error) if TlsError::of(&error).is_some() => error.to_string(),
+            other => return other,
+        };
+        let host = from.map(|from| from.ip());
+        if let Some(why) = self.incoming_failures.line(host, &why, Instant::now()) {
+            let from = from.map_or_else(|| "?".to_owned(), |from| from.to_string());
+            let port = match port {
+                Port::Https => "https",
+                Port::Rpc => "server",
+            };
+            log::warn!(target: "agent.tls", "connection refused: port={port} from={from} error={why}");
+        }
+        if stream.shutdown_write().is_ok() {
+            let discard = async {
+                let _ = io::copy(stream.take(LINGER_BYTES_MAX), io::sink()).await;
+            };
+            discard.or(sleep(LINGER)).await;
+        }
+        DialError::Refused(why)
+    }
+}
+
+fn remote_address(socket: &Socket) -> Option<SocketAddr> {
+    let address = socket.peer_addr().ok()?.as_socket()?;
+    Some(SocketAddr::new(address.ip().to_canonical(), address.port()))
+}
+
+fn late_handshake(timeout: Duration, port: &str) -> DialError {
+    DialError::Refused(format!(
+        "the TLS handshake was not completed within {timeout:?} (limits.{port}_handshake_timeout)"
+    ))
+}
+
+/// Tells a caller of the server port why it is refused.
+async fn refuse(stream: &mut Stream, why: String) -> DialError {
+    // The reason is logged here even if the caller is gone.
+    let _ = stream.write_all(&refusal(&why)).await;
+    DialError::Refused(why)
+}
+
+/// Reads the first frame, and before it the challenge if the caller begins with one.
+async fn identify(
+    policy: &Policy,
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> Result<Caller, DialError> {
+    let mut first = read_frame(stream, decoder).await?;
+    let mut proved = None;
+    if is_challenge(&first) {
+        let Some(keys) = &policy.settings().key else {
+            let why = "a cluster key was offered, but the server has none; set encrypt on it, or \
+                       encrypt_verify_outgoing = false on the agent that connects";
+            return Err(refuse(stream, why.into()).await);
+        };
+        let nonces = [nonce_in(first)?, nonce()];
+        stream.write_all(&challenge(&nonces[1])).await?;
+        let proof = proof_in(read_frame(stream, decoder).await?)?;
+        first = read_frame(stream, decoder).await?;
+        let transcript = Transcript {
+            nonces: &nonces,
+            hello: &encoded(&first),
+            answer: None,
+        };
+        let mut known = std::iter::once(&keys.primary).chain(&keys.accepted);
+        let Some(key) = known.find(|key| key.verifies(&transcript, &proof)) else {
+            let why = "the cluster key does not match; give all agents the same encrypt, or list \
+                       the other key in encrypt_accept";
+            return Err(refuse(stream, why.into()).await);
+        };
+        proved = Some((key.clone(), nonces));
+    }
+    let credentials = Credentials {
+        certificate: stream.remote_certificate(),
+        has_key: proved.is_some(),
+    };
+    Ok(Caller {
+        first,
+        credentials,
+        proved,
+    })
+}

@@ -1,0 +1,115 @@
+//! Applies TLS and the cluster key to the connections of one executor.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `failures` | throttles the log lines about refused connections |
+//! | `handshake` | runs TLS handshakes, those of incoming connections on a worker thread |
+//! | `challenge` | the frames that prove the cluster key |
+//! | `outgoing` | dials a server port, up to the exchange of Hello frames |
+//! | `incoming` | the same for a connection that a port has accepted |
+//!
+//! Invariant: no Hello is acted on before its sender has shown the credentials that the settings require.
+
+mod challenge;
+mod failures;
+mod handshake;
+mod incoming;
+mod outgoing;
+
+use std::{
+    cell::RefCell,
+    rc::Rc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+pub use curia_tls::Claim;
+use curia_tls::{Policy, Settings, expiry::validities};
+use failures::FailureLog;
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+pub use handshake::HANDSHAKES_MAX;
+use handshake::Handshakes;
+pub use incoming::Caller;
+pub use outgoing::Answered;
+
+use crate::notify::Signal;
+
+/// Between two checks of the certificates' expiry.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Between two warnings about it.
+const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The TLS settings and cluster keys in force on one executor.
+pub struct Security {
+    policy: RefCell<Rc<Policy>>,
+    /// Each port has its own, so that HTTPS clients cannot delay peers.
+    https_handshakes: Handshakes,
+    rpc_handshakes: Handshakes,
+    incoming_failures: FailureLog,
+    outgoing_failures: FailureLog,
+    reloaded: Signal,
+}
+
+impl Security {
+    /// Applies validated settings.
+    pub fn new(settings: &Settings) -> Rc<Self> {
+        Rc::new(Self {
+            policy: RefCell::new(Rc::new(Policy::new(settings.clone()))),
+            https_handshakes: Handshakes::new("tls-https"),
+            rpc_handshakes: Handshakes::new("tls-rpc"),
+            incoming_failures: FailureLog::default(),
+            outgoing_failures: FailureLog::default(),
+            reloaded: Signal::default(),
+        })
+    }
+
+    /// Applies reloaded settings to the connections made from now on.
+    pub fn configure(&self, settings: &Settings) {
+        if self.policy().settings() != settings {
+            self.policy.replace(Rc::new(Policy::new(settings.clone())));
+            self.reloaded.ring();
+        }
+    }
+
+    fn policy(&self) -> Rc<Policy> {
+        Rc::clone(&self.policy.borrow())
+    }
+
+    /// The seconds until the first of the agent's certificates expires, and the first of their CAs.
+    pub fn gauges(&self) -> Vec<(String, f64)> {
+        let validities = validities(self.policy().settings());
+        let gauge = |(name, is_authority): (&str, bool)| {
+            let of_kind = validities
+                .iter()
+                .filter(|it| it.is_authority == is_authority);
+            let not_after_s = of_kind.map(|it| it.not_after_s).min()?;
+            Some((name.to_owned(), (not_after_s - now_s()) as f64))
+        };
+        let names = [
+            ("consul.agent.tls.cert.expiry", false),
+            ("curia.tls.ca.expiry", true),
+        ];
+        names.into_iter().filter_map(gauge).collect()
+    }
+
+    /// Warns of certificates that have expired or soon will, for as long as the agent runs.
+    pub async fn warn_of_expiry(self: Rc<Self>) {
+        loop {
+            let validities = validities(self.policy().settings());
+            let mut pause = EXPIRY_CHECK_INTERVAL;
+            for warning in validities.iter().filter_map(|it| it.warning(now_s())) {
+                log::warn!(target: "agent.tls", "{warning}");
+                pause = EXPIRY_WARNING_INTERVAL;
+            }
+            match validities.is_empty() {
+                true => self.reloaded.rung().await,
+                false => sleep(pause).or(self.reloaded.rung()).await,
+            }
+        }
+    }
+}
+
+fn now_s() -> i64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    since_epoch.map_or(0, |since| since.as_secs() as i64)
+}

@@ -1,0 +1,133 @@
+//! Dials a server port: TCP, TLS, the cluster key and the exchange of Hello frames.
+//!
+//! Every connection from an agent to a server port is made here.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Instant,
+};
+
+use curia_tls::{
+    Policy, TlsError,
+    cluster_key::{ClusterKey, Transcript, nonce},
+};
+use futures_lite::{AsyncWriteExt, FutureExt};
+use glommio::timer::sleep;
+use wire::{Frame, FrameDecoder, FrameKind, Hello, limits};
+
+use super::{
+    Security,
+    challenge::{challenge, encoded, nonce_in, proof_in, unless_refused},
+    handshake::handshake,
+};
+use crate::{
+    dial::{DIAL_TIMEOUT, DialError, dial, next_frame},
+    stream::Stream,
+};
+
+/// A connection to a server that has shown its credentials.
+pub struct Answered {
+    /// The server's Hello frame.
+    pub hello: Frame,
+    /// The connection.
+    pub stream: Stream,
+    /// Holds what has arrived after the Hello.
+    pub decoder: FrameDecoder,
+}
+
+impl Security {
+    /// Connects from `bind` to a server of `datacenter`, or of any if that is `None`, and sends `hello`.
+    ///
+    /// # Errors
+    /// When no server answers, or one side refuses the other. A refusal is logged.
+    pub async fn dial(
+        &self,
+        address: SocketAddr,
+        bind: Option<IpAddr>,
+        datacenter: Option<&str>,
+        hello: &Frame,
+    ) -> Result<Answered, DialError> {
+        let (_, stream) = dial(address, bind).await?;
+        let answered = introduce(&self.policy(), stream, datacenter, hello).await;
+        let answered = answered.map_err(|error| match &error {
+            DialError::Io(io) if TlsError::of(io).is_some() => DialError::Refused(io.to_string()),
+            _ => error,
+        });
+        if let Err(DialError::Refused(why)) = &answered
+            && let Some(why) =
+                (self.outgoing_failures).line(Some(address.ip()), why, Instant::now())
+        {
+            log::error!(target: "agent.tls", "cannot connect: to={address} error={why}");
+        }
+        answered
+    }
+}
+
+async fn introduce(
+    policy: &Policy,
+    mut stream: Stream,
+    datacenter: Option<&str>,
+    hello: &Frame,
+) -> Result<Answered, DialError> {
+    if let Some(session) = policy.connect(datacenter).map_err(DialError::Refused)? {
+        let late = async {
+            sleep(DIAL_TIMEOUT).await;
+            Err(DialError::Timeout)
+        };
+        handshake(&mut stream, session, None).or(late).await?;
+    }
+    let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
+    let (hello, key) = (encoded(hello), policy.settings().key.as_ref());
+    let answer = match key.filter(|key| key.verify_outgoing) {
+        Some(key) => exchange_with_proofs(&mut stream, &mut decoder, &key.primary, &hello).await?,
+        None => exchange(&mut stream, &mut decoder, &hello).await?,
+    };
+    if answer.kind != FrameKind::Hello {
+        return Err(DialError::Unexpected(answer.kind));
+    }
+    if let (None, Some(certificate)) = (datacenter, stream.remote_certificate()) {
+        let claimed = Hello::decode(&answer.payload)?.datacenter;
+        let checked = policy.check_server_name(&certificate, &claimed);
+        checked.map_err(DialError::Refused)?;
+    }
+    Ok(Answered {
+        hello: answer,
+        stream,
+        decoder,
+    })
+}
+
+async fn exchange(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+    frames: &[u8],
+) -> Result<Frame, DialError> {
+    stream.write_all(frames).await?;
+    unless_refused(next_frame(stream, decoder).await?)
+}
+
+async fn exchange_with_proofs(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+    key: &ClusterKey,
+    hello: &[u8],
+) -> Result<Frame, DialError> {
+    let own = nonce();
+    let theirs = nonce_in(exchange(stream, decoder, &challenge(&own)).await?)?;
+    let mut transcript = Transcript {
+        nonces: &[own, theirs],
+        hello,
+        answer: None,
+    };
+    let mut frames = challenge(&key.prove(&transcript));
+    frames.extend_from_slice(hello);
+    let proof = proof_in(exchange(stream, decoder, &frames).await?)?;
+    let answer = next_frame(stream, decoder).await?;
+    let answer_bytes = encoded(&answer);
+    transcript.answer = Some(&answer_bytes);
+    if !key.verifies(&transcript, &proof) {
+        let why = "the server's cluster key does not match; give all agents the same encrypt";
+        return Err(DialError::Refused(why.into()));
+    }
+    Ok(answer)
+}

@@ -1,0 +1,39 @@
+//! Opens the HTTPS port, and reports what the security settings leave open.
+
+use std::path::Path;
+
+use curia_config::{AgentConfig, HttpAddress};
+use curia_http::bind_after_predecessor;
+use socket2::Socket;
+
+/// The socket in the data directory for the watches of an agent that serves only HTTPS.
+const WATCH_SOCKET: &str = "watches.sock";
+
+/// Binds the addresses of HTTPS.
+pub fn listen(config: &AgentConfig) -> Result<Vec<Socket>, String> {
+    let mut listeners = Vec::new();
+    for address in &config.security().https_addresses {
+        let listener = bind_after_predecessor(*address, "addresses.https, ports.https");
+        listeners.push(listener.map_err(|error| error.to_string())?.into());
+        log::info!(target: "agent", "serving HTTPS: address={address}");
+    }
+    Ok(listeners)
+}
+
+/// Adds a Unix socket for the configured watches if only HTTPS is served. They then need no certificate, and
+/// only the owner of the data directory can use the socket.
+pub fn serve_watches(config: &mut AgentConfig, data_dir: &Path) {
+    if config.http_addresses.is_empty() && !config.watches.is_empty() {
+        let socket = HttpAddress::Unix(data_dir.join(WATCH_SOCKET));
+        config.http_addresses.push(socket);
+        config.unix_sockets = Default::default();
+    }
+}
+
+/// Logs who else can pass for a server on the server port.
+pub fn warn_of_exposure(config: &AgentConfig) {
+    let exposure = config.security().settings.exposure(config.acl.enabled);
+    if let Some(exposure) = exposure.filter(|_| config.listens_for_servers()) {
+        log::warn!(target: "agent.server", "{exposure}");
+    }
+}

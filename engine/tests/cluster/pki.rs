@@ -1,0 +1,181 @@
+//! Certificates from `curia tls` and `openssl`, and servers that are configured with them.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use curia_config::AgentConfig;
+use rcgen::{CertificateParams, Issuer, KeyPair};
+use serde_json::{Value, json};
+
+use super::{check, group::Group, server::Server, wait_for};
+
+/// The exit status of a program, and all that it printed.
+pub fn run(command: &mut Command) -> (bool, String) {
+    let output = command.output();
+    let output = output.unwrap_or_else(|error| panic!("{command:?} must be installed: {error}"));
+    let text = [output.stdout, output.stderr].concat();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&text).into_owned(),
+    )
+}
+
+/// The files of a certificate and of its key.
+#[derive(Clone, Debug)]
+pub struct Issued {
+    pub cert: PathBuf,
+    pub key: PathBuf,
+}
+
+/// A certificate authority in a directory of its own.
+pub struct Authority {
+    pub dir: PathBuf,
+    pub file: PathBuf,
+}
+
+impl Authority {
+    /// One from `curia tls ca create`.
+    pub fn new(home: &Path, name: &str) -> Self {
+        let authority = Self::empty(home, name);
+        authority.tool(env!("CARGO_BIN_EXE_curia"), "tls ca create");
+        authority
+    }
+
+    /// One whose files are still to be made.
+    pub fn empty(home: &Path, name: &str) -> Self {
+        let dir = home.join(name);
+        fs::create_dir(&dir).unwrap();
+        let file = dir.join("consul-agent-ca.pem");
+        Self { dir, file }
+    }
+
+    /// Runs a program in the directory. It must succeed.
+    pub fn tool(&self, program: &str, args: &str) -> String {
+        let (succeeded, text) = run(Command::new(program)
+            .args(args.split(' '))
+            .current_dir(&self.dir));
+        assert!(succeeded, "{program} {args}: {text}");
+        text
+    }
+
+    pub fn files(&self, stem: &str) -> Issued {
+        Issued {
+            cert: self.dir.join(format!("{stem}.pem")),
+            key: self.dir.join(format!("{stem}-key.pem")),
+        }
+    }
+
+    /// A certificate from `curia tls cert create` with these flags.
+    pub fn issue(&self, flags: &str) -> Issued {
+        let text = self.tool(
+            env!("CARGO_BIN_EXE_curia"),
+            &format!("tls cert create {flags}"),
+        );
+        let (_, key) = text.trim_end().rsplit_once("==> Saved ").unwrap();
+        self.files(key.strip_suffix("-key.pem").unwrap())
+    }
+
+    /// A certificate for a server of dc1 that has expired.
+    pub fn expired(&self) -> Issued {
+        let read = |path: &Path| fs::read_to_string(path).unwrap();
+        let own = self.files("consul-agent-ca");
+        let own_key = KeyPair::from_pem(&read(&own.key)).unwrap();
+        let issuer = Issuer::from_ca_cert_pem(&read(&own.cert), own_key).unwrap();
+        let mut params = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+        let (key, files) = (KeyPair::generate().unwrap(), self.files("expired"));
+        fs::write(&files.cert, params.signed_by(&key, &issuer).unwrap().pem()).unwrap();
+        fs::write(&files.key, key.serialize_pem()).unwrap();
+        files
+    }
+
+    /// The configuration of an agent that presents `own` and verifies everything.
+    pub fn config(&self, own: &Issued) -> Value {
+        json!({"tls": {
+            "defaults": {
+                "ca_file": self.file,
+                "cert_file": own.cert,
+                "key_file": own.key,
+                "verify_incoming": true,
+                "verify_outgoing": true,
+            },
+            "internal_rpc": {"verify_server_hostname": true},
+        }})
+    }
+
+    /// `curl` for a path of an agent's HTTPS port 8501, which it knows as `name`.
+    pub fn curl(&self, agent: &Server, name: &str, own: Option<&Issued>, path: &str) -> Command {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "-q",
+            "-sS",
+            "--noproxy",
+            "*",
+            "--max-time",
+            "60",
+            "--cacert",
+        ]);
+        curl.arg(&self.file).arg("--resolve");
+        curl.args([
+            format!("{name}:8501:{}", agent.ip),
+            format!("https://{name}:8501{path}"),
+        ]);
+        if let Some(own) = own {
+            curl.arg("--cert").arg(&own.cert).arg("--key").arg(&own.key);
+        }
+        curl
+    }
+}
+
+/// A new key from `curia keygen`.
+pub fn keygen() -> String {
+    let (_, key) = run(Command::new(env!("CARGO_BIN_EXE_curia")).arg("keygen"));
+    key.trim_end().to_owned()
+}
+
+/// What `curia agent -dev` makes of a configuration.
+pub fn parse(config: &Value) -> Result<AgentConfig, String> {
+    let args = ["curia", "agent", "-dev", &format!("-hcl={config}")].map(Into::into);
+    engine::cli::parse_agent(args).map_err(|error| error.to_string())
+}
+
+/// `base` with the top-level keys of `more`.
+pub fn merged(base: &Value, more: Value) -> Value {
+    let mut all = base.as_object().unwrap().clone();
+    all.extend(more.as_object().unwrap().clone());
+    all.into()
+}
+
+impl Group {
+    /// Starts all servers with this configuration, and waits for a leader.
+    pub fn start_with(&mut self, config: &Value) {
+        for server in &mut self.servers {
+            server.configure(config);
+        }
+        self.start_all();
+        self.wait_for_leader();
+    }
+}
+
+impl Server {
+    /// Replaces the configuration file, for the next start or reload.
+    pub fn configure(&mut self, config: &Value) {
+        let file = self.data.with_extension("json");
+        fs::write(&file, config.to_string()).unwrap();
+        self.set_flag("config-file", file.display());
+    }
+
+    /// Waits for a line about TLS or the cluster key that has all these parts. Returns how many there are.
+    pub fn wait_for_tls_line(&self, parts: &[&str]) -> usize {
+        wait_for(&format!("{} logs {parts:?}", self.name), || {
+            let log = self.log_text();
+            let is_wanted = |line: &&str| parts.iter().all(|part| line.contains(part));
+            let lines = log.lines().filter(|line| line.contains("agent.tls"));
+            let count = lines.filter(is_wanted).count();
+            check(count > 0, || "it has not".to_owned()).map(|()| count)
+        })
+    }
+}

@@ -1,0 +1,103 @@
+//! Finds out when an agent's certificates, and the CAs that issued them, expire.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
+
+use crate::{pem::Certificate, settings::Settings};
+
+/// How long before its expiry a certificate is warned of, seconds: 30 days.
+const NOTICE_S_MAX: i64 = 30 * 86_400;
+/// A short-lived certificate is warned of in the last of this many parts of its lifetime.
+const LIFETIME_PARTS: i64 = 5;
+
+/// The validity of one certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Validity {
+    /// Names the certificate in the log.
+    pub what: String,
+    /// Whether it is that of a CA in `ca_file` or `ca_path`.
+    pub is_authority: bool,
+    /// Its start, seconds since 1970.
+    pub not_before_s: i64,
+    /// Its end, seconds since 1970.
+    pub not_after_s: i64,
+}
+
+impl Validity {
+    fn of(certificate: &X509Certificate<'_>, what: String, is_authority: bool) -> Self {
+        Self {
+            what,
+            is_authority,
+            not_before_s: certificate.validity().not_before.timestamp(),
+            not_after_s: certificate.validity().not_after.timestamp(),
+        }
+    }
+
+    /// The warning for the log, if the certificate has expired or soon will.
+    pub fn warning(&self, now_s: i64) -> Option<String> {
+        let notice_s = NOTICE_S_MAX.min((self.not_after_s - self.not_before_s) / LIFETIME_PARTS);
+        let verb = match self.not_after_s - now_s {
+            ..0 => "expired",
+            left_s if left_s <= notice_s => "expires soon,",
+            _ => return None,
+        };
+        let end = UNIX_EPOCH + Duration::from_secs(self.not_after_s.max(0) as u64);
+        let (what, end) = (&self.what, humantime::format_rfc3339_seconds(end));
+        Some(format!(
+            "{what} {verb} at {end}; replace it and run `curia reload`"
+        ))
+    }
+}
+
+fn parse(certificates: &[Certificate]) -> Vec<X509Certificate<'_>> {
+    let parsed = certificates.iter().map(|der| parse_x509_certificate(der));
+    parsed.filter_map(|it| Some(it.ok()?.1)).collect()
+}
+
+/// The validity of each certificate that the agent presents, and of the CA that issued it.
+pub fn validities(settings: &Settings) -> Vec<Validity> {
+    let mut found = Vec::new();
+    for endpoint in [&settings.rpc, &settings.https] {
+        let Some(identity) = &endpoint.identity else {
+            continue;
+        };
+        let (file, chain) = (identity.file.display(), parse(identity.chain()));
+        let first_to_end = chain.iter().min_by_key(|it| it.validity().not_after);
+        found.extend(
+            first_to_end.map(|it| Validity::of(it, format!("the certificate {file}"), false)),
+        );
+        let authorities = parse(&endpoint.authorities);
+        let issuers = authorities.iter().filter(|authority| {
+            (chain.iter()).any(|it| it.issuer().as_raw() == authority.subject().as_raw())
+        });
+        let issuer = issuers.max_by_key(|it| it.validity().not_after);
+        let what = format!("the CA certificate that issued {file}");
+        found.extend(issuer.map(|it| Validity::of(it, what, true)));
+    }
+    found.sort_by(|a, b| a.what.cmp(&b.what));
+    found.dedup();
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_begins_at_notice_s_max_or_in_the_last_fifth() {
+        for (lifetime_s, notice_s) in [(365 * 86_400, NOTICE_S_MAX), (3600, 720)] {
+            let validity = Validity {
+                what: "a.pem".into(),
+                is_authority: false,
+                not_before_s: 0,
+                not_after_s: lifetime_s,
+            };
+            assert_eq!(validity.warning(lifetime_s - notice_s - 1), None);
+            let soon = validity.warning(lifetime_s - notice_s).unwrap();
+            assert!(soon.starts_with("a.pem expires soon, at 197"), "{soon}");
+            let over = validity.warning(lifetime_s + 1).unwrap();
+            assert!(over.starts_with("a.pem expired at 197"), "{over}");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! TLS sessions, certificates and the cluster key.
+//!
+//! The crate opens no socket and names no runtime, so that agents, the native client, the command line and
+//! the load generator share it.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `error` | explains a failed handshake and its remedy |
+//! | [`pem`] | reads certificates and keys from files |
+//! | [`verify`] | verifies a server's certificate and name |
+//! | `session` | encrypts and decrypts one connection |
+//! | [`nonblocking`] | adapts a session to polled sockets |
+//! | [`cluster_key`] | proves knowledge of the `encrypt` key |
+//! | `settings` | an agent's validated configuration |
+//! | `connector` | starts the sessions of a client |
+//! | `policy` | starts an agent's sessions, and decides who may connect |
+//! | [`expiry`] | when an agent's certificates expire |
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+pub mod cluster_key;
+mod connector;
+mod error;
+pub mod expiry;
+pub mod nonblocking;
+pub mod pem;
+mod policy;
+mod session;
+mod settings;
+#[cfg(test)]
+mod tests;
+pub mod verify;
+
+pub use connector::Connector;
+pub use error::TlsError;
+pub use policy::{Claim, Credentials, Policy, Port};
+pub use session::{HANDSHAKE_RECORD, Session};
+pub use settings::{Endpoint, KeySettings, Settings, cipher_suite};

@@ -1,0 +1,196 @@
+//! Starts an agent's TLS sessions, and decides who may use its server port.
+//!
+//! | claim | `verify_incoming` | `verify_server_hostname` | `encrypt_verify_incoming` |
+//! |---|---|---|---|
+//! | native client | certificate | | |
+//! | client agent | certificate | | key |
+//! | server | certificate | a certificate has the datacenter's server name | key |
+
+use std::sync::Arc;
+
+use rustls::{
+    ServerConfig, ServerConnection,
+    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    sign::SingleCertAndKey,
+};
+
+use crate::{
+    connector::Connector,
+    pem::{Certificate, root_store},
+    session::Session,
+    settings::{Endpoint, Settings},
+    verify::{Name, has_name, server_name},
+};
+
+/// A kind of port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// The HTTPS port.
+    Https,
+    /// The server port.
+    Rpc,
+}
+
+/// What the remote side of a connection says that it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim<'a> {
+    /// A client of the native protocol.
+    NativeClient,
+    /// A client agent.
+    ClientAgent,
+    /// A server of this datacenter.
+    Server(&'a str),
+}
+
+/// What the remote side of a connection has proved.
+#[derive(Clone, Debug, Default)]
+pub struct Credentials {
+    /// Its certificate, which one of the authorities has signed.
+    pub certificate: Option<Certificate>,
+    /// Whether it knows a cluster key.
+    pub has_key: bool,
+}
+
+/// [`Settings`], prepared for use.
+#[derive(Debug)]
+pub struct Policy {
+    settings: Settings,
+    https: Option<Arc<ServerConfig>>,
+    rpc: Option<Arc<ServerConfig>>,
+    /// For a known datacenter and for an unknown one; `None` without `verify_outgoing`.
+    connectors: Option<(Connector, Connector)>,
+}
+
+impl Policy {
+    /// Prepares validated settings.
+    ///
+    /// # Panics
+    /// If they verify incoming connections without an authority.
+    pub fn new(settings: Settings) -> Self {
+        let connector = |name| match settings.verify_server_hostname {
+            true => Connector::of(&settings.rpc, name),
+            false => Connector::of(&settings.rpc, Name::Unchecked),
+        };
+        let any_server = Name::ServerIn(settings.domain.clone());
+        let https = server_config(&settings.https, false).map(|mut config| {
+            config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+            config
+        });
+        Self {
+            https: https.map(Arc::new),
+            rpc: server_config(&settings.rpc, settings.verify_server_hostname).map(Arc::new),
+            connectors: (settings.verify_outgoing)
+                .then(|| (connector(Name::Requested), connector(any_server))),
+            settings,
+        }
+    }
+
+    /// The settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// A session for a connection that a port has accepted.
+    pub fn accept(&self, port: Port) -> Result<Box<Session>, String> {
+        let config = match port {
+            Port::Https => &self.https,
+            Port::Rpc => &self.rpc,
+        };
+        let config = config.clone().ok_or(
+            "TLS was requested, but this agent has no certificate; set cert_file and key_file",
+        )?;
+        let connection = ServerConnection::new(config).map_err(|error| error.to_string())?;
+        Ok(Session::new(connection.into()))
+    }
+
+    /// A session for dialling a server, or `None` if servers are dialled without TLS. Where the datacenter is
+    /// not known yet, a server of any passes, and [`Self::check_server_name`] must follow.
+    pub fn connect(&self, datacenter: Option<&str>) -> Result<Option<Box<Session>>, String> {
+        let Some((known, unknown)) = &self.connectors else {
+            return Ok(None);
+        };
+        let domain = &self.settings.domain;
+        let session = match datacenter {
+            Some(datacenter) => known.connect(&server_name(datacenter, domain)),
+            None => unknown.connect(domain),
+        };
+        session.map(Some)
+    }
+
+    /// Decides whether the credentials of an incoming connection support its claim. The error is for both sides.
+    pub fn authorize(&self, claim: Claim<'_>, credentials: &Credentials) -> Result<(), String> {
+        if self.settings.rpc.verify_incoming && credentials.certificate.is_none() {
+            return Err(
+                "plain text on a port that requires TLS (verify_incoming); connect with \
+                        TLS and a certificate (on an agent, set verify_outgoing)"
+                    .into(),
+            );
+        }
+        if claim != Claim::NativeClient && self.settings.requires_key() && !credentials.has_key {
+            return Err(
+                "the cluster key is required (encrypt_verify_incoming); set encrypt on \
+                        the agent that connects, and do not disable encrypt_verify_outgoing"
+                    .into(),
+            );
+        }
+        match (claim, &credentials.certificate) {
+            (Claim::Server(datacenter), Some(certificate)) => {
+                self.check_server_name(certificate, datacenter)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the credentials are those of an agent: the cluster key, or the certificate of a server or a
+    /// client agent of `datacenter`.
+    pub fn is_agent(&self, datacenter: &str, credentials: &Credentials) -> bool {
+        let domain = &self.settings.domain;
+        let is_named = |certificate| {
+            let mut kinds = ["server", "client"].into_iter();
+            kinds.any(|kind| has_name(certificate, &format!("{kind}.{datacenter}.{domain}")))
+        };
+        credentials.has_key || credentials.certificate.as_ref().is_some_and(is_named)
+    }
+
+    /// With `verify_server_hostname`, checks that a certificate is that of a server of `datacenter`.
+    pub fn check_server_name(
+        &self,
+        certificate: &Certificate,
+        datacenter: &str,
+    ) -> Result<(), String> {
+        let name = server_name(datacenter, &self.settings.domain);
+        // A dot would let the claimant choose among the labels of its certificate's names.
+        let is_named = || !datacenter.contains('.') && has_name(certificate, &name);
+        if !self.settings.verify_server_hostname || is_named() {
+            return Ok(());
+        }
+        Err(format!(
+            "a server's certificate is not valid for the name {name} (verify_server_hostname); \
+             create one with `curia tls cert create -server -dc={datacenter}`"
+        ))
+    }
+}
+
+/// `asks`: a client certificate is requested even if none is required.
+fn server_config(endpoint: &Endpoint, asks: bool) -> Option<ServerConfig> {
+    let certified = Arc::clone(&endpoint.identity.as_ref()?.certified);
+    let provider = endpoint.provider();
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(endpoint.versions())
+        .expect("the cipher suites of TLS 1.3 are always enabled");
+    let builder = if endpoint.verify_incoming || asks {
+        let roots = Arc::new(root_store(&endpoint.authorities));
+        let mut verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
+        if !endpoint.verify_incoming {
+            verifier = verifier.allow_unauthenticated();
+        }
+        builder.with_client_cert_verifier(verifier.build().expect("verification has an authority"))
+    } else {
+        builder.with_no_client_auth()
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    // A resumed session would skip the check of a certificate that has expired since.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Some(config)
+}

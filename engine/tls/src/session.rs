@@ -1,0 +1,216 @@
+//! The TLS state of one connection, apart from its socket.
+//!
+//! A session can be shared by a connection's read and write halves, and can move to another thread with
+//! its socket. rustls reads 4 KiB per system call; a session receives up to [`RECEIVE_BYTES`] and decrypts
+//! all of them. Each call to [`Session::encrypt`] fills whole records, so callers pass a batch at a time.
+//!
+//! Sockets may be non-blocking: `WouldBlock` is passed on, and the call can be repeated.
+
+use std::{
+    cell::RefCell,
+    fmt,
+    io::{self, BufRead, ErrorKind, IoSlice, Read, Write},
+};
+
+use rustls::Connection;
+
+use crate::{error::TlsError, pem::Certificate};
+
+/// The first byte that a TLS client sends. No frame and no HTTP request begins with it.
+pub const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// Most bytes taken from the socket in one call.
+const RECEIVE_BYTES: usize = 64 << 10;
+/// Most plaintext taken by one call to [`Session::encrypt`], which bounds the ciphertext that waits.
+const ENCRYPT_BYTES_MAX: usize = 256 << 10;
+/// An empty buffer larger than this is freed, so that idle connections stay small.
+const KEPT_BYTES_MAX: usize = 32 << 10;
+
+thread_local! {
+    static RECEIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; RECEIVE_BYTES]);
+}
+
+/// Bytes that are appended at the end and consumed from the start.
+#[derive(Default)]
+struct Queue {
+    bytes: Vec<u8>,
+    start: usize,
+}
+
+impl Queue {
+    fn front(&self) -> &[u8] {
+        &self.bytes[self.start..]
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.start += count;
+        if self.start == self.bytes.len() {
+            self.start = 0;
+            self.bytes.clear();
+            if self.bytes.capacity() > KEPT_BYTES_MAX {
+                self.bytes = Vec::new();
+            }
+        }
+    }
+}
+
+/// One side of a TLS connection.
+pub struct Session {
+    connection: Connection,
+    /// Decrypted, and not yet read.
+    plaintext: Queue,
+    /// Encrypted, and not yet sent.
+    ciphertext: Queue,
+    has_ended: bool,
+    is_drained: bool,
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").finish_non_exhaustive()
+    }
+}
+
+impl Session {
+    pub(crate) fn new(mut connection: Connection) -> Box<Self> {
+        connection.set_buffer_limit(None);
+        let mut session = Box::new(Self {
+            connection,
+            plaintext: Queue::default(),
+            ciphertext: Queue::default(),
+            has_ended: false,
+            is_drained: true,
+        });
+        session.collect();
+        session
+    }
+
+    /// Whether the handshake is still in progress.
+    pub fn is_handshaking(&self) -> bool {
+        self.connection.is_handshaking()
+    }
+
+    /// The remote side's verified certificate, if it presented one.
+    pub fn remote_certificate(&self) -> Option<&Certificate> {
+        self.connection.peer_certificates()?.first()
+    }
+
+    /// Decrypts received bytes. After an error, the alert that explains it is ready to be flushed.
+    pub fn receive(&mut self, mut received: &[u8]) -> io::Result<()> {
+        while !received.is_empty() && !self.has_ended {
+            self.connection.read_tls(&mut received)?;
+            let state = self.connection.process_new_packets();
+            self.collect();
+            self.has_ended = state.map_err(TlsError)?.peer_has_closed();
+            let mut reader = self.connection.reader();
+            while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
+                let length = chunk.len();
+                self.plaintext.bytes.extend_from_slice(chunk);
+                reader.consume(length);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads from the socket once, and decrypts.
+    ///
+    /// An end without `close_notify` counts as a regular one: frames and HTTP messages carry their lengths.
+    pub fn fill(&mut self, socket: &mut dyn Read) -> io::Result<()> {
+        RECEIVED.with_borrow_mut(|received| {
+            let count = socket.read(received)?;
+            self.has_ended |= count == 0;
+            self.is_drained = count < received.len();
+            self.receive(&received[..count])
+        })
+    }
+
+    /// What has been decrypted and not yet consumed.
+    pub fn plaintext(&self) -> &[u8] {
+        self.plaintext.front()
+    }
+
+    /// Discards the first `count` bytes of [`Self::plaintext`].
+    pub fn consume(&mut self, count: usize) {
+        self.plaintext.consume(count);
+    }
+
+    /// Whether the remote side has closed its sending side.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Whether the last read left nothing in the socket.
+    pub fn is_drained(&self) -> bool {
+        self.is_drained
+    }
+
+    /// Encrypts the start of `bufs`, and returns its length. During the handshake the bytes are held back.
+    pub fn encrypt(&mut self, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut writer = self.connection.writer();
+        let total: usize = bufs.iter().map(|buf| buf.len()).sum();
+        let mut taken = 0;
+        if total <= ENCRYPT_BYTES_MAX {
+            taken = writer.write_vectored(bufs)?;
+        } else {
+            for buf in bufs {
+                taken += writer.write(&buf[..buf.len().min(ENCRYPT_BYTES_MAX - taken)])?;
+            }
+        }
+        self.collect();
+        Ok(taken)
+    }
+
+    /// Queues the `close_notify` alert.
+    pub fn close(&mut self) {
+        self.connection.send_close_notify();
+        self.collect();
+    }
+
+    /// Whether ciphertext waits for [`Self::flush`].
+    pub fn wants_flush(&self) -> bool {
+        !self.ciphertext.front().is_empty()
+    }
+
+    /// Sends all ciphertext.
+    pub fn flush(&mut self, socket: &mut dyn Write) -> io::Result<()> {
+        while self.wants_flush() {
+            match socket.write(self.ciphertext.front()) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(sent) => self.ciphertext.consume(sent),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads plaintext, and advances the handshake meanwhile. 0 is the end.
+    pub fn read<S: Read + Write>(&mut self, socket: &mut S, buf: &mut [u8]) -> io::Result<usize> {
+        while self.plaintext().is_empty() && !self.has_ended {
+            let filled = self.fill(socket);
+            // A broken socket fails the next read too, after an alert that says more.
+            let _ = self.flush(socket);
+            filled?;
+        }
+        let count = self.plaintext.front().read(buf)?;
+        self.consume(count);
+        Ok(count)
+    }
+
+    /// Takes plaintext once all earlier ciphertext is sent. The bytes count as sent when this returns, but
+    /// some may wait for [`Self::flush`]. After an error none of them were sent.
+    pub fn write(&mut self, socket: &mut dyn Write, buf: &[u8]) -> io::Result<usize> {
+        self.flush(socket)?;
+        let taken = self.encrypt(&[IoSlice::new(buf)])?;
+        // The next flush reports the error.
+        let _ = self.flush(socket);
+        Ok(taken)
+    }
+
+    fn collect(&mut self) {
+        while self.connection.wants_write() {
+            let written = self.connection.write_tls(&mut self.ciphertext.bytes);
+            written.expect("a Vec takes every write");
+        }
+    }
+}

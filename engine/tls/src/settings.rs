@@ -1,0 +1,170 @@
+//! An agent's settings for TLS and the cluster key, with the contents of their files.
+//!
+//! A reload replaces certificates, CAs and keys. Switching a protection on or off needs a restart, because
+//! open connections would keep the old one.
+
+use std::{sync::Arc, time::Duration};
+
+use rustls::{
+    CipherSuite, SupportedProtocolVersion,
+    crypto::{CryptoProvider, ring},
+    version::{TLS12, TLS13},
+};
+
+use crate::{
+    cluster_key::ClusterKey,
+    pem::{Certificate, Identity},
+};
+
+/// The TLS settings of one kind of port: `tls.https` or `tls.internal_rpc`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// `ca_file` or `ca_path`.
+    pub authorities: Vec<Certificate>,
+    /// `cert_file` and `key_file`. Without them the port does not accept TLS.
+    pub identity: Option<Identity>,
+    /// `verify_incoming`: every connection needs TLS and a certificate of one of the authorities.
+    pub verify_incoming: bool,
+    /// Whether `tls_min_version` is TLS 1.3. Otherwise it is 1.2.
+    pub tls13_only: bool,
+    /// `tls_cipher_suites`: those allowed in TLS 1.2; empty for all.
+    pub cipher_suites: Vec<CipherSuite>,
+    /// `limits.https_handshake_timeout` or `limits.rpc_handshake_timeout`.
+    pub handshake_timeout: Duration,
+}
+
+impl Default for Endpoint {
+    fn default() -> Self {
+        Self {
+            authorities: Vec::new(),
+            identity: None,
+            verify_incoming: false,
+            tls13_only: false,
+            cipher_suites: Vec::new(),
+            handshake_timeout: Duration::from_secs(5),
+        }
+    }
+}
+
+impl Endpoint {
+    pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
+        let mut provider = ring::default_provider();
+        provider.cipher_suites.retain(|suite| {
+            suite.tls13().is_some()
+                || self.cipher_suites.is_empty()
+                || self.cipher_suites.contains(&suite.suite())
+        });
+        // AES-128 has the fewest rounds.
+        (provider.cipher_suites)
+            .sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        Arc::new(provider)
+    }
+
+    pub(crate) fn versions(&self) -> &'static [&'static SupportedProtocolVersion] {
+        static VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
+        &VERSIONS[..if self.tls13_only { 1 } else { 2 }]
+    }
+
+    fn reload(&mut self, new: &Self) {
+        let is_switched = self.identity.is_some() != new.identity.is_some()
+            || self.authorities.is_empty() != new.authorities.is_empty();
+        if !is_switched {
+            *self = Self {
+                verify_incoming: self.verify_incoming,
+                ..new.clone()
+            };
+        }
+    }
+}
+
+/// The TLS 1.2 cipher suite with this IANA name, if it is supported.
+pub fn cipher_suite(name: &str) -> Option<CipherSuite> {
+    // Go also knows the ChaCha20 suites without their hash.
+    let names = [name.to_owned(), format!("{name}_SHA256")];
+    let tls12 = ring::ALL_CIPHER_SUITES
+        .iter()
+        .filter(|it| it.tls13().is_none());
+    let mut suites = tls12.map(|suite| suite.suite());
+    suites.find(|suite| names.iter().any(|name| suite.as_str() == Some(name)))
+}
+
+/// The settings of the cluster key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeySettings {
+    /// `encrypt`: the key for connections that this agent dials.
+    pub primary: ClusterKey,
+    /// `encrypt_accept`: further keys for connections that it accepts.
+    pub accepted: Vec<ClusterKey>,
+    /// `encrypt_verify_incoming`: agents that connect must prove a key.
+    pub verify_incoming: bool,
+    /// `encrypt_verify_outgoing`: this agent proves its key when it dials, and requires the same in return.
+    pub verify_outgoing: bool,
+}
+
+/// How an agent protects its connections. The default protects nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// The HTTPS port.
+    pub https: Endpoint,
+    /// The server port, and connections to those of others.
+    pub rpc: Endpoint,
+    /// `verify_outgoing`: servers are dialled with TLS, and need a certificate of one of the authorities.
+    pub verify_outgoing: bool,
+    /// `verify_server_hostname`: a server's certificate must have the name `server.<datacenter>.<domain>`.
+    pub verify_server_hostname: bool,
+    /// `domain`, without a final dot.
+    pub domain: String,
+    /// The cluster key, if there is one.
+    pub key: Option<KeySettings>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            https: Endpoint::default(),
+            rpc: Endpoint::default(),
+            verify_outgoing: false,
+            verify_server_hostname: false,
+            domain: "consul".into(),
+            key: None,
+        }
+    }
+}
+
+impl Settings {
+    /// Takes over from `new` what can change without a restart.
+    pub fn reload(&mut self, new: &Self) {
+        self.https.reload(&new.https);
+        self.rpc.reload(&new.rpc);
+        if let (Some(key), Some(new)) = (&mut self.key, &new.key) {
+            (key.primary, key.accepted) = (new.primary.clone(), new.accepted.clone());
+        }
+    }
+
+    /// Whether agents must prove a key to connect.
+    pub fn requires_key(&self) -> bool {
+        self.key.as_ref().is_some_and(|key| key.verify_incoming)
+    }
+
+    /// What a server with these settings leaves open on its server port, for its log at startup.
+    pub fn exposure(&self, acl_enabled: bool) -> Option<&'static str> {
+        let is_protected_in_part = self.key.is_some() || self.verify_outgoing;
+        match (self.rpc.verify_incoming, self.requires_key()) {
+            (true, _) if self.verify_server_hostname => None,
+            (true, _) => Some(
+                "any certificate of the CA passes for a server's, also that of a client: set \
+                 verify_server_hostname",
+            ),
+            (false, true) => Some(
+                "encrypt keeps out agents without the key, but it does not hide traffic, stop an \
+                 attacker on the network path or tell a client agent from a server: for that, use \
+                 TLS with verify_incoming and verify_server_hostname",
+            ),
+            (false, false) if acl_enabled || is_protected_in_part => Some(
+                "the server port is open to anyone who reaches it, and a host that poses as a server \
+                 bypasses ACLs: use TLS with verify_incoming, or encrypt with encrypt_verify_incoming",
+            ),
+            (false, false) => None,
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Tests of handshakes, sessions and the rules of the server port, in memory.
+
+use std::{fs, io::IoSlice};
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+use crate::{
+    Claim, Credentials, Endpoint, KeySettings, Policy, Port, Session, Settings, cipher_suite,
+    cluster_key::ClusterKey, pem::Identity,
+};
+
+struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Authority {
+    fn new(name: &str) -> Self {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    fn issue(&self, name: &str, last_year: i32) -> Identity {
+        let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let (key, dir) = (KeyPair::generate().unwrap(), tempfile::tempdir().unwrap());
+        let (cert_file, key_file) = (dir.path().join("cert"), dir.path().join("key"));
+        fs::write(&cert_file, params.signed_by(&key, &self.0).unwrap().pem()).unwrap();
+        fs::write(&key_file, key.serialize_pem()).unwrap();
+        Identity::load(&cert_file, &key_file).unwrap()
+    }
+
+    /// Settings that verify everything.
+    fn settings(&self, identity: Option<Identity>) -> Settings {
+        Settings {
+            rpc: Endpoint {
+                authorities: vec![self.0.der().clone()],
+                identity,
+                verify_incoming: true,
+                ..Endpoint::default()
+            },
+            verify_outgoing: true,
+            verify_server_hostname: true,
+            ..Settings::default()
+        }
+    }
+
+    fn agent(&self, name: &str) -> Policy {
+        Policy::new(self.settings(Some(self.issue(name, 4000))))
+    }
+}
+
+fn key(verify_incoming: bool) -> Option<KeySettings> {
+    Some(KeySettings {
+        primary: ClusterKey::parse(&ClusterKey::generate()).unwrap(),
+        accepted: Vec::new(),
+        verify_incoming,
+        verify_outgoing: true,
+    })
+}
+
+fn deliver(from: &mut Session, to: &mut Session) -> Result<(), String> {
+    let mut bytes = Vec::new();
+    from.flush(&mut bytes).unwrap();
+    to.receive(&bytes).map_err(|error| error.to_string())
+}
+
+/// Both sessions, and the error of each side, which is empty if it has none.
+fn handshake(
+    dialler: &Policy,
+    acceptor: &Policy,
+    datacenter: Option<&str>,
+) -> ([Box<Session>; 2], [String; 2]) {
+    let mut client = dialler.connect(datacenter).unwrap().unwrap();
+    let mut server = acceptor.accept(Port::Rpc).unwrap();
+    let mut errors = [String::new(), String::new()];
+    for _ in 0..3 {
+        errors[1].extend(deliver(&mut client, &mut server).err());
+        errors[0].extend(deliver(&mut server, &mut client).err());
+    }
+    ([client, server], errors)
+}
+
+#[test]
+fn both_sides_name_the_cause_of_a_failed_handshake() {
+    let (ca, name) = (Authority::new("ca"), "server.dc1.consul");
+    let good = ca.agent(name);
+    let with = |identity| Policy::new(ca.settings(identity));
+    let expired = with(Some(ca.issue(name, 2001)));
+    let foreign = with(Some(Authority::new("other").issue(name, 4000)));
+    for (dialler, acceptor, cause) in [
+        (&good, &expired, "expired"),
+        (&expired, &good, "expired"),
+        (&good, &foreign, "unknown authority"),
+        (&foreign, &good, "unknown authority"),
+        (&good, &ca.agent("client.dc1.consul"), " name"),
+        (&good, &ca.agent("server.dc2.consul"), " name"),
+        (&with(None), &good, "verify_incoming"),
+    ] {
+        let (_, errors) = handshake(dialler, acceptor, Some("dc1"));
+        assert!(errors.iter().all(|it| it.contains(cause)), "{errors:?}");
+    }
+}
+
+#[test]
+fn only_a_server_passes_for_one_of_an_unknown_datacenter() {
+    let ca = Authority::new("ca");
+    let dialler = ca.agent("server.dc1.consul");
+    for (name, passes) in [
+        ("server.dc2.consul", true),
+        ("client.dc2.consul", false),
+        ("client.server.consul", false),
+        ("server.dc2.example", false),
+        ("server.a.dc2.consul", false),
+    ] {
+        let (_, errors) = handshake(&dialler, &ca.agent(name), None);
+        assert_eq!(errors == ["", ""], passes, "{name}: {errors:?}");
+    }
+}
+
+#[test]
+fn a_claim_needs_the_credentials_that_the_settings_require() {
+    let ca = Authority::new("ca");
+    let shown = |name: Option<&str>, has_key| Credentials {
+        certificate: name.map(|name| ca.issue(name, 4000).chain()[0].clone()),
+        has_key,
+    };
+    let tls = ca.settings(Some(ca.issue("server.dc1.consul", 4000)));
+    let changed = |settings: &Settings, change: &dyn Fn(&mut Settings)| {
+        let mut settings = settings.clone();
+        change(&mut settings);
+        settings
+    };
+    let any_name = changed(&tls, &|it| it.verify_server_hostname = false);
+    let optional = changed(&tls, &|it| it.rpc.verify_incoming = false);
+    let both = changed(&tls, &|it| it.key = key(true));
+    let keyed = |verify| changed(&Settings::default(), &|it| it.key = key(verify));
+    let (client, server) = (Some("client.dc1.consul"), Some("server.dc1.consul"));
+    // Native client, client agent, server of dc1, server of dc2.
+    for (settings, credentials, expected) in [
+        (&Settings::default(), shown(None, false), "yyyy"),
+        (&keyed(false), shown(None, false), "yyyy"),
+        (&keyed(true), shown(None, false), "y---"),
+        (&keyed(true), shown(None, true), "yyyy"),
+        (&tls, shown(None, true), "----"),
+        (&tls, shown(client, false), "yy--"),
+        (&tls, shown(server, false), "yyy-"),
+        (&any_name, shown(client, false), "yyyy"),
+        (&optional, shown(None, false), "yyyy"),
+        (&optional, shown(client, false), "yy--"),
+        (&both, shown(server, false), "y---"),
+        (&both, shown(client, true), "yy--"),
+    ] {
+        let policy = Policy::new(settings.clone());
+        let (dc1, dc2) = (Claim::Server("dc1"), Claim::Server("dc2"));
+        let verdicts = [Claim::NativeClient, Claim::ClientAgent, dc1, dc2]
+            .map(|claim| policy.authorize(claim, &credentials).map_or('-', |()| 'y'));
+        assert_eq!(String::from_iter(verdicts), expected, "{settings:?}");
+    }
+}
+
+#[test]
+fn the_certificate_of_a_command_line_makes_no_agent() {
+    let (ca, policy) = (Authority::new("ca"), Policy::new(Settings::default()));
+    let is_agent = |name| {
+        let credentials = Credentials {
+            certificate: Some(ca.issue(name, 4000).chain()[0].clone()),
+            has_key: false,
+        };
+        policy.is_agent("dc1", &credentials)
+    };
+    let names = ["server.dc1.consul", "client.dc1.consul", "cli.dc1.consul"];
+    assert_eq!(names.map(is_agent), [true, true, false]);
+}
+
+#[test]
+fn a_session_carries_more_than_encrypt_bytes_max_and_then_ends() {
+    let agent = Authority::new("ca").agent("server.dc1.consul");
+    let ([mut client, mut server], errors) = handshake(&agent, &agent, Some("dc1"));
+    assert_eq!(errors, ["", ""]);
+    let bytes: Vec<u8> = (0..300_000u32).map(|at| (at % 251) as u8).collect();
+    let (head, tail) = bytes.split_at(10);
+    let taken = client
+        .encrypt(&[head, tail, tail].map(IoSlice::new))
+        .unwrap();
+    assert_eq!(taken, 256 << 10);
+    client.encrypt(&[IoSlice::new(&bytes[taken..])]).unwrap();
+    client.close();
+    deliver(&mut client, &mut server).unwrap();
+    assert!(server.plaintext() == bytes && server.has_ended());
+}
+
+#[test]
+fn a_reload_replaces_files_and_keys_and_switches_nothing_off() {
+    let ca = Authority::new("ca");
+    let new_settings = || Settings {
+        key: key(true),
+        ..ca.settings(Some(ca.issue("server.dc1.consul", 4000)))
+    };
+    let (mut settings, renewed) = (new_settings(), new_settings());
+    settings.reload(&renewed);
+    assert_eq!(settings, renewed);
+    settings.reload(&Settings::default());
+    assert_eq!(settings, renewed);
+}
+
+#[test]
+fn cipher_suites_have_gos_names() {
+    assert!(cipher_suite("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384").is_some());
+    assert!(cipher_suite("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305").is_some());
+    assert!(cipher_suite("TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA").is_none());
+}
