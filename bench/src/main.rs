@@ -41,6 +41,8 @@ enum Mode {
     Membership(bench::measure::commands::membership::Options),
     /// Measure: two builds or two settings of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
+    /// Measure: the rate with TLS on every connection, alternating with the rate without.
+    Tls(bench::measure::commands::tls::Options),
     /// Measure: the memory and throughput cost of blocked queries.
     Waiters(bench::measure::commands::waiters::Options),
     /// Measure: the cost of idle client agents, and how soon a dead one loses its locks.
@@ -85,6 +87,7 @@ fn main() -> ExitCode {
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
+        Mode::Tls(options) => bench::measure::commands::tls::run(options),
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
         Mode::Clients(options) => bench::measure::commands::clients::run(options),
         Mode::Starts(options) => bench::measure::commands::starts::run(options),

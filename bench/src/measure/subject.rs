@@ -179,6 +179,12 @@ impl Subject {
         self.aim_at_leader().map(|_| ())
     }
 
+    /// Uses another load generator from now on, which speaks the same protocol.
+    pub fn set_load(&mut self, load: Box<dyn Load>) -> Result<()> {
+        self.load = load;
+        self.aim_at_leader().map(|_| ())
+    }
+
     /// Sends to the leader from now on, and returns its position.
     pub fn aim_at_leader(&mut self) -> Result<usize> {
         let leader = self.cluster.wait_ready()?;

@@ -16,4 +16,5 @@ pub mod restore;
 pub mod scale;
 pub mod smoke;
 pub mod starts;
+pub mod tls;
 pub mod waiters;

@@ -61,7 +61,7 @@ pub struct Options {
 }
 
 #[derive(Serialize)]
-struct Row {
+pub(super) struct Row {
     in_flight: usize,
     pair: usize,
     before: f64,
@@ -71,7 +71,7 @@ struct Row {
     after_figures: Figures,
 }
 
-const COLUMNS: &[&str] = &[
+pub(super) const COLUMNS: &[&str] = &[
     "in flight",
     "before per s",
     "after per s",
@@ -131,7 +131,13 @@ pub fn run(options: &Options) -> Result<()> {
     );
     let mut table = Table::new(title, COLUMNS);
     for &in_flight in &options.ladder.in_flight {
-        let rows = turns(options, in_flight, &mut subjects, &mut progress)?;
+        let rows = turns(
+            &options.ladder,
+            options.pairs,
+            in_flight,
+            &mut subjects,
+            &mut progress,
+        )?;
         for row in &rows {
             report.raw(row);
         }
@@ -146,18 +152,20 @@ pub fn run(options: &Options) -> Result<()> {
     options.common.finish(&report)
 }
 
-fn turns(
-    options: &Options,
+/// Measures two subjects in turns, `pairs` times.
+pub(super) fn turns(
+    ladder: &LadderOptions,
+    pairs: usize,
     in_flight: usize,
     subjects: &mut [Subject],
     progress: &mut Progress,
 ) -> Result<Vec<Row>> {
-    let rung = options.ladder.slice(in_flight, 1);
+    let rung = ladder.slice(in_flight, 1);
     for subject in subjects.iter_mut() {
-        subject.warm_up(&rung, options.ladder.warm_up)?;
+        subject.warm_up(&rung, ladder.warm_up)?;
     }
     let mut rows = Vec::new();
-    for pair in 0..options.pairs {
+    for pair in 0..pairs {
         progress.say(format!("{in_flight} in flight, pair {}", pair + 1));
         let mut figures = [Figures::default(); 2];
         let order = if pair % 2 == 0 { [0, 1] } else { [1, 0] };
@@ -181,7 +189,7 @@ fn turns(
     Ok(rows)
 }
 
-fn cells(in_flight: usize, rows: &[Row]) -> Vec<String> {
+pub(super) fn cells(in_flight: usize, rows: &[Row]) -> Vec<String> {
     let ratios = sorted(rows.iter().map(|row| row.ratio));
     let middle = |figure: fn(&Row) -> f64| number(median(&sorted(rows.iter().map(figure))));
     vec![

@@ -5,7 +5,7 @@
 //!   ▲                │              │                        │
 //!   └────────────────┴──── reset ───┴────────────────────────┘
 //! ```
-//! A protocol without a greeting goes from Connecting to Ready at once.
+//! A protocol without a greeting goes from Connecting to Ready at once, or with TLS after the handshake.
 
 use std::{
     io,
@@ -27,6 +27,10 @@ use super::{
 pub struct Connection<S> {
     /// The socket; `None` while down.
     pub stream: Option<TcpStream>,
+    /// The socket's TLS session, if it has one.
+    pub tls: Option<Box<curia_tls::Session>>,
+    /// Whether only the TLS handshake keeps it from being ready.
+    awaits_handshake: bool,
     /// The protocol; `None` until connected.
     pub session: Option<S>,
     /// Where to.
@@ -59,6 +63,8 @@ impl<S: Session> Connection<S> {
     pub fn new(address: SocketAddr) -> Self {
         Self {
             stream: None,
+            tls: None,
+            awaits_handshake: false,
             session: None,
             address,
             state: State::Down,
@@ -83,7 +89,9 @@ impl<S: Session> Connection<S> {
         } else if stream.peer_addr().is_ok() {
             let _ = stream.set_nodelay(true);
             let mut session = protocol.session(self.address);
-            self.state = match session.greet(&mut self.out) {
+            let is_greeted = session.greet(&mut self.out);
+            self.awaits_handshake = is_greeted && self.tls.is_some();
+            self.state = match is_greeted && self.tls.is_none() {
                 true => State::Ready,
                 false => State::Greeting,
             };
@@ -120,10 +128,19 @@ impl<S: Session> Connection<S> {
         loop {
             let space = session.space();
             let room = space.len();
-            match stream.read(space) {
+            let read = match &mut self.tls {
+                None => stream.read(space),
+                Some(tls) => tls.read(stream, space),
+            };
+            if self.awaits_handshake && self.tls.as_ref().is_some_and(|it| !it.is_handshaking()) {
+                (self.awaits_handshake, self.state) = (false, State::Ready);
+            }
+            match read {
                 Ok(n) => {
                     session.received(n);
-                    return Ok(Some((n, room)));
+                    // A short read of plaintext says nothing about the socket.
+                    let is_drained = self.tls.as_ref().is_none_or(|tls| tls.is_drained());
+                    return Ok(Some((n, if is_drained { room } else { n })));
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(None),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -132,14 +149,30 @@ impl<S: Session> Connection<S> {
         }
     }
 
+    /// Whether anything waits to be sent.
+    pub fn has_output(&self) -> bool {
+        let is_open = matches!(self.state, State::Greeting | State::Ready);
+        !self.out.is_empty() || is_open && self.tls.as_ref().is_some_and(|tls| tls.wants_flush())
+    }
+
     /// Sends as much as the socket takes.
     pub fn flush(&mut self) -> io::Result<()> {
         let Some(stream) = self.stream.as_mut() else {
             self.out.clear();
             return Ok(());
         };
+        if let Some(tls) = &mut self.tls
+            && let Err(e) = tls.flush(stream)
+            && e.kind() != io::ErrorKind::WouldBlock
+        {
+            return Err(e);
+        }
         while !self.out.is_empty() {
-            match stream.write(&self.out) {
+            let written = match &mut self.tls {
+                None => stream.write(&self.out),
+                Some(tls) => tls.write(stream, &self.out),
+            };
+            match written {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => self.out.advance(n),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(()),

@@ -15,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_tls::Connector;
 use mio::{Events, Interest, Poll, Token, net::TcpStream};
 
 use super::{
@@ -34,6 +35,8 @@ const TICK: Duration = Duration::from_millis(5);
 /// Load over connections of one protocol.
 pub struct Mux<P: Sessions> {
     protocol: P,
+    /// What starts TLS sessions, and the name of the servers.
+    tls: Option<(Connector, String)>,
     addresses: Vec<SocketAddr>,
     targets: Vec<usize>,
     poll: Poll,
@@ -69,6 +72,7 @@ impl<P: Sessions> Mux<P> {
     pub fn new(protocol: P, addresses: Vec<SocketAddr>) -> Result<Self> {
         Ok(Self {
             protocol,
+            tls: None,
             targets: (0..addresses.len()).collect(),
             addresses,
             poll: Poll::new().context(|| "create an epoll instance".into())?,
@@ -78,6 +82,13 @@ impl<P: Sessions> Mux<P> {
             key: Vec::new(),
             value: Vec::new(),
         })
+    }
+
+    /// The same with TLS, to servers whose certificates have `server_name`.
+    #[must_use]
+    pub fn with_tls(mut self, connector: Connector, server_name: &str) -> Self {
+        self.tls = Some((connector, server_name.to_owned()));
+        self
     }
 
     /// Makes the connections for `slots` slots exist and waits until each is ready.
@@ -157,6 +168,8 @@ impl<P: Sessions> Mux<P> {
                 .is_ok()
             {
                 connection.stream = Some(stream);
+                connection.tls = (self.tls.as_ref())
+                    .map(|(connector, name)| connector.connect(name).expect("a valid name"));
                 connection.state = State::Connecting;
             }
         }
@@ -182,7 +195,7 @@ impl<P: Sessions> Mux<P> {
         }
         self.free.truncate(kept);
         for i in 0..self.connections.len() {
-            if !self.connections[i].out.is_empty()
+            if self.connections[i].has_output()
                 && let Err(e) = self.connections[i].flush()
             {
                 self.broken(i, &e.kind().to_string(), run);
@@ -311,7 +324,7 @@ impl<P: Sessions> Mux<P> {
             connection.establish(&self.protocol);
         }
         if event.is_writable()
-            && !connection.out.is_empty()
+            && connection.has_output()
             && let Err(e) = connection.flush()
         {
             return self.broken(i, &e.kind().to_string(), run);

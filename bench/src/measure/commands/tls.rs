@@ -1,0 +1,179 @@
+//! `curia-bench tls`: the cost of TLS on every connection.
+//!
+//! Two clusters receive the same load in turns, as in `curia-bench pairs`. One of them verifies certificates
+//! in both directions, between its servers and from the load generator, and has a cluster key.
+
+use std::{fs, path::Path, process::Command};
+
+use clap::Args;
+use curia_tls::{
+    Connector,
+    cluster_key::ClusterKey,
+    pem::{self, FileError, Identity},
+};
+use serde_json::json;
+
+use super::pairs::{COLUMNS, cells, turns};
+use crate::{
+    Context, Error, Result,
+    harness::{
+        cluster::{
+            Product,
+            curia::{KvDialect, SERVER_PORT},
+        },
+        command::{Common, CuriaBinary, CuriaFlags, LadderOptions, Progress, ShapeOptions},
+        guard::Scratch,
+        report::table::Table,
+    },
+    measure::{
+        load::{Frames, Http, Load, Mux},
+        subject::{Protocol, Subject},
+    },
+};
+
+const HTTPS_PORT: u16 = 8501;
+const SERVER_NAME: &str = "server.dc1.consul";
+
+/// Options of the subcommand.
+#[derive(Args, Debug)]
+#[command(
+    mut_arg("in_flight", |arg| arg.default_value("256")),
+    mut_arg("seconds", |arg| arg.default_value("2"))
+)]
+pub struct Options {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    curia: CuriaBinary,
+    #[command(flatten)]
+    server: CuriaFlags,
+    #[command(flatten)]
+    shape: ShapeOptions,
+    #[command(flatten)]
+    ladder: LadderOptions,
+    /// Servers of each cluster.
+    #[arg(long, default_value_t = 3)]
+    servers: usize,
+    /// Number of pairs of runs, with and without TLS, for each protocol.
+    #[arg(long, default_value_t = 8)]
+    pairs: usize,
+}
+
+/// Runs it.
+pub fn run(options: &Options) -> Result<()> {
+    options.ladder.check()?;
+    if options.pairs == 0 {
+        return Err(Error::Usage("--pairs must be at least 1".into()));
+    }
+    let (product, site) = (options.curia.product()?, options.common.site()?);
+    let mut report = options.common.report("tls", &site);
+    let mut progress = Progress::new();
+    let files = Scratch::create(site.data_dir(), "tls", false)?;
+    let (config_flag, connector) = prepare(&product, files.path())?;
+    let mut secured = options.server.flags.clone();
+    secured.0.push(config_flag);
+    let mut subjects = Vec::new();
+    for (at, flags) in [&options.server.flags, &secured].into_iter().enumerate() {
+        progress.say(format!("start cluster {}", at + 1));
+        let (shape, place) = (options.shape.shape(), site.place().beside(at));
+        let (product, servers) = (product.clone(), options.servers);
+        let mut subject =
+            Subject::start_with(product, flags, Protocol::Http, servers, shape, &place)?;
+        subject.fill(&mut progress)?;
+        subjects.push(subject);
+    }
+    for protocol in [Protocol::Native, Protocol::Http] {
+        subjects[0].switch(protocol)?;
+        let load = encrypted_load(&mut subjects[1], protocol, connector.clone())?;
+        subjects[1].set_load(load)?;
+        let title = format!(
+            "{:?} over {}, {} servers, {} pairs: with TLS (after) to without (before)",
+            options.ladder.op,
+            protocol.name(),
+            options.servers,
+            options.pairs,
+        );
+        let mut table = Table::new(title, COLUMNS);
+        for &in_flight in &options.ladder.in_flight {
+            let rows = turns(
+                &options.ladder,
+                options.pairs,
+                in_flight,
+                &mut subjects,
+                &mut progress,
+            )?;
+            for row in &rows {
+                report.raw(&json!({"protocol": protocol, "pair": row}));
+            }
+            table.row(cells(in_flight, &rows));
+        }
+        report.table(table);
+    }
+    progress.clear();
+    report.note(
+        "Figures are medians over the pairs. CPU time is per operation: of all servers together, and \
+         of the load generator with TLS, which shares the processors with the servers.",
+    );
+    options.common.finish(&report)
+}
+
+/// Creates certificates and a configuration in `dir`. Returns the servers' flag and the clients' connector.
+fn prepare(product: &Product, dir: &Path) -> Result<(String, Connector)> {
+    let (Product::Curia(binary) | Product::Consul(binary) | Product::Etcd(binary)) = product;
+    let binary = fs::canonicalize(binary).context(|| format!("find {}", binary.display()))?;
+    for command in [
+        "tls ca create",
+        "tls cert create -server",
+        "tls cert create -cli",
+    ] {
+        let output = Command::new(&binary)
+            .args(command.split(' '))
+            .current_dir(dir)
+            .output();
+        let output = output.context(|| format!("run curia {command}"))?;
+        if !output.status.success() {
+            let why = String::from_utf8_lossy(&output.stderr);
+            return Err(Error::Server(format!("curia {command}: {why}")));
+        }
+    }
+    let ca_file = dir.join("consul-agent-ca.pem");
+    let config = json!({
+        "ports": {"https": HTTPS_PORT},
+        "encrypt": ClusterKey::generate(),
+        "tls": {"defaults": {
+            "ca_file": ca_file,
+            "cert_file": dir.join("dc1-server-consul-0.pem"),
+            "key_file": dir.join("dc1-server-consul-0-key.pem"),
+            "verify_incoming": true,
+            "verify_outgoing": true,
+            "verify_server_hostname": true,
+        }},
+    });
+    let file = dir.join("tls.json");
+    fs::write(&file, config.to_string()).context(|| format!("write {}", file.display()))?;
+    let unusable = |error: FileError| Error::Server(error.to_string());
+    let [cert, key] = ["dc1-cli-consul-0.pem", "dc1-cli-consul-0-key.pem"].map(|it| dir.join(it));
+    let identity = Identity::load(&cert, &key).map_err(unusable)?;
+    let connector = Connector::new(
+        pem::authorities(&ca_file).map_err(unusable)?,
+        Some(identity),
+    );
+    Ok((format!("-config-file={}", file.display()), connector))
+}
+
+fn encrypted_load(
+    subject: &mut Subject,
+    protocol: Protocol,
+    connector: Connector,
+) -> Result<Box<dyn Load>> {
+    let nodes = subject.cluster().nodes();
+    let at = |port| nodes.iter().map(|node| node.at(port)).collect();
+    Ok(match protocol {
+        Protocol::Native => {
+            Box::new(Mux::new(Frames, at(SERVER_PORT))?.with_tls(connector, SERVER_NAME))
+        }
+        Protocol::Http => {
+            Box::new(Mux::new(Http(KvDialect), at(HTTPS_PORT))?.with_tls(connector, SERVER_NAME))
+        }
+    })
+}
