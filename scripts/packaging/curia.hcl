@@ -4,8 +4,8 @@ data_dir = "/var/lib/curia"
 
 # For a cluster, edit this part on every server before its first start: remove `bootstrap`, set
 # `bind_addr` to this machine's address, and enable `bootstrap_expect` and `retry_join`. To join an
-# existing cluster, enable only `retry_join`. Put the server port (8300) behind a firewall: any host
-# that reaches it can join the cluster and receive all data.
+# existing cluster, enable only `retry_join`. Protect the server port (8300) with `tls` or `encrypt`:
+# otherwise any host that reaches it can join the cluster and receive all data.
 bootstrap = true
 bind_addr = "127.0.0.1"
 # bootstrap_expect = 3
