@@ -76,9 +76,14 @@ fn certificates_have_consuls_names_and_satisfy_openssl() {
         "is not the certificate of a CA",
     );
 
-    // Consul writes its keys as SEC1.
-    ca.tool("openssl", "ec -in consul-agent-ca-key.pem -out sec1.pem");
-    ca.issue("-cli -key=sec1.pem");
+    // Keys are SEC1, as Consul's. Other tools write PKCS #8.
+    let key = fs::read_to_string(ca.files("consul-agent-ca").key).unwrap();
+    assert!(
+        ca.tool("openssl", "ec -in consul-agent-ca-key.pem")
+            .contains(&key)
+    );
+    ca.tool("openssl", "pkey -in consul-agent-ca-key.pem -out pkcs8.pem");
+    ca.issue("-cli -key=pkcs8.pem");
     ca.tool(
         "openssl",
         "verify -CAfile consul-agent-ca.pem dc1-cli-consul-1.pem",

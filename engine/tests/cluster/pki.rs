@@ -82,7 +82,8 @@ impl Authority {
     pub fn expired(&self) -> Issued {
         let read = |path: &Path| fs::read_to_string(path).unwrap();
         let own = self.files("consul-agent-ca");
-        let own_key = KeyPair::from_pem(&read(&own.key)).unwrap();
+        let own_key =
+            KeyPair::from_pem(&self.tool("openssl", "pkey -in consul-agent-ca-key.pem")).unwrap();
         let issuer = Issuer::from_ca_cert_pem(&read(&own.cert), own_key).unwrap();
         let mut params = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
         params.not_after = rcgen::date_time_ymd(2001, 1, 1);

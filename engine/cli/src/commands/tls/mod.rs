@@ -13,6 +13,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use curia_io::private;
 use curia_tls::cluster_key::ClusterKey;
@@ -105,11 +106,38 @@ fn file_names(stem: &str) -> [String; 2] {
     [format!("{stem}.pem"), format!("{stem}-key.pem")]
 }
 
+/// A generated P-256 key in Consul's format, SEC1 (RFC 5915). Older releases of Consul read no other.
+fn sec1_pem(key: &KeyPair) -> String {
+    const BEFORE_PRIVATE: &[u8] = b"\x02\x01\x01\x04\x20";
+    const CURVE: &[u8] = b"\xa0\x0a\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+    const BEFORE_PUBLIC: &[u8] = b"\xa1\x44\x03\x42\x00";
+    // PKCS #8 holds the same structure, without the curve.
+    let pkcs8 = key.serialized_der();
+    let mut windows = pkcs8.windows(BEFORE_PRIVATE.len() + 32);
+    let private = windows.find(|it| it.starts_with(BEFORE_PRIVATE));
+    let private = private.expect("a P-256 key has 32 bytes");
+    let der = [
+        &b"\x30\x77"[..],
+        private,
+        CURVE,
+        BEFORE_PUBLIC,
+        key.public_key_raw(),
+    ]
+    .concat();
+    // 48 bytes make a line of 64 characters.
+    let lines: Vec<String> = der.chunks(48).map(|line| STANDARD.encode(line)).collect();
+    let label = "EC PRIVATE KEY";
+    format!(
+        "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
+        lines.join("\n")
+    )
+}
+
 /// Writes two new files. Only the owner may read the key.
 fn save(stem: &str, certificate: &Certificate, key: &KeyPair) -> Result<(), CliError> {
     let contents = [
         (certificate.pem(), 0o644),
-        (key.serialize_pem(), private::FILE_MODE),
+        (sec1_pem(key), private::FILE_MODE),
     ];
     for (name, (text, mode)) in file_names(stem).into_iter().zip(contents) {
         let mut options = OpenOptions::new();
