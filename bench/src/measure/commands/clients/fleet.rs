@@ -15,7 +15,7 @@ use std::{
 
 use curia_membership::{Directory, LinkDetails};
 use curia_registry::tokens::Tokens;
-use curia_runtime::startup_watchdog::StartupWatchdog;
+use curia_runtime::{security::Security, startup_watchdog::StartupWatchdog};
 use curia_server::{
     routing::upstream::Upstream,
     startup::{
@@ -108,6 +108,7 @@ fn connector(number: u32, first: SocketAddr) -> Connector {
     let greeter = Greeter {
         directory: SharedDirectory::new(Directory::new(ServerId(0), 0)),
         bind: Ipv4Addr::UNSPECIFIED.into(),
+        security: Security::new(&Default::default()),
         hello: Rc::new(Hello::default),
     };
     let own = LinkDetails {
