@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The check that every commit must pass: format, lints, every unit and process test, third-party
-# clients, the package, the tracked costs, and a sample of each long run. scripts/campaign has the long runs.
+# clients, the dashboard, the package, the tracked costs, and a sample of each long run. scripts/campaign has
+# the long runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -45,6 +46,9 @@ command -v cc >/dev/null || { echo "a C compiler (cc) is needed: apt-get install
 scripts/need shellcheck shellcheck --version
 scripts/need dpkg-dev dpkg-shlibdeps --version
 scripts/need valgrind valgrind --version
+scripts/need bind9-dnsutils dig -v
+scripts/need curl curl --version
+scripts/need openssl openssl version
 # Only root can inject network faults; for other users nemesis reports which faults it leaves out.
 if [ "$(id -u)" = 0 ]; then
   scripts/need iproute2 ip -V
@@ -70,9 +74,13 @@ mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,Ca
 mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,ChangesOverlap,LeaseKeptInTransfer
 
 stage format cargo fmt --all -- --check
-stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,package,test-package,track} scripts/packaging/{postinst,prerm,postrm}
+stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,package,test-package,track} \
+  scripts/{install-seaweedfs,test-ui} scripts/packaging/{postinst,prerm,postrm}
+stage install-seaweedfs scripts/install-seaweedfs
+background install-ui scripts/test-ui --install
 # The other test programs are built while the process tests run.
 stage build cargo test --locked --workspace --test servers --test harness --no-run
+finish install-ui
 # First, while the machine is idle: a single election fails it.
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
@@ -90,6 +98,7 @@ stage nemesis "$bench" nemesis --kills 10 --no-report \
 # A run of their own, since ten kills are too few for every fault to have its turn.
 stage nemesis-membership "$bench" nemesis --servers 3 --kills 14 --no-report \
   --faults kill,cut,wipe,transfer,grow-shrink,move
+stage ui scripts/test-ui "$curia"
 finish benches
 finish install-clients
 stage clients scripts/clients

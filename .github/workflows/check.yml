@@ -22,6 +22,10 @@ jobs:
           version=$(jq -r '.compiler | split(" ")[1]' perf-reports/baseline.json)
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           rustup default "$version"
+      # For SeaweedFS, the S3 server of the tests.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       # As root, the check installs the packages that it needs and injects network faults.
       - name: Check
         run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" .ci/run
