@@ -125,6 +125,36 @@ fn new_keys_override_old_ones_and_a_port_overrides_the_defaults() {
 }
 
 #[test]
+fn keys_that_leave_nothing_open_are_accepted_with_a_warning() {
+    for (config, warning) in [
+        (json!({"enable_agent_tls_for_checks": true}), "no effect"),
+        (json!({"enable_agent_tls_for_checks": "yes"}), "is ignored"),
+        (json!({"verify_incoming_https": true}), "is not served"),
+    ] {
+        let warnings = parse(&config).unwrap().warnings;
+        assert!(
+            warnings.len() == 1 && warnings[0].contains(warning),
+            "{config}: {warnings:?}"
+        );
+    }
+}
+
+#[test]
+fn verified_https_alone_leaves_the_server_port_open_and_has_the_dashboard() {
+    let home = TempDir::new().unwrap();
+    let ca = Authority::new(home.path(), "ca");
+    let own = ca.issue("-server");
+    let config = parse(&json!({
+        "ca_file": ca.file, "cert_file": own.cert, "key_file": own.key,
+        "verify_incoming_https": true, "ports": {"http": -1, "https": 8501},
+    }));
+    let config = config.unwrap();
+    let exposure = config.security().settings.exposure(false);
+    assert!(exposure.unwrap().contains("open to anyone"));
+    assert_eq!(config.ui_url().unwrap(), "https://127.0.0.1:8501/ui/");
+}
+
+#[test]
 fn protection_that_would_have_no_effect_is_refused_by_name() {
     let home = TempDir::new().unwrap();
     let ca = Authority::new(home.path(), "ca");
@@ -174,6 +204,14 @@ fn protection_that_would_have_no_effect_is_refused_by_name() {
         (
             with_files(json!({"ports": {"https": 8500}})),
             "is also the HTTP port",
+        ),
+        (
+            json!({"verify_incoming_https": true, "client_addr": "0.0.0.0"}),
+            "verify_incoming_https: plain HTTP at 0.0.0.0:8500 verifies no client",
+        ),
+        (
+            with_files(json!({"enable_agent_tls_for_checks": true})),
+            "enable_agent_tls_for_checks: checks cannot use the agent's CA",
         ),
         (
             json!({"encrypt_verify_incoming": true}),

@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{Read, Write},
     net::TcpStream,
+    os::unix::fs::PermissionsExt,
     process::{Command, Stdio},
 };
 
@@ -12,6 +13,7 @@ use serde_json::json;
 use crate::cluster::{
     PATIENCE, check,
     group::Group,
+    network::Network,
     pki::{Authority, Issued, merged, run},
     server::Server,
     wait_for,
@@ -244,5 +246,23 @@ fn a_server_with_only_https_takes_openssls_files_and_runs_its_watches() {
         let text = fs::read_to_string(&seen).unwrap_or_default();
         check(text.contains("\"watched\""), || text)
     });
+    let socket = fs::metadata(group[0].data.join("watches.sock")).unwrap();
+    assert_eq!(socket.permissions().mode() & 0o777, 0o600);
     group[0].wait_for_log("any certificate of the CA passes for a server's");
+}
+
+#[test]
+fn the_wildcards_of_both_families_share_the_https_port() {
+    let Some(_network) = Network::enter() else {
+        return;
+    };
+    let mut group = Group::new(1, &[]);
+    let ca = Authority::new(group.home(), "ca");
+    let own = ca.issue("-server");
+    group.start_with(&json!({
+        "cert_file": own.cert, "key_file": own.key,
+        "ports": {"https": 8501}, "addresses": {"https": "0.0.0.0 ::"},
+    }));
+    let (succeeded, text) = run(&mut ca.curl(&group[0], NAME, None, LEADER));
+    assert!(succeeded && text.contains(":8300"), "{text}");
 }

@@ -240,14 +240,16 @@ impl AgentConfig {
         self.raft.membership.is_client
     }
 
-    /// The URL of the dashboard, if it is enabled and HTTP has a TCP address.
+    /// The URL of the dashboard, if it is enabled and HTTP or HTTPS has a TCP address.
     pub fn ui_url(&self) -> Option<String> {
-        let mut address = self.http_address().filter(|_| self.http_rules.ui)?;
+        let http = self.http_address().map(|address| ("http", address));
+        let https = || Some(("https", *self.security().https_addresses.first()?));
+        let (scheme, mut address) = http.or_else(https).filter(|_| self.http_rules.ui)?;
         // Browsers refuse to connect to a wildcard address.
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        Some(format!("http://{address}/ui/"))
+        Some(format!("{scheme}://{address}/ui/"))
     }
 
     /// Whether there is a port for servers and native clients.

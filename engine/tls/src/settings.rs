@@ -148,7 +148,8 @@ impl Settings {
 
     /// What a server with these settings leaves open on its server port, for its log at startup.
     pub fn exposure(&self, acl_enabled: bool) -> Option<&'static str> {
-        let is_protected_in_part = self.key.is_some() || self.verify_outgoing;
+        let is_protected_in_part =
+            self.key.is_some() || self.verify_outgoing || self.https.verify_incoming;
         match (self.rpc.verify_incoming, self.requires_key()) {
             (true, _) if self.verify_server_hostname => None,
             (true, _) => Some(

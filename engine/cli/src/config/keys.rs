@@ -338,6 +338,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("encrypt_accept", Texts),
     ("encrypt_verify_incoming", Flag),
     ("encrypt_verify_outgoing", Flag),
+    ("enable_agent_tls_for_checks", Flag),
     ("auto_config", Protection),
     ("auto_encrypt", Protection),
     // What curia has not.
@@ -372,7 +373,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("disable_remote_exec", Ignored),
     ("disable_update_check", Ignored),
     ("discovery_max_stale", Ignored),
-    ("enable_agent_tls_for_checks", Ignored),
     ("enable_central_service_config", Ignored),
     ("enable_debug", Ignored),
     ("enable_syslog", Ignored),
@@ -433,6 +433,7 @@ pub(super) const LENIENT: &[&str] = &[
     "autopilot.disable_upgrade_migration",
     "autopilot.redundancy_zone_tag",
     "autopilot.upgrade_version_tag",
+    "enable_agent_tls_for_checks",
     "leave_on_terminate",
     "limits.https_handshake_timeout",
     "limits.rpc_handshake_timeout",

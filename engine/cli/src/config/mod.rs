@@ -254,7 +254,8 @@ pub(crate) fn keys_read() -> impl Iterator<Item = &'static str> {
         )
     };
     KEYS.iter()
-        .filter(move |(_, kind)| is_read(kind))
+        // That key is read only in order to refuse it.
+        .filter(move |(key, kind)| is_read(kind) && *key != "enable_agent_tls_for_checks")
         .map(|(key, _)| *key)
 }
 

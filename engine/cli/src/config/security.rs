@@ -187,11 +187,10 @@ pub(super) fn security(
     if let Some(datacenter) = server_of {
         complete_for_server(datacenter, &mut settings, &mut found);
     }
+    let has_tls = rpc.is_used() || https.is_used();
+    refuse_tls_for_checks(layer, has_tls, &mut found);
     for name in ["tls_min_version", "tls_cipher_suites"] {
-        if let Some(given) = rpc
-            .text(name)
-            .filter(|_| !rpc.is_used() && !https.is_used())
-        {
+        if let Some(given) = rpc.text(name).filter(|_| !has_tls) {
             let why = "has no effect without TLS: set cert_file and key_file";
             found.warnings.push(format!("{}: {why}", given.origin));
         }
@@ -201,6 +200,21 @@ pub(super) fn security(
     SecurityOptions {
         https_addresses,
         settings,
+    }
+}
+
+/// Checks trust the system's CAs, which may be more than those that the key asks for.
+fn refuse_tls_for_checks(layer: &Layer, has_tls: bool, out: &mut Findings) {
+    let flag = layer.flag("enable_agent_tls_for_checks");
+    let Some(Sourced { origin, .. }) = flag.filter(|flag| flag.value) else {
+        return;
+    };
+    match has_tls {
+        true => out.error(format!(
+            "{origin}: checks cannot use the agent's CA and certificate: remove the key, and name \
+             the CA in the agent's environment variable SSL_CERT_FILE"
+        )),
+        false => (out.warnings).push(format!("{origin}: has no effect on a curia server")),
     }
 }
 
@@ -219,22 +233,28 @@ fn https_listeners(
     out: &mut Findings,
 ) -> Vec<SocketAddr> {
     let layer = https.layer;
-    let Some(port) = layer.number("ports.https").filter(|port| port.value > 0) else {
-        let flags = ["tls.https.verify_incoming", "verify_incoming_https"].map(|it| layer.flag(it));
-        let flags = flags.into_iter().flatten().filter(|flag| flag.value);
-        let address = layer.said("addresses.https").map(|it| it.origin);
-        for origin in flags.map(|flag| flag.origin).chain(address) {
-            let why = "HTTPS is not served: set ports.https";
-            out.warnings.push(format!("{origin}: {why}"));
-        }
-        return Vec::new();
-    };
-    let addresses = out.or(https_addresses(layer), Vec::new());
     let is_exposed = |address: &SocketAddr| !address.ip().is_loopback();
     let exposed_http = http.iter().find_map(|address| match address {
         HttpAddress::Tcp(address) => Some(address).filter(|it| is_exposed(it)),
         HttpAddress::Unix(_) => None,
     });
+    let Some(port) = layer.number("ports.https").filter(|port| port.value > 0) else {
+        let flags = ["tls.https.verify_incoming", "verify_incoming_https"].map(|it| layer.flag(it));
+        let why = "HTTPS is not served: set ports.https";
+        for Sourced { origin, .. } in flags.into_iter().flatten().filter(|flag| flag.value) {
+            match exposed_http {
+                Some(http) => out.error(format!(
+                    "{origin}: plain HTTP at {http} verifies no client, and {why}, or remove the key"
+                )),
+                None => out.warnings.push(format!("{origin}: {why}")),
+            }
+        }
+        if let Some(Sourced { origin, .. }) = layer.said("addresses.https") {
+            out.warnings.push(format!("{origin}: {why}"));
+        }
+        return Vec::new();
+    };
+    let addresses = out.or(https_addresses(layer), Vec::new());
     if https.text("cert_file").is_some() || https.text("key_file").is_some() {
         if let (Some(origin), Some(http)) = (https.flag("verify_incoming"), exposed_http) {
             out.warnings.push(format!(

@@ -581,7 +581,7 @@ mod tests {
             let mut acceptor = Acceptor::new(listener).unwrap();
             let serve = async move { port.serve(acceptor.accept().await.unwrap()).await };
             glommio::spawn_local(serve).detach();
-            let sender = member(2);
+            let sender = member(1);
             let greeting = Greeting {
                 hello: Hello {
                     protocol: limits::PROTOCOL_VERSION,

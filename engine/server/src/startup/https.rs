@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use curia_config::{AgentConfig, HttpAddress};
+use curia_config::{AgentConfig, HttpAddress, UnixSocketOptions};
 use curia_http::bind_after_predecessor;
+use curia_io::private;
 use socket2::Socket;
 
 /// The socket in the data directory for the watches of an agent that serves only HTTPS.
@@ -12,7 +13,10 @@ const WATCH_SOCKET: &str = "watches.sock";
 /// Binds the addresses of HTTPS.
 pub fn listen(config: &AgentConfig) -> Result<Vec<Socket>, String> {
     let mut listeners = Vec::new();
-    for address in &config.security().https_addresses {
+    let addresses = &config.security().https_addresses;
+    // A wildcard's socket has the port at every address of both families.
+    let wildcard = addresses.iter().find(|it| it.ip().is_unspecified());
+    for address in wildcard.map_or(&addresses[..], std::slice::from_ref) {
         let listener = bind_after_predecessor(*address, "addresses.https, ports.https");
         listeners.push(listener.map_err(|error| error.to_string())?.into());
         log::info!(target: "agent", "serving HTTPS: address={address}");
@@ -26,7 +30,10 @@ pub fn serve_watches(config: &mut AgentConfig, data_dir: &Path) {
     if config.http_addresses.is_empty() && !config.watches.is_empty() {
         let socket = HttpAddress::Unix(data_dir.join(WATCH_SOCKET));
         config.http_addresses.push(socket);
-        config.unix_sockets = Default::default();
+        config.unix_sockets = UnixSocketOptions {
+            mode: Some(private::FILE_MODE),
+            ..UnixSocketOptions::default()
+        };
     }
 }
 
