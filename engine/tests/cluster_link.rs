@@ -1,20 +1,24 @@
 //! Tests the link to a real server: what it serves, and what it must not let through.
 
-use std::{net::Ipv4Addr, rc::Rc};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    rc::Rc,
+};
 
 use bytes::Bytes;
 use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
-use curia_http::link::{Link, LinkError, LinkRequest, open};
-use curia_membership::{Directory, LinkDetails, clients::CatalogWrite};
+use curia_http::link::{Link, LinkError, LinkRequest, STREAMS_MAX, open};
+use curia_membership::{Details, Directory, Greeting, LinkDetails, clients::CatalogWrite};
 use curia_query::{AgentQuery, RecordQuery};
 use curia_runtime::security::Security;
 use curia_server::transport::{
     greeter::{Greeter, SharedDirectory},
     link::dial,
 };
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use http::Method;
 use serde_json::json;
-use wire::{FailureKind, Hello, Index, Query, QueryBody, ReadMode, ServerId, Wait};
+use wire::{FailureKind, Hello, Index, Query, QueryBody, ReadMode, Role, ServerId, Wait, limits};
 
 use crate::cluster::acl::{ROOT, configured};
 
@@ -34,7 +38,7 @@ async fn refusal(link: &Link, route: &str, body: Bytes) -> Option<FailureKind> {
 }
 
 async fn check_internal_routes(link: &Link) {
-    use FailureKind::{Forbidden, Invalid};
+    use FailureKind::{Forbidden, Invalid, Refused};
     let register = RecordOp::Register(RegisterRequest {
         node: "n".into(),
         address: "10.0.0.1".into(),
@@ -44,7 +48,9 @@ async fn check_internal_routes(link: &Link) {
     for (op, tokens, kind) in [
         (&register, vec!["anonymous", "unknown"], Some(Forbidden)),
         (&register, vec![], Some(Invalid)),
-        (&register, vec![ROOT; 17], Some(Invalid)),
+        // `SYNC_TOKENS_MAX`. Anti-entropy skips a refused write, and repeats any other that fails.
+        (&register, vec![ROOT; 257], Some(Refused)),
+        (&register, vec![ROOT; 256], None),
         (&txn, vec![ROOT], Some(Invalid)),
         (&register, vec!["unknown", ROOT], None),
     ] {
@@ -62,6 +68,35 @@ async fn check_internal_routes(link: &Link) {
         };
         assert_eq!(refusal(link, "query", query.encode()).await, Some(kind));
     }
+}
+
+/// The payload of the SETTINGS frame with which a server starts a link (RFC 9113, section 6.5).
+async fn settings(greeter: &Greeter, address: SocketAddr) -> Vec<u8> {
+    let greeting = Greeting {
+        hello: Hello {
+            protocol: limits::PROTOCOL_VERSION,
+            role: Role::Probe,
+            ..Hello::default()
+        },
+        details: Some(Details {
+            link: Some(LinkDetails::default()),
+            ..Details::default()
+        }),
+    };
+    let mut stream = greeter.greet(address, &greeting).await.unwrap().stream;
+    let start_and_preface = b"LPRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    stream.write_all(start_and_preface).await.unwrap();
+    stream.flush().await.unwrap();
+    let mut head = [0; 9];
+    stream.read_exact(&mut head).await.unwrap();
+    assert_eq!(
+        (head[0], head[1], head[3]),
+        (0, 0, 4),
+        "a short SETTINGS frame"
+    );
+    let mut payload = vec![0; head[2].into()];
+    stream.read_exact(&mut payload).await.unwrap();
+    payload
 }
 
 #[test]
@@ -99,6 +134,10 @@ fn a_link_serves_the_api_with_the_callers_rights_only() {
         }
 
         check_internal_routes(&link).await;
+
+        let max_concurrent_streams = [&[0, 3][..], &STREAMS_MAX.to_be_bytes()].concat();
+        let settings = settings(&greeter, group[0].server_address()).await;
+        assert!(settings.chunks(6).any(|it| it == max_concurrent_streams));
 
         let blocking = LinkRequest::new(Method::GET, "/v1/kv/a?index=999999".into());
         let blocking = blocking.with_token(ROOT);

@@ -44,7 +44,7 @@ use crate::{
     endpoints::{activity, kv, raft, txn, ui},
     error::HttpError,
     handler::{context::Context, datacenters, forward, rate_limit},
-    link::{LinkPeer, LinkRoutes, Links, LocalFuture},
+    link::Links,
     request::{
         body::Upload,
         host,
@@ -58,12 +58,12 @@ use crate::{
         gzip::Gzip,
         reply::{Content, Reply, ReplyBody, X_CONSUL_DEFAULT_ACL_POLICY, not_allowed},
     },
-    serve_link, validate,
+    validate,
     wan::Wan,
 };
 
 /// One executor's HTTP service. Cheap to clone.
-pub struct HttpService<G: Gateway>(Rc<Context<G>>);
+pub struct HttpService<G: Gateway>(pub(crate) Rc<Context<G>>);
 
 impl<G: Gateway> Clone for HttpService<G> {
     fn clone(&self) -> Self {
@@ -116,16 +116,6 @@ impl<G: Gateway> HttpService<G> {
         stream: Stream,
     ) -> impl Future<Output = Option<Detached>> + 'static {
         connection(self.0.clone(), stream)
-    }
-
-    /// Serves the requests of a link whose Hello exchange is complete, until it closes.
-    pub fn serve_link(
-        &self,
-        stream: Stream,
-        peer: LinkPeer,
-        routes: Rc<dyn LinkRoutes>,
-    ) -> LocalFuture<'static, ()> {
-        serve_link::serve(self.0.clone(), stream, peer, routes)
     }
 
     /// Makes this the service of a client agent, which forwards all requests except those about itself.

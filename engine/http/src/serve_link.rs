@@ -21,24 +21,27 @@ use crate::{
         X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
     },
     request::{params::Params, path},
-    serve::respond,
+    serve::{HttpService, respond},
 };
 
 type Handler = Box<dyn Fn(Request<Incoming>) -> LocalFuture<'static, Response<LinkBody>>>;
 
-/// Serves a link until it closes.
-pub(crate) fn serve<G: Gateway>(
-    context: Rc<Context<G>>,
-    stream: Stream,
-    peer: LinkPeer,
-    routes: Rc<dyn LinkRoutes>,
-) -> LocalFuture<'static, ()> {
-    let io = LinkIo::new(stream, peer.closed.clone());
-    let handler: Handler = Box::new(move |request| {
-        let (context, routes) = (Rc::clone(&context), Rc::clone(&routes));
-        Box::pin(answer(context, peer.clone(), routes, request))
-    });
-    run(io, handler)
+impl<G: Gateway> HttpService<G> {
+    /// Serves the requests of a link whose Hello exchange is complete, until it closes.
+    pub fn serve_link(
+        &self,
+        stream: Stream,
+        peer: LinkPeer,
+        routes: Rc<dyn LinkRoutes>,
+    ) -> LocalFuture<'static, ()> {
+        let context = Rc::clone(&self.0);
+        let io = LinkIo::new(stream, peer.closed.clone());
+        let handler: Handler = Box::new(move |request| {
+            let (context, routes) = (Rc::clone(&context), Rc::clone(&routes));
+            Box::pin(answer(context, peer.clone(), routes, request))
+        });
+        run(io, handler)
+    }
 }
 
 /// Not generic, so that HTTP/2 is compiled in this crate only.

@@ -24,7 +24,7 @@ use super::{dispatch::Serving, heartbeat};
 use crate::{transport::link::START, wan::routes::WanRoutes};
 
 /// Tokens with one write of a client agent: those of a service and of its checks, and the agent's own.
-const SYNC_TOKENS_MAX: usize = 16;
+const SYNC_TOKENS_MAX: usize = 256;
 
 /// Serves a link whose Hello was accepted, until it closes.
 pub(super) async fn serve(serving: Serving, mut stream: Stream, peer: LinkPeer) -> io::Result<()> {
@@ -103,36 +103,44 @@ async fn query(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failur
 async fn sync(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failure> {
     let payload = call.payload(limits::CLIENT_FRAME_BYTES_MAX).await?;
     let write = CatalogWrite::decode(&payload).map_err(invalid)?;
+    // As on a server, an invalid registration must not hold up the agent's others.
+    let refused = |why: String| Failure::new(FailureKind::Refused, why);
     if write.tokens.len() > SYNC_TOKENS_MAX {
-        return Err(invalid(format!("more than {SYNC_TOKENS_MAX} tokens")));
+        return Err(refused(format!(
+            "the checks of one service or node have more than {SYNC_TOKENS_MAX} tokens; let them share tokens"
+        )));
     }
     let command = Bytes::from(write.command.into_vec());
-    // As on a server, an invalid registration must not hold up the agent's others.
-    let refused = |failure: Failure| Failure::new(FailureKind::Refused, failure.message);
-    let (path, parts) = match serving.check_sent(&command).map_err(refused)? {
-        Some(RecordOp::Register(request)) => ("/v1/catalog/register", parts(request)),
-        Some(op @ RecordOp::Deregister(_)) => ("/v1/catalog/deregister", vec![op]),
+    let op = serving.check_sent(&command);
+    match op.map_err(|failure| refused(failure.message))? {
+        Some(RecordOp::Register(request)) => {
+            call.admit_as(&Method::PUT, "/v1/catalog/register")?;
+            for part in parts(request) {
+                authorize(serving, &write.tokens, &part).await?;
+            }
+        }
+        Some(op @ RecordOp::Deregister(_)) => {
+            call.admit_as(&Method::PUT, "/v1/catalog/deregister")?;
+            authorize(serving, &write.tokens, &op).await?;
+        }
         _ => return Err(invalid("a link does not take this command")),
-    };
-    call.admit_as(&Method::PUT, path)?;
-    for part in &parts {
-        authorize(serving, &write.tokens, part).await?;
     }
     let written = serving.router.record(command).await?;
     Ok(Bytes::copy_from_slice(&written.index.0.to_be_bytes()).into())
 }
 
-/// Splits a registration into one per check, because each check may have a token of its own.
-fn parts(mut request: RegisterRequest) -> Vec<RecordOp> {
+/// Splits a registration into one per check, because each check may have a token of its own. Each part has a
+/// copy of the service, so they are made one at a time.
+fn parts(mut request: RegisterRequest) -> impl Iterator<Item = RecordOp> {
     let checks = std::mem::take(&mut request.checks);
-    if checks.is_empty() {
-        return vec![RecordOp::Register(request)];
-    }
-    let with_check = |check| RegisterRequest {
-        checks: vec![check],
-        ..request.clone()
-    };
-    (checks.into_iter().map(with_check).map(RecordOp::Register)).collect()
+    let without_checks = checks.is_empty().then(Vec::new);
+    let lists = checks.into_iter().map(|check| vec![check]);
+    lists.chain(without_checks).map(move |checks| {
+        RecordOp::Register(RegisterRequest {
+            checks,
+            ..request.clone()
+        })
+    })
 }
 
 /// Refuses a command that none of the tokens allows, with the reason of the first.
