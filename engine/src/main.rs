@@ -18,7 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
 
 /// Huge pages would be most of a client agent's heap, and Rust's runtime touches two of them before `main`. So
-/// they are off from the start, and a server turns them on again.
+/// they are off from the start, and everything but a client agent turns them on again.
 // SAFETY: the loader calls the entries of this section once, before `main`. The function only makes two system
 // calls and stores an atomic.
 #[unsafe(link_section = ".init_array.00099")]
@@ -32,15 +32,25 @@ extern "C" fn disable_huge_pages() {
     HAD_HUGE_PAGES.store(!was_disabled, Ordering::Relaxed);
 }
 
+fn restore_huge_pages() {
+    if HAD_HUGE_PAGES.load(Ordering::Relaxed) {
+        let _ = disable_transparent_huge_pages(false);
+    }
+}
+
 fn main() -> ExitCode {
+    // Child processes inherit the setting, such as the program that `curia lock` runs.
+    if std::env::args_os().nth(1).is_none_or(|it| it != "agent") {
+        restore_huge_pages();
+    }
     curia_cli::run(std::env::args_os(), start_agent)
 }
 
 /// Starts an agent and runs it until it is signalled.
 fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     refuse_planted_faults()?;
-    if !config.is_client() && HAD_HUGE_PAGES.load(Ordering::Relaxed) {
-        let _ = disable_transparent_huge_pages(false);
+    if !config.is_client() {
+        restore_huge_pages();
     }
     // A disk may keep this waiting. Until signals are taken they end the process.
     let log_file = curia_cli::logging::logger::open_file(&config)?;

@@ -326,3 +326,12 @@ fn a_server_that_hangs_is_a_lock_that_is_lost() {
     assert!(said.contains("Lock lost, killing child\n"), "{said}");
     assert!(said.contains(" could not be renewed for 15 s: "), "{said}");
 }
+
+#[test]
+fn a_command_gets_the_huge_page_setting_of_its_caller() {
+    let status = read("/proc/self/status".as_ref());
+    let setting = status.lines().find(|it| it.starts_with("THP_enabled"));
+    Dev::start()
+        .run(&["lock", "p", "grep THP_enabled /proc/self/status"])
+        .says(&format!("{}\n", setting.expect("Linux 5.0 or later")));
+}
