@@ -357,3 +357,38 @@ fn restored_clients_keep_their_locks_unless_they_stay_silent() {
     assert_eq!(holder(server, "b"), Value::Null);
     assert_eq!(holder(&clients[0], "a"), sessions[0]);
 }
+
+#[test]
+fn a_client_that_was_moved_to_another_cluster_does_not_fall_back_to_the_old_one() {
+    let (mut old, mut new) = (Group::formed(1, &[]), Group::formed(1, &[]));
+    let mut a = client(&old, 4, "a", 0, &[]);
+    wait_for("known-servers", || {
+        check(old.home().join("a-4/known-servers").exists(), String::new)
+    });
+    a.kill();
+    a.flags.retain(|flag| !flag.starts_with("-retry-join"));
+    a.flags.push(format!("-retry-join={}", new.ip(0)));
+    old[0].pause();
+    a.start();
+    wait_for_serf_health(&new[0], "a", "passing");
+    old[0].resume();
+
+    // The client logs this only if no candidate has accepted it.
+    new[0].kill();
+    a.wait_for_log(&format!("{}: Connection refused", new[0].server_address()));
+}
+
+#[test]
+fn a_client_that_becomes_a_server_is_no_longer_listed_as_a_client() {
+    let group = Group::formed(1, &[]);
+    let mut a = client(&group, 4, "a", 0, &[]);
+    let members = "/v1/agent/members";
+    wait_until(&group[0], members, |it| it[1]["Tags"]["role"] == "node");
+    a.kill();
+    let server = ["-server", "-executors=1", "-set=log.segment_mb=4"];
+    a.flags.extend(server.map(str::to_owned));
+    a.start();
+    wait_until(&group[0], members, |it| {
+        it[1]["Tags"]["role"] == "consul" && it[2].is_null()
+    });
+}

@@ -22,7 +22,7 @@ use curia_shard::Request;
 use futures_channel::mpsc;
 use futures_lite::future::zip;
 use glommio::timer::sleep;
-use wire::{Frame, FrameKind, NodeId, ServerId, ShardId};
+use wire::{Frame, FrameKind, Index, NodeId, ServerId, ShardId};
 
 use super::event_loop::EventLoop;
 
@@ -87,8 +87,8 @@ pub struct ClientAgents {
     presence: RefCell<Presence>,
     /// While this server leads: the count of leader changes at its election, and its view of all clients.
     liveness: RefCell<Option<(u64, Liveness)>>,
-    /// The version of the catalog that was scanned last.
-    scanned: Cell<Option<(u64, u64)>>,
+    /// The versions of the catalog and of the peer set that were scanned last.
+    scanned: Cell<Option<((u64, u64), Index)>>,
     told: RefCell<ClusterNews>,
     is_stopping: Cell<bool>,
 }
@@ -224,9 +224,9 @@ impl ClientAgents {
         let directory = self.event_loop.directory().clone();
         let started = self.event_loop.inspect(move |core| {
             let tables = core.member(SYSTEM)?.fsm().store().tables();
-            let version = Some(Scan::version(tables));
             // In the same turn as the tables, so that a new server is not taken for a client.
             let peers = directory.with(|it| it.system().cloned())?;
+            let version = Some((Scan::version(tables), peers.index));
             let servers = peers.members.iter().map(|it| it.node_id).collect();
             (version != scanned).then(|| (version, Scan::new(tables, servers)))
         });

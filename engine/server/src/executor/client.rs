@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    net::SocketAddr,
     path::{Path, PathBuf},
     rc::Rc,
     time::{Duration, Instant},
@@ -76,10 +77,9 @@ impl LocalAgent for ClientAgent {
     }
 }
 
-fn remembered_servers(path: &Path) -> Vec<String> {
+fn remembered_servers(path: &Path) -> Vec<SocketAddr> {
     let text = fs::read_to_string(path).unwrap_or_default();
-    let is_address = |line: &&str| line.parse::<std::net::SocketAddr>().is_ok();
-    text.lines().filter(is_address).map(str::to_owned).collect()
+    text.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
 impl Executor {
@@ -87,21 +87,18 @@ impl Executor {
     pub(super) async fn serve_as_client(&self, upstream: &Rc<Upstream>) -> Result<(), String> {
         let config = &self.config;
         let servers_file = self.place.path.join(SERVERS_FILE);
-        let mut seeds = seeds(config);
-        let remembered = remembered_servers(&servers_file).into_iter();
-        let remembered = remembered.filter(|address| !config.retry_join.contains(address));
-        seeds.extend(remembered.map(|address| seed(&address, config.retry_interval)));
         let own = LinkDetails {
             is_server: false,
             node: config.node_name.clone(),
             datacenter: config.datacenter.clone(),
         };
+        let search = ServerSearch::new(self.greeter.clone(), own, seeds(config));
+        search.remember(remembered_servers(&servers_file));
         let agent = ClientAgent {
             agent: Rc::clone(self.calls.agent().expect("the agent starts first")),
             servers_file,
             files: WorkerThread::new("curia-servers"),
         };
-        let search = ServerSearch::new(self.greeter.clone(), own, seeds);
         let connector = Connector::new(Rc::clone(upstream), search, Box::new(agent));
         let connector = self.connector.get_or_init(|| connector);
         let attached = async {

@@ -31,8 +31,10 @@ pub(super) struct Dialled {
 pub struct ServerSearch {
     greeter: Greeter,
     own: LinkDetails,
-    /// The addresses from `-retry-join`, `curia join` and the previous run.
+    /// The addresses from `-retry-join` and `curia join`.
     seeds: RefCell<Vec<Rc<Seed>>>,
+    /// The servers of the previous run. They may be in another cluster by now, so a peer set replaces them.
+    remembered: RefCell<Vec<SocketAddr>>,
     /// The peer set, as the last server has named it.
     servers: RefCell<Vec<SocketAddr>>,
 }
@@ -44,8 +46,14 @@ impl ServerSearch {
             greeter,
             own,
             seeds: RefCell::new(seeds),
+            remembered: RefCell::default(),
             servers: RefCell::default(),
         }
+    }
+
+    /// Adds the servers of the previous run, which are dialled after the seeds until a server has answered.
+    pub(crate) fn remember(&self, servers: Vec<SocketAddr>) {
+        self.remembered.replace(servers);
     }
 
     /// Checks that a server of this datacenter answers at `seed`, and keeps the address.
@@ -65,6 +73,7 @@ impl ServerSearch {
     /// Takes note of the peer set.
     pub(super) fn learn<'a>(&self, servers: impl Iterator<Item = &'a String>) {
         *self.servers.borrow_mut() = servers.filter_map(|it| it.parse().ok()).collect();
+        self.remembered.take();
     }
 
     /// Dials any server, `last` only after all others.
@@ -105,7 +114,11 @@ impl ServerSearch {
         let seeds = self.seeds.borrow().clone();
         look_up(&seeds, patience).await;
         let addresses = seeds.iter().filter_map(|seed| seed.addresses());
-        addresses.flatten().collect()
+        let mut addresses: Vec<_> = addresses.flatten().collect();
+        let mut remembered = self.remembered.borrow().clone();
+        remembered.retain(|address| !addresses.contains(address));
+        addresses.extend(remembered);
+        addresses
     }
 
     /// The first candidate that accepts a link. The error has the reason of each.
