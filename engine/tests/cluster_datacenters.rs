@@ -130,7 +130,9 @@ fn two_datacenters_serve_each_other_and_go_on_alone_through_a_cut() {
     assert_eq!(execute(ROOT), json!(["dc1", 1, "n"]));
     assert_eq!(execute(&app), json!(["dc1", 1, null]));
 
-    let (http, path) = (two.http(), with("/v1/kv/a?dc=dc1&index=999999", ROOT));
+    let current = get(two, "/v1/kv/a?dc=dc1", ROOT);
+    let path = format!("/v1/kv/a?dc=dc1&index={}", current.header("x-consul-index"));
+    let (http, path) = (two.http(), with(&path, ROOT));
     let waiting = thread::spawn(move || http.get(&path).expect("an answer"));
     match &network {
         Some(network) => (dc2.servers.iter()).for_each(|it| network.cut(it.ip, dc1[0].ip)),
@@ -213,6 +215,9 @@ fn forwards_requests(one: &Server, two: &Server, app: &str) {
     assert!(delete(two, "/v1/kv/a?dc=dc1", app).is_true());
     assert_eq!(put(two, "/v1/snapshot?dc=dc1", ROOT, archive).status, 200);
     assert_eq!(get(one, "/v1/kv/a?raw", app).text(), "second");
+    // This restore costs the secondary no object, so replication resumes without a confirmation.
+    policy(one, "restored", "");
+    until(200, "", || get(two, "/v1/acl/policy/name/restored", ROOT));
 
     let db = json!({"Datacenter": "dc1", "Node": "n", "Address": "10.0.0.1", "Service": {"Service": "db"}});
     assert!(put(two, "/v1/catalog/register", ROOT, db.to_string()).is_true());
@@ -305,6 +310,63 @@ fn own_objects_are_replaced_only_after_a_confirmation_which_outlasts_leaders() {
         get(two, "/v1/acl/replication", "")
     });
     assert_eq!(get(two, "/v1/acl/policy/name/shared", ROOT).status, 200);
+}
+
+/// A secondary datacenter of one server without ACLs.
+fn secondary_of(dc1: &Group) -> Group {
+    let seed = format!("-retry-join-wan={}", dc1[0].ip);
+    let flags = ["-datacenter=dc2", "-set=primary_datacenter=dc1", &seed];
+    Group::formed(1, &flags)
+}
+
+#[test]
+fn after_a_restore_in_either_datacenter_nothing_is_lost_without_a_confirmation() {
+    let dc1 = Group::formed(1, &["-datacenter=dc1"]);
+    let dc2 = secondary_of(&dc1);
+    let (one, two) = (&dc1[0], &dc2[0]);
+    let save = |server| until(200, "", || get(server, "/v1/snapshot", "")).body;
+    let copy_entry = || {
+        until(200, "true", || write_entry(one, "", "http"));
+        until(200, "http", || get(two, WEB, ""));
+    };
+    let keeps_entry_until_confirmed = || {
+        let listing = until(200, "service-defaults/web", || {
+            get(two, "/v1/operator/replication", "")
+        });
+        assert_eq!(get(two, WEB, "").status, 200);
+        let id = listing.json()["ConfirmationID"].take();
+        let id = format!("-id={}", id.as_str().unwrap());
+        curia(two, "", &["operator", "replication", "confirm", &id]);
+        until(404, "", || get(two, WEB, ""));
+    };
+
+    let empty = save(one);
+    copy_entry();
+    let with_entry = save(two);
+    assert_eq!(put(one, "/v1/snapshot", "", empty).status, 200);
+    keeps_entry_until_confirmed();
+
+    assert_eq!(put(two, "/v1/snapshot", "", with_entry).status, 200);
+    keeps_entry_until_confirmed();
+    copy_entry();
+}
+
+#[test]
+fn deletions_are_replicated_when_the_objects_exceed_document_bytes_max() {
+    const ENTRY_BYTES: usize = 400 * 1024;
+    let dc1 = Group::formed(1, &["-datacenter=dc1"]);
+    let name = "x".repeat(ENTRY_BYTES);
+    for number in 0..=wire::limits::DOCUMENT_BYTES_MAX / ENTRY_BYTES {
+        let entry =
+            format!(r#"{{"Kind":"service-defaults","Name":"s{number}","ExternalSNI":"{name}"}}"#);
+        until(200, "true", || put(&dc1[0], "/v1/config", "", &entry));
+    }
+    until(200, "true", || write_entry(&dc1[0], "", "http"));
+    let dc2 = secondary_of(&dc1);
+    // Entries are copied in the order of their names.
+    until(200, "http", || get(&dc2[0], WEB, ""));
+    until(200, "", || delete(&dc1[0], WEB, ""));
+    until(404, "", || get(&dc2[0], WEB, ""));
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub struct ReplicationState {
     pub populated: Vec<Kind>,
     /// [`replication::tables_index`].
     pub index: u64,
+    /// [`replication::last_restore`].
+    pub last_restore: String,
 }
 
 impl WanQuery {
@@ -114,6 +116,7 @@ fn state(tables: &Tables) -> ReplicationState {
         source: replication::source(tables),
         populated: Kind::ALL.into_iter().filter(is_populated).collect(),
         index: replication::tables_index(tables).0,
+        last_restore: replication::last_restore(tables),
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A secondary datacenter stores the [`Source`] that it follows. The source is set by a check-and-set on the
 //! replicated tables, so it covers exactly the objects that were inspected, or confirmed by an operator. While
-//! it is set, only commands that name it change those objects.
+//! it is set, only commands that name it change those objects. A restore in either datacenter ends it, because
+//! the secondary may then hold the only copy of an object.
 //!
 //! The commands share the kind of the feature level command, because [`wire::RecordKind`] is released and takes
 //! no new variant.
@@ -28,6 +29,7 @@ use wire::{Command, Index, RecordCommand};
 use crate::{
     Outcome, acl, level,
     records::{RecordOp, packed},
+    restore::LAST_RESTORE_KEY,
 };
 
 /// The feature level from which a datacenter can follow a primary.
@@ -46,6 +48,9 @@ pub struct Source {
     pub cluster: String,
     /// Whether ACL objects are replicated; config entries always are.
     pub acls: bool,
+    /// Its [`last_restore`]. A primary that was restored is another source.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub restore: String,
 }
 
 impl Source {
@@ -109,10 +114,20 @@ fn source_key() -> Key {
     key
 }
 
-/// The source that this datacenter follows.
+/// The source that this datacenter follows. One that was set before the last restore here does not count.
 pub fn source(tables: &Tables) -> Option<Source> {
     let row = tables.system_metadata.get(source_key().as_bytes())?;
+    let restore = tables.system_metadata.get(LAST_RESTORE_KEY);
+    if restore.is_some_and(|restore| restore.modify_index > row.modify_index) {
+        return None;
+    }
     serde_json::from_str(&row.value).ok()
+}
+
+/// The id of the last restore in this datacenter; empty for none.
+pub fn last_restore(tables: &Tables) -> String {
+    let restore = tables.system_metadata.get(LAST_RESTORE_KEY);
+    restore.map_or_else(String::new, |restore| restore.value.clone())
 }
 
 /// Index of the last change to a table with replicated objects.

@@ -148,7 +148,8 @@ impl Object {
             Self::Token(token) => (Kind::Token, token.accessor_id.clone()),
             Self::ConfigEntry(it) => (Kind::ConfigEntry, format!("{}/{}", it.kind, it.name)),
         };
-        let id = id.to_lowercase();
+        // As in primary keys: `str::to_lowercase` has a rule for a final sigma.
+        let id = id.chars().flat_map(char::to_lowercase).collect();
         Id { kind, id }
     }
 

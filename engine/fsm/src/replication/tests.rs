@@ -31,6 +31,7 @@ fn dc1() -> Source {
         datacenter: "dc1".into(),
         cluster: "a".into(),
         acls: true,
+        restore: String::new(),
     }
 }
 
@@ -183,6 +184,19 @@ fn a_secondary_refuses_other_writes_of_replicated_objects() {
     for write in writes.chunks(1) {
         assert_eq!(run(&mut fsm, write), DONE);
     }
+}
+
+#[test]
+fn an_entry_whose_name_ends_in_a_capital_sigma_is_deleted() {
+    let mut fsm = secondary();
+    let entry = ConfigEntry {
+        name: "ΟΔΟΣ".into(),
+        ..entry(1, "")
+    };
+    assert_eq!(replicate(&mut fsm, &[Object::ConfigEntry(entry)]), DONE);
+    assert_eq!(objects(&fsm).len(), 1);
+    assert_eq!(replicate(&mut fsm, &[]), DONE);
+    assert_eq!(objects(&fsm), []);
 }
 
 #[test]

@@ -15,6 +15,7 @@ pub use failover::{EXECUTE_ROUTE, RemoteExecution};
 pub(crate) use links::is_local_token;
 pub use links::{PING_ROUTE, PROBE_INTERVAL, PROBE_TIMEOUT, Wan, WanControl, within};
 pub use primary::{
-    OBJECTS_ROUTE, ObjectsRequest, Pending, RESOLVE_ROUTE, STATUS_ROUTE, parse, read,
+    LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, Pending, RESOLVE_ROUTE, STATUS_ROUTE, parse,
+    read,
 };
 pub use state::{ReplicationStatus, WanState};

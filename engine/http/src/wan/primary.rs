@@ -24,6 +24,8 @@ use crate::link::{self, Broken, LinkRequest};
 
 /// The internal route that returns the primary's index (8 bytes, little-endian) and a JSON list of [`Object`].
 pub const OBJECTS_ROUTE: &str = "wan/objects";
+/// The internal route that returns the id of a datacenter's last restore, as a JSON string.
+pub const LAST_RESTORE_ROUTE: &str = "wan/last-restore";
 /// The internal route that resolves the caller's global token for the datacenter in the body.
 pub const RESOLVE_ROUTE: &str = "wan/resolve";
 /// The internal route that returns a server's [`ReplicationStatus`].
@@ -34,6 +36,8 @@ pub const STATUS_ROUTE: &str = "wan/status";
 pub struct ObjectsRequest {
     /// The cluster that is meant.
     pub cluster: String,
+    /// Its last restore. The call fails after another one.
+    pub restore: String,
     /// The kind of objects.
     pub kind: Kind,
     /// The call waits for a change after this index; 0 for no wait.
@@ -165,7 +169,9 @@ impl Wan {
     ) -> Result<(u64, T), Failure> {
         let (index, primary) = self.fetch(gateway, source, kind, index).await?;
         let query = WanQuery::Objects(kind);
-        let (_, local) = read(gateway, ReadMode::Default, Wait::default(), &query).await?;
+        let (_, mut local) = read(gateway, ReadMode::Default, Wait::default(), &query).await?;
+        // `whole` alone limits the size, which would stop revocations in a datacenter with many tokens.
+        local.gather(usize::MAX).await?;
         let local = local.whole().await?;
         let compared = self.worker.run(move || {
             let (local, primary): (Vec<Object>, Vec<Object>) = (parse(&local)?, parse(&primary)?);
@@ -186,6 +192,7 @@ impl Wan {
         let link = links.link(Instant::now() + info.hold).await;
         let request = ObjectsRequest {
             cluster: source.cluster.clone(),
+            restore: source.restore.clone(),
             kind,
             index,
         };
@@ -209,22 +216,32 @@ impl Wan {
         Ok((index, whole.slice(size_of::<u64>()..)))
     }
 
+    /// The primary datacenter as it is now. The error says why it cannot be a source.
+    pub async fn primary_source<G: Gateway>(&self, gateway: &G) -> Result<Source, Failure> {
+        let primary = self.state.primary().map_err(internal)?;
+        let links = self.links(&primary.datacenter)?;
+        let request = LinkRequest::internal(LAST_RESTORE_ROUTE, Bytes::new(), true);
+        let restore = parse(&link::call(&*links, &request, gateway.info().hold).await?)?;
+        Ok(Source { restore, ..primary })
+    }
+
     /// What the start of replication would cost; `None` if it has started.
     pub async fn inspect<G: Gateway>(&self, gateway: &G) -> Result<Option<Pending>, Failure> {
         let state = self.replication_state(gateway, ReadMode::Default).await?;
         let own = &self.state.own;
-        let source = match (self.state.primary(), &state.source) {
+        let source = match (self.primary_source(gateway).await, &state.source) {
             (Ok(source), stored) if stored.as_ref() == Some(&source) => return Ok(None),
             (Ok(source), _) => source,
             (Err(_), Some(it)) if it.datacenter == own.primary && it.acls == own.acls => {
                 return Ok(None);
             }
-            (Err(why), _) => return Err(internal(why)),
+            (Err(failure), _) => return Err(failure),
         };
         let mut hasher = Xxh3::new();
         hasher.update(&curia_query::json(&source));
         let mut losses = Vec::new();
-        for kind in self.own_kinds(&state, |stored| stored.cluster == source.cluster) {
+        let is_primary = |it: &Source| it.cluster == source.cluster && it.restore == source.restore;
+        for kind in self.own_kinds(&state, is_primary) {
             let (_, (lost, hash)) = self.compare(gateway, &source, (kind, 0), list).await?;
             hasher.update(&hash.to_le_bytes());
             losses.extend(lost);

@@ -74,7 +74,8 @@ impl WanState {
             || self.pool().route(&self.own.primary).err() != Some(NoRoute::Unknown)
     }
 
-    /// The primary datacenter as a source of replication. The error says why it cannot be one now.
+    /// The primary datacenter as a source of replication, without its last restore, which probes do not tell.
+    /// The error says why it cannot be one now.
     pub fn primary(&self) -> Result<Source, String> {
         let (pool, primary) = (self.pool(), &self.own.primary);
         let members = pool.route(primary).map_err(NoRoute::text)?;
@@ -89,6 +90,7 @@ impl WanState {
             datacenter: primary.clone(),
             cluster: members[0].server.cluster.clone(),
             acls: self.own.acls,
+            restore: String::new(),
         })
     }
 }

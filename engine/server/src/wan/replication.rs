@@ -5,7 +5,7 @@
 //! the primary is stored as the source, which this task does only if no object is lost by it.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     rc::Rc,
     time::{Duration, Instant, SystemTime},
 };
@@ -37,6 +37,7 @@ pub(crate) async fn keep(router: Router, leads: impl Fn() -> bool) {
         wan: Rc::clone(router.wan()),
         router,
         warned: RefCell::default(),
+        is_outdated: Cell::default(),
     });
     let until = async |wanted: bool| {
         while leads() != wanted {
@@ -55,6 +56,8 @@ struct Replicator {
     wan: Rc<Wan>,
     /// The error that was logged last.
     warned: RefCell<Option<(String, LogThrottle)>>,
+    /// Whether a round has found that the primary is no longer the source.
+    is_outdated: Cell<bool>,
 }
 
 impl Replicator {
@@ -85,7 +88,7 @@ impl Replicator {
         let Some(pending) = wan.inspect(router).await? else {
             // Without a source, an operator's confirmation has arrived in between.
             if let Some(source) = state.source {
-                self.replicate(source).await;
+                self.replicate(source, &state.last_restore).await;
             }
             return Ok(());
         };
@@ -108,11 +111,19 @@ impl Replicator {
         Ok(())
     }
 
-    /// Copies all kinds until another cluster has become the primary.
-    async fn replicate(self: &Rc<Self>, source: Source) {
+    /// Whether rounds may go on: not after a restore in either datacenter, or with another primary cluster.
+    async fn is_current(&self, source: &Source, last_restore: &str) -> bool {
+        let stored = (self.wan).replication_state(&self.router, ReadMode::Stale);
+        stored.await.is_ok_and(|stored| {
+            stored.source.as_ref() == Some(source) && stored.last_restore == last_restore
+        }) && !self.is_outdated.get()
+    }
+
+    /// Copies all kinds while `source` and this datacenter's `last_restore` are current.
+    async fn replicate(self: &Rc<Self>, source: Source, last_restore: &str) {
         let state = &self.wan.state;
-        let is_current = || (state.primary().ok()).is_none_or(|primary| primary == source);
-        if !is_current() {
+        self.is_outdated.set(false);
+        if !self.is_current(&source, last_restore).await {
             return sleep(PAUSE).await;
         }
         log::info!(target: LOG, "started replication: primary={}", source.datacenter);
@@ -122,7 +133,7 @@ impl Replicator {
         let _tasks: Vec<_> = kinds
             .map(|kind| glommio::spawn_local(Rc::clone(self).follow(source.clone(), *kind)))
             .collect();
-        while is_current() {
+        while self.is_current(&source, last_restore).await {
             sleep(PAUSE).await;
         }
         state.replication().is_running = false;
@@ -137,6 +148,10 @@ impl Replicator {
                     sleep(PAUSE).await;
                 }
                 Err(failure) => {
+                    let primary = self.wan.primary_source(&self.router).await;
+                    if primary.is_ok_and(|primary| primary != source) {
+                        return self.is_outdated.set(true);
+                    }
                     self.report(&failure);
                     index = 0;
                     sleep(RETRY_PAUSE).await;

@@ -15,8 +15,8 @@ use curia_gateway::{
 use curia_http::{
     link::{Broken, LinkBody, LinkCall},
     wan::{
-        EXECUTE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, PING_ROUTE, RESOLVE_ROUTE, RemoteExecution,
-        STATUS_ROUTE, WanState, parse, read,
+        EXECUTE_ROUTE, LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, PING_ROUTE,
+        RESOLVE_ROUTE, RemoteExecution, STATUS_ROUTE, WanState, parse, read,
     },
 };
 use curia_io::random::random_u64;
@@ -36,8 +36,7 @@ use wire::{Failure, FailureKind, Index, ReadMode, Wait, limits};
 use super::probes::{PROBE_ROUTE, Prober};
 use crate::routing::router::Router;
 
-/// How long a request for objects waits for a change. Each answer is compared anew, which also undoes a restore
-/// in the secondary datacenter.
+/// How long a request for objects waits for a change.
 const OBJECTS_WAIT: Duration = Duration::from_secs(60);
 
 /// What the routes need.
@@ -61,6 +60,10 @@ impl WanRoutes<'_> {
             STATUS_ROUTE => {
                 call.admit_as(&Method::GET, "/v1/acl/replication")?;
                 json(&*self.state().replication())
+            }
+            LAST_RESTORE_ROUTE => {
+                call.admit_as(&Method::GET, "/v1/status/leader")?;
+                json(&self.last_restore().await?)
             }
             RESOLVE_ROUTE => json(&self.resolve(&call, &body).await?),
             EXECUTE_ROUTE => return Ok(self.execute(&call, parse(&body)?).await?.into()),
@@ -88,6 +91,11 @@ impl WanRoutes<'_> {
 
     fn state(&self) -> &WanState {
         &self.prober.state
+    }
+
+    async fn last_restore(&self) -> Result<String, Failure> {
+        let state = (self.router.wan()).replication_state(self.router, ReadMode::Default);
+        Ok(state.await?.last_restore)
     }
 
     async fn principal(&self, call: &LinkCall) -> Result<Principal, Failure> {
@@ -175,6 +183,10 @@ impl WanRoutes<'_> {
         let (index, list) = read(self.router, ReadMode::Default, wait, &query).await?;
         // The token may have been revoked during the wait.
         authorize().await?;
+        // Checked after the read, so that the list cannot be from a later restore.
+        if self.last_restore().await? != asked.restore {
+            return Err(refused("a snapshot was restored in the primary datacenter"));
+        }
         let head = Bytes::copy_from_slice(&index.0.max(1).to_le_bytes());
         let pieces = stream::unfold(list, async |mut list| {
             let piece = list.next().await?;
