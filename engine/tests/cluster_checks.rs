@@ -62,6 +62,13 @@ fn scripts_run_only_where_they_are_enabled() {
             "critical",
             "dying",
         ),
+        (
+            "unblocked",
+            json!({"Args": ["grep", "SigBlk", "/proc/self/status"]}),
+            "passing",
+            "SigBlk:\t0000000000000000\n",
+        ),
+        ("piped", sh("echo cut; kill -PIPE $$"), "critical", "cut"),
         ("detaching", sh("sleep 2 & echo left"), "passing", "left"),
         (
             "missing",

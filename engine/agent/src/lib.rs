@@ -10,6 +10,7 @@
 //!   check_runner  one run of an HTTP or TCP check
 //!   grpc_check    one run of a gRPC check
 //!   script_check  one run of a script check
+//!   spawn         starts a script with no signal blocked
 //!   check_request the request of an HTTP check, and its redirects
 //!   client_io     hyper's client on our streams
 //!   resolver      host name lookups for checks
@@ -34,5 +35,6 @@ mod grpc_check;
 mod resolver;
 mod script_check;
 pub mod service;
+mod spawn;
 pub mod sync;
 mod tls;

@@ -1,27 +1,25 @@
 //! Runs a script check once.
 //!
 //! Each run has a thread of its own, so neither a slow `exec` nor a flood of output holds up the executor. The
-//! program runs without a shell, in a new process group that is killed at the timeout. Nothing runs in the child
-//! before `exec`, so the standard library does not fork the agent's memory.
+//! program runs without a shell, in a new process group that is killed at the timeout.
 
 use std::{
     io::{self, ErrorKind, PipeReader, Read},
-    os::{
-        fd::{AsRawFd, RawFd},
-        unix::process::CommandExt,
-    },
-    process::{Child, Command, Stdio},
+    os::fd::{AsRawFd, RawFd},
     time::{Duration, Instant},
 };
 
 use curia_registry::local::{Status, go_duration};
 use curia_runtime::{affinity, worker_thread::WorkerThread};
 use rustix::{
-    process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open},
+    io::retry_on_intr,
+    process::{
+        Pid, PidfdFlags, Signal, WaitOptions, kill_process, kill_process_group, pidfd_open, waitpid,
+    },
     thread::{CpuSet, sched_setaffinity},
 };
 
-use crate::check_runner::CheckResult;
+use crate::{check_runner::CheckResult, spawn::spawn};
 
 /// Longest run of a script without a timeout of its own, as in Consul.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -47,24 +45,17 @@ pub(crate) async fn run(args: &[String], output_bytes_max: usize, timeout_ns: u6
 fn run_blocking(args: &[String], bytes_max: usize, timeout: Duration) -> io::Result<CheckResult> {
     unpin();
     let (pipe, writer) = io::pipe()?;
-    let mut child = Command::new(&args[0])
-        .args(&args[1..])
-        // systemd would take the script's messages for the agent's.
-        .env_remove("NOTIFY_SOCKET")
-        .stdin(Stdio::null())
-        .stdout(writer.try_clone()?)
-        .stderr(writer)
-        .process_group(0)
-        .spawn()?;
+    let child = spawn(args, writer.into())?;
     let mut output = Tail::new(bytes_max);
-    let exited = collect(&child, pipe, &mut output, timeout);
+    let exited = collect(child, pipe, &mut output, timeout);
     if !matches!(exited, Ok(true)) {
         // The child is not reaped yet, so the group's id cannot belong to another. A failure leaves only the wait.
-        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        let _ = kill_process_group(child, Signal::KILL);
         // It may have moved to another group.
-        let _ = child.kill();
+        let _ = kill_process(child, Signal::KILL);
     }
-    let code = child.wait()?.code();
+    let ended = retry_on_intr(|| waitpid(Some(child), WaitOptions::empty()))?;
+    let code = ended.and_then(|(_, status)| status.exit_status());
     let output = output.text();
     Ok(match (exited?, code) {
         (true, Some(0)) => (Status::Passing, output),
@@ -91,13 +82,13 @@ fn unpin() {
 /// Reads output until the child exits (true) or the time is over (false). A process that the child leaves behind
 /// may keep the pipe open, so its end is not awaited.
 fn collect(
-    child: &Child,
+    child: Pid,
     mut pipe: PipeReader,
     output: &mut Tail,
     timeout: Duration,
 ) -> io::Result<bool> {
     let started = Instant::now();
-    let exit = pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
+    let exit = pidfd_open(child, PidfdFlags::empty())?;
     let mut watched = [exit.as_raw_fd(), pipe.as_raw_fd()];
     let mut buffer = vec![0; READ_BYTES];
     while let Some(left) = timeout.checked_sub(started.elapsed()) {
