@@ -46,6 +46,21 @@ export function catalogTests(world) {
     await shows(page, "main", "This node is not in the catalog");
   });
 
+  it("gives an instance without a check the health of its failing node", async (test) => {
+    const onNode = (fields) => world.server.put("catalog/register", { Node: "n3", Address: "192.0.2.4", ...fields });
+    const setStatus = (Status) => onNode({ Check: { CheckID: "alive", Name: "Alive", Status, Output: "silent" } });
+    await onNode({ Service: { Service: "bare" } });
+    const page = await world.open(test, "services?q=bare");
+    await shows(page, "tbody tr", "bare", "No checks");
+    await setStatus("critical");
+    await shows(page, "tbody tr", "bare", "Critical", "Alive: silent");
+    await onNode({ Service: { Service: "bare-later" } });
+    await shows(page, "tbody tr", "bare-later", "Critical");
+    await setStatus("passing");
+    await shows(page, "tbody tr", "bare-later", "No checks");
+    await world.server.put("catalog/deregister", { Node: "n3" });
+  });
+
   it("renders a long list in steps, and searches all of it", async (test) => {
     const nodes = Array.from({ length: 120 }, (_, at) => ({ Node: `many-${at}`, Address: "192.0.2.2" }));
     await world.server.put("txn", nodes.map((Node) => ({ Node: { Verb: "set", Node } })));

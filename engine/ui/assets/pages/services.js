@@ -1,18 +1,25 @@
 // The list of services, and one service with its instances.
 
-import { pathOf } from "../api.js";
+import { pathOf, request } from "../api.js";
 import { h, patch } from "../dom.js";
 import { address } from "../format.js";
 import { checkCounts, checkList, checkTexts, firstFailure, groupChecks } from "../health.js";
 import { healthBadge, summary, worstFirst } from "../health.js";
+import { repeat } from "../live.js";
 import { href } from "../routes.js";
 import { List, Sources, heading, link, metaPairs, mono, muted, table, tags } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
-/** @import { Check, Instance } from "../types.js" */
+/** @import { Check, Instance, Service } from "../types.js" */
 /** @import { Column, Page } from "../widgets.js" */
 /** @typedef {{name: string, tags: string[], checks: Check[]}} ServiceRow */
 /** @typedef {{name: string, instance: Instance, checks: Check[]}} InstanceRow */
+
+/** How long the services of a failing node are shown before they are read again. */
+const NODE_REFRESH_MS = 10_000;
+/** With the pause between two steps, this bounds the load when many nodes fail at once. */
+const NODES_PER_STEP = 50;
+const STEP_PAUSE_MS = 500;
 
 /** @type {Column<ServiceRow>[]} */
 const COLUMNS = [
@@ -40,34 +47,87 @@ export function servicesPage(end) {
   let services;
   /** @type {Reply<Check[]> | undefined} */
   let checks;
+  const failing = new FailingNodes();
   const show = () => {
-    const rows = services && checks && serviceRows(services.data ?? {}, checks.data ?? []);
+    const rows = services && checks && serviceRows(services.data ?? {}, checks.data ?? [], failing.byService());
     patch(totals, summary(rows));
     list.show(rows);
   };
   sources.follow("catalog/services", (/** @type {typeof services} */ reply) => {
     services = reply;
+    failing.expire();
     show();
   });
   sources.follow("health/state/any", (/** @type {typeof checks} */ reply) => {
     checks = reply;
+    failing.update(reply?.data ?? []);
     show();
   });
+  /** @param {AbortSignal} signal */
+  const step = async (signal) => {
+    if (await failing.read(signal)) show();
+    return STEP_PAUSE_MS;
+  };
+  // The two queries above report the failures.
+  void repeat(end, step, () => {});
   return { title: "Services", content: [heading(["Services"], totals, list.search), sources.notices, list.element] };
 }
 
 /**
- * A service has its own checks, and those of the nodes that run them.
+ * The services of the nodes that have a failing node check. The list of checks does not show an instance without a
+ * check of its own, and no endpoint lists all instances, so these nodes are read one by one.
+ */
+class FailingNodes {
+  /** @type {Map<string, {services: string[], dueAt: number}>} */
+  #nodes = new Map();
+
+  /** @param {Check[]} checks all checks of the catalog */
+  update(checks) {
+    const failed = checks.filter((check) => !check.ServiceID && check.Status !== "passing");
+    this.#nodes = new Map(failed.map(({ Node }) => [Node, this.#nodes.get(Node) ?? { services: [], dueAt: 0 }]));
+  }
+
+  /** Makes all nodes due, in their present order. */
+  expire() {
+    for (const node of this.#nodes.values()) node.dueAt -= NODE_REFRESH_MS;
+  }
+
+  /**
+   * Reads the nodes that are due longest, and returns whether there were any.
+   * @param {AbortSignal} signal
+   */
+  async read(signal) {
+    const due = [...this.#nodes].filter(([, node]) => node.dueAt <= Date.now());
+    for (const [name, node] of due.sort(([, a], [, b]) => a.dueAt - b.dueAt).slice(0, NODES_PER_STEP)) {
+      /** @type {Reply<{Services: Record<string, Service> | null}> | null} */
+      const reply = await request(pathOf("catalog/node", name), { query: { stale: true }, signal }).catch(() => null);
+      signal.throwIfAborted();
+      if (reply) node.services = Object.values(reply.data?.Services ?? {}).map((service) => service.Service);
+      node.dueAt = Date.now() + NODE_REFRESH_MS;
+    }
+    return due.length > 0;
+  }
+
+  byService() {
+    const instances = [...this.#nodes].flatMap(([Node, { services }]) => services.map((name) => ({ Node, name })));
+    return Map.groupBy(instances, ({ name }) => name);
+  }
+}
+
+/**
+ * A service has its own checks, those of the nodes that run them, and those of its failing nodes.
  * @param {Record<string, string[]>} services
  * @param {Check[]} checks
+ * @param {Map<string, {Node: string}[]>} failing by service, its instances on failing nodes
  * @returns {ServiceRow[]}
  */
-function serviceRows(services, checks) {
+function serviceRows(services, checks, failing) {
   const byService = groupChecks(checks, "ServiceName");
   const byNode = groupChecks(checks.filter((check) => !check.ServiceID), "Node");
   const rows = Object.entries(services).map(([name, serviceTags]) => {
     const own = byService.get(name) ?? [];
-    const ofNodes = [...groupChecks(own, "Node").keys()].flatMap((node) => byNode.get(node) ?? []);
+    const nodes = new Set([...own, ...(failing.get(name) ?? [])].map(({ Node }) => Node));
+    const ofNodes = [...nodes].flatMap((node) => byNode.get(node) ?? []);
     return { name, tags: serviceTags, checks: [...own, ...ofNodes] };
   });
   return worstFirst(rows);
