@@ -46,6 +46,12 @@ impl Log {
         Some(self.segments.bytes_ahead(config)?.saturating_sub(taken))
     }
 
+    /// Whether a lack of [space](Self::space) ends with the preparation of a segment that is under way.
+    #[doc(hidden)]
+    pub fn awaits_segment(&self) -> bool {
+        self.segments.is_preparing(&self.config)
+    }
+
     /// Shards to be snapshotted: their entries hold back more than half of `log_bytes_max`, a damaged segment, or
     /// the segment that a log on a full disk has to recycle next.
     pub fn pinned(&self) -> Vec<ShardId> {

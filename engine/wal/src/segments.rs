@@ -149,6 +149,13 @@ impl Segments {
         self.disk_bytes_max.is_some() && self.blocked.is_some() && self.live.len() > 1
     }
 
+    /// Whether the next segment is being prepared, and neither a failure nor a limit stands in its way.
+    pub fn is_preparing(&self, config: &LogConfig) -> bool {
+        matches!(self.background, Some(Background::Prepare { .. }))
+            && self.blocked.is_none()
+            && self.needed_bytes() <= config.log_bytes_max
+    }
+
     /// Whether batches may be written into the segment.
     pub fn is_ready(&self, no: SegmentNo) -> bool {
         let mut files = self.live.iter().rev().chain(&self.prepared);

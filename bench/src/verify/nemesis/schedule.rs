@@ -346,7 +346,10 @@ impl Torment {
         const NOTICED_MAX: Duration = Duration::from_secs(5);
         let leader = servers.leader().filter(|_| self.dice.once_in(2));
         let one = leader.unwrap_or(one);
-        let said = |servers: &Servers| servers.said(one, "No space left on device");
+        // A server logs each of them once per shortage, and may notice it before a write fails.
+        let lines = ["No space left on device", "no space left, so writes"];
+        let said =
+            |servers: &Servers| -> usize { lines.iter().map(|line| servers.said(one, line)).sum() };
         let (before, deadline) = (said(servers), Instant::now() + NOTICED_MAX);
         // Again and again, since what the server removes makes room.
         while said(servers) == before && Instant::now() < deadline {

@@ -226,7 +226,7 @@ impl Shard {
         let most = match low {
             true => 0,
             // The log spends a sixteenth more than the payload.
-            false => (room.bytes / 17 * 16).min(UNLIMITED as u64) as i64,
+            false => (room.expected_bytes / 17 * 16).min(UNLIMITED as u64) as i64,
         };
         admission.share = share;
         admission.own = Disk {

@@ -41,7 +41,8 @@ impl AppliedBytes {
 
     /// What is left of a reported room at the last sample, bytes.
     pub fn left_of(&self, disk: &Disk) -> i64 {
-        if disk.full {
+        // A full log with room only waits for its next segment.
+        if disk.full && disk.room_bytes.is_none_or(|room| room <= 0) {
             return EXHAUSTED;
         }
         let (Some(room), Some((_, now))) = (disk.room_bytes, self.0.back()) else {
@@ -80,6 +81,21 @@ mod tests {
         };
         assert_eq!([5, 19, 20, 30, 35].map(left), [400, 400, 600, 1000, 1000]);
         assert_eq!(applied.left_of(&Disk::default()), UNLIMITED);
+    }
+
+    #[test]
+    fn a_full_log_is_exhausted_unless_it_reports_room() {
+        let mut applied = AppliedBytes::default();
+        applied.sample(0, 0);
+        let left = |room_bytes| {
+            applied.left_of(&Disk {
+                full: true,
+                room_bytes,
+                ..Disk::default()
+            })
+        };
+        let found = [None, Some(0), Some(9)].map(left);
+        assert_eq!(found, [EXHAUSTED, EXHAUSTED, 9]);
     }
 
     #[test]

@@ -23,20 +23,28 @@ pub struct LogRoom {
     pub full: Option<String>,
     /// Bytes left; `u64::MAX` if the size of the disk is not known.
     pub bytes: u64,
+    /// The same once the segment that is being prepared is ready. The credit outlasts a turn, so it uses this.
+    pub expected_bytes: u64,
 }
 
 impl LogRoom {
     /// The room in `log` now.
     pub fn of(log: &Log) -> Self {
         let bytes = log.room_bytes().unwrap_or(u64::MAX);
-        let why = match log.space() {
-            Space::Ok if bytes > 0 => return Self { full: None, bytes },
-            Space::Ok => "the disk has no room for another log segment".to_owned(),
-            Space::Full { why } => why,
+        let full = match log.space() {
+            Space::Ok if bytes > 0 => None,
+            Space::Ok => Some("the disk has no room for another log segment".to_owned()),
+            Space::Full { why } => Some(why),
+        };
+        let (bytes, expected_bytes) = match full {
+            None => (bytes, bytes),
+            Some(_) if log.awaits_segment() => (0, bytes),
+            Some(_) => (0, 0),
         };
         Self {
-            full: Some(why),
-            bytes: 0,
+            full,
+            bytes,
+            expected_bytes,
         }
     }
 

@@ -120,6 +120,33 @@ fn a_follower_without_room_holds_up_nobody_and_returns_after_a_deletion() {
 }
 
 #[test]
+fn followers_that_wait_for_a_segment_cause_no_refusal() {
+    let mut world = World::new(25, 3, 0, u64::MAX);
+    (0..3).for_each(|at| world.set_usable(at, 1 << 40));
+    world.steps(600);
+    let leader = world.leading();
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let finish_background_at = |world: &mut World, when_ns: u64| {
+        for at in followers {
+            let later = &mut world.nodes[at].later;
+            later.iter_mut().for_each(|done| done.0 = when_ns);
+        }
+    };
+    // More than two segments, and then longer than a write waits for space.
+    for step in 0..800 {
+        world.load(leader, 1, usize::from(step < 300));
+        let soon_ns = world.now + 10 * MS;
+        finish_background_at(&mut world, soon_ns);
+    }
+    for at in followers {
+        let log = world.core(at).log_mut();
+        assert!(log.space() != curia_wal::Space::Ok && log.awaits_segment());
+    }
+    world.settle();
+    assert_eq!((world.acknowledged.len(), world.refused.len()), (300, 0));
+}
+
+#[test]
 fn the_scrub_replaces_damaged_files_without_a_peer() {
     let mut world = World::new(24, 1, 0, 300 << 10);
     world.steps(300);
