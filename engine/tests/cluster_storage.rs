@@ -11,7 +11,7 @@ use crate::cluster::{
     wait_for,
 };
 
-const VALUE: [u8; 64 << 10] = [b'v'; 64 << 10];
+static VALUE: [u8; 64 << 10] = [b'v'; 64 << 10];
 const REFUSING: &str = "no space left, so writes are refused";
 
 /// Repeats a request until it succeeds.

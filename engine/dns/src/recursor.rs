@@ -79,14 +79,14 @@ async fn exchange(recursor: SocketAddr, request: &Request) -> io::Result<Vec<u8>
         let header = Header::from_bytes(&response).ok();
         let header = header.filter(|it| it.id == id && it.message_type == MessageType::Response);
         match header.map(|header| header.response_code) {
-            Some(ResponseCode::NoError | ResponseCode::NXDomain) => {
-                if request.has_question_of(&response) {
-                    response[..2].copy_from_slice(&request.message[..2]);
-                    return Ok(response);
-                }
+            Some(ResponseCode::NoError | ResponseCode::NXDomain)
+                if request.has_question_of(&response) =>
+            {
+                response[..2].copy_from_slice(&request.message[..2]);
+                return Ok(response);
             }
+            Some(ResponseCode::NoError | ResponseCode::NXDomain) | None => {}
             Some(code) => return Err(io::Error::other(code.to_string())),
-            None => {}
         }
     }
 }

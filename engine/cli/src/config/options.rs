@@ -281,6 +281,10 @@ mod tests {
 
     use super::*;
 
+    fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
+        super::acl(layer, SecurityOptions::default(), out)
+    }
+
     fn with<T>(file: Value, read: impl Fn(&Layer, &mut Findings) -> T) -> (T, Vec<String>) {
         let mut layer = Layer::default();
         layer.set_all(file, &|key| key.to_string());

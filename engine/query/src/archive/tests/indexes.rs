@@ -63,7 +63,7 @@ fn take(fsm: &mut Fsm, step: &[u8]) {
 }
 
 /// Calls `each` with table, primary key, modify index and canonical bytes of the rows that an archive keeps.
-fn each_row(fsm: &Fsm, each: &mut dyn FnMut(&'static str, &[u8], u64, Vec<u8>)) {
+fn each_row(fsm: &Fsm, each: &mut impl FnMut(&'static str, &[u8], u64, Vec<u8>)) {
     macro_rules! tables {
         ($($Def:ident)*) => {$(
             let mut cursor = $Def::of(fsm.store().tables()).view().cursor();
