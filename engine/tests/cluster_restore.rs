@@ -1,4 +1,4 @@
-//! Tests of restores into real clusters: rows and their indexes, waiting clients, restarts and several shards.
+//! Tests of restores into real clusters: rows and their indexes, waiting clients, failures, shards and datacenters.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -142,6 +142,57 @@ fn rebuilt_clusters_of_one_and_three_have_every_row_with_its_indexes() {
     }
 }
 
+#[test]
+fn a_restore_continues_after_the_leader_is_killed() {
+    let source = Group::formed(1, &[]);
+    write_keys(&source[0]);
+    let bulk = |at: u8| (format!("/v1/kv/bulk/{at}?raw"), vec![at; 400_000]);
+    for (path, value) in (0..16).map(bulk) {
+        put(&source[0], &path, value);
+    }
+    let expected = rows(&source[0], &[], "consistent");
+    let archive = get(&source[0], "/v1/snapshot");
+    drop(source);
+
+    let mut group = Group::formed(3, &[&SNAPSHOTS[..], &[STEADY]].concat());
+    let (restored, through) = wait_for("a kill between two steps of a restore", || {
+        let leader = group.wait_for_leader();
+        let (through, other) = ((leader + 1) % 3, (leader + 2) % 3);
+        group[leader].put_through_elections("/v1/kv/old", b"1");
+        let applied = |group: &Group| group[leader].metric("curia.raft.applied_index");
+        let before = applied(&group);
+        let http = Http::new(group[through].http_address(), 2 * PATIENCE);
+        let body = archive.body.clone();
+        let restore = thread::spawn(move || http.put("/v1/snapshot", &body));
+        wait_for("some pieces are loaded", || {
+            check(applied(&group) >= before + 12.0, String::new)
+        });
+        // While the contacted server is paused, it proposes no further step.
+        group[through].pause();
+        let old = group[other].http().get("/v1/kv/old?stale");
+        let is_midway = old.is_ok_and(|answer| answer.status == 200);
+        if is_midway {
+            group[leader].kill();
+        }
+        group[through].resume();
+        let restored = restore.join().unwrap().expect("an answer");
+        assert_eq!(restored.status, 200, "{}", restored.text());
+        check(is_midway, || "the restore had ended".to_owned()).map(|()| (restored, through))
+    });
+    assert!(index(&restored) > index(&archive));
+
+    group.start_all();
+    wait_for_rows(&group, &[], &expected);
+    for (path, value) in (0..16).map(bulk) {
+        assert!(get(&group[through], &path).body == value, "{path}");
+    }
+    let folders = get(&group[through], "/v1/kv/?keys&separator=/").json();
+    assert_eq!(
+        folders,
+        json!(["a/", "b/", "bulk/", "c/", "d/", "e/", "f/"])
+    );
+}
+
 /// Opens a watch of `a/` that resumes after `index`.
 fn watch(server: &Server, index: u64) -> impl Iterator<Item = String> + use<> {
     let mut socket = TcpStream::connect(server.http_address()).expect("a connection");
@@ -222,4 +273,40 @@ fn archives_move_between_clusters_with_different_numbers_of_shards() {
             assert!(index(&written) > index(&archive));
         }
     }
+}
+
+#[test]
+fn a_restored_secondary_datacenter_catches_up_with_its_primary() {
+    let dc1 = Group::formed(1, &["-datacenter=dc1", "-set=primary_datacenter=dc1"]);
+    let seed = format!("-retry-join-wan={}:8302", dc1[0].ip);
+    let dc2 = Group::formed(
+        1,
+        &["-datacenter=dc2", "-set=primary_datacenter=dc1", &seed],
+    );
+    let (primary, secondary) = (&dc1[0], &dc2[0]);
+    let write = |name: &str| {
+        let entry = json!({"Kind": "service-defaults", "Name": name});
+        put(primary, "/v1/config", entry.to_string());
+    };
+    let wait_for_copies = |expected: Value| {
+        wait_for("the primary's config entries", || {
+            let entries = get(secondary, "/v1/config/service-defaults").json();
+            let names = entries.as_array().into_iter().flatten();
+            let names = Value::from_iter(names.map(|entry| entry["Name"].clone()));
+            check(names == expected, || names.to_string())
+        });
+    };
+    write("a");
+    wait_for_copies(json!(["a"]));
+    put(secondary, "/v1/kv/k", "saved");
+    let archive = get(secondary, "/v1/snapshot");
+    write("b");
+    wait_for_copies(json!(["a", "b"]));
+    put(secondary, "/v1/kv/k", "changed");
+
+    put(secondary, "/v1/snapshot", archive.body);
+    assert_eq!(get(secondary, "/v1/kv/k?raw").text(), "saved");
+    wait_for_copies(json!(["a", "b"]));
+    write("c");
+    wait_for_copies(json!(["a", "b", "c"]));
 }

@@ -11,7 +11,6 @@ use crate::{
         acl::{ROOT, with},
         check,
         group::{Group, STEADY},
-        http::Row,
         load::Load,
         server::Server,
         wait_for,
@@ -96,18 +95,7 @@ fn rows(file: &Path) -> BTreeSet<String> {
             && row["Data"]["Key"] != "consul-snapshot/lock"
     };
     let rows = decode(file).into_iter().filter(is_state);
-    rows.map(|mut row| {
-        remove_indexes(&mut row);
-        row.to_string()
-    })
-    .collect()
-}
-
-fn remove_indexes(value: &mut Value) {
-    if let Value::Object(fields) = value {
-        fields.retain(|name, _| !matches!(&**name, "CreateIndex" | "ModifyIndex"));
-        fields.values_mut().for_each(remove_indexes);
-    }
+    rows.map(|row| row.to_string()).collect()
 }
 
 /// The keys of the load in an archive that were written up to `index`.
@@ -235,11 +223,7 @@ fn a_cluster_is_rebuilt_from_s3_after_the_loss_of_the_leading_agent_and_all_serv
             });
         }
         let restored = new.wait_for_equal_rows(&history.prefixes());
-        let pair = |row: &Row| (row.key.clone(), row.value.clone());
-        assert!(
-            restored.iter().map(pair).eq(written.iter().map(pair)),
-            "{size} servers"
-        );
+        assert!(restored == written, "{size} servers");
         let found = rows(&again);
         let differing: Vec<_> = found.symmetric_difference(&expected).take(10).collect();
         assert!(differing.is_empty(), "{size} servers: {differing:#?}");

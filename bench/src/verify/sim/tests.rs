@@ -42,11 +42,27 @@ fn a_few_seeds_crash_lose_install_and_repair() {
     assert!(counts.faults > 1000, "{counts:?}");
     assert!(counts.repairs > 5, "{counts:?}");
     assert!(counts.installs > 0, "{counts:?}");
-    assert!(counts.rotted > 5 && counts.restores > 0, "{counts:?}");
+    assert!(counts.rotted > 5, "{counts:?}");
     assert!(counts.joins > 5 && counts.removals > 5, "{counts:?}");
     assert!(counts.wipes > 0 && counts.moves > 5, "{counts:?}");
     assert!(counts.changes > 20 && counts.transfers > 5, "{counts:?}");
     // Some need a snapshot or old entries to be fetched, which is rare in runs as short as these.
     let struck: Vec<Point> = buggify::struck().collect();
     assert!(struck.len() > Point::ALL.len() / 2, "only {struck:?}");
+}
+
+/// Few seeds have restorers, and a short run ends before the feature level is raised and the pieces are loaded.
+#[test]
+fn longer_runs_complete_restores() {
+    let wishes = (1..).map(|seed| Wish::of(seed, 500));
+    let wishes = wishes.filter(|wish| Plan::draw(wish).restore_shard.is_some());
+    let mut restores = 0;
+    for wish in wishes.take(40) {
+        let outcome = run(&wish).unwrap_or_else(|why| panic!("SEED={}: {why}", wish.seed));
+        restores += outcome.counts.restores;
+        if restores >= 5 {
+            return;
+        }
+    }
+    panic!("only {restores} restores were completed");
 }

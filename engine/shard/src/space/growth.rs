@@ -3,7 +3,10 @@
 //! Only a shard that is short of space asks, so ordinary writes are not decoded for this.
 
 use curia_fsm::{
-    config::ConfigVerb, queries::QueryVerb, records::RecordOp, restore::RestoreStep,
+    config::ConfigVerb,
+    queries::QueryVerb,
+    records::RecordOp,
+    restore::{RestoreStep, piecewise::Step},
     sessions::SessionVerb,
 };
 use wire::{Command, KvVerb, TxnVerb};
@@ -39,9 +42,12 @@ impl Growth {
                     false => Self::Grows,
                 }
             }
-            Ok(Command::Record(record)) => {
-                RecordOp::decode(&record).map_or(Self::Grows, |op| Self::of_record(&op))
-            }
+            Ok(Command::Record(record)) => match Step::decode(&record) {
+                // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.
+                Some(Step::Switch { .. }) => Self::Shrinks,
+                Some(Step::Open { .. } | Step::Load { .. }) => Self::Grows,
+                None => RecordOp::decode(&record).map_or(Self::Grows, |op| Self::of_record(&op)),
+            },
             _ => Self::Grows,
         };
         match growth {
@@ -92,6 +98,24 @@ mod tests {
     use wire::KvCommand;
 
     use super::*;
+
+    #[test]
+    fn a_restore_can_end_without_room_but_not_load() {
+        let id = || "r".to_owned();
+        let load = Step::Load {
+            id: id(),
+            number: 1,
+            bytes: vec![0],
+        };
+        let switch = Step::Switch {
+            id: id(),
+            pieces: 1,
+            servers: Vec::new(),
+        };
+        let abort = RecordOp::Restore(RestoreStep::Abort { id: id() });
+        let found = [load.encode(), switch.encode(), abort.encode()].map(|it| Growth::of(&it));
+        assert_eq!(found, [Growth::Grows, Growth::Shrinks, Growth::Shrinks]);
+    }
 
     #[test]
     fn a_lock_with_a_large_value_is_data() {

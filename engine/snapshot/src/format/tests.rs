@@ -13,7 +13,7 @@ use wire::{ClusterId, Command, Index, KvCommand, KvRowRef, KvVerb, ShardId, Term
 
 use super::{
     CHUNK_FILL_BYTES, CHUNK_HEADER_BYTES, CONFIGURATION_BYTES_MAX, FOOTER_BYTES, HEADER_BYTES,
-    SnapshotError, SnapshotLoader, SnapshotMeta, SnapshotWriter, header,
+    SnapshotError, SnapshotLoader, SnapshotMeta, SnapshotVerifier, SnapshotWriter, header,
 };
 
 const CLUSTER: ClusterId = wire::Uuid([0xc1; 16]);
@@ -528,8 +528,11 @@ fn a_snapshot_holds_the_staged_state_of_a_restore() {
     let reloaded = |fsm: &Fsm, staged: Option<&curia_state::Tables>| {
         let writer =
             SnapshotWriter::with_staged(fsm.view(), staged, CLUSTER, ShardId(3), Bytes::new());
+        let file = pieces(writer, 64).concat();
+        let mut verifier = SnapshotVerifier::default();
+        assert_eq!((verifier.push(&file), verifier.finish()), (Ok(()), Ok(())));
         let mut loader = SnapshotLoader::new();
-        loader.push(&pieces(writer, 64).concat())?;
+        loader.push(&file)?;
         loader.finish().map(|(fsm, _)| fsm)
     };
     let (mut running, mut restarted) = (small(), small());
