@@ -347,12 +347,13 @@ fn joins(server: &Server) {
 fn a_wiped_server_that_starts_first_waits_for_its_cluster() {
     let mut group = Group::formed(3, &[]);
     first_write(&group[0]);
-    wait_for("feature level 2 on the survivors", || {
+    let level = f64::from(curia_fsm::FEATURE_LEVEL);
+    wait_for("the feature level on the survivors", || {
         let is_raised = |server: &Server| {
             let metrics = server.http().get("/v1/agent/metrics").unwrap().json();
             let mut gauges = metrics["Gauges"].as_array().unwrap().iter();
             gauges.any(|it| {
-                it["Name"].as_str().unwrap().ends_with("feature_level") && it["Value"] == 2.0
+                it["Name"].as_str().unwrap().ends_with("feature_level") && it["Value"] == level
             })
         };
         check(group.servers.iter().all(is_raised), || "not yet".to_owned())
