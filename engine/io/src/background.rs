@@ -202,7 +202,7 @@ impl Images {
         let file = File::open(self.0.join(name))?;
         if offset == 0 {
             // The scrub has to read the device and not the page cache. The read is valid either way.
-            let _ = self.dir().and_then(|dir| dir.drop_cached(name));
+            let _ = crate::dir::drop_cached(&file);
         }
         let mut bytes = vec![0; length];
         let mut filled = 0;

@@ -103,14 +103,7 @@ impl Disk for Dir {
     }
 
     fn drop_cached(&self, name: &str) -> io::Result<()> {
-        let file = File::open(self.path_of(name))?;
-        // SAFETY: a descriptor that `file` owns, and no pointers.
-        let code =
-            unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-        match code {
-            0 => Ok(()),
-            errno => Err(io::Error::from_raw_os_error(errno)),
-        }
+        drop_cached(&File::open(self.path_of(name))?)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -136,6 +129,16 @@ fn is_aligned(offset: u64, bytes: &[u8]) -> bool {
         && whole(offset as usize)
         && whole(bytes.len())
         && whole(bytes.as_ptr() as usize)
+}
+
+/// [`Disk::drop_cached`] for an open file.
+pub(crate) fn drop_cached(file: &File) -> io::Result<()> {
+    // SAFETY: a descriptor that `file` owns, and no pointers.
+    let code = unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    match code {
+        0 => Ok(()),
+        errno => Err(io::Error::from_raw_os_error(errno)),
+    }
 }
 
 #[cfg(test)]
