@@ -76,6 +76,7 @@ async fn answer<G: Gateway>(
             body: LinkBody::of(body),
             peer,
             rules,
+            body_timeout: context.limits().body_timeout,
         };
         return internal_response(routes.answer(call).await);
     }

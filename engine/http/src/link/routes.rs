@@ -7,6 +7,7 @@ use std::{net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use curia_config::http_rules::HttpRules;
+use futures_lite::FutureExt;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use wire::{Failure, FailureKind, limits};
 
@@ -47,6 +48,7 @@ pub struct LinkCall {
     /// The caller.
     pub peer: LinkPeer,
     pub(crate) rules: Rc<HttpRules>,
+    pub(crate) body_timeout: Duration,
 }
 
 impl LinkCall {
@@ -62,8 +64,19 @@ impl LinkCall {
 
     /// Reads the whole body, which must not exceed `bytes_max`.
     pub async fn payload(&mut self, bytes_max: usize) -> Result<Bytes, Failure> {
-        let whole = self.body.whole(bytes_max).await;
+        let late = self.late();
+        let whole = self.body.whole(bytes_max).or(late).await;
         whole.map_err(|Broken(why)| Failure::new(FailureKind::Invalid, why))
+    }
+
+    /// Fails once the time for receiving a body is over.
+    pub fn late<T>(&self) -> impl Future<Output = Result<T, Broken>> + use<T> {
+        let timeout = self.body_timeout;
+        async move {
+            glommio::timer::sleep(timeout).await;
+            let why = format!("the body was not received within {timeout:?}");
+            Err(Broken(why))
+        }
     }
 }
 
@@ -129,4 +142,24 @@ async fn result_of(response: Response<LinkBody>) -> Result<LinkBody, Failure> {
 
 fn lost(Broken(why): Broken) -> Failure {
     Failure::new(FailureKind::OutcomeUnknown, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_that_does_not_end_times_out() {
+        let mut call = LinkCall {
+            name: "sync".into(),
+            token: String::new(),
+            body: LinkBody::streamed(futures_lite::stream::pending()),
+            peer: LinkPeer::default(),
+            rules: Rc::default(),
+            body_timeout: Duration::from_millis(5),
+        };
+        let failure = glommio::LocalExecutor::default().run(call.payload(1));
+        let why = failure.unwrap_err().message;
+        assert_eq!(why, "the body was not received within 5ms");
+    }
 }

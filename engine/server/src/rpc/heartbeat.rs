@@ -44,7 +44,7 @@ pub(super) async fn answer(serving: Rc<Serving>, mut call: LinkCall) -> Result<L
         return Err(Failure::new(FailureKind::NotMember, why));
     }
     let mut heartbeats = Lines::new(std::mem::take(&mut call.body));
-    let first = heartbeats.next().await.map_err(invalid)?;
+    let first = heartbeats.next().or(call.late()).await.map_err(invalid)?;
     let node: Node = serde_json::from_slice(&first).map_err(invalid)?;
     let id = Uuid::parse(&node.id).ok_or_else(|| invalid("the node has no id"))?;
     if node.datacenter != serving.router.info().datacenter {
