@@ -99,7 +99,7 @@ impl Replication {
     }
 
     /// Decodes a record command; `None` if it is another one.
-    pub(crate) fn decode(command: &RecordCommand<'_>) -> Option<Self> {
+    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
         if command.kind != level::KIND {
             return None;
         }

@@ -6,6 +6,7 @@ use curia_fsm::{
     config::ConfigVerb,
     queries::QueryVerb,
     records::RecordOp,
+    replication::Replication,
     restore::{RestoreStep, piecewise::Step},
     sessions::SessionVerb,
 };
@@ -46,7 +47,14 @@ impl Growth {
                 // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.
                 Some(Step::Switch { .. }) => Self::Shrinks,
                 Some(Step::Open { .. } | Step::Load { .. }) => Self::Grows,
-                None => RecordOp::decode(&record).map_or(Self::Grows, |op| Self::of_record(&op)),
+                None => match Replication::decode(&record) {
+                    // Revocations in the primary datacenter must arrive.
+                    Some(Replication::Copy { put, .. }) if put.is_empty() => Self::Shrinks,
+                    Some(_) => Self::Grows,
+                    None => {
+                        RecordOp::decode(&record).map_or(Self::Grows, |op| Self::of_record(&op))
+                    }
+                },
             },
             _ => Self::Grows,
         };
@@ -95,6 +103,7 @@ impl Growth {
 
 #[cfg(test)]
 mod tests {
+    use curia_fsm::replication::{Object, Source, plan};
     use wire::KvCommand;
 
     use super::*;
@@ -115,6 +124,22 @@ mod tests {
         let abort = RecordOp::Restore(RestoreStep::Abort { id: id() });
         let found = [load.encode(), switch.encode(), abort.encode()].map(|it| Growth::of(&it));
         assert_eq!(found, [Growth::Grows, Growth::Shrinks, Growth::Shrinks]);
+    }
+
+    #[test]
+    fn replicated_deletions_need_no_room() {
+        let source = Source {
+            datacenter: "dc1".into(),
+            cluster: "c".into(),
+            acls: true,
+            restore: String::new(),
+        };
+        let growth = |local: &[Object], primary: &[Object]| {
+            Growth::of(&plan(&source, local, primary)[0].encode())
+        };
+        let objects = [Object::Policy(Default::default())];
+        assert_eq!(growth(&objects, &[]), Growth::Shrinks);
+        assert_eq!(growth(&[], &objects), Growth::Grows);
     }
 
     #[test]
