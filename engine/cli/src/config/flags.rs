@@ -2,7 +2,7 @@
 //!
 //! `-config-file` and `-config-dir` form one list, because their order decides precedence. Consul's flags
 //! for features that curia lacks (or offers only as a configuration key) are treated as the corresponding
-//! keys, so a start script works unchanged and gets the key's warning. They are hidden from the help.
+//! keys, so a start script works unchanged and gets the key's warning. The help shows those in [`FLAG_HELP`].
 
 use std::path::PathBuf;
 
@@ -137,6 +137,58 @@ pub(crate) const FOREIGN_FLAGS: &[(&str, &str, bool)] = &[
     ("ui-dir", "ui_dir", false),
 ];
 
+/// The flags of [`FOREIGN_FLAGS`] that the help shows: flag, name of the value, and text.
+const FLAG_HELP: &[(&str, &str, &str)] = &[
+    (
+        "advertise-wan",
+        "IP",
+        "IP address at which other datacenters reach this server [default: the -advertise address]",
+    ),
+    ("alt-domain", "DOMAIN", "A second domain for DNS queries"),
+    (
+        "dns-port",
+        "PORT",
+        "Port for DNS queries; -1 disables it [default: 8600]",
+    ),
+    (
+        "domain",
+        "DOMAIN",
+        "Domain for DNS queries [default: consul.]",
+    ),
+    (
+        "enable-local-script-checks",
+        "BOOL",
+        "Allows script checks in configuration files",
+    ),
+    (
+        "enable-script-checks",
+        "BOOL",
+        "Allows script checks, also from the HTTP API, whose callers can then run programs",
+    ),
+    (
+        "encrypt",
+        "KEY",
+        "Cluster key from `curia keygen`. Other users can see it in the process list, so prefer a configuration file",
+    ),
+    (
+        "https-port",
+        "PORT",
+        "Port of the HTTP API over TLS [default: none]",
+    ),
+    (
+        "log-file",
+        "FILE",
+        "File that gets the log, in addition to standard output",
+    ),
+    ("log-json", "BOOL", "Writes the log as JSON lines"),
+    ("read-replica", "BOOL", "Keeps this server a non-voter"),
+    (
+        "recursor",
+        "ADDR",
+        "DNS server for names outside the domain. Repeatable",
+    ),
+];
+
 /// Columns of the list of keys in the help.
 const HELP_WIDTH: usize = 90;
 
@@ -149,10 +201,11 @@ impl Args for ForeignFlags {
         FOREIGN_FLAGS
             .iter()
             .fold(command, |command, (flag, _, bare)| {
-                let arg = Arg::new(*flag)
-                    .long(*flag)
-                    .hide(true)
-                    .action(ArgAction::Append);
+                let arg = Arg::new(*flag).long(*flag).action(ArgAction::Append);
+                let arg = match FLAG_HELP.iter().find(|(shown, ..)| shown == flag) {
+                    Some((_, value, help)) => arg.value_name(*value).help(*help),
+                    None => arg.hide(true),
+                };
                 command.arg(match bare {
                     true => arg
                         .num_args(0..=1)
@@ -208,7 +261,7 @@ pub(crate) fn keys_help() -> String {
     text
 }
 
-/// Runs a server.
+/// Runs a server or a client agent.
 ///
 /// A server needs -data-dir and a way to create or find its cluster. A single server:
 ///
@@ -222,6 +275,10 @@ pub(crate) fn keys_help() -> String {
 /// A further server for a running cluster (with -read-replica it never becomes a voter):
 ///
 ///   curia agent -server -data-dir=/var/lib/curia -bind=10.0.0.4 -node=s4 -retry-join=10.0.0.1
+///
+/// A client agent, which forwards to the servers:
+///
+///   curia agent -data-dir=/var/lib/curia -bind=10.0.1.1 -retry-join=10.0.0.1
 ///
 /// A stopped or killed server needs only its data directory to restart. SIGINT and SIGTERM shut it
 /// down cleanly. SIGHUP and `curia reload` make it reload its configuration files.
@@ -327,6 +384,14 @@ mod tests {
     fn every_flag_of_consuls_has_a_key() {
         for (flag, key, _) in FOREIGN_FLAGS {
             assert!(is_key(key), "-{flag}: {key}");
+        }
+    }
+
+    #[test]
+    fn the_help_shows_only_flags_that_act() {
+        for (shown, ..) in FLAG_HELP {
+            let (_, key, _) = FOREIGN_FLAGS.iter().find(|it| it.0 == *shown).unwrap();
+            assert!(keys_read().any(|read| read == *key), "-{shown}");
         }
     }
 }
