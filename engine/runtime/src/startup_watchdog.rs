@@ -10,7 +10,7 @@
 //!   treats an interrupted sleep as an ordinary wake-up, and polls again;
 //! - from then until startup is over, a glommio timer bounds each sleep.
 //!
-//! A serving executor always has a timer (ticks, the check for shutdown), so the race can cost at most
+//! A serving executor always has a timer (ticks, the wait for the shutdown), so the race can cost at most
 //! the time until that timer fires.
 //!
 //! Invariant: no signal is sent once the main task runs, so the code it calls need not handle

@@ -23,7 +23,7 @@ use curia_cluster::{bootstrap::Own, departure::Departure, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, changes::InForce};
 use curia_consensus::Configuration;
 use curia_gateway::{ServerInfo, metrics::Counted};
-use curia_http::{HttpService, wan::Wan};
+use curia_http::{HttpService, link::Latch, wan::Wan};
 use curia_io::{Interest, Readiness};
 use curia_membership::Profile;
 use curia_registry::{configured::Configured, events::UserEvent};
@@ -76,8 +76,15 @@ const CLUSTER_LOOK: Duration = Duration::from_millis(5);
 /// How long a stopping executor waits until those who waited for a change have their answers.
 const WAITERS_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Between two looks at whether the server is to stop.
+/// Polling interval of the waits during a shutdown.
 const STOP_LOOK: Duration = Duration::from_millis(20);
+
+/// Longest sleep of an executor without Raft ticks. It bounds a lost wake-up of glommio
+/// ([`curia_runtime::startup_watchdog`]).
+const IDLE_SLEEP_MAX: Duration = Duration::from_millis(100);
+
+/// Longest sleep of any executor, for the same reason.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// Where a server listens.
 pub struct Listeners {
@@ -120,11 +127,12 @@ pub struct Executor {
     entries: Rc<RefCell<Vec<ConfigEntry>>>,
     /// Blocking queries of other executors, by requester and request id.
     waiting: Cancels<(u16, u64)>,
-    stopping: Rc<Cell<bool>>,
+    stopping: Latch,
     /// Only on a client agent.
     connector: OnceCell<Connector>,
     /// Why another executor cannot go on.
-    failed: Rc<RefCell<Option<String>>>,
+    failure: RefCell<String>,
+    has_failed: Latch,
 }
 
 impl Executor {
@@ -182,9 +190,10 @@ impl Executor {
             bootstrap_state,
             cluster: RefCell::default(),
             waiting: Cancels::default(),
-            stopping: Rc::default(),
+            stopping: Latch::default(),
             connector: OnceCell::new(),
-            failed: Rc::default(),
+            failure: RefCell::default(),
+            has_failed: Latch::default(),
         };
         executor.configure_http(&executor.config);
         let executor = Rc::new(executor);
@@ -288,7 +297,7 @@ impl Executor {
         self.read_parcels(inbound);
         let serving = async {
             while self.cluster.borrow().is_none() {
-                if self.stopping.get() {
+                if self.stopping.is_set() {
                     self.service.stop();
                     return Ok(());
                 }
@@ -313,9 +322,7 @@ impl Executor {
 
     /// An executor without a log has nothing to wait for when it is told to stop.
     async fn serve_connections_only(&self) -> Result<(), String> {
-        while !self.stopping.get() {
-            sleep(STOP_LOOK).await;
-        }
+        self.told_to_stop(IDLE_SLEEP_MAX).await;
         self.service.stop();
         self.waiters_answered().await;
         Ok(())
@@ -460,13 +467,18 @@ impl Executor {
         }
     }
 
+    /// Ends when the shutdown begins. Until then the executor sleeps no longer than `sleep_max` at a time.
+    async fn told_to_stop(&self, sleep_max: Duration) {
+        while !self.stopping.is_set() {
+            self.stopping.wait().or(sleep(sleep_max)).await;
+        }
+    }
+
     /// Ends when a stopping server has waited long enough, or another executor has failed.
     async fn stopped(&self) -> Result<(), String> {
-        while !self.stopping.get() {
-            if let Some(why) = self.failed.borrow().clone() {
-                return Err(why);
-            }
-            sleep(STOP_LOOK).await;
+        (self.told_to_stop(SLEEP_MAX).or(self.has_failed.wait())).await;
+        if !self.stopping.is_set() {
+            return Err(self.failure.take());
         }
         self.service.stop();
         sleep(STOP_PATIENCE).await;
@@ -480,7 +492,7 @@ impl Executor {
             let is_admitted = self.router.upstream().is_some_and(|it| it.is_admitted());
             leader.here || leader.server.is_some() || is_admitted
         };
-        systemd::report_ready(has_leader, || self.stopping.get()).await;
+        systemd::report_ready(has_leader, || self.stopping.is_set()).await;
     }
 
     /// Reads the configuration again at every SIGHUP.
@@ -554,7 +566,7 @@ impl Executor {
     }
 
     fn stop(&self) {
-        self.stopping.set(true);
+        self.stopping.set();
         self.event_loop.post(Event::Shutdown);
     }
 
@@ -611,7 +623,10 @@ impl Executor {
             CoreMessage::Agent(core_message) => self.calls.take(core_message),
             CoreMessage::Refuse(why) => self.event_loop.refuse(why),
             CoreMessage::Stop => self.stop(),
-            CoreMessage::Fatal(why) => *self.failed.borrow_mut() = Some(why),
+            CoreMessage::Fatal(why) => {
+                self.failure.replace(why);
+                self.has_failed.set();
+            }
         }
     }
 

@@ -18,7 +18,7 @@ use curia_state::records::Node;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 
-use super::{Executor, STOP_LOOK, STOP_PATIENCE};
+use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK, STOP_PATIENCE};
 use crate::{
     routing::upstream::Upstream,
     startup::{
@@ -31,9 +31,6 @@ use crate::{
 
 /// The file with the addresses of the servers, one per line. It is only a hint for the next start.
 const SERVERS_FILE: &str = "known-servers";
-/// Between two looks at whether to stop. The timer also bounds a lost wake-up of glommio
-/// ([`curia_runtime::startup_watchdog`]).
-const IDLE_LOOK: Duration = Duration::from_millis(100);
 /// How long a leaving client waits for its deregistration.
 const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -105,12 +102,7 @@ impl Executor {
             connector.run().await;
             std::future::pending().await
         };
-        let told_to_stop = async {
-            while !self.stopping.get() {
-                sleep(IDLE_LOOK).await;
-            }
-        };
-        told_to_stop.or(attached).await;
+        self.told_to_stop(IDLE_SLEEP_MAX).or(attached).await;
         self.service.stop();
         upstream.stop();
         let deadline = Instant::now() + STOP_PATIENCE;

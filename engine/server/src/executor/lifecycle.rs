@@ -13,7 +13,7 @@ use futures_lite::FutureExt;
 use glommio::{io::BufferedFile, timer::sleep};
 use wire::{Failure, FailureKind, PeerSet, ShardId};
 
-use super::{Executor, STOP_LOOK};
+use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK};
 use crate::{
     routing::router::{Control, Pending},
     startup::{
@@ -87,9 +87,7 @@ impl Executor {
         };
         // Nothing is promised or durable before it is found, so the search may be dropped at any point.
         let told_to_stop = async {
-            while !self.stopping.get() {
-                sleep(STOP_LOOK).await;
-            }
+            self.told_to_stop(IDLE_SLEEP_MAX).await;
             None
         };
         let Some(formed) = found.or(told_to_stop).await else {

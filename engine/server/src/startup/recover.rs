@@ -1,7 +1,6 @@
 //! Recovers an executor's log from the data directory and opens its shards.
 
 use std::{
-    cell::Cell,
     io,
     path::{Path, PathBuf},
     rc::Rc,
@@ -13,7 +12,7 @@ use curia_cluster::identity::{Identity, log_path};
 use curia_config::{AgentConfig, options::MaintenanceOptions};
 use curia_consensus::LEASE_TICK_NS_MAX;
 use curia_gateway::rate_limit::Buckets;
-use curia_http::wan::WanState;
+use curia_http::{link::Latch, wan::WanState};
 use curia_io::{BackgroundLane, Dir, Disk, LogRing, RingOptions, private, random::random_u64};
 use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
@@ -145,7 +144,7 @@ pub struct RepairTransport<'a> {
     /// The event loop of the log's executor: its peer connections and its mailbox.
     pub event_loop: &'a Rc<EventLoop>,
     /// Whether the server is to stop.
-    pub stopping: &'a Cell<bool>,
+    pub stopping: &'a Latch,
     /// Starts accepting messages from peers. Called before the first request is sent.
     pub open_port: &'a dyn Fn(),
 }
@@ -297,7 +296,7 @@ async fn open(
         match startup.advance(boottime_ns(), disks, &mut effects)? {
             Progress::Opened(opened) => break opened,
             Progress::Repaired(_) => continue,
-            Progress::Waiting if reach.stopping.get() => {
+            Progress::Waiting if reach.stopping.is_set() => {
                 return Err("stopped while the log was being repaired".to_owned());
             }
             Progress::Waiting => {}
