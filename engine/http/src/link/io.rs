@@ -1,6 +1,7 @@
 //! Runs hyper's HTTP/2 on a stream and on the tasks of this executor, with the settings of a link.
 
 use std::{
+    cell::RefCell,
     io,
     pin::Pin,
     task::{Context, Poll, ready},
@@ -23,6 +24,11 @@ const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 const HEADER_LIST_BYTES_MAX: u32 = 4 * HEADER_BYTES_MAX as u32;
 /// Bytes per read, which is HTTP/2's default frame size.
 const READ_BYTES: usize = 16 * 1024;
+
+thread_local! {
+    /// Shared by an executor's links. Initialising hyper's buffer instead would keep all of it resident for each.
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+}
 
 /// Spawns hyper's tasks on this executor.
 #[derive(Clone, Copy)]
@@ -99,12 +105,12 @@ impl Read for LinkIo {
         cx: &mut Context<'_>,
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        // Initialising hyper's buffer instead would keep all of it resident for each idle link.
-        let mut buffer = [0; READ_BYTES];
-        let buffer = &mut buffer[..cursor.remaining().min(READ_BYTES)];
-        let read = ready!(AsyncRead::poll_read(self.open_stream(cx)?, cx, buffer))?;
-        cursor.put_slice(&buffer[..read]);
-        Poll::Ready(Ok(()))
+        READ_BUFFER.with_borrow_mut(|buffer| {
+            let buffer = &mut buffer[..cursor.remaining().min(READ_BYTES)];
+            let read = ready!(AsyncRead::poll_read(self.open_stream(cx)?, cx, buffer))?;
+            cursor.put_slice(&buffer[..read]);
+            Poll::Ready(Ok(()))
+        })
     }
 }
 

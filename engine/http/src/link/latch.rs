@@ -40,7 +40,11 @@ impl Latch {
         let id = self.0.next_id.get();
         self.0.next_id.set(id + 1);
         let latch = self.clone();
-        LatchWait { latch, id }
+        LatchWait {
+            latch,
+            id,
+            waker: None,
+        }
     }
 }
 
@@ -48,17 +52,22 @@ impl Latch {
 pub struct LatchWait {
     latch: Latch,
     id: u64,
+    /// A copy of the registered waker, which saves a lookup on each poll.
+    waker: Option<Waker>,
 }
 
 impl Future for LatchWait {
     type Output = ();
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         if self.latch.is_set() {
             return Poll::Ready(());
         }
-        let mut wakers = self.latch.0.wakers.borrow_mut();
-        wakers.insert(self.id, cx.waker().clone());
+        if !(self.waker.as_ref()).is_some_and(|waker| waker.will_wake(cx.waker())) {
+            self.waker = Some(cx.waker().clone());
+            let mut wakers = self.latch.0.wakers.borrow_mut();
+            wakers.insert(self.id, cx.waker().clone());
+        }
         Poll::Pending
     }
 }

@@ -29,8 +29,10 @@ pub use presence::Presence;
 /// The feature level from which all servers take client agents.
 pub const CLIENTS_LEVEL: u32 = 3;
 
-/// Between two heartbeats of a client. It gives up a server that has not answered one by the next.
-pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// Between two heartbeats of a client.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// Time after which a client gives up a server that has not answered a heartbeat.
+pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two calls of [`Presence::tick`] and of [`Liveness::tick`].
 pub const TICK: Duration = Duration::from_millis(500);
 /// Most time between two ticks that counts as silence: a paused server was not listening.

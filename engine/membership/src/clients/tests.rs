@@ -146,7 +146,7 @@ fn a_silent_client_fails_within_ten_seconds_and_is_removed_after_the_reconnect_t
     for mut world in at_each_phase() {
         world.attached.remove(&2);
         let failed = world.time_until(2, Some(false));
-        assert!((6 * SECOND..=9 * SECOND).contains(&failed), "{failed:?}");
+        assert!((5 * SECOND..=9 * SECOND).contains(&failed), "{failed:?}");
         let removed = failed + world.time_until(2, None);
         assert!(removed >= RECONNECT_TIMEOUT - HEARTBEAT_INTERVAL);
         assert_eq!((world.is_alive(1), world.writes), (Some(true), 4));
@@ -154,11 +154,11 @@ fn a_silent_client_fails_within_ten_seconds_and_is_removed_after_the_reconnect_t
 }
 
 #[test]
-fn a_client_that_restarts_within_five_seconds_stays_alive_on_any_server() {
+fn a_client_that_restarts_within_four_seconds_stays_alive_on_any_server() {
     for server in 0..3 {
         for mut world in at_each_phase() {
             world.attached.remove(&2);
-            world.run(5 * SECOND);
+            world.run(4 * SECOND);
             world.attach(2, server);
             world.run(30 * SECOND);
             assert_eq!(world.writes, 2);
@@ -177,13 +177,18 @@ fn the_clients_of_a_lost_server_are_sent_on_and_have_the_full_time_to_move() {
 
 #[test]
 fn a_new_leader_gives_every_client_the_full_time() {
-    let mut world = World::new();
-    world.attached.remove(&2);
-    world.run(4 * SECOND);
-    (world.leader, world.liveness) = (2, Liveness::default());
-    assert_eq!(world.time_until(2, Some(false)), FAILED_AFTER);
-    world.run(30 * SECOND);
-    assert_eq!(world.is_alive(1), Some(true));
+    for mut world in at_each_phase() {
+        world.attached.remove(&2);
+        world.run(4 * SECOND);
+        (world.leader, world.liveness) = (2, Liveness::default());
+        let failed = world.time_until(2, Some(false));
+        assert!(
+            (FAILED_AFTER..=FAILED_AFTER + TICK).contains(&failed),
+            "{failed:?}"
+        );
+        world.run(30 * SECOND);
+        assert_eq!(world.is_alive(1), Some(true));
+    }
 }
 
 #[test]

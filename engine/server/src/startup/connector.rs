@@ -14,7 +14,9 @@ use std::{
 use bytes::Bytes;
 use curia_http::link::{Latch, Link, LinkBody, LinkRequest, open};
 use curia_io::random::random_u64;
-use curia_membership::clients::{ClusterNews, HEARTBEAT_INTERVAL, News, Standing};
+use curia_membership::clients::{
+    ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, News, Standing,
+};
 use curia_runtime::{log_throttle::LogThrottle, notify::Signal};
 use curia_state::records::Node;
 use futures_channel::mpsc;
@@ -31,7 +33,7 @@ use crate::{routing::upstream::Upstream, transport::lines::Lines};
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Heartbeats leave at multiples of this time, so that a server wakes up once for those of many clients.
-const HEARTBEAT_SLOT: Duration = Duration::from_millis(50);
+const HEARTBEAT_SLOT: Duration = Duration::from_millis(100);
 /// Between two log lines about the same problem.
 const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
 /// How long the writes in flight on a retired link may take before it is closed.
@@ -177,8 +179,8 @@ impl Connector {
             }
         };
         let late = async {
-            sleep(HEARTBEAT_INTERVAL).await;
-            Err(format!("no answer within {HEARTBEAT_INTERVAL:?}"))
+            sleep(HEARTBEAT_TIMEOUT).await;
+            Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"))
         };
         let opened = opened.or(late).await.inspect_err(|_| link.close());
         let (news, cluster) = opened.map_err(|why| format!("{address}: {why}"))?;
@@ -195,7 +197,7 @@ impl Connector {
     /// Sends heartbeats and takes news. Returns why the server is given up.
     async fn follow(&self, mut attached: Attached) -> String {
         self.learn(std::mem::take(&mut attached.cluster));
-        let has_answered = std::cell::Cell::new(true);
+        let has_answered = std::cell::Cell::new(false);
         let listen = async {
             loop {
                 let line = match attached.news.next().await {
@@ -212,15 +214,17 @@ impl Connector {
             // Clients that have moved together must not all keep beating together.
             sleep(to_slot(HEARTBEAT_INTERVAL.mul_f64(random_fraction()))).await;
             loop {
-                if !has_answered.replace(false) {
-                    return format!("no answer to a heartbeat within {HEARTBEAT_INTERVAL:?}");
-                }
                 if attached.token != self.upstream.agent_token() {
                     return "the agent token has changed".to_owned();
                 }
+                has_answered.set(false);
                 // `listen` reports a stream that has ended.
                 let _ = (attached.heartbeats).unbounded_send(Bytes::from_static(b"\n"));
-                sleep(to_slot(HEARTBEAT_INTERVAL)).await;
+                sleep(HEARTBEAT_TIMEOUT).await;
+                if !has_answered.get() {
+                    return format!("no answer to a heartbeat within {HEARTBEAT_TIMEOUT:?}");
+                }
+                sleep(to_slot(HEARTBEAT_INTERVAL - HEARTBEAT_TIMEOUT)).await;
             }
         };
         let retired = async {
