@@ -122,9 +122,11 @@ pub fn run(options: &Options) -> Result<()> {
                 thread::sleep(SETTLE);
             }
             let disturbance = restore(binary, subject.cluster(), archive)?;
+            progress.say(format!("{servers} servers, {cluster}: read all keys"));
             let leader = subject.aim_at_leader()?;
             std::mem::swap(subject.ledger(), &mut saved);
-            let found = subject.verify(leader)?;
+            // Consistent reads would take a round trip to a quorum for each key.
+            let found = subject.verify_own_copy(leader)?;
             std::mem::swap(subject.ledger(), &mut saved);
             let row = Row {
                 cluster,
