@@ -21,16 +21,13 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, perform, private::FILE_MODE, publish,
+    Dir, Disk, FileDone, FileOp, LogDone, LogOp, event::Event, large_files, perform,
+    private::FILE_MODE, publish,
 };
 
 /// Most requests of each kind that may be queued. The log has one under way and snapshot work a few
 /// for each shard and transfer; a caller that sends more blocks.
 pub const LANE_OPS_MAX: usize = 256;
-
-/// A snapshot is flushed each time that so many bytes more were written, or the last flush would hold up
-/// everyone else's writes.
-const FLUSH_BYTES: u64 = 16 << 20;
 
 /// A result from a background thread.
 #[derive(Debug)]
@@ -174,7 +171,7 @@ impl Images {
             },
             FileOp::Remove { name, token } => FileDone {
                 token,
-                result: none(self.dir().and_then(|dir| dir.remove(&name))),
+                result: none(self.remove(&name)),
             },
         }
     }
@@ -185,12 +182,20 @@ impl Images {
         open.write(true).create(true).truncate(offset == 0);
         let file = open.mode(FILE_MODE).open(self.0.join(name))?;
         file.write_all_at(bytes, offset)?;
-        if (offset + bytes.len() as u64) / FLUSH_BYTES > offset / FLUSH_BYTES {
+        if large_files::ends_step(offset, bytes.len()) {
             file.sync_data()?;
             // The next pieces reuse these pages, instead of filling the page cache with a copy of the state.
             // The data is durable whether or not this succeeds.
             let _ = self.dir().and_then(|dir| dir.drop_cached(name));
         }
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).open(self.0.join(name));
+        self.dir()?.remove(name)?;
+        // The file is removed whether or not this succeeds.
+        let _ = file.and_then(|file| large_files::shrink_removed(&file));
         Ok(())
     }
 

@@ -14,6 +14,8 @@ mod aligned;
 mod background;
 mod dir;
 pub mod event;
+#[doc(hidden)]
+pub mod large_files;
 mod log_ring;
 pub mod mem;
 mod perform;

@@ -16,7 +16,7 @@ mod spool;
 mod steps;
 mod warnings;
 
-use std::{fs::File, io, mem, path::PathBuf};
+use std::{io, mem, path::PathBuf};
 
 use bytes::{Bytes, BytesMut};
 use curia_fsm::restore::piecewise::{self, RESTORED_INDEX_MAX};
@@ -35,7 +35,9 @@ use wire::{ClusterStatus, Failure, FailureKind, Index, Query, QueryBody, ReadMod
 
 use super::sessions::random_uuid;
 use crate::{
-    endpoints::snapshot::spool::{ArchiveWorker, FILE_PIECE_BYTES, Spool, Staged, read_on},
+    endpoints::snapshot::spool::{
+        ArchiveWorker, FILE_PIECE_BYTES, Spool, SpoolFile, Staged, read_on,
+    },
     error::HttpError,
     handler::call::{Call, Outcome},
     request::reads::ReadOptions,
@@ -148,7 +150,7 @@ enum Making {
     /// It is there, and is sent.
     File {
         workshop: ArchiveWorker,
-        file: File,
+        file: SpoolFile,
     },
     Over,
 }
@@ -208,7 +210,7 @@ async fn gathered(
     Ok((workshop, spools))
 }
 
-async fn sent(workshop: ArchiveWorker, file: File) -> Result<(Bytes, Making), Failure> {
+async fn sent(workshop: ArchiveWorker, file: SpoolFile) -> Result<(Bytes, Making), Failure> {
     let read = workshop.with(file, read_on).await;
     let (file, bytes) = read.map_err(|error| not_made(&error))?;
     Ok((bytes, Making::File { workshop, file }))

@@ -21,9 +21,11 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::PathBuf,
     rc::Rc,
+    thread,
 };
 
 use bytes::Bytes;
+use curia_io::large_files;
 use curia_query::archive::{
     self, ConvertError, GossipSessions, Target, container, container::Meta,
 };
@@ -128,30 +130,32 @@ struct Place {
 
 impl Place {
     /// A file that is gone as soon as nobody has it open, also after a crash.
-    fn nameless(&self) -> io::Result<BufWriter<Nameless>> {
+    fn nameless(&self) -> io::Result<BufWriter<SpoolFile>> {
         let name = format!("archive-{:016x}.tmp", getrandom::u64().unwrap_or_default());
         let path = self.folder.join(name);
         let mut open = OpenOptions::new();
         open.read(true).write(true).create_new(true).mode(0o600);
         let file = open.open(&path)?;
         fs::remove_file(path)?;
-        let nameless = Nameless {
+        let nameless = SpoolFile {
             file,
             room: self.room,
             unasked_bytes: 0,
+            bytes: 0,
         };
         Ok(BufWriter::with_capacity(FILE_PIECE_BYTES, nameless))
     }
 }
 
-/// A file that grows only while there is room.
-struct Nameless {
+/// An unnamed file that grows only while there is room, and is flushed and freed in steps ([`large_files`]).
+pub struct SpoolFile {
     file: File,
     room: fn(&File) -> io::Result<Room>,
     unasked_bytes: u64,
+    bytes: u64,
 }
 
-impl Write for Nameless {
+impl Write for SpoolFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.unasked_bytes += bytes.len() as u64;
         if self.unasked_bytes > UNASKED_BYTES_MAX {
@@ -165,7 +169,12 @@ impl Write for Nameless {
             }
             self.unasked_bytes = bytes.len() as u64;
         }
-        self.file.write(bytes)
+        self.file.write_all(bytes)?;
+        if large_files::ends_step(self.bytes, bytes.len()) {
+            self.file.sync_data()?;
+        }
+        self.bytes += bytes.len() as u64;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -173,18 +182,35 @@ impl Write for Nameless {
     }
 }
 
+impl Read for SpoolFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read(buffer)
+    }
+}
+
+impl Drop for SpoolFile {
+    /// May run on an executor, so the work is left to a thread. Without one, the file is freed at once.
+    fn drop(&mut self) {
+        if self.bytes > large_files::STEP_BYTES
+            && let Ok(file) = self.file.try_clone()
+        {
+            let thread = thread::Builder::new().name("curia-archive".into());
+            let _ = thread.spawn(move || large_files::shrink_removed(&file));
+        }
+    }
+}
+
 /// What was written, from its beginning.
-fn rewound(file: BufWriter<Nameless>) -> io::Result<File> {
-    let written = file.into_inner().map_err(|error| error.into_error())?;
-    let mut file = written.file;
-    file.rewind()?;
-    Ok(file)
+fn rewound(file: BufWriter<SpoolFile>) -> io::Result<SpoolFile> {
+    let mut written = file.into_inner().map_err(|error| error.into_error())?;
+    written.file.rewind()?;
+    Ok(written)
 }
 
 /// What comes, in a file.
 pub struct Spool {
     place: Place,
-    file: BufWriter<Nameless>,
+    file: BufWriter<SpoolFile>,
     bytes: u64,
 }
 
@@ -217,7 +243,7 @@ impl Spool {
     ///
     /// # Errors
     /// Those of the file system, and when the log needs the room.
-    pub fn pack(self, mut meta: Meta, made_s: u64) -> io::Result<File> {
+    pub fn pack(self, mut meta: Meta, made_s: u64) -> io::Result<SpoolFile> {
         meta.size = self.bytes;
         let packed = self.place.nameless()?;
         let state = BufReader::with_capacity(FILE_PIECE_BYTES, rewound(self.file)?);
@@ -238,7 +264,7 @@ impl Spool {
         };
         let read = |shard: Self| rewound(shard.file).map(BufReader::new);
         let states = shards.into_iter().map(read).collect::<io::Result<_>>()?;
-        archive::merge::<BufReader<File>>(states, &mut merged).map_err(io::Error::other)?;
+        archive::merge::<BufReader<SpoolFile>>(states, &mut merged).map_err(io::Error::other)?;
         Ok(merged.spool)
     }
 
@@ -328,7 +354,7 @@ pub struct Staged {
     /// Number of its keys.
     pub keys: u64,
     /// The converted rows of each shard.
-    shards: Vec<io::Take<io::Chain<io::Cursor<Vec<u8>>, File>>>,
+    shards: Vec<io::Take<io::Chain<io::Cursor<Vec<u8>>, SpoolFile>>>,
 }
 
 impl Staged {
@@ -353,7 +379,7 @@ impl Staged {
 ///
 /// # Errors
 /// Those of the file system.
-pub fn read_on(file: &mut File) -> io::Result<Bytes> {
+pub fn read_on(file: &mut SpoolFile) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity(FILE_PIECE_BYTES);
     file.take(FILE_PIECE_BYTES as u64).read_to_end(&mut bytes)?;
     Ok(bytes.into())
