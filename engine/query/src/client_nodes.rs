@@ -48,7 +48,7 @@ impl ClientNodes {
     }
 
     /// All clients, in the order of their ids.
-    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &ClientNode)> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (NodeId, &ClientNode)> {
         self.by_id.iter().map(|(id, node)| (*id, node))
     }
 }

@@ -3,11 +3,9 @@
 //! A client is silent while no server reports it as present. Its silence starts at [`ABSENT_AFTER`] if its last
 //! server has reported that much, and otherwise at zero. The state belongs to one term of one leader.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
+use ahash::{AHashMap, AHashSet};
 use curia_fsm::{
     catalog::CatalogVerb,
     records::RecordOp,
@@ -56,7 +54,7 @@ impl Verdict {
 struct Reporter {
     sequence: u64,
     silence: Duration,
-    present: BTreeSet<NodeId>,
+    present: AHashSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -70,7 +68,7 @@ struct Client {
 #[derive(Debug, Default)]
 pub struct Liveness {
     reporters: BTreeMap<ServerId, Reporter>,
-    clients: BTreeMap<NodeId, Client>,
+    clients: AHashMap<NodeId, Client>,
     /// Time since this leader's first tick.
     age: Duration,
 }
@@ -79,7 +77,7 @@ impl Liveness {
     /// Takes a server's report, and returns the answer.
     pub fn report(&mut self, server: ServerId, report: &PresenceReport) -> PresenceMessage {
         let mut present = match self.reporters.remove(&server) {
-            _ if report.is_full => BTreeSet::new(),
+            _ if report.is_full => AHashSet::new(),
             Some(known) if known.sequence + 1 == report.sequence => known.present,
             _ => return PresenceMessage::Resend,
         };
@@ -115,7 +113,6 @@ impl Liveness {
             reporter.silence += passed;
             reporter.silence <= SERVER_LOST_AFTER
         });
-        self.clients.retain(|id, _| catalog.get(*id).is_some());
         let mut verdicts = Vec::new();
         for (id, node) in catalog.iter() {
             let client = self.clients.entry(id).or_insert(Client {
@@ -136,6 +133,9 @@ impl Liveness {
                 false if silence >= reconnect_timeout => verdicts.push(Verdict::Reap(node.clone())),
                 _ => {}
             }
+        }
+        if self.clients.len() > catalog.iter().len() {
+            self.clients.retain(|id, _| catalog.get(*id).is_some());
         }
         verdicts
     }

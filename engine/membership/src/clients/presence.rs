@@ -2,11 +2,9 @@
 //!
 //! A closed connection is silence like any other, so a client that restarts in time is never reported.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::time::Duration;
 
+use ahash::{AHashMap, AHashSet};
 use wire::{NodeId, ServerId};
 
 use super::{ABSENT_AFTER, PresenceReport, SERVER_LOST_AFTER, TICK_MAX};
@@ -14,9 +12,9 @@ use super::{ABSENT_AFTER, PresenceReport, SERVER_LOST_AFTER, TICK_MAX};
 /// The clients that one server hears.
 #[derive(Debug, Default)]
 pub struct Presence {
-    silences: BTreeMap<NodeId, Duration>,
+    silences: AHashMap<NodeId, Duration>,
     /// The clients that the leader was told of. While there are none, a report is a full one.
-    told: BTreeSet<NodeId>,
+    told: AHashSet<NodeId>,
     leader: Option<ServerId>,
     sequence: u64,
     /// Time since the leader last accepted a report.
@@ -63,13 +61,20 @@ impl Presence {
         self.sequence += 1;
         let is_full = self.told.is_empty();
         let is_absent = |client: &NodeId| !self.silences.contains_key(client);
-        let absent = self.told.extract_if(.., is_absent).map(|id| id.0).collect();
-        let present = (self.silences.keys()).filter(|client| self.told.insert(**client));
+        let absent = sorted(self.told.extract_if(is_absent));
+        let is_new = |client: &NodeId| self.told.insert(*client);
         Some(PresenceReport {
             sequence: self.sequence,
             is_full,
-            present: present.map(|id| id.0).collect(),
+            present: sorted(self.silences.keys().copied().filter(is_new)),
             absent,
         })
     }
+}
+
+/// Sorts the ids, so that a report does not depend on the hash seed.
+fn sorted(clients: impl Iterator<Item = NodeId>) -> Vec<[u8; 16]> {
+    let mut ids: Vec<_> = clients.map(|id| id.0).collect();
+    ids.sort_unstable();
+    ids
 }
