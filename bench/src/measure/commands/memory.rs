@@ -114,7 +114,7 @@ pub fn run(options: &Options) -> Result<()> {
             load_rate,
             resident_bytes: resident?,
             restart_s,
-            found: subject.verify(leader)?,
+            found: subject.verify_own_copy(leader)?,
         };
         table.row(cells(&row));
         report.raw(&row);
