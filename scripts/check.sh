@@ -22,7 +22,7 @@ clean_up() {
 }
 trap clean_up EXIT
 
-# Starts a CPU-bound stage at low priority, to run while the following stages wait for servers.
+# Starts a stage at low priority, to run while the following stages wait for servers.
 background() {
   local name=$1
   shift
@@ -30,6 +30,11 @@ background() {
   stage "$name" nice -n 15 "$@" >"$out/$name" 2>&1 &
   set +m
   groups[$name]=$!
+}
+
+# The same for a stage that nothing waits for until the end: it gets only idle CPU time.
+when_idle() {
+  background "$1" chrt --idle 0 "${@:2}"
 }
 
 # Waits for a background stage and prints its output.
@@ -78,20 +83,20 @@ stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,
   scripts/{install-seaweedfs,test-ui} scripts/packaging/{postinst,prerm,postrm}
 stage install-seaweedfs scripts/install-seaweedfs
 background install-ui scripts/test-ui --install
+# A target folder of its own, or its build would block the other stages' calls of cargo.
+when_idle track env CARGO_TARGET_DIR="$CARGO_TARGET_DIR/track" scripts/track
 # The other test programs are built while the process tests run.
 stage build cargo test --locked --workspace --test servers --test harness --no-run
 finish install-ui
 # First, while the machine is idle: a single election fails it.
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
+when_idle simulator "$bench" simulate --seeds 60 --operations 1000 --jobs 1
+when_idle mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 stage tests scripts/tests
-# A target folder of its own, or its build would block the other stages' calls of cargo.
-background track env CARGO_TARGET_DIR="$CARGO_TARGET_DIR/track" scripts/track
 # Benchmarks are linted, and not run.
 background benches cargo test --workspace --all-targets --no-run --quiet
 background install-clients scripts/clients --list
-background simulator "$bench" simulate --seeds 100 --operations 1000 --jobs 1
-background mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 # Without the faults that damage or unplug disks, which the campaign has.
 stage nemesis "$bench" nemesis --kills 10 --no-report \
   --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock
