@@ -6,14 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use curia_fsm::catalog::agents::agent_health;
 pub use curia_fsm::catalog::agents::serf_health;
+use curia_fsm::catalog::{
+    agents::{agent_health, client_health},
+    nodes,
+};
 use curia_state::{
     RecordRow, Tables,
     records::{Check, Node},
     tree::{Cursor, View},
 };
-use wire::{NodeId, Uuid};
+use wire::{Member, NodeId, PeerSet, Uuid};
 
 /// A client agent, as the catalog shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,12 +70,20 @@ impl Scan {
         (tables.nodes.digest(), tables.checks.digest())
     }
 
-    /// Starts a scan of the tables as they are now. The nodes of `servers` are left out.
-    pub fn new(tables: &Tables, servers: Vec<NodeId>) -> Self {
+    /// Starts a scan of the tables as they are now. The members of `peers` are left out, and so are removed
+    /// servers until the leader has deregistered their nodes.
+    pub fn new(tables: &Tables, peers: &PeerSet) -> Self {
+        let (services, checks) = (tables.services.view(), tables.checks.view());
+        let is_registered = |server: &&Member| {
+            let node = nodes::get(tables, &server.name);
+            node.is_some_and(|node| client_health(node, &services, &checks).is_none())
+        };
+        let removed = peers.departed.iter().map(|departed| &departed.member);
+        let servers = peers.members.iter().chain(removed.filter(is_registered));
         Self {
             nodes: tables.nodes.view().cursor(),
-            checks: tables.checks.view(),
-            servers,
+            servers: servers.map(|server| server.node_id).collect(),
+            checks,
             found: ClientNodes::default(),
         }
     }

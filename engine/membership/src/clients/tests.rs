@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use curia_fsm::{Fsm, catalog::RegisterRequest, records::RecordOp};
+use curia_fsm::{
+    Fsm,
+    catalog::{DeregisterRequest, RegisterRequest, agents::SERVER_SERVICE},
+    records::RecordOp,
+};
 use curia_query::client_nodes::{ClientNodes, Scan};
-use curia_state::records::{Check, Node, catalog::SERF_HEALTH};
-use wire::{Index, Member, ServerId, Term, Uuid};
+use curia_state::records::{Check, Node, Service, catalog::SERF_HEALTH};
+use wire::{Departed, Index, Member, PeerSet, ServerId, Term, Uuid};
 
 use super::{admission::Need, *};
 
@@ -23,6 +27,7 @@ fn node(client: u8, name: &str) -> Node {
 
 struct World {
     fsm: Fsm,
+    peers: PeerSet,
     writes: u64,
     now: Duration,
     presences: [Presence; 3],
@@ -39,6 +44,7 @@ impl World {
     fn new() -> Self {
         let mut world = Self {
             fsm: Fsm::new(),
+            peers: PeerSet::default(),
             writes: 0,
             now: Duration::ZERO,
             presences: Default::default(),
@@ -72,7 +78,7 @@ impl World {
     }
 
     fn catalog(&self) -> ClientNodes {
-        let mut scan = Scan::new(self.fsm.store().tables(), Vec::new());
+        let mut scan = Scan::new(self.fsm.store().tables(), &self.peers);
         std::iter::repeat_with(|| scan.advance())
             .find_map(|found| found)
             .unwrap()
@@ -232,6 +238,37 @@ fn a_verdict_has_no_effect_on_a_client_that_has_registered_again() {
         world.apply(&verdict.command());
         assert_eq!(world.is_alive(2), Some(true));
     }
+}
+
+#[test]
+fn a_removed_server_is_no_client_until_it_registers_as_one() {
+    let mut world = World::new();
+    world.register(3);
+    world.apply(&RecordOp::Register(RegisterRequest {
+        node: "c3".into(),
+        skip_node_update: true,
+        service: Some(Service {
+            id: SERVER_SERVICE.into(),
+            service: SERVER_SERVICE.into(),
+            ..Service::default()
+        }),
+        ..RegisterRequest::default()
+    }));
+    let member = Member {
+        name: "c3".into(),
+        node_id: Uuid([3; 16]),
+        ..Member::default()
+    };
+    let pruned = false;
+    world.peers.departed.push(Departed { member, pruned });
+    assert_eq!(world.is_alive(3), None);
+
+    world.apply(&RecordOp::Deregister(DeregisterRequest {
+        node: "c3".into(),
+        ..DeregisterRequest::default()
+    }));
+    world.register(3);
+    assert_eq!(world.is_alive(3), Some(true));
 }
 
 #[test]

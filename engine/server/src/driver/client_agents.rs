@@ -227,8 +227,7 @@ impl ClientAgents {
             // In the same turn as the tables, so that a new server is not taken for a client.
             let peers = directory.with(|it| it.system().cloned())?;
             let version = Some((Scan::version(tables), peers.index));
-            let servers = peers.members.iter().map(|it| it.node_id).collect();
-            (version != scanned).then(|| (version, Scan::new(tables, servers)))
+            (version != scanned).then(|| (version, Scan::new(tables, &peers)))
         });
         let Some((version, mut scan)) = started.await.flatten() else {
             return Duration::ZERO;
