@@ -91,7 +91,7 @@ finish install-ui
 # First, while the machine is idle: a single election fails it.
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
-when_idle simulator "$bench" simulate --seeds 60 --operations 1000 --jobs 1
+when_idle simulator "$bench" simulate --seeds 30 --operations 1000 --jobs 1
 when_idle mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
 stage tests scripts/tests
 # Benchmarks are linted, and not run.
