@@ -88,7 +88,7 @@ when_idle track env CARGO_TARGET_DIR="$CARGO_TARGET_DIR/track" scripts/track
 # The other test programs are built while the process tests run.
 stage build cargo test --locked --workspace --test servers --test harness --no-run
 finish install-ui
-# First, while the machine is idle: a single election fails it.
+# First, while nothing competes for the CPU: a single election fails it.
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
 when_idle simulator "$bench" simulate --seeds 30 --operations 1000 --jobs 1

@@ -1,8 +1,8 @@
 //! Finds the nodes of client agents in the catalog.
 //!
 //! Nothing else records which agents are clients, so a node that a snapshot restore brings back counts like
-//! any other. Every [agent's node](agent_health) that is not in the peer set is a client's. So the servers of a
-//! restored archive's cluster count too, and are failed and removed in the same way.
+//! any other. Every [agent's node](agent_health) that is not a server of this cluster is a client's. So the
+//! servers of a restored archive's cluster count too, and are failed and removed in the same way.
 
 use std::collections::BTreeMap;
 
