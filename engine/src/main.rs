@@ -72,8 +72,8 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), String> {
     done
 }
 
-/// Cargo unifies features, so a `curia` that is built together with `bench` contains the simulator's
-/// planted faults. Only tests may serve from such a binary.
+/// Cargo unifies features, so a `curia` that is built together with the tests of `bench` contains the
+/// simulator's planted faults. Only tests may serve from such a binary.
 fn refuse_planted_faults() -> Result<(), String> {
     const ALLOW: &str = "CURIA_ALLOW_PLANTED_FAULTS";
     if !curia_fault::COMPILED_IN || std::env::var_os(ALLOW).is_some_and(|value| value == "1") {
@@ -81,7 +81,7 @@ fn refuse_planted_faults() -> Result<(), String> {
     }
     Err(format!(
         "this binary contains the simulator's planted faults, because it was built with the \
-         `bench` package or the feature `simulation`. Build it with `cargo build --release -p \
+         tests of `bench` or the feature `simulation`. Build it with `cargo build --release -p \
          engine`; tests set {ALLOW}=1"
     ))
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use curia_query::operator::ServerState;
+use curia_membership::operator::ServerState;
 use curia_testing::{Server, fake::NODE_ID};
 
 /// Runs a command line; returns its exit code, output and error output.

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
-use curia_http::link::{Link, LinkError, LinkRequest, STREAMS_MAX, open};
+use curia_link::{Link, LinkError, LinkRequest, STREAMS_MAX, open};
 use curia_membership::{Details, Directory, Greeting, LinkDetails, clients::CatalogWrite};
 use curia_query::{AgentQuery, RecordQuery};
 use curia_runtime::security::Security;

@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, rc::Rc};
 
 use bytes::Bytes;
-use curia_http::link::{LinkRequest, open};
+use curia_link::{LinkRequest, open};
 use curia_membership::{Directory, LinkDetails};
 use curia_runtime::security::Security;
 use curia_server::transport::{

@@ -14,7 +14,7 @@ const MODULE_ORDER: [(&str, &str); 3] = [
     ),
     (
         "http",
-        "error connection request link wan auth response handler endpoints validate dispatch serve serve_link fuzz",
+        "error connection request auth response handler endpoints validate dispatch serve serve_link fuzz",
     ),
     (
         "cli",
@@ -23,13 +23,15 @@ const MODULE_ORDER: [(&str, &str); 3] = [
 ];
 
 /// Crates that name no runtime, socket, thread, clock or random source.
-const SANS_IO: [&str; 10] = [
+const SANS_IO: [&str; 12] = [
     "shard",
     "membership",
     "consensus",
     "snapshot",
     "wal",
     "query",
+    "archive",
+    "definitions",
     "fsm",
     "state",
     "acl",

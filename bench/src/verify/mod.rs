@@ -3,5 +3,6 @@
 pub mod checker;
 pub mod commands;
 pub mod nemesis;
+#[cfg(feature = "simulation")]
 pub mod sim;
 pub mod storage;

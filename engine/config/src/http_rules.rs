@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use http::{HeaderName, HeaderValue};
+use http::{HeaderName, HeaderValue, Method};
 
 use crate::dns::DnsOptions;
 
@@ -20,6 +20,32 @@ pub struct HttpRules {
     /// See [`AgentConfig::dns`](crate::AgentConfig::dns). It is here because the fields of `AgentConfig` are a
     /// released API.
     pub dns: DnsOptions,
+}
+
+/// Checks a request against `rules` before anything is parsed. The error is the text of a 403.
+///
+/// `path` is as the client sent it. `client` is called only if the address matters, and returns `None` for a client
+/// without one, which is in no network.
+pub fn admit(
+    rules: &HttpRules,
+    method: &Method,
+    path: &str,
+    client: impl FnOnce() -> Option<IpAddr>,
+) -> Result<(), &'static str> {
+    if !rules.block_endpoints.is_empty() {
+        let path: Vec<u8> = percent_encoding::percent_decode_str(path).collect();
+        let blocked = |prefix: &String| path.starts_with(prefix.as_bytes());
+        if rules.block_endpoints.iter().any(blocked) {
+            return Err("Endpoint is blocked by agent configuration");
+        }
+    }
+    let writers = &rules.allow_write_http_from;
+    let reads = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
+    let may_write = |ip| writers.iter().any(|network| network.contains(ip));
+    match reads || writers.is_empty() || client().is_some_and(may_write) {
+        true => Ok(()),
+        false => Err("Access is restricted"),
+    }
 }
 
 /// Addresses with a common prefix.
@@ -88,5 +114,41 @@ mod tests {
         ] {
             assert_eq!(Network::parse(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn blocked_endpoints_are_blocked_however_they_are_spelt() {
+        let rules = HttpRules {
+            block_endpoints: vec!["/v1/kv".into(), "/v1/agent/".into()],
+            ..HttpRules::default()
+        };
+        let admit = |path| admit(&rules, &Method::GET, path, || None).is_ok();
+        for (path, let_in) in [
+            ("/v1/kv/a", false),
+            ("/v1/%6bv/a", false),
+            ("/v1/agent/self", false),
+            ("/v1/agent", true),
+            ("/v1/status/leader", true),
+        ] {
+            assert_eq!(admit(path), let_in, "{path}");
+        }
+    }
+
+    #[test]
+    fn only_the_named_networks_may_write() {
+        let rules = HttpRules {
+            allow_write_http_from: vec![net("10.0.0.0/8"), net("127.0.0.0/8")],
+            ..HttpRules::default()
+        };
+        let admit = |method, client: &str| {
+            let client = client.parse().ok();
+            admit(&rules, &method, "/v1/kv/a", || client).is_ok()
+        };
+        assert!(admit(Method::GET, "192.0.2.1"));
+        assert!(admit(Method::PUT, "10.1.2.3"));
+        assert!(admit(Method::DELETE, "127.0.0.1"));
+        assert!(!admit(Method::PUT, "192.0.2.1"));
+        assert!(!admit(Method::PUT, "a socket of the file system"));
+        assert!(super::admit(&HttpRules::default(), &Method::PUT, "/", || None).is_ok());
     }
 }

@@ -7,7 +7,7 @@ use std::{net::IpAddr, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use curia_gateway::auth::{AclFilter, Principal};
-use curia_http::link::LinkBody;
+use curia_link::LinkBody;
 use curia_membership::wan::NoRoute;
 use http::{Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

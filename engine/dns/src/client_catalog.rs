@@ -4,7 +4,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use curia_http::link::{LinkRequest, Links, exchange};
+use curia_link::{LinkRequest, Links, exchange};
 use http::{HeaderValue, Method};
 
 use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Subject};

@@ -7,8 +7,8 @@ use curia_gateway::{
     AnswerBody, Gateway,
     auth::{AclFilter, AclResolver, Principal, executed, found, sees_none},
 };
-use curia_http::wan::Wan;
 use curia_io::random::random_u64;
+use curia_link::wan::Wan;
 use curia_query::{
     CatalogQuery, PreparedQueryRead, RecordQuery,
     catalog::{About, Instances, Narrow},

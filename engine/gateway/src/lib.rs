@@ -18,7 +18,8 @@ use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
-use curia_query::{acl::Resolved, client_nodes::ClientNodes, operator::Operation};
+use curia_membership::{clients::ClientNodes, operator::Operation};
+use curia_query::acl::Resolved;
 use curia_registry::{
     request::{AgentReply, AgentRequest},
     tokens::Tokens,

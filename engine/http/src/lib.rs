@@ -6,9 +6,7 @@
 //!
 //! ```text
 //! connection/   TCP and Unix listeners, sockets, timeouts, admission, the access log
-//! request/      path, route, parameters, body, read options, tenants, http_config rules
-//! link/         HTTP/2 to a server port, for forwarded requests
-//! wan/          links to other datacenters, failover of prepared queries, requests to the primary
+//! request/      path, route, parameters, body, read options, tenants
 //! auth/         the request's token, and the permission that each route requires
 //! response/     headers, JSON, streamed listings, server-sent events, gzip
 //! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads
@@ -30,10 +28,8 @@
 mod connection;
 mod endpoints;
 mod handler;
-pub mod link;
 mod request;
 mod response;
-pub mod wan;
 
 mod auth;
 mod dispatch;

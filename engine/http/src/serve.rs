@@ -17,7 +17,7 @@ use std::{
 
 use curia_config::{
     http_limits::{BUFFER_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, HttpLimits, LINGER_BYTES_MAX},
-    http_rules::HttpRules,
+    http_rules::{self, HttpRules},
     options::TelemetryOptions,
 };
 use curia_fsm::records::RecordOp;
@@ -26,6 +26,7 @@ use curia_gateway::{
     metrics::Counted,
     route_table::{ROUTES, TIMED_ROUTES},
 };
+use curia_link::{Links, wan::Wan};
 use curia_runtime::stream::{Detached, Stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -44,14 +45,13 @@ use crate::{
     endpoints::{activity, kv, raft, txn, ui},
     error::HttpError,
     handler::{context::Context, datacenters, forward, rate_limit},
-    link::Links,
     request::{
         body::Upload,
         host,
         params::Params,
         path,
         path::{Endpoint, Route},
-        routes, rules, unsupported,
+        routes, unsupported,
     },
     response::{
         gzip,
@@ -59,7 +59,6 @@ use crate::{
         reply::{Content, Reply, ReplyBody, X_CONSUL_DEFAULT_ACL_POLICY, not_allowed},
     },
     validate,
-    wan::Wan,
 };
 
 /// One executor's HTTP service. Cheap to clone.
@@ -316,12 +315,12 @@ pub(crate) async fn respond<G: Gateway>(
     let mut admitted = None;
     let rules = context.rules.borrow().clone();
     let let_in = host::check(&parts).and_then(|()| {
-        rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip()).or_else(
-            |refusal| match link.origin() {
+        http_rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip())
+            .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
+            .or_else(|refusal| match link.origin() {
                 Some(origin) if origin.is_authenticated => Ok(()),
                 _ => Err(refusal),
-            },
-        )
+            })
     });
     let route = path::parse(parts.uri.path());
     let served = routes::place_of(&route);

@@ -7,6 +7,10 @@ use std::{convert::Infallible, rc::Rc};
 
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::Gateway;
+use curia_link::{
+    LinkBody, LinkCall, LinkIo, LinkPeer, LinkRoutes, LocalFuture, ROUTES_PREFIX, X_CONSUL_TOKEN,
+    X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
+};
 use curia_runtime::stream::Stream;
 use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 use hyper::{body::Incoming, service::service_fn};
@@ -16,10 +20,6 @@ use crate::{
     auth,
     connection::socket::{Connection, LinkOrigin},
     handler::context::Context,
-    link::{
-        self, LinkBody, LinkCall, LinkIo, LinkPeer, LinkRoutes, LocalFuture, ROUTES_PREFIX,
-        X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
-    },
     request::{params::Params, path},
     serve::{HttpService, respond},
 };
@@ -51,7 +51,7 @@ fn run(io: LinkIo, handler: Handler) -> LocalFuture<'static, ()> {
         async { Ok::<_, Infallible>(response.await) }
     });
     Box::pin(async move {
-        if let Err(error) = link::server().serve_connection(io, service).await {
+        if let Err(error) = curia_link::server().serve_connection(io, service).await {
             log::debug!(target: "agent.http", "link ended: error={error}");
         }
     })

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeSet;
 
-use curia_query::operator::{ClusterState, ServerState, Upgrade};
 use wire::{PeerSet, limits::VOTERS_MAX};
 
+use crate::operator::{ClusterState, ServerState, Upgrade};
 use crate::{Change, MEMBERSHIP_LEVEL, Server, Step, View};
 
 /// Fewest voters that one voter per redundancy zone may reduce a cluster to.

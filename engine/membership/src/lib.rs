@@ -17,6 +17,7 @@ mod directory;
 pub mod handover;
 mod messages;
 pub mod operations;
+pub mod operator;
 pub mod recovery;
 mod roster;
 #[cfg(test)]

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use curia_query::operator::Candidate;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 use wire::{Frame, FrameKind, Hello, PeerSet, RequestId, ShardId, WireError};
 
 use crate::PeerSets;
+use crate::operator::Candidate;
 
 /// The facts about a server that change only with its configuration or its build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

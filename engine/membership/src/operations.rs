@@ -1,10 +1,10 @@
 //! Decides an operator's request, or a server's request to join, from the leader's view.
 
 use bytes::Bytes;
-use curia_query::operator::{Candidate, Operation, Selector, StopVerdict};
 use serde::Serialize;
 use wire::{Member, ServerId, Uuid, limits};
 
+use crate::operator::{Candidate, Operation, Selector, StopVerdict};
 use crate::{
     Change, MEMBERSHIP_LEVEL, Server, Step, View, autopilot,
     view::{Obstacle, names},

@@ -4,8 +4,9 @@
 //! logged in an earlier epoch have no effect. The epoch consists of a count and a hash of the listed servers, so
 //! servers that were given different files never mistake each other for peers.
 
+use curia_wal::Recovered;
 use serde::{Deserialize, Serialize};
-use wire::{Index, Member, PeerSet, ServerId, Uuid, limits};
+use wire::{Index, Member, PeerSet, ServerId, ShardId, Uuid, limits};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::{Roster, change::depart};
@@ -148,4 +149,27 @@ pub fn may_campaign(
             member.name
         )),
     }
+}
+
+/// The system shard's peer set in a log, or a stand-in if the log has lost it.
+pub fn newest_peer_set(recovered: &Recovered, joined: &PeerSet) -> PeerSet {
+    match first_stored(recovered) {
+        Some((ShardId(0), peers)) => peers,
+        // Only another shard still knows the epoch. Its index means nothing in the system shard, and would
+        // spread to the peers as a newer set.
+        Some((_, other)) if other.epoch != joined.epoch => PeerSet {
+            index: Index(0),
+            follows: Index(0),
+            ..other
+        },
+        _ => joined.clone(),
+    }
+}
+
+/// The lowest shard of a log whose peer set is intact, and that set.
+pub fn first_stored(recovered: &Recovered) -> Option<(ShardId, PeerSet)> {
+    recovered.shards.iter().find_map(|(shard, found)| {
+        let peers = PeerSet::decode(&found.checkpoint.configuration).ok()?;
+        Some((*shard, peers))
+    })
 }

@@ -1,4 +1,4 @@
-//! Queries on records, their JSON results, and snapshot archives.
+//! Queries on records and their JSON results.
 //!
 //! A [`RecordQuery`] is sent to a shard as MessagePack. Its result is the JSON that Consul's HTTP API
 //! returns, produced where the state is, so that it travels in its final form. Each family of tables
@@ -30,16 +30,11 @@ use wire::{Index, WireError, limits};
 
 pub mod acl;
 pub mod agent;
-pub mod archive;
 pub mod catalog;
-pub mod client_nodes;
 pub mod config;
-pub mod config_entry;
 pub mod coordinates;
 mod list;
-pub mod operator;
 pub mod prepared;
-pub mod service_fields;
 pub mod sessions;
 pub mod subjects;
 pub mod txn;
@@ -65,7 +60,7 @@ pub enum RecordQuery {
     Acl(AclQuery),
     /// About all that a node has.
     Agent(AgentQuery),
-    /// What all of the state is: the rows of an [archive], which are no JSON. It never waits.
+    /// What all of the state is: the rows of a snapshot archive, which are no JSON. It never waits.
     Archive,
     /// What autopilot's configuration is; `null` while nobody has changed it.
     Autopilot,
@@ -127,7 +122,7 @@ impl RecordQuery {
         match self {
             Self::Acl(question) => question.index(tables),
             Self::Agent(question) => question.index(tables),
-            Self::Archive => archive::index(tables),
+            Self::Archive => curia_archive::index(tables),
             Self::Autopilot => tables.max_index(&[AutopilotConfigs::NAME]),
             Self::Catalog(question) => question.index(tables),
             Self::Txn(_) => {
@@ -157,7 +152,7 @@ impl RecordQuery {
         match self {
             Self::Acl(question) => question.made(tables),
             Self::Agent(question) => Made::Whole(question.answer(tables)),
-            Self::Archive => archive::made(tables),
+            Self::Archive => Made::Listed(Box::new(curia_archive::Stream::new(tables))),
             Self::Autopilot => Made::Whole(json(&autopilot::get(tables))),
             Self::Catalog(question) => question.made(tables),
             Self::Txn(ops) => Made::Whole(txn::result(&read_only(tables, &ops))),

@@ -33,6 +33,12 @@ pub(crate) trait Slices {
     fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool;
 }
 
+impl Slices for curia_archive::Stream {
+    fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
+        self.next_slice(tables, SLICE_ROWS, SLICE_BYTES, out)
+    }
+}
+
 /// The result of a query.
 pub(crate) enum Made {
     /// One thing, made in one go.

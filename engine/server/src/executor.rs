@@ -23,10 +23,12 @@ use curia_cluster::{bootstrap::Own, departure::Departure, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, changes::InForce};
 use curia_consensus::Configuration;
 use curia_gateway::{ServerInfo, metrics::Counted};
-use curia_http::{HttpService, link::Latch, wan::Wan};
+use curia_http::HttpService;
 use curia_io::{Interest, Readiness};
+use curia_link::wan::Wan;
 use curia_membership::Profile;
 use curia_registry::{configured::Configured, events::UserEvent};
+use curia_runtime::latch::Latch;
 use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
     cancellation::Cancels,

@@ -5,8 +5,9 @@ use curia_consensus::Outgoing;
 use curia_fault::mutant;
 use curia_fsm::TxnOutcome;
 use curia_io::{FileDone, FileOp, LogDone, LogOp};
+use curia_membership::operator::Operation;
 use curia_membership::{PeerSets, Profile, Report};
-use curia_query::{Document, operator::Operation};
+use curia_query::Document;
 use curia_state::{KvKeys, KvList, KvRow};
 use wire::{
     ClusterStatus, EntriesChunk, EntriesFetch, FLAG_REPORT, Failure, FailureKind, Frame, FrameKind,

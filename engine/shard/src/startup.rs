@@ -7,6 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use curia_io::Disk;
+use curia_membership::recovery::first_stored;
 use curia_wal::{Log, LogConfig, LogError, LogIdentity, Recovered};
 use wire::{PeerSet, ShardId};
 
@@ -55,29 +56,6 @@ pub fn recover(
     joined: &PeerSet,
 ) -> Result<(Log, Recovered), LogError> {
     Log::recover_unless(disk, config, identity, |found| is_alone(found, joined))
-}
-
-/// The system shard's peer set in a log, or a stand-in if the log has lost it.
-pub fn newest_peer_set(recovered: &Recovered, joined: &PeerSet) -> PeerSet {
-    match first_stored(recovered) {
-        Some((ShardId(0), peers)) => peers,
-        // Only another shard still knows the epoch. Its index means nothing in the system shard, and would
-        // spread to the peers as a newer set.
-        Some((_, other)) if other.epoch != joined.epoch => PeerSet {
-            index: wire::Index(0),
-            follows: wire::Index(0),
-            ..other
-        },
-        _ => joined.clone(),
-    }
-}
-
-/// The lowest shard of a log whose peer set is intact, and that set.
-fn first_stored(recovered: &Recovered) -> Option<(ShardId, PeerSet)> {
-    recovered.shards.iter().find_map(|(shard, found)| {
-        let peers = PeerSet::decode(&found.checkpoint.configuration).ok()?;
-        Some((*shard, peers))
-    })
 }
 
 fn is_alone(recovered: &Recovered, joined: &PeerSet) -> bool {
@@ -388,7 +366,10 @@ mod tests {
             let mut log = Log::create(&disk, config, identity).unwrap();
             crate::bootstrap_log(&mut log, ShardId(1), &other);
             log.flush_blocking(&disk, 0).unwrap();
-            newest_peer_set(&Log::peek(&disk, identity).unwrap(), &peers(0, 5))
+            curia_membership::recovery::newest_peer_set(
+                &Log::peek(&disk, identity).unwrap(),
+                &peers(0, 5),
+            )
         };
         assert_eq!(stand_in(peers(0, 107)), peers(0, 5));
         assert_eq!(stand_in(peers(9, 107)), peers(9, 0));

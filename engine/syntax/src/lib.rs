@@ -8,3 +8,4 @@ pub mod go_compat;
 pub mod hcl;
 pub mod hints;
 pub mod suggest;
+pub mod times;

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_gateway::{Answer, AnswerBody, Gateway, JoinError, RowStream, ServerInfo, Written};
-use curia_query::operator::{Operation, Selector};
+use curia_membership::operator::{Operation, Selector};
 use curia_registry::{
     events::Events,
     local::Local,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use curia_gateway::JoinError;
-use curia_query::operator::{ClusterState, Operation, Selector, StopVerdict};
+use curia_membership::operator::{ClusterState, Operation, Selector, StopVerdict};
 use wire::{Departed, Failure, FailureKind, Index, Member};
 
 use crate::fake::{State, failure};

@@ -10,11 +10,9 @@ use std::{
     sync::OnceLock,
 };
 
+use curia_archive::{container, container::Meta, convert, inspect};
 use curia_fsm::{Fsm, Outcome, records::RecordOp, restore::RestoreStep};
-use curia_query::{
-    RecordQuery,
-    archive::{container, container::Meta, convert, inspect},
-};
+use curia_query::RecordQuery;
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use wire::{Index, Term};
 

@@ -2,8 +2,18 @@
 
 pub mod check_history;
 pub mod flips;
+#[cfg(feature = "simulation")]
 pub mod images;
+#[cfg(feature = "simulation")]
 pub mod mutants;
 pub mod nemesis;
 pub mod nth_fault;
+#[cfg(feature = "simulation")]
 pub mod simulate;
+#[cfg(not(feature = "simulation"))]
+pub mod simulation_build;
+
+#[cfg(not(feature = "simulation"))]
+pub use self::{
+    simulation_build as images, simulation_build as mutants, simulation_build as simulate,
+};

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use curia_membership::MEMBERSHIP_LEVEL;
-use curia_query::operator::{Operation, Selector};
+use curia_membership::operator::{Operation, Selector};
 use curia_shard::{Reply, Request, Ticket, event::Outcome};
 use wire::{FailureKind, ShardId};
 

@@ -324,7 +324,7 @@ impl Server {
 
     /// The system shard's peer set as a start takes it from this log.
     pub fn peer_set_in(&self, recovered: &Recovered) -> PeerSet {
-        startup::newest_peer_set(recovered, &self.joined[0])
+        curia_membership::recovery::newest_peer_set(recovered, &self.joined[0])
     }
 
     /// Gives its process a directory, and returns the startup of a recovered log.

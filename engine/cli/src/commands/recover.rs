@@ -16,8 +16,8 @@ use std::{
 use clap::Args;
 use curia_cluster::identity::Identity;
 use curia_io::{Dir, private};
+use curia_membership::recovery::newest_peer_set;
 use curia_membership::recovery::{Listed, PEERS_FILE, parse, recovered};
-use curia_shard::startup::newest_peer_set;
 use curia_wal::{Log, Recovered};
 use rustix::{
     fs::{AtFlags, Mode, OFlags, mkdirat, openat, renameat, unlinkat},

@@ -1,6 +1,6 @@
 //! Parses the config entries listed in `config_entries.bootstrap`.
 
-use curia_query::config_entry::read;
+use curia_definitions::config_entry::read;
 use curia_state::records::ConfigEntry;
 use serde_json::Value;
 

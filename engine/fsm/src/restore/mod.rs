@@ -5,7 +5,7 @@
 //!
 //! A restore goes through the log like every other change, so servers need no other source for it, the
 //! log has no gap, and cluster membership stays as it is. The server that receives an archive validates
-//! all of it and converts it to curia's rows (`curia_query::archive`). The rows arrive in pieces and
+//! all of it and converts it to curia's rows (`curia_archive`). The rows arrive in pieces and
 //! are staged in a table of their own, so that Raft snapshots and digests include them, until one
 //! command installs them:
 //!

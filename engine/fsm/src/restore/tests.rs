@@ -1,6 +1,6 @@
 //! Tests of the steps of a restore, in any order.
 //!
-//! `engine/query/src/archive/tests.rs` checks that the restored state equals the archive's.
+//! `engine/archive/src/tests.rs` checks that the restored state equals the archive's.
 
 use curia_state::{
     KvRow, RecordRow,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use curia_gateway::Gateway;
-use curia_query::operator::Operation;
+use curia_membership::operator::Operation;
 use curia_syntax::go_compat::{parse_uint, quote};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;

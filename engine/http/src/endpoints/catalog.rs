@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use curia_definitions::service_fields;
 use curia_fsm::{
     catalog,
     catalog::{DeregisterRequest, RegisterRequest},
@@ -12,7 +13,6 @@ use curia_gateway::Gateway;
 use curia_query::{
     CatalogQuery, RecordQuery,
     catalog::{About, Instances, Narrow},
-    service_fields,
 };
 use curia_state::{
     locality,
@@ -606,7 +606,7 @@ mod tests {
         }
     }
 
-    /// The errors for each part are tested in `curia_query::service_fields`.
+    /// The errors for each part are tested in `curia_definitions::service_fields`.
     #[test]
     fn parts_that_no_client_could_read_are_refused() {
         for bad in [

@@ -1,12 +1,13 @@
 //! `/v1/config/…`: config entries, which [`config_entry`] validates.
 
 use bytes::Bytes;
+use curia_definitions::config_entry::{self, EntryError};
 use curia_fsm::{
     config::{ConfigRequest, ConfigVerb},
     records::RecordOp,
 };
 use curia_gateway::Gateway;
-use curia_query::{ConfigQuery, config_entry, config_entry::EntryError};
+use curia_query::ConfigQuery;
 use curia_state::records::ConfigEntry;
 use curia_syntax::{
     filter::{Filter, shapes},

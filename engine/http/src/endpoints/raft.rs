@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use curia_gateway::Gateway;
-use curia_query::operator::{Operation, Selector};
+use curia_membership::operator::{Operation, Selector};
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::json;

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use curia_acl::{Access, Resource};
 use curia_fsm::replication::Kind;
 use curia_gateway::Gateway;
+use curia_link::wan::{Pending, ReplicationStatus};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -15,7 +16,6 @@ use crate::{
     error::HttpError,
     handler::call::{Call, Outcome},
     response::reply::{Content, Reply},
-    wan::{Pending, ReplicationStatus},
 };
 
 /// `/v1/operator/replication` lists what replication would replace, and `…/confirm` allows it.

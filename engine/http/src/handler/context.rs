@@ -7,6 +7,7 @@ use std::{
 
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
+use curia_link::wan::Wan;
 use http::request::Parts;
 use wire::QueryBody;
 
@@ -22,7 +23,6 @@ use crate::{
         reads,
     },
     response::{gzip::Gzip, json::Style, streams::Stopping},
-    wan::Wan,
 };
 
 /// What the handlers of one executor share.

@@ -6,6 +6,7 @@
 
 use curia_fsm::replication::Kind;
 use curia_gateway::Gateway;
+use curia_link::{X_CONSUL_TOKEN, wan::is_local_token};
 use curia_query::AclQuery;
 use http::{HeaderValue, Method, StatusCode, request::Parts};
 use percent_encoding::percent_decode_str;
@@ -20,9 +21,7 @@ use crate::{
     auth,
     connection::{admission::Admitted, socket::Connection},
     error::HttpError,
-    link::X_CONSUL_TOKEN,
     request::{body::Upload, params::Params, path::Family},
-    wan::is_local_token,
 };
 
 /// Answers a request with the response of `datacenter`.

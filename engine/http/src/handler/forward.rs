@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
+use curia_link::{Broken, LinkBody, LinkError, LinkRequest, Links, exchange};
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, header, request::Parts};
@@ -24,7 +25,6 @@ use crate::{
         socket::{Connection, Phase},
     },
     error::HttpError,
-    link::{Broken, LinkBody, LinkError, LinkRequest, Links, exchange},
     request::{
         body::Upload,
         params::Params,

@@ -11,10 +11,10 @@ use std::{
 };
 
 use ahash::AHashMap;
+use curia_link::{LinkBody, LinkError, LinkRequest, Links, exchange};
+use curia_runtime::latch::Latch;
 use glommio::Task;
 use http::Response;
-
-use crate::link::{Latch, LinkBody, LinkError, LinkRequest, Links, exchange};
 
 type Outcome = Result<Response<LinkBody>, LinkError>;
 type Flights = RefCell<AHashMap<Vec<u8>, Weak<Flight>>>;

@@ -9,6 +9,5 @@ pub(crate) mod params;
 pub(crate) mod path;
 pub(crate) mod reads;
 pub(crate) mod routes;
-pub(crate) mod rules;
 pub(crate) mod tenant;
 pub(crate) mod unsupported;

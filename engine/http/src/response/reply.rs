@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_gateway::RowStream;
+use curia_link::{Broken, LinkBody};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use hyper::body::{Body, Frame, SizeHint};
 use wire::ReadMode;
@@ -26,7 +27,6 @@ use super::{
 use crate::{
     connection::{access_log::AccessLogLine, admission::Admitted, socket::Serving},
     error::HttpError,
-    link::{Broken, LinkBody},
 };
 
 const X_CONSUL_INDEX: HeaderName = HeaderName::from_static("x-consul-index");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use curia_query::operator::{ClusterState, ServerState, Upgrade};
+use curia_membership::operator::{ClusterState, ServerState, Upgrade};
 use curia_testing::{Server, fake::NODE_ID};
 use serde_json::json;
 use wire::{Index, PeerStatus, ServerId};

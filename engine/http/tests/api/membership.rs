@@ -1,6 +1,6 @@
 //! Tests of the routes that list and change the members of a cluster.
 
-use curia_query::operator::{Operation, ServerState};
+use curia_membership::operator::{Operation, ServerState};
 use curia_testing::{
     Server,
     fake::{NODE_ID, failure},

@@ -1,7 +1,7 @@
 //! Tests of snapshot restore: a rejected archive gets an error and changes nothing.
 
+use curia_archive::container::{Meta, pack};
 use curia_config::http_limits::HttpLimits;
-use curia_query::archive::container::{Meta, pack};
 use curia_testing::Server;
 use serde_json::{Value, json};
 use wire::FailureKind::{DiskFull, OutcomeUnknown};

@@ -4,9 +4,10 @@
 //! refuse, and also keep a second process from renaming a live node with the same id.
 
 use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
-use curia_query::client_nodes::{ClientNodes, serf_health};
 use curia_state::records::Node;
 use wire::{Member, NodeId};
+
+use super::{ClientNodes, serf_health};
 
 /// What the catalog needs before a client's heartbeats count.
 #[derive(Clone, Debug, PartialEq, Eq)]

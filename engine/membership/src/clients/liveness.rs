@@ -11,13 +11,13 @@ use curia_fsm::{
     records::RecordOp,
     txn_catalog::{MixedOp, MixedTxn},
 };
-use curia_query::client_nodes::{ClientNode, ClientNodes, serf_health};
 use curia_state::records::{Check, Node};
 use wire::{NodeId, ServerId, Uuid};
 
 use super::{
     ABSENT_AFTER, FAILED_AFTER, PresenceMessage, PresenceReport, SERVER_LOST_AFTER, TICK_MAX,
 };
+use super::{ClientNode, ClientNodes, serf_health};
 
 /// What the leader does about a silent client.
 #[derive(Clone, Debug, PartialEq, Eq)]

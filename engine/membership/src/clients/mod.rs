@@ -14,6 +14,7 @@
 pub mod admission;
 mod liveness;
 mod messages;
+mod nodes;
 mod presence;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub use liveness::{Liveness, Verdict};
 pub use messages::{
     CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport, Standing,
 };
+pub use nodes::{ClientNode, ClientNodes, Scan, serf_health};
 pub use presence::Presence;
 
 /// The feature level from which all servers take client agents.

@@ -7,10 +7,10 @@ use curia_fsm::{
     catalog::{DeregisterRequest, RegisterRequest, agents::SERVER_SERVICE},
     records::RecordOp,
 };
-use curia_query::client_nodes::{ClientNodes, Scan};
 use curia_state::records::{Check, Node, Service, catalog::SERF_HEALTH};
 use wire::{Departed, Index, Member, PeerSet, ServerId, Term, Uuid};
 
+use super::{ClientNodes, Scan};
 use super::{admission::Need, *};
 
 const SECOND: Duration = Duration::from_secs(1);

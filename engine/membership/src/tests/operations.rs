@@ -1,10 +1,10 @@
 //! Tests of each operation on the peer set, and of each refusal.
 
-use curia_query::operator::{Candidate, ClusterState, Operation, Selector, StopVerdict};
 use wire::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
 
 use super::*;
 use crate::operations::{Decision, decide};
+use crate::operator::{Candidate, ClusterState, Operation, Selector, StopVerdict};
 
 /// The steps of an operation and its outcome. A refusal is cut off before its remedy.
 fn run(view: &mut View, operation: &Operation) -> String {

@@ -14,7 +14,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::definition::{Definition, Dns, ServiceQuery};
+use super::{Definition, Dns, ServiceQuery};
 use crate::catalog::{Checked, Instances, Narrow, ShownHealth, checked, nearest_first};
 
 /// How a query is executed.

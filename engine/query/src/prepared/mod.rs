@@ -9,12 +9,15 @@
 //! `Executed`, or `null`, is for the API layer, which still has to apply ACLs to it. They
 //! never block.
 
-mod definition;
 mod execute;
-mod template;
 #[cfg(test)]
 mod tests;
 
+use curia_definitions::prepared::template;
+pub use curia_definitions::prepared::{
+    Definition, Dns, Failover, ServiceQuery, Target, Template,
+    template::{NAME_PREFIX_MATCH, TEMPLATE_REGEX_BYTES_MAX, check as check_template},
+};
 use curia_fsm::queries;
 use curia_state::{
     RecordRow, Tables,
@@ -22,11 +25,9 @@ use curia_state::{
     schema::{Checks, Nodes, PreparedQueries, Services},
     table::TableDef,
 };
-pub use definition::{Definition, Dns, Failover, ServiceQuery, Target, Template};
 pub use execute::Execution;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-pub use template::{NAME_PREFIX_MATCH, TEMPLATE_REGEX_BYTES_MAX, check as check_template};
 use wire::Index;
 
 use crate::{

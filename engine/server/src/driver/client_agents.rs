@@ -11,12 +11,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_http::link::Latch;
 use curia_membership::clients::{
     CLIENTS_LEVEL, ClusterNews, FLAG_PRESENCE, Liveness, News, Presence, PresenceMessage, Standing,
     TICK, TICK_MAX, Verdict,
 };
-use curia_query::client_nodes::{ClientNodes, Scan};
+use curia_membership::clients::{ClientNodes, Scan};
+use curia_runtime::latch::Latch;
 use curia_runtime::{dial::frame, notify::Signal, reactor::let_others_run};
 use curia_shard::Request;
 use futures_channel::mpsc;

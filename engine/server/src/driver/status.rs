@@ -18,7 +18,7 @@ use curia_fsm::{
     usage::{BILLABLE_INSTANCES, CONFIG_KINDS, CONNECT_KINDS, SERVICE_NAMES},
 };
 use curia_gateway::metrics::{Meter, Meters};
-use curia_query::client_nodes::ClientNodes;
+use curia_membership::clients::ClientNodes;
 use curia_shard::{Core, Shard, status};
 use wire::{ClusterStatus, ShardId};
 

@@ -8,7 +8,7 @@ use std::{
 
 use curia_cluster::{departure::Departure, identity::DataDir};
 use curia_gateway::{Gateway, JoinError};
-use curia_query::operator::{Operation, Selector};
+use curia_membership::operator::{Operation, Selector};
 use futures_lite::FutureExt;
 use glommio::{io::BufferedFile, timer::sleep};
 use wire::{Failure, FailureKind, PeerSet, ShardId};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use curia_gateway::Gateway;
-use curia_query::operator::Operation;
+use curia_membership::operator::Operation;
 use curia_shard::{Reply, Request};
 use wire::{Failure, FailureKind, FrameKind, ShardId};
 

@@ -20,8 +20,9 @@ use curia_gateway::{
     flow_control::{ReplyStream, Window, may_be_long},
     metrics::{Counted, Meter},
 };
-use curia_http::wan::Wan;
-use curia_query::{acl::Resolved, client_nodes::ClientNodes, operator::Operation};
+use curia_link::wan::Wan;
+use curia_membership::{clients::ClientNodes, operator::Operation};
+use curia_query::acl::Resolved;
 use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},

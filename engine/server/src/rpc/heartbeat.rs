@@ -10,7 +10,7 @@ use curia_gateway::{
     Gateway,
     auth::{Principal, check_command},
 };
-use curia_http::link::{LinkBody, LinkCall};
+use curia_link::{LinkBody, LinkCall};
 use curia_membership::clients::{
     CLIENTS_LEVEL, News, Standing,
     admission::{Need, need, registration},

@@ -11,7 +11,7 @@ use curia_gateway::{
     AnswerBody, Gateway,
     auth::{Principal, check_command},
 };
-use curia_http::link::{LinkBody, LinkCall, LinkPeer, LinkRoutes, LocalFuture};
+use curia_link::{LinkBody, LinkCall, LinkPeer, LinkRoutes, LocalFuture};
 use curia_membership::clients::CatalogWrite;
 use curia_query::{AclQuery, AgentQuery, RecordQuery};
 use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream};

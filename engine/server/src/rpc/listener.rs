@@ -13,12 +13,12 @@ use std::{
 };
 
 use curia_gateway::{Gateway, flow_control::Windows};
-use curia_http::link::LinkPeer;
+use curia_link::LinkPeer;
+use curia_membership::operator::Operation;
 use curia_membership::{
     Greeting, LinkDetails,
     clients::{FLAG_PRESENCE, PresenceMessage},
 };
-use curia_query::operator::Operation;
 use curia_runtime::{
     cancellation::Cancels,
     dial::DialError,

@@ -12,11 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_http::link::{Latch, Link, LinkBody, LinkRequest, open};
 use curia_io::random::random_u64;
+use curia_link::{Link, LinkBody, LinkRequest, open};
 use curia_membership::clients::{
     ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, News, Standing,
 };
+use curia_runtime::latch::Latch;
 use curia_runtime::{log_throttle::LogThrottle, notify::Signal};
 use curia_state::records::Node;
 use futures_channel::mpsc;

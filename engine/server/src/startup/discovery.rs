@@ -5,7 +5,7 @@ use std::{net::SocketAddr, time::Duration};
 use bytes::BytesMut;
 use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
 use curia_membership::Greeting;
-use curia_query::operator::Operation;
+use curia_membership::operator::Operation;
 use curia_runtime::dial::{DIAL_TIMEOUT, DialError, frame, next_frame};
 use futures_lite::AsyncWriteExt;
 use glommio::timer::sleep;

@@ -8,9 +8,10 @@ use std::{fs, io};
 use curia_cluster::identity::log_path;
 use curia_config::AgentConfig;
 use curia_io::Dir;
+use curia_membership::recovery::newest_peer_set;
 use curia_membership::recovery::{PEERS_FILE, parse, recovered};
 use curia_runtime::clock::boottime_ns;
-use curia_shard::startup::{force_peer_set, newest_peer_set};
+use curia_shard::startup::force_peer_set;
 use curia_wal::Log;
 
 use super::recover::{ExecutorSpec, in_dir, log_config, log_identity};

@@ -12,11 +12,12 @@ use curia_cluster::identity::{Identity, log_path};
 use curia_config::{AgentConfig, options::MaintenanceOptions};
 use curia_consensus::LEASE_TICK_NS_MAX;
 use curia_gateway::rate_limit::Buckets;
-use curia_http::{link::Latch, wan::WanState};
 use curia_io::{BackgroundLane, Dir, Disk, LogRing, RingOptions, private, random::random_u64};
+use curia_link::wan::WanState;
 use curia_membership::{Profile, Settings};
 use curia_registry::tokens::Tokens;
 use curia_runtime::clock::boottime_ns;
+use curia_runtime::latch::Latch;
 use curia_shard::{
     Core, CoreConfig, Effects, Event, OpenedShard, ScrubConfig, ShardSettings, SnapshotConfig,
     bootstrap_log,
@@ -183,7 +184,7 @@ impl Opened {
         }
         Ok(Self {
             index,
-            peers: startup::newest_peer_set(&found.1, known),
+            peers: curia_membership::recovery::newest_peer_set(&found.1, known),
             found,
             disk,
             path,

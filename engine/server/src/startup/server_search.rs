@@ -5,8 +5,8 @@
 
 use std::{cell::RefCell, net::SocketAddr, rc::Rc, time::Duration};
 
-use curia_http::link::Link;
 use curia_io::random::random_u64;
+use curia_link::Link;
 use curia_membership::LinkDetails;
 use curia_runtime::dial::DIAL_TIMEOUT;
 use futures_channel::mpsc;

@@ -1,7 +1,7 @@
 //! Reads the body of a link's request or response line by line.
 
 use bytes::{Bytes, BytesMut};
-use curia_http::link::{Broken, LinkBody};
+use curia_link::{Broken, LinkBody};
 
 /// Longest line, bytes. A node with all its metadata fits.
 pub const LINE_BYTES_MAX: usize = 256 * 1024;

@@ -1,4 +1,4 @@
-//! Dials a [link](curia_http::link) to a server port.
+//! Dials a [link](curia_link) to a server port.
 //!
 //! ```text
 //!  dialler                                              server (rpc/link.rs)
@@ -13,7 +13,7 @@
 
 use std::net::SocketAddr;
 
-use curia_http::link::Link;
+use curia_link::Link;
 use curia_membership::{Details, Greeting, LinkDetails};
 use futures_lite::AsyncWriteExt;
 use wire::{Hello, Role, limits};

@@ -5,8 +5,8 @@
 use std::{fs, io, net::SocketAddr, path::Path};
 
 use curia_config::AgentConfig;
-use curia_http::wan::WanState;
 use curia_io::{Dir, replace_file};
+use curia_link::wan::WanState;
 use curia_membership::wan::{WanMember, WanName, WanServer, WanStatus};
 
 const FILE: &str = "wan.json";

@@ -14,8 +14,8 @@ use std::{
 
 use bytes::Bytes;
 use curia_config::{SERVER_PORT, wan::WAN_GOSSIP_PORT};
-use curia_http::{
-    link::{self, Link, LinkRequest, LocalFuture},
+use curia_link::{
+    Link, LinkRequest, LocalFuture,
     wan::{PROBE_INTERVAL, PROBE_TIMEOUT, WanControl, WanState, parse, within},
 };
 use curia_membership::{
@@ -278,7 +278,7 @@ impl Prober {
                 LinkRequest::internal(PROBE_ROUTE, body, true),
                 Instant::now(),
             );
-            let opened = link::open(link, &request, request.body.clone().into()).await;
+            let opened = curia_link::open(link, &request, request.body.clone().into()).await;
             let mut answer = opened.map_err(|failure| failure.message)?;
             let answer = answer.whole(limits::REPLY_BYTES_MAX).await;
             let report: WanReport =

@@ -12,7 +12,7 @@ use std::{
 
 use curia_fsm::replication::{Kind, Replication, Source, plan};
 use curia_gateway::Gateway;
-use curia_http::wan::{ReplicationStatus, Wan};
+use curia_link::wan::{ReplicationStatus, Wan};
 use curia_runtime::log_throttle::LogThrottle;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;

@@ -12,14 +12,14 @@ use curia_gateway::{
     Gateway,
     auth::{AclResolver, Principal, ask, executed},
 };
-use curia_http::{
-    link::{Broken, LinkBody, LinkCall},
+use curia_io::random::random_u64;
+use curia_link::{
+    Broken, LinkBody, LinkCall,
     wan::{
         EXECUTE_ROUTE, LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, PING_ROUTE,
         RESOLVE_ROUTE, RemoteExecution, STATUS_ROUTE, WanState, parse, read,
     },
 };
-use curia_io::random::random_u64;
 use curia_membership::wan::WanReport;
 use curia_query::{
     AclQuery,

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use curia_membership::operations::{Decision, decide};
-use curia_query::operator::Operation;
+use curia_membership::operator::Operation;
 use wire::{Failure, FailureKind};
 
 use super::{Shard, busy};

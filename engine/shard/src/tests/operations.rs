@@ -1,6 +1,6 @@
 //! Tests of the leader's queue of operations on the peer set.
 
-use curia_query::operator::{Operation, Selector};
+use curia_membership::operator::{Operation, Selector};
 
 use super::*;
 use crate::shard::OPERATIONS_QUEUED_MAX;

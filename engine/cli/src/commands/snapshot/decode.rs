@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use curia_query::archive::decode::Decoder;
+use curia_archive::decode::Decoder;
 use serde_json::{Value, json};
 
 use super::{

@@ -15,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use curia_query::archive::container::{Meta, unpack};
+use curia_archive::container::{Meta, unpack};
 
 use super::{open, progress::Progress};
 use crate::error::CliError;
@@ -135,7 +135,7 @@ fn meta_beside(state: &Path) -> Result<Meta, CliError> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use curia_query::archive::container::pack;
+    use curia_archive::container::pack;
 
     use super::*;
 

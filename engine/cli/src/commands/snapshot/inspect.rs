@@ -3,7 +3,7 @@
 use std::io::BufReader;
 
 use clap::Args;
-use curia_query::archive::{
+use curia_archive::{
     container::Meta,
     inspect::{KeyGroups, Stats, survey},
 };

@@ -1,6 +1,6 @@
 //! Tests of the steps of a piecewise restore, and of the indexes that it gives out.
 //!
-//! `engine/query/src/archive/tests/indexes.rs` compares whole states.
+//! `engine/archive/src/tests/indexes.rs` compares whole states.
 
 use std::path::Path;
 

@@ -178,7 +178,7 @@ impl Gateway for Fake {
     async fn agent(&self, _: AgentRequest) -> AgentReply {
         unimplemented!("there is no agent")
     }
-    async fn operate(&self, _: curia_query::operator::Operation) -> Result<Bytes, Failure> {
+    async fn operate(&self, _: curia_membership::operator::Operation) -> Result<Bytes, Failure> {
         Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
     }
 

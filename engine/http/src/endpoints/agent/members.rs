@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use curia_config::BootstrapMode;
 use curia_gateway::{Answer, AnswerBody, Gateway, ServerInfo};
-use curia_membership::wan::WanStatus;
-use curia_query::{
-    AgentQuery, NodeHealth, RecordQuery,
+use curia_membership::{
     operator::{ClusterState, Operation},
+    wan::WanStatus,
 };
+use curia_query::{AgentQuery, NodeHealth, RecordQuery};
 use curia_state::records::catalog::{CONSUL_VERSION, SERF_HEALTH};
 use curia_syntax::filter::Filter;
 use futures_lite::FutureExt;

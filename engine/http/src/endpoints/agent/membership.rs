@@ -6,8 +6,8 @@
 use curia_config::SERVER_PORT;
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{Gateway, JoinError, ServerInfo};
+use curia_membership::operator::Operation;
 use curia_membership::wan::WanName;
-use curia_query::operator::Operation;
 use http::StatusCode;
 use wire::{ClusterStatus, Failure, FailureKind};
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use curia_gateway::Gateway;
-use curia_query::operator::{ClusterState, Operation, Selector, ServerState, StopVerdict};
+use curia_membership::operator::{ClusterState, Operation, Selector, ServerState, StopVerdict};
 use curia_state::records::{AutopilotConfig, catalog::SILENCE_NS_MAX};
 use http::StatusCode;
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use curia_gateway::Gateway;
-use curia_query::operator::{ClusterState, Operation, ServerState};
+use curia_membership::operator::{ClusterState, Operation, ServerState};
 use curia_state::records::catalog::{CONSUL_VERSION, SILENCE_NS_MAX};
 use curia_syntax::durations::print_duration;
 use serde::de::DeserializeOwned;

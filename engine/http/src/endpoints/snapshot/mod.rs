@@ -19,15 +19,13 @@ mod warnings;
 use std::{io, mem, path::PathBuf};
 
 use bytes::{Bytes, BytesMut};
+use curia_archive::{
+    ConvertError, Target,
+    container::{Configuration, Meta, Server},
+};
 use curia_fsm::restore::piecewise::{self, RESTORED_INDEX_MAX};
 use curia_gateway::{AnswerBody, Gateway, auth::unix_time_ns, json_stream::JsonStream};
-use curia_query::{
-    RecordQuery,
-    archive::{
-        ConvertError, Target,
-        container::{Configuration, Meta, Server},
-    },
-};
+use curia_query::RecordQuery;
 use futures_lite::stream;
 use http::{HeaderValue, Method, StatusCode, header};
 use steps::Steps;

@@ -25,10 +25,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_archive::{ConvertError, GossipSessions, Target, container, container::Meta};
 use curia_io::large_files;
-use curia_query::archive::{
-    self, ConvertError, GossipSessions, Target, container, container::Meta,
-};
 use curia_runtime::{affinity, worker_thread::WorkerThread};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use wire::shard_of;
@@ -264,7 +262,8 @@ impl Spool {
         };
         let read = |shard: Self| rewound(shard.file).map(BufReader::new);
         let states = shards.into_iter().map(read).collect::<io::Result<_>>()?;
-        archive::merge::<BufReader<SpoolFile>>(states, &mut merged).map_err(io::Error::other)?;
+        curia_archive::merge::<BufReader<SpoolFile>>(states, &mut merged)
+            .map_err(io::Error::other)?;
         Ok(merged.spool)
     }
 
@@ -292,7 +291,7 @@ impl Spool {
             keys += 1;
             spools[usize::from(shard_of(key, target.shards).0)].take(row)
         };
-        let converted = archive::convert_for(state, each_key, records_bytes_max, target)?;
+        let converted = curia_archive::convert_for(state, each_key, records_bytes_max, target)?;
         let mut records = converted.records.staged;
         let records_bytes = records.len() as u64;
         let mut shards = Vec::new();

@@ -3,8 +3,9 @@
 //! Consul's response has no body, so the report is one header per line. A line may quote the archive, and is
 //! therefore escaped to printable ASCII: that is valid in a header and harmless in a terminal.
 
+use curia_archive::GossipSessions;
 use curia_gateway::{AnswerBody, Gateway};
-use curia_query::{RecordQuery, SessionQuery, archive::GossipSessions};
+use curia_query::{RecordQuery, SessionQuery};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 use wire::{Index, Query, QueryBody, ReadMode, Wait};

@@ -1,6 +1,6 @@
 //! Parses a service's `Proxy` and `Connect`, which are kept as JSON in the API's spelling.
 
-use curia_query::service_fields;
+use curia_definitions::service_fields;
 use serde_json::Value;
 
 use super::{

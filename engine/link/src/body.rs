@@ -1,0 +1,118 @@
+//! The body of a request or response on a link.
+//!
+//! It is one type for all sources, so that HTTP/2 is compiled once.
+
+use std::{
+    fmt::Display,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::{Bytes, BytesMut};
+use futures_lite::{Stream, StreamExt};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body, Frame, SizeHint};
+
+/// Why a body ended early.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Broken(pub String);
+
+/// A body: the bytes in memory, followed by those still to come.
+#[derive(Default)]
+pub struct LinkBody {
+    buffered: Bytes,
+    rest: Option<Pin<Box<dyn Body<Data = Bytes, Error = Broken>>>>,
+}
+
+impl From<Bytes> for LinkBody {
+    fn from(buffered: Bytes) -> Self {
+        Self {
+            buffered,
+            rest: None,
+        }
+    }
+}
+
+impl LinkBody {
+    /// A body that consists of the pieces of a stream.
+    pub fn streamed(pieces: impl Stream<Item = Result<Bytes, Broken>> + 'static) -> Self {
+        Self::of(StreamBody::new(pieces.map(|piece| piece.map(Frame::data))))
+    }
+
+    /// Wraps any body, such as a received one.
+    pub fn of(body: impl Body<Data = Bytes, Error: Display> + 'static) -> Self {
+        Self {
+            buffered: Bytes::new(),
+            rest: Some(Box::pin(body.map_err(|error| Broken(error.to_string())))),
+        }
+    }
+
+    /// The next piece, which is not empty; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Broken> {
+        while let Some(frame) = self.frame().await {
+            match frame?.into_data() {
+                Ok(piece) if !piece.is_empty() => return Ok(Some(piece)),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads into memory until the body ends or exceeds `bytes_max`. The body still yields all its bytes.
+    pub async fn buffer(&mut self, bytes_max: usize) -> Result<(), Broken> {
+        let mut buffered = BytesMut::new();
+        while buffered.len() <= bytes_max {
+            match self.next().await? {
+                Some(piece) => buffered.extend_from_slice(&piece),
+                None => {
+                    self.rest = None;
+                    break;
+                }
+            }
+        }
+        self.buffered = buffered.freeze();
+        Ok(())
+    }
+
+    /// The whole body, if all of it is in memory.
+    pub fn complete(&self) -> Option<Bytes> {
+        self.rest.is_none().then(|| self.buffered.clone())
+    }
+
+    /// Reads the whole body, which must not exceed `bytes_max`.
+    pub async fn whole(&mut self, bytes_max: usize) -> Result<Bytes, Broken> {
+        self.buffer(bytes_max).await?;
+        let too_long = || Broken(format!("the body is longer than {bytes_max} bytes"));
+        self.complete().ok_or_else(too_long)
+    }
+}
+
+impl Body for LinkBody {
+    type Data = Bytes;
+    type Error = Broken;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
+        if !self.buffered.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.buffered)))));
+        }
+        match &mut self.rest {
+            Some(rest) => rest.as_mut().poll_frame(cx),
+            None => Poll::Ready(None),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.buffered.is_empty() && self.rest.as_ref().is_none_or(|rest| rest.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let rest = (self.rest.as_ref()).map_or(Some(0), |rest| rest.size_hint().exact());
+        rest.map_or_else(SizeHint::default, |rest| {
+            SizeHint::with_exact(self.buffered.len() as u64 + rest)
+        })
+    }
+}

@@ -1,0 +1,135 @@
+//! Runs hyper's HTTP/2 on a stream and on the tasks of this executor, with the settings of a link.
+
+use std::{
+    cell::RefCell,
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use curia_config::http_limits::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
+use curia_runtime::{
+    latch::{Latch, LatchWait},
+    stream::Stream,
+};
+use futures_lite::{AsyncRead, AsyncWrite, FutureExt};
+use hyper::rt::{Executor, Read, ReadBufCursor, Write};
+
+/// Requests in flight on one link. A client agent cannot reach it: it has one request per HTTP connection.
+pub const STREAMS_MAX: u32 = 2 * CONNECTIONS_MAX as u32;
+/// Bytes of one body that may be unread at the receiver, and again unsent at the sender.
+const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
+/// The largest window that HTTP/2 allows, so that slow readers of some bodies do not block the others.
+const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
+/// Size of a header list as HTTP/2 counts it, which adds 32 bytes per header.
+const HEADER_LIST_BYTES_MAX: u32 = 4 * HEADER_BYTES_MAX as u32;
+/// Bytes per read, which is HTTP/2's default frame size.
+const READ_BYTES: usize = 16 * 1024;
+
+thread_local! {
+    /// Shared by an executor's links. Initialising hyper's buffer instead would keep all of it resident for each.
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+}
+
+/// Spawns hyper's tasks on this executor.
+#[derive(Clone, Copy)]
+pub struct Spawner;
+
+impl<F: Future + 'static> Executor<F> for Spawner {
+    fn execute(&self, task: F) {
+        glommio::spawn_local(task).detach();
+    }
+}
+
+/// The settings of the dialling end.
+pub(super) fn client() -> hyper::client::conn::http2::Builder<Spawner> {
+    let mut builder = hyper::client::conn::http2::Builder::new(Spawner);
+    builder
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
+        .max_header_list_size(HEADER_LIST_BYTES_MAX)
+        // Responses to cancelled requests count as such errors, over the whole life of the connection.
+        .max_local_error_reset_streams(None);
+    builder
+}
+
+/// The settings of the accepting end.
+pub fn server() -> hyper::server::conn::http2::Builder<Spawner> {
+    let mut builder = hyper::server::conn::http2::Builder::new(Spawner);
+    builder
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
+        .max_header_list_size(HEADER_LIST_BYTES_MAX)
+        .max_concurrent_streams(STREAMS_MAX)
+        // An application that exits cancels all its blocking queries at once.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .max_local_error_reset_streams(None)
+        .auto_date_header(false);
+    builder
+}
+
+/// A stream as hyper takes it. Setting its latch fails all I/O, and dropping the stream sets the latch.
+pub struct LinkIo {
+    stream: Stream,
+    closed: Latch,
+    closing: LatchWait,
+}
+
+impl LinkIo {
+    /// Wraps a connection. `closed` is set when it ends.
+    pub fn new(stream: Stream, closed: Latch) -> Self {
+        Self {
+            stream,
+            closing: closed.wait(),
+            closed,
+        }
+    }
+
+    fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Stream>> {
+        match self.closing.poll(cx) {
+            Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
+            Poll::Pending => Ok(Pin::new(&mut self.stream)),
+        }
+    }
+}
+
+impl Drop for LinkIo {
+    fn drop(&mut self) {
+        self.closed.set();
+    }
+}
+
+impl Read for LinkIo {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        mut cursor: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        READ_BUFFER.with_borrow_mut(|buffer| {
+            let buffer = &mut buffer[..cursor.remaining().min(READ_BYTES)];
+            let read = ready!(AsyncRead::poll_read(self.open_stream(cx)?, cx, buffer))?;
+            cursor.put_slice(&buffer[..read]);
+            Poll::Ready(Ok(()))
+        })
+    }
+}
+
+impl Write for LinkIo {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        AsyncWrite::poll_write(self.open_stream(cx)?, cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        AsyncWrite::poll_flush(self.open_stream(cx)?, cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        AsyncWrite::poll_close(self.open_stream(cx)?, cx)
+    }
+}

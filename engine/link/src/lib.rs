@@ -1,0 +1,30 @@
+//! The link: HTTP/2 on a connection to a server port, which carries requests of the HTTP API.
+//!
+//! HTTP/2 multiplexes, streams, flow-controls and cancels the requests, and the server answers them with its
+//! ordinary endpoints. So a request is authorized and filtered where it is answered, and its sender needs no
+//! trust. `curia_server::transport::link::dial` opens a link, and `HttpService::serve_link` is its other end.
+//!
+//! - [`Link::send`] sends one request on one link.
+//! - [`exchange`] sends it on the current one of a set of [`Links`], and again on the next where that is safe.
+//! - [`call`] does that for an internal route, which exists only on links ([`LinkRoutes`]).
+//! - `forward::relay` does it for a request that this process has received.
+//!
+//! Invariant: a write is sent again only after [`LinkError::NotActedOn`].
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+mod body;
+mod io;
+mod request;
+mod routes;
+mod sender;
+pub mod wan;
+
+pub use body::{Broken, LinkBody};
+pub use io::STREAMS_MAX;
+pub use io::{LinkIo, server};
+pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange};
+pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON};
+pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, open};
+pub use routes::{ROUTES_PREFIX, internal_response};
+pub use sender::{Link, LinkError};

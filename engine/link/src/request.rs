@@ -1,0 +1,172 @@
+//! A request for a link, and its retries when the link fails.
+//!
+//! A read is sent again on the next link, and a blocking query then waits for the rest of its time. A write is
+//! sent again only if no server has acted on it.
+
+use std::{
+    pin::Pin,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
+
+use super::{
+    body::LinkBody,
+    sender::{Link, LinkError},
+};
+
+/// In a request: the caller's ACL token.
+pub const X_CONSUL_TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
+/// In a request: the node of the agent that received it.
+pub const X_CURIA_NODE: HeaderName = HeaderName::from_static("x-curia-node");
+/// In a response: the server is stopping, and the request had no effect.
+pub const X_CURIA_NOT_ACTED_ON: HeaderName = HeaderName::from_static("x-curia-not-acted-on");
+
+/// Bytes of a response that [`exchange`] reads before it returns. The rest of a longer one is streamed.
+pub const BUFFERED_BYTES_MAX: usize = 4 << 20;
+/// How long after a request's error its link must have failed too, for the request to be retried.
+const LINK_FAILURE_LAG: Duration = Duration::from_millis(100);
+
+/// A boxed future of one executor.
+pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// The links to a set of servers, any of which can answer a request.
+pub trait Links {
+    /// A [usable](Link::is_usable) link. The error is the text for the user if there is none by `deadline`.
+    fn link(&self, deadline: Instant) -> LocalFuture<'_, Result<Link, String>>;
+}
+
+/// A request of the HTTP API, in a form that can be sent more than once.
+#[derive(Clone)]
+pub struct LinkRequest {
+    /// Its method.
+    pub method: Method,
+    /// Its path and query, percent-encoded.
+    pub target: String,
+    /// Its headers.
+    pub headers: HeaderMap,
+    /// Its body.
+    pub body: Bytes,
+    /// Whether it changes nothing, and so may be repeated.
+    pub is_read: bool,
+    /// When the wait of a blocking query ends. The time until then is sent as `?wait`.
+    pub wait_until: Option<Instant>,
+}
+
+impl LinkRequest {
+    /// A request without headers and body. A `GET` is a read.
+    pub fn new(method: Method, target: String) -> Self {
+        Self {
+            is_read: method == Method::GET,
+            method,
+            target,
+            headers: HeaderMap::new(),
+            body: Bytes::new(),
+            wait_until: None,
+        }
+    }
+
+    /// The request with an ACL token. Without one it is anonymous: the server's default token never applies.
+    pub fn with_token(mut self, token: &str) -> Self {
+        // No token has a secret that is invalid in a header, and none has this one.
+        let invalid = HeaderValue::from_static("<invalid>");
+        let mut value = HeaderValue::from_str(token).unwrap_or(invalid);
+        value.set_sensitive(true);
+        self.headers.insert(X_CONSUL_TOKEN, value);
+        self
+    }
+
+    /// The request on behalf of a node, which is then the default node of a session and the `_agent` of a query.
+    pub fn with_node(mut self, node: &str) -> Self {
+        if let Ok(value) = HeaderValue::from_str(node) {
+            self.headers.insert(X_CURIA_NODE, value);
+        }
+        self
+    }
+
+    pub(super) fn to_http(&self, body: LinkBody) -> Result<Request<LinkBody>, LinkError> {
+        let mut request = Request::new(body);
+        let uri = format!("http://link{}", self.target_at(Instant::now())).parse();
+        *request.uri_mut() =
+            uri.map_err(|error| LinkError::NotActedOn(format!("Invalid request path: {error}")))?;
+        *request.method_mut() = self.method.clone();
+        *request.headers_mut() = self.headers.clone();
+        Ok(request)
+    }
+
+    fn target_at(&self, now: Instant) -> String {
+        let Some(until) = self.wait_until else {
+            return self.target.clone();
+        };
+        let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
+        // 0 would ask for the default wait.
+        let wait_ms = until.saturating_duration_since(now).as_millis().max(1);
+        let others = query.split('&').filter(|pair| !pair.starts_with("wait="));
+        others.fold(format!("{path}?wait={wait_ms}ms"), |all, pair| {
+            all + "&" + pair
+        })
+    }
+}
+
+/// Sends a request until it has a response, and waits up to `hold` for each link that it needs.
+///
+/// The response is in memory up to [`BUFFERED_BYTES_MAX`] if its length is known or it answers a blocking query.
+pub async fn exchange(
+    links: &dyn Links,
+    request: &LinkRequest,
+    hold: Duration,
+) -> Result<Response<LinkBody>, LinkError> {
+    let deadline = request.wait_until.unwrap_or_else(Instant::now) + hold;
+    loop {
+        let link = links.link(deadline.min(Instant::now() + hold)).await;
+        let link = link.map_err(LinkError::NotActedOn)?;
+        let moved = async {
+            if !request.is_read {
+                std::future::pending::<()>().await;
+            }
+            link.unusable().await;
+            Err(link.lost(&"the link was given up"))
+        };
+        let error = match attempt(&link, request).or(moved).await {
+            Ok(response) => return Ok(response),
+            Err(error @ LinkError::OutcomeUnknown(_)) if !request.is_read => return Err(error),
+            Err(error) => error,
+        };
+        link.unusable().or(sleep(LINK_FAILURE_LAG)).await;
+        if link.is_usable() || Instant::now() >= deadline {
+            return Err(error);
+        }
+    }
+}
+
+async fn attempt(link: &Link, request: &LinkRequest) -> Result<Response<LinkBody>, LinkError> {
+    let mut response = link.send(request).await?;
+    if request.wait_until.is_some() || response.headers().contains_key(header::CONTENT_LENGTH) {
+        let buffered = response.body_mut().buffer(BUFFERED_BYTES_MAX).await;
+        buffered.map_err(|broken| link.lost(&broken))?;
+    }
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blocking_query_is_sent_with_the_rest_of_its_wait() {
+        let begun = Instant::now();
+        let mut request = LinkRequest::new(Method::GET, "/v1/kv/a?index=7&wait=1m&raw".into());
+        assert_eq!(request.target_at(begun), request.target);
+        request.wait_until = Some(begun + Duration::from_secs(60));
+        for (passed_s, target) in [
+            (45, "/v1/kv/a?wait=15000ms&index=7&raw"),
+            (61, "/v1/kv/a?wait=1ms&index=7&raw"),
+        ] {
+            let now = begun + Duration::from_secs(passed_s);
+            assert_eq!(request.target_at(now), target);
+        }
+    }
+}

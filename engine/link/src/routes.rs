@@ -1,0 +1,168 @@
+//! Internal routes: requests between agents that are not part of Consul's API, and exist only on links.
+//!
+//! Their paths are `/link/NAME`, and their errors are [`Failure`]s. Anyone who reaches the server port can call
+//! them, so each route authorizes its caller by the token and by [`LinkCall::admit_as`].
+
+use std::{net::SocketAddr, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use curia_config::http_rules::{HttpRules, admit};
+use curia_runtime::latch::Latch;
+use futures_lite::FutureExt;
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
+use wire::{Failure, FailureKind, limits};
+
+use super::{
+    body::{Broken, LinkBody},
+    request::{LinkRequest, Links, LocalFuture, exchange},
+    sender::Link,
+};
+
+/// The start of every internal route's path.
+pub const ROUTES_PREFIX: &str = "/link/";
+/// In the response of an internal route: the number of its failure's kind.
+const X_CURIA_FAILURE: HeaderName = HeaderName::from_static("x-curia-failure");
+
+/// The dialling end of a link, as the server sees it.
+#[derive(Clone, Default)]
+pub struct LinkPeer {
+    /// Its address.
+    pub address: Option<SocketAddr>,
+    /// Whether it has proved to be an agent of this cluster. Such an agent has applied its own `http_config`
+    /// rules, so those of this server do not apply.
+    pub is_authenticated: bool,
+    /// Its datacenter, if it is a server. Only TLS with `verify_server_hostname` proves that.
+    pub server_of: Option<String>,
+    /// Set when the link has closed; setting it closes the link.
+    pub closed: Latch,
+}
+
+/// A request to an internal route.
+pub struct LinkCall {
+    /// The route: the path without `/link/`.
+    pub name: String,
+    /// The caller's ACL token; the anonymous token if it sent none.
+    pub token: String,
+    /// The request's body.
+    pub body: LinkBody,
+    /// The caller.
+    pub peer: LinkPeer,
+    /// The server's `http_config`.
+    pub rules: Rc<HttpRules>,
+    /// The time for receiving the body.
+    pub body_timeout: Duration,
+}
+
+impl LinkCall {
+    /// Refuses the call if `http_config` would refuse this equivalent request of the HTTP API.
+    pub fn admit_as(&self, method: &Method, path: &str) -> Result<(), Failure> {
+        if self.peer.is_authenticated {
+            return Ok(());
+        }
+        let ip = || self.peer.address.map(|address| address.ip());
+        admit(&self.rules, method, path, ip)
+            .map_err(|refusal| Failure::new(FailureKind::Forbidden, refusal))
+    }
+
+    /// Reads the whole body, which must not exceed `bytes_max`.
+    pub async fn payload(&mut self, bytes_max: usize) -> Result<Bytes, Failure> {
+        let late = self.late();
+        let whole = self.body.whole(bytes_max).or(late).await;
+        whole.map_err(|Broken(why)| Failure::new(FailureKind::Invalid, why))
+    }
+
+    /// Fails once the time for receiving a body is over.
+    pub fn late<T>(&self) -> impl Future<Output = Result<T, Broken>> + use<T> {
+        let timeout = self.body_timeout;
+        async move {
+            glommio::timer::sleep(timeout).await;
+            let why = format!("the body was not received within {timeout:?}");
+            Err(Broken(why))
+        }
+    }
+}
+
+/// A server's internal routes.
+pub trait LinkRoutes {
+    /// Answers a call. The future is dropped if the caller cancels.
+    fn answer(self: Rc<Self>, call: LinkCall) -> LocalFuture<'static, Result<LinkBody, Failure>>;
+}
+
+impl LinkRequest {
+    /// A request to the internal route `name`.
+    pub fn internal(name: &str, body: Bytes, is_read: bool) -> Self {
+        Self {
+            body,
+            is_read,
+            ..Self::new(Method::POST, format!("{ROUTES_PREFIX}{name}"))
+        }
+    }
+}
+
+/// Calls an internal route with the retries of [`exchange`], and returns its whole result.
+pub async fn call(
+    links: &dyn Links,
+    request: &LinkRequest,
+    hold: Duration,
+) -> Result<Bytes, Failure> {
+    let mut body = result_of(exchange(links, request, hold).await?).await?;
+    body.whole(limits::DOCUMENT_BYTES_MAX).await.map_err(lost)
+}
+
+/// Calls an internal route once, with a streamed body in each direction.
+pub async fn open(link: &Link, request: &LinkRequest, body: LinkBody) -> Result<LinkBody, Failure> {
+    result_of(link.send_streamed(request, body).await?).await
+}
+
+/// Encodes the result of an internal route.
+pub fn internal_response(result: Result<LinkBody, Failure>) -> Response<LinkBody> {
+    match result {
+        Ok(body) => Response::new(body),
+        Err(failure) => {
+            let mut response = Response::new(Bytes::from(failure.message).into());
+            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+            let kind = HeaderValue::from(failure.kind as u16);
+            response.headers_mut().insert(X_CURIA_FAILURE, kind);
+            response
+        }
+    }
+}
+
+async fn result_of(response: Response<LinkBody>) -> Result<LinkBody, Failure> {
+    let (head, mut body) = response.into_parts();
+    if head.status.is_success() {
+        return Ok(body);
+    }
+    let number = head.headers.get(X_CURIA_FAILURE);
+    let number = number.and_then(|number| number.to_str().ok()?.parse::<usize>().ok());
+    let kind = number.and_then(|number| FailureKind::ALL.get(number).copied());
+    let message = body.whole(limits::REPLY_BYTES_MAX).await.map_err(lost)?;
+    Err(Failure::new(
+        kind.unwrap_or(FailureKind::Internal),
+        String::from_utf8_lossy(&message),
+    ))
+}
+
+fn lost(Broken(why): Broken) -> Failure {
+    Failure::new(FailureKind::OutcomeUnknown, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_that_does_not_end_times_out() {
+        let mut call = LinkCall {
+            name: "sync".into(),
+            token: String::new(),
+            body: LinkBody::streamed(futures_lite::stream::pending()),
+            peer: LinkPeer::default(),
+            rules: Rc::default(),
+            body_timeout: Duration::from_millis(5),
+        };
+        let failure = glommio::LocalExecutor::default().run(call.payload(1));
+        let why = failure.unwrap_err().message;
+        assert_eq!(why, "the body was not received within 5ms");
+    }
+}

@@ -1,0 +1,297 @@
+//! What a secondary datacenter asks its primary, and when it may rely on it.
+//!
+//! A datacenter follows its primary if it has stored it as its source, or has no objects of its own to lose.
+//! Until then it keeps to itself: it takes its own writes, and the primary's tokens are not valid in it.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use curia_fsm::replication::{Id, Kind, Object, Replication, Source, losses};
+use curia_gateway::{AnswerBody, Gateway, json_stream::JsonStream};
+use curia_query::{
+    acl::Resolved,
+    wan::{ReplicationState, WanQuery},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait, limits};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    links::{PROBE_TIMEOUT, Wan, within},
+    state::ReplicationStatus,
+};
+use crate::{Broken, LinkRequest};
+
+/// The internal route that returns the primary's index (8 bytes, little-endian) and a JSON list of [`Object`].
+pub const OBJECTS_ROUTE: &str = "wan/objects";
+/// The internal route that returns the id of a datacenter's last restore, as a JSON string.
+pub const LAST_RESTORE_ROUTE: &str = "wan/last-restore";
+/// The internal route that resolves the caller's global token for the datacenter in the body.
+pub const RESOLVE_ROUTE: &str = "wan/resolve";
+/// The internal route that returns a server's [`ReplicationStatus`].
+pub const STATUS_ROUTE: &str = "wan/status";
+
+/// The body of a call to [`OBJECTS_ROUTE`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ObjectsRequest {
+    /// The cluster that is meant.
+    pub cluster: String,
+    /// Its last restore. The call fails after another one.
+    pub restore: String,
+    /// The kind of objects.
+    pub kind: Kind,
+    /// The call waits for a change after this index; 0 for no wait.
+    pub index: u64,
+}
+
+/// The start of replication, before it is decided.
+#[derive(Debug)]
+pub struct Pending {
+    /// The source that would be followed.
+    pub source: Source,
+    /// The objects that would be lost: id, name, and whether the object is replaced and not deleted.
+    pub losses: Vec<(Id, String, bool)>,
+    /// Identifies the source and these versions of these objects.
+    pub id: String,
+    index: u64,
+}
+
+impl Pending {
+    /// Starts replication. Returns false if an object has changed since the inspection.
+    pub async fn accept<G: Gateway>(&self, gateway: &G) -> Result<bool, Failure> {
+        let (source, index) = (self.source.clone(), self.index);
+        let follow = Replication::Follow { source, index };
+        Ok(gateway.record(follow.encode()).await?.ok)
+    }
+}
+
+fn internal(why: impl ToString) -> Failure {
+    Failure::new(FailureKind::Internal, why.to_string())
+}
+
+/// Parses JSON that another server has sent.
+pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
+    serde_json::from_slice(json).map_err(|error| {
+        internal(format!(
+            "cannot parse the message of another server: {error}; run one release of curia on all servers"
+        ))
+    })
+}
+
+/// Runs a query in this datacenter.
+pub async fn read<G: Gateway>(
+    gateway: &G,
+    mode: ReadMode,
+    wait: Wait,
+    query: &WanQuery,
+) -> Result<(Index, JsonStream), Failure> {
+    let query = Query {
+        mode,
+        min_index: Index(0),
+        wait,
+        body: QueryBody::Record(query.encode()),
+    };
+    let answer = gateway.read(query).await?;
+    match answer.body {
+        AnswerBody::Document(json) => Ok((answer.index, json)),
+        _ => Err(internal("internal error: no document for a question")),
+    }
+}
+
+impl Wan {
+    /// This datacenter's state of replication.
+    pub async fn replication_state<G: Gateway>(
+        &self,
+        gateway: &G,
+        mode: ReadMode,
+    ) -> Result<ReplicationState, Failure> {
+        let (_, json) = read(gateway, mode, Wait::default(), &WanQuery::State).await?;
+        parse(&json.whole().await?)
+    }
+
+    /// The kinds with objects that replication has not been allowed to replace. `is_primary` says whether the
+    /// stored source counts.
+    fn own_kinds(
+        &self,
+        state: &ReplicationState,
+        is_primary: impl Fn(&Source) -> bool,
+    ) -> Vec<Kind> {
+        let source = state.source.as_ref().filter(|source| is_primary(source));
+        let kinds = Kind::replicated(self.state.own.acls).iter().copied();
+        kinds
+            .filter(|kind| state.populated.contains(kind))
+            .filter(|kind| !source.is_some_and(|source| source.covers(*kind)))
+            .collect()
+    }
+
+    /// Whether objects of this kind are written in another datacenter.
+    pub async fn follows<G: Gateway>(&self, gateway: &G, kind: Kind) -> Result<bool, Failure> {
+        if !self.state.is_secondary() {
+            return Ok(false);
+        }
+        let state = self.replication_state(gateway, ReadMode::Stale).await?;
+        let is_primary = |source: &Source| source.datacenter == self.state.own.primary;
+        let is_stored = (state.source.as_ref()).is_some_and(|it| is_primary(it) && it.covers(kind));
+        Ok(is_stored
+            || self.state.expects_primary() && self.own_kinds(&state, is_primary).is_empty())
+    }
+
+    /// Resolves a global token that has not been replicated yet. `None` also if the primary cannot be asked: a
+    /// datacenter that is cut off goes on with the tokens that it has.
+    pub async fn resolve<G: Gateway>(&self, gateway: &G, secret: &str) -> Option<Resolved> {
+        if !self.state.is_secondary() {
+            return None;
+        }
+        let primary = self.state.primary().ok()?;
+        let state = self
+            .replication_state(gateway, ReadMode::Stale)
+            .await
+            .ok()?;
+        if !(self.own_kinds(&state, |it| it.cluster == primary.cluster)).is_empty() {
+            return None;
+        }
+        let links = self.links(&primary.datacenter).ok()?;
+        let datacenter = Bytes::from(self.state.own.name.datacenter.clone());
+        let request = LinkRequest::internal(RESOLVE_ROUTE, datacenter, true).with_token(secret);
+        let resolved = within(PROBE_TIMEOUT, crate::call(&*links, &request, PROBE_TIMEOUT)).await?;
+        let resolved: Option<Resolved> = parse(&resolved.ok()?).ok()?;
+        resolved.filter(|resolved| resolved.secret == secret)
+    }
+
+    /// The primary's objects of a kind, once they have changed after `index` or a wait has ended, and then this
+    /// datacenter's. Returns the primary's index and what `compare` makes of the local and the primary's objects.
+    pub async fn compare<G: Gateway, T: Send + 'static>(
+        &self,
+        gateway: &G,
+        source: &Source,
+        (kind, index): (Kind, u64),
+        compare: impl FnOnce(&[Object], &[Object]) -> T + Send + 'static,
+    ) -> Result<(u64, T), Failure> {
+        let (index, primary) = self.fetch(gateway, source, kind, index).await?;
+        let query = WanQuery::Objects(kind);
+        let (_, mut local) = read(gateway, ReadMode::Default, Wait::default(), &query).await?;
+        // `whole` alone limits the size, which would stop revocations in a datacenter with many tokens.
+        local.gather(usize::MAX).await?;
+        let local = local.whole().await?;
+        let compared = self.worker.run(move || {
+            let (local, primary): (Vec<Object>, Vec<Object>) = (parse(&local)?, parse(&primary)?);
+            Ok((index, compare(&local, &primary)))
+        });
+        compared.await.map_err(internal)?
+    }
+
+    async fn fetch<G: Gateway>(
+        &self,
+        gateway: &G,
+        source: &Source,
+        kind: Kind,
+        index: u64,
+    ) -> Result<(u64, Bytes), Failure> {
+        let info = gateway.info();
+        let links = self.links(&source.datacenter)?;
+        let link = links.link(Instant::now() + info.hold).await;
+        let request = ObjectsRequest {
+            cluster: source.cluster.clone(),
+            restore: source.restore.clone(),
+            kind,
+            index,
+        };
+        let body = Bytes::from(curia_query::json(&request));
+        let token = info.tokens.and_then(|tokens| tokens.now().replication);
+        let request = LinkRequest::internal(OBJECTS_ROUTE, Bytes::new(), true)
+            .with_token(token.as_ref().map_or("", |token| token.expose()));
+        let opened = crate::open(&link.map_err(internal)?, &request, body.into()).await;
+        let mut body = opened.map_err(|failure| match failure.kind {
+            FailureKind::Forbidden => internal(format!(
+                "datacenter {} refuses the replication token: {}; set acl.tokens.replication to a global token \
+                 with acl:write",
+                source.datacenter, failure.message
+            )),
+            _ => failure,
+        })?;
+        let whole = body.whole(usize::MAX).await;
+        let whole = whole.map_err(|Broken(why)| internal(why))?;
+        let index = whole.first_chunk().copied().map(u64::from_le_bytes);
+        let index = index.ok_or_else(|| internal("the primary's response is incomplete"))?;
+        Ok((index, whole.slice(size_of::<u64>()..)))
+    }
+
+    /// The primary datacenter as it is now. The error says why it cannot be a source.
+    pub async fn primary_source<G: Gateway>(&self, gateway: &G) -> Result<Source, Failure> {
+        let primary = self.state.primary().map_err(internal)?;
+        let links = self.links(&primary.datacenter)?;
+        let request = LinkRequest::internal(LAST_RESTORE_ROUTE, Bytes::new(), true);
+        let restore = parse(&crate::call(&*links, &request, gateway.info().hold).await?)?;
+        Ok(Source { restore, ..primary })
+    }
+
+    /// What the start of replication would cost; `None` if it has started.
+    pub async fn inspect<G: Gateway>(&self, gateway: &G) -> Result<Option<Pending>, Failure> {
+        let state = self.replication_state(gateway, ReadMode::Default).await?;
+        let own = &self.state.own;
+        let source = match (self.primary_source(gateway).await, &state.source) {
+            (Ok(source), stored) if stored.as_ref() == Some(&source) => return Ok(None),
+            (Ok(source), _) => source,
+            (Err(_), Some(it)) if it.datacenter == own.primary && it.acls == own.acls => {
+                return Ok(None);
+            }
+            (Err(failure), _) => return Err(failure),
+        };
+        let mut hasher = Xxh3::new();
+        hasher.update(&curia_query::json(&source));
+        let mut losses = Vec::new();
+        let is_primary = |it: &Source| it.cluster == source.cluster && it.restore == source.restore;
+        for kind in self.own_kinds(&state, is_primary) {
+            let (_, (lost, hash)) = self.compare(gateway, &source, (kind, 0), list).await?;
+            hasher.update(&hash.to_le_bytes());
+            losses.extend(lost);
+        }
+        Ok(Some(Pending {
+            source,
+            losses,
+            id: format!("{:016x}", hasher.digest()),
+            index: state.index,
+        }))
+    }
+
+    /// The status of replication on this datacenter's leader.
+    pub async fn leader_status<G: Gateway>(
+        &self,
+        gateway: &G,
+    ) -> Result<ReplicationStatus, Failure> {
+        let leader = gateway.status().leader;
+        if leader == gateway.info().server_address {
+            return Ok(self.state.replication().clone());
+        }
+        let no_leader = || Failure::new(FailureKind::NoLeader, "");
+        let address = leader.parse().map_err(|_| no_leader())?;
+        let cluster = gateway.peer_set().cluster_id.to_string();
+        let asked = async {
+            let dialled = (self.control).dial(address, &self.state.own.name.datacenter, &cluster);
+            let link = dialled.await.map_err(internal)?;
+            let request = LinkRequest::internal(STATUS_ROUTE, Bytes::new(), true);
+            let mut body = crate::open(&link, &request, Default::default()).await?;
+            parse(
+                &body
+                    .whole(limits::REPLY_BYTES_MAX)
+                    .await
+                    .map_err(internal)?,
+            )
+        };
+        (within(PROBE_TIMEOUT, asked).await).unwrap_or_else(|| Err(no_leader()))
+    }
+}
+
+/// The losses of one kind, and a hash of their content without secrets.
+fn list(local: &[Object], primary: &[Object]) -> (Vec<(Id, String, bool)>, u64) {
+    let (mut listed, mut hasher) = (Vec::new(), Xxh3::new());
+    for loss in losses(local, primary) {
+        let mut object = loss.object.clone();
+        if let Object::Token(token) = &mut object {
+            token.secret_id.clear();
+        }
+        hasher.update(&curia_query::json(&(&object, loss.is_replaced)));
+        listed.push((object.id(), object.name().to_owned(), loss.is_replaced));
+    }
+    (listed, hasher.digest())
+}
