@@ -1,17 +1,12 @@
 #!/usr/bin/env bash
 # The check that every commit must pass: format, lints, every unit and process test, third-party
-# clients, the dashboard, the package, the tracked costs, and a sample of each long run. scripts/campaign has
-# the long runs.
+# clients, the dashboard, the package, the tracked costs, and a sample of each long run. scripts/check-long is
+# the second stage, and scripts/campaign has the long runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-
-stage() {
-  local name=$1 began=$SECONDS
-  shift
-  printf '\n==== %s: %s\n' "$name" "$*"
-  "$@"
-  printf '==== %s took %d min %02d s\n' "$name" $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60))
-}
+. scripts/stages
+curia=$CARGO_TARGET_DIR/debug/curia
+bench=$CARGO_TARGET_DIR/debug/curia-bench
 
 out=$(mktemp -d)
 declare -A groups
@@ -37,6 +32,12 @@ when_idle() {
   background "$1" chrt --idle 0 "${@:2}"
 }
 
+# Runs a command, and keeps the lines in which it names what the host cannot run.
+noting_skips() {
+  "$@" | tee "$out/output"
+  grep '^SKIPPED: ' "$out/output" >>"$out/skipped" || true
+}
+
 # Waits for a background stage and prints its output.
 finish() {
   local failed=0
@@ -54,23 +55,12 @@ scripts/need valgrind valgrind --version
 scripts/need bind9-dnsutils dig -v
 scripts/need curl curl --version
 scripts/need openssl openssl version
-# Only root can inject network faults; for other users nemesis reports which faults it leaves out.
+# Only root can inject network and disk faults; for other users those tests are reported as skipped.
 if [ "$(id -u)" = 0 ]; then
   scripts/need iproute2 ip -V
   scripts/need nftables nft --version
+  scripts/need e2fsprogs mkfs.ext4 -V
 fi
-
-# The settings below would invalidate a developer's own build, so the check has its own folder.
-export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}/check
-# Everything is built once, and a panic names its line without debug information.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
-# Inlined code is compiled once per unit, and two cores have no use for sixteen.
-export CARGO_PROFILE_DEV_CODEGEN_UNITS=4
-export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/lint-rustc
-# One build serves all stages, so its `curia` contains the planted faults.
-export CURIA_ALLOW_PLANTED_FAULTS=1
-curia=$CARGO_TARGET_DIR/debug/curia
-bench=$CARGO_TARGET_DIR/debug/curia-bench
 
 # One mutant for each part of the harness.
 mutants=AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd
@@ -79,7 +69,8 @@ mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,Ca
 mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,ChangesOverlap,LeaseKeptInTransfer
 
 stage format cargo fmt --all -- --check
-stage shellcheck shellcheck .ci/run scripts/{check.sh,lint-rustc,quick,campaign,package,test-package,track} \
+stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,tests,lint-rustc,quick,campaign} \
+  scripts/{package,test-package,track,build-release,record-data} \
   scripts/{install-seaweedfs,test-ui} scripts/packaging/{postinst,prerm,postrm}
 stage install-seaweedfs scripts/install-seaweedfs
 background install-ui scripts/test-ui --install
@@ -92,16 +83,16 @@ finish install-ui
 stage smoke "$bench" smoke
 stage package scripts/test-package "$curia"
 when_idle simulator "$bench" simulate --seeds 30 --operations 1000 --jobs 1
-when_idle mutants "$bench" mutants --seeds 300 --operations 400 --control 0 --jobs 1 --no-report --only "$mutants"
-stage tests scripts/tests
+when_idle mutants "$bench" mutants --known --jobs 1 --only "$mutants"
+stage tests noting_skips scripts/tests
 # Benchmarks are linted, and not run.
 background benches cargo test --workspace --all-targets --no-run --quiet
 background install-clients scripts/clients --list
 # Without the faults that damage or unplug disks, which the campaign has.
-stage nemesis "$bench" nemesis --kills 10 --no-report \
+stage nemesis noting_skips "$bench" nemesis --kills 10 --no-report \
   --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock
 # A run of their own, since ten kills are too few for every fault to have its turn.
-stage nemesis-membership "$bench" nemesis --servers 3 --kills 14 --no-report \
+stage nemesis-membership noting_skips "$bench" nemesis --servers 3 --kills 14 --no-report \
   --faults kill,cut,wipe,transfer,grow-shrink,move
 stage ui scripts/test-ui "$curia"
 finish benches
@@ -109,11 +100,17 @@ finish install-clients
 stage clients scripts/clients
 finish mutants
 finish simulator
-# Status 3: the baseline is from another compiler or target. A developer is told so; the CI fails.
-except=
 finish track || {
-  [ $? = 3 ] && [ -z "${CURIA_CI:-}" ] || exit 1
-  except=", but track is INCOMPLETE: its baseline is from another compiler or target"
+  [ $? = 3 ] || exit 1
+  echo "SKIPPED: tracked costs: the baseline is from another compiler or target" >>"$out/skipped"
 }
+
 echo
-echo "all stages passed in $((SECONDS / 60)) min $((SECONDS % 60)) s$except"
+sort -u -o "$out/skipped" "$out/skipped"
+cat "$out/skipped"
+# MAY_SKIP: a regular expression for the lines that a CI's host is known to produce.
+if [ -n "${CI:-}" ] && [ "$(id -u)" = 0 ] && grep -Evq "${MAY_SKIP:-^$}" "$out/skipped"; then
+  echo "FAILED: in CI as root, nothing may be skipped" >&2
+  exit 1
+fi
+echo "the check passed in $((SECONDS / 60)) min $((SECONDS % 60)) s, with $(wc -l <"$out/skipped") skipped"

@@ -12,20 +12,18 @@ permissions:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Install the compiler that the baseline names
-        run: |
-          version=$(jq -r '.compiler | split(" ")[1]' perf-reports/baseline.json)
-          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
-          rustup default "$version"
+      - name: Install the compiler of rust-toolchain.toml
+        run: rustup toolchain install --profile minimal && rustup component add clippy rustfmt
       # For SeaweedFS, the S3 server of the tests.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # As root, the check installs the packages that it needs and injects network faults.
+      # As root, the check installs the packages that it needs and injects network faults. These hosts have no
+      # cgroup v1, with which nemesis throttles disks.
       - name: Check
-        run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" .ci/run
+        run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" 'MAY_SKIP=nemesis fault throttle' .ci/run

@@ -1,8 +1,10 @@
 //! Checks the rules of the repository that the compiler does not check.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 /// The top-level modules of the crates that are grouped into folders, from bottom to top. A module
@@ -286,6 +288,7 @@ fn the_top_level_is_what_it_should_be() {
         ".github",
         ".cargo",
         "target",
+        "rust-toolchain.toml",
         "rustfmt.toml",
         "clippy.toml",
     ];
@@ -317,5 +320,101 @@ fn every_test_file_belongs_to_a_program() {
         let known = programs.contains(&format!("mod {name};"))
             || manifest.contains(&format!("name = \"{name}\""));
         assert!(known, "{file} is in no test program");
+    }
+}
+
+/// The packages that a build with these arguments compiles, each in this format of `cargo tree`.
+fn compiled(arguments: &str, format: &str) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args("tree --locked --edges normal,build --prefix none --format".split(' '));
+    cargo.arg(format).args(arguments.split(' '));
+    let output = cargo.current_dir(root()).output().expect("cargo starts");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let text = String::from_utf8(output.stdout).expect("UTF-8");
+    text.lines()
+        .map(|line| line.trim_end_matches(" (*)").to_owned())
+        .collect()
+}
+
+#[test]
+fn the_benchmarks_share_the_build_of_the_server() {
+    let (server, bench) = (
+        compiled("-p engine", "{p} {f}"),
+        compiled("-p bench", "{p} {f}"),
+    );
+    let rebuilt: Vec<_> = server.difference(&bench).collect();
+    assert!(server.len() > 100);
+    assert!(
+        rebuilt.is_empty(),
+        "bench gives these other features; add them in engine/Cargo.toml: {rebuilt:#?}"
+    );
+}
+
+#[test]
+fn the_client_builds_without_the_server() {
+    let mut own = compiled("-p engine --no-default-features", "{lib}");
+    own.retain(|name| name.starts_with("curia_"));
+    assert_eq!(Vec::from_iter(own), ["curia_client", "curia_tls"]);
+}
+
+#[test]
+fn crates_do_not_depend_on_the_layers_that_they_avoid() {
+    for (name, avoided) in [
+        ("dns", "http"),
+        ("cli", "shard"),
+        ("cli", "query"),
+        ("membership", "query"),
+        ("registry", "query"),
+        ("http", "shard"),
+    ] {
+        let below = compiled(&format!("-p curia-{name}"), "{lib}");
+        assert!(
+            below.contains("wire") && !below.contains(&format!("curia_{avoided}")),
+            "{name} depends on {avoided}"
+        );
+    }
+}
+
+#[test]
+fn the_server_contains_only_crates_with_accepted_licences() {
+    let allowed = "Apache-2.0 MIT ISC BSD-2-Clause BSD-3-Clause Zlib Unicode-3.0 CDLA-Permissive-2.0 BSL-1.0 MPL-2.0+";
+    let is_allowed = |choice: &str| {
+        let mut names = choice.split([' ', '/', '(', ')']);
+        names.any(|name| allowed.split(' ').any(|it| it == name))
+    };
+    let mut others = compiled("-p engine", "{p}: {l}");
+    others.retain(|line| {
+        let (_, licence) = line.rsplit_once(": ").unwrap_or_default();
+        !licence.split(" AND ").all(is_allowed)
+    });
+    assert!(others.is_empty(), "{others:#?}");
+}
+
+#[test]
+fn only_the_table_of_releases_names_their_commits() {
+    let table = read("docs/compatibility.md");
+    let cells = table
+        .lines()
+        .filter_map(|line| line.strip_prefix("| 0.")?.split(" | ").nth(1));
+    let commits: Vec<&str> = cells
+        .filter(|cell| cell.len() == 8 && !cell.contains(' '))
+        .collect();
+    assert!(commits.len() >= 2, "the table was not understood");
+    let mut texts = [rust_files(), files(&["docs"], "md")].concat();
+    texts.extend(["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|page| root().join(page)));
+    for path in texts {
+        let (text, allowed) = (read(&path), usize::from(path.ends_with("compatibility.md")));
+        for commit in &commits {
+            assert_eq!(
+                text.matches(commit).count(),
+                allowed,
+                "{commit} in {}",
+                path.display()
+            );
+        }
     }
 }

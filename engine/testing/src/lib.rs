@@ -1,4 +1,4 @@
-//! Test support: an HTTP server on a fake gateway, and a raw HTTP client.
+//! Test support: an HTTP server on a fake gateway, a raw HTTP client, and the report of skipped tests.
 //!
 //! The HTTP layer runs on [`Fake`], a map with Consul's semantics. It is written to be obviously correct
 //! rather than fast, and a test can inject failures into it.
@@ -9,6 +9,7 @@
 pub mod client;
 pub mod fake;
 pub mod membership;
+mod skip;
 
 use std::{
     net::{SocketAddr, TcpStream},
@@ -26,6 +27,7 @@ use curia_http::{HttpService, bind_exclusive};
 use curia_runtime::{accept::Acceptor, stream::Detached};
 pub use fake::{Fake, State};
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
+pub use skip::skip;
 
 /// A server on a port of its own, on an executor of its own, until it is dropped.
 pub struct Server {

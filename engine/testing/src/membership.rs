@@ -12,7 +12,7 @@ use crate::fake::{State, failure};
 /// What the test sees and decides about membership.
 #[derive(Default)]
 pub struct Membership {
-    /// The leader is of the first release, which knows no operations.
+    /// The leader is of release 0.1, which knows no operations.
     pub is_first_release: bool,
     /// The operations so far.
     pub operations: Vec<Operation>,

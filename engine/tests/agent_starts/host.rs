@@ -190,7 +190,7 @@ fn a_server_without_a_quorum_is_ready_after_a_limited_wait() {
 #[test]
 fn the_wildcard_address_takes_ipv6_too_and_rules_see_ipv4_clients_as_such() {
     if TcpListener::bind("[::1]:0").is_err() {
-        return eprintln!("skipped: this host has no IPv6");
+        return curia_testing::skip("this host has no IPv6");
     }
     let dir = dir();
     let flags = [

@@ -1,7 +1,6 @@
 //! File systems of a few MiB that can be filled, frozen and broken.
 //!
-//! They require permission to mount. Without it, the test prints a prominent notice that it tested
-//! nothing.
+//! They require permission to mount. Without it, the test is reported as skipped.
 
 use std::{
     ffi::{CStr, CString},
@@ -34,7 +33,7 @@ impl SmallDisk {
     /// A tmpfs.
     pub fn tmpfs(path: PathBuf, mib: usize) -> Option<Self> {
         let mounted = mount(c"tmpfs", c"tmpfs", &path, &format!("size={mib}m"));
-        loudly(mounted.map(|()| Self {
+        or_skip(mounted.map(|()| Self {
             path,
             backing: None,
         }))
@@ -43,14 +42,14 @@ impl SmallDisk {
     /// An ext4 on a loop device.
     pub fn ext4(path: PathBuf, mib: usize) -> Option<Self> {
         let image = path.with_extension("image");
-        loudly(on_loop(path, image, mib, None))
+        or_skip(on_loop(path, image, mib, None))
     }
 
     /// An ext4 on a loop device whose own disk can be taken away ([`SmallDisk::break_down`]).
     pub fn fragile(path: PathBuf, mib: usize) -> Option<Self> {
         let below = Self::tmpfs(path.with_extension("below"), mib + 16)?;
         let image = below.path.join("image");
-        loudly(on_loop(path, image, mib, Some(Box::new(below))))
+        or_skip(on_loop(path, image, mib, Some(Box::new(below))))
     }
 
     /// A directory on it.
@@ -174,8 +173,8 @@ fn ok(result: i32) -> io::Result<()> {
     }
 }
 
-fn loudly(disk: io::Result<SmallDisk>) -> Option<SmallDisk> {
-    disk.inspect_err(|error| eprintln!("NOT TESTED: no small file system here: {error}"))
+fn or_skip(disk: io::Result<SmallDisk>) -> Option<SmallDisk> {
+    disk.inspect_err(|error| curia_testing::skip(format!("no small file system: {error}")))
         .ok()
 }
 

@@ -2,8 +2,7 @@
 //!
 //! The test's thread moves into its own network namespace, which every process and thread that it starts
 //! inherits. Routing rules there drop traffic from one address to another; the machine's loopback is not
-//! affected. This requires permission to create namespaces. Without it, the test prints a prominent
-//! notice that it tested nothing.
+//! affected. This requires permission to create namespaces. Without it, the test is reported as skipped.
 
 use std::{cell::RefCell, io, net::IpAddr, process::Command};
 
@@ -20,7 +19,7 @@ impl Network {
             0 => prepare(),
             _ => Err(io::Error::last_os_error()),
         };
-        made.inspect_err(|error| eprintln!("NOT TESTED: no network namespace here: {error}"))
+        made.inspect_err(|error| curia_testing::skip(format!("no network namespace: {error}")))
             .ok()?;
         Some(Self {
             cuts: RefCell::default(),

@@ -133,7 +133,9 @@ pub fn run(options: &Options) -> Result<()> {
         if !missing.is_empty() {
             let names: Vec<String> = missing.iter().map(|fault| fault.name()).collect();
             let note = format!("NOT TESTED, impossible on this host: {}.", names.join(", "));
-            println!("{note}");
+            for name in &names {
+                println!("SKIPPED: nemesis fault {name}: impossible on this host");
+            }
             if nth == 0 {
                 report.note(note);
             }

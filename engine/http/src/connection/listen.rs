@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_wildcard_takes_both_families_exclusively() {
         if std::net::TcpListener::bind("[::1]:0").is_err() {
-            return eprintln!("skipped: this host has no IPv6");
+            return curia_testing::skip("this host has no IPv6");
         }
         for wildcard in ["0.0.0.0:0", "[::]:0"] {
             let listener = bind_exclusive(wildcard.parse().unwrap(), "-client").unwrap();

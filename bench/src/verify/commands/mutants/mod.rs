@@ -3,17 +3,23 @@
 //! For each mutant of `curia_fault::mutant` it runs simulator seeds, and occasionally a crash image
 //! seed, until one fails. The failing seed is then run without the mutant. If it fails again, it has
 //! exposed a different bug: it does not count, the search continues, and the run fails at the end.
-//! First of all, a control run without a mutant must pass.
+//! First of all, a control run without a mutant must pass. `--known` runs only the [`known`] seed of each mutant.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
 use curia_fault::mutant::Mutant;
 
 use crate::{Error, Result};
 
+mod known;
 mod search;
 mod summary;
+
+use known::KnownSeeds;
+
+/// The file of known seeds, from the repository's root.
+const SEEDS_FILE: &str = "perf-reports/mutant-seeds.txt";
 
 /// Options of the subcommand.
 #[derive(Args, Clone, Debug)]
@@ -27,6 +33,15 @@ pub struct Options {
     /// Seed for `--sample`.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Run each mutant only at the seed that is known to detect it, with no control run and no report.
+    #[arg(long, conflicts_with = "update")]
+    known: bool,
+    /// Store the seeds that are found. A known seed is tried first, and open mutants only if --only names them.
+    #[arg(long)]
+    update: bool,
+    /// The file of known seeds.
+    #[arg(long, value_name = "FILE", default_value = SEEDS_FILE)]
+    seeds_file: PathBuf,
     /// Maximum number of simulator seeds per mutant.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
@@ -50,7 +65,7 @@ pub struct Options {
     survey: bool,
     /// Where the report is written, in the folder `reliability`.
     #[arg(long, default_value = "perf-reports")]
-    report_dir: std::path::PathBuf,
+    report_dir: PathBuf,
     /// Write no report.
     #[arg(long)]
     no_report: bool,
@@ -58,15 +73,44 @@ pub struct Options {
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    let mutants = search::chosen(options);
-    let control = search::control(options)?;
-    println!("{}", summary::control(&control));
-    let hunts = search::all(options, &mutants)?;
+    let mut known = match options.known || options.update {
+        true => KnownSeeds::read(&options.seeds_file)?,
+        false => KnownSeeds::default(),
+    };
+    let is_wanted = |it: &Mutant| options.update && options.only.contains(it);
+    let (open, mutants): (Vec<_>, Vec<_>) =
+        (search::chosen(options).into_iter()).partition(|it| known.is_open(*it) && !is_wanted(it));
+    let mut control = search::Control::default();
+    if !options.known {
+        control = search::control(options)?;
+        println!("{}", summary::control(&control));
+    }
+    let hunts = search::all(options, &known, &mutants)?;
     summary::table(&hunts);
-    if !options.no_report {
+    for mutant in open {
+        println!(
+            "OPEN: no seed is known to detect the mutant {}",
+            mutant.name()
+        );
+    }
+    if options.update {
+        for hunt in &hunts {
+            if let Some(found) = &hunt.found {
+                known.set(hunt.mutant, found.trial);
+            }
+        }
+        known.write(&options.seeds_file)?;
+    }
+    if !options.no_report && !options.known && !options.update {
         summary::write(options, &control, &hunts)?;
     }
-    verdict(&control, &hunts, options.survey)
+    match verdict(&control, &hunts, options.survey) {
+        Err(Error::Violation(why)) if options.known => Err(Error::Violation(format!(
+            "{why}\nA change of the core or the simulator changes what a seed does. Find the seeds anew: \
+             cargo run --release -p bench -- mutants --update --control 0"
+        ))),
+        verdict => verdict,
+    }
 }
 
 /// What all of it comes to. `survey`: a mutant that lives is no failure.
@@ -113,7 +157,7 @@ mod tests {
         let found = |unsound| search::Hunt {
             mutant: Mutant::CasIgnoresIndex,
             found: Some(search::Found {
-                seed: 2,
+                trial: known::Trial::Images { seed: 2 },
                 why: "a cas".to_owned(),
             }),
             seeds: 2,

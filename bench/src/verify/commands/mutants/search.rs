@@ -9,24 +9,27 @@ use std::{
 };
 
 use curia_fault::mutant::Mutant;
-use serde::de::DeserializeOwned;
+use serde::de::IgnoredAny;
 
-use super::Options;
+use super::{
+    Options,
+    known::{KnownSeeds, Trial},
+};
 use crate::{
     Result,
     verify::{
-        commands::{images, simulate::Worker},
-        sim::{Fault, Outcome, Plan, Wish, random::Draw, shrink},
+        commands::simulate::Worker,
+        sim::{Fault, Plan, Wish, random::Draw},
     },
 };
 
-/// One in this many seeds is also run by [`images`], which covers disk faults in more depth.
+/// One in this many seeds is also run on crash images, which cover disk faults in more depth.
 const IMAGES_EVERY: u64 = 10;
 
 /// A seed that shows a mutant.
 pub struct Found {
-    /// The seed.
-    pub seed: u64,
+    /// The run.
+    pub trial: Trial,
     /// Which promise was seen to be broken.
     pub why: String,
 }
@@ -127,15 +130,20 @@ pub fn control(options: &Options) -> Result<Control> {
 }
 
 /// Searches for all the mutants, several in parallel.
-pub fn all(options: &Options, mutants: &[Mutant]) -> Result<Vec<Hunt>> {
+pub fn all(options: &Options, known: &KnownSeeds, mutants: &[Mutant]) -> Result<Vec<Hunt>> {
     share_out(options.jobs, mutants.len(), |at, worker| {
-        let hunt = hunt(options, mutants[at], worker)?;
+        let hunt = hunt(options, mutants[at], known.trial(mutants[at]), worker)?;
         println!("{}", super::summary::line(&hunt));
         Ok(hunt)
     })
 }
 
-fn hunt(options: &Options, mutant: Mutant, worker: &mut Worker) -> Result<Hunt> {
+fn hunt(
+    options: &Options,
+    mutant: Mutant,
+    known: Option<Trial>,
+    worker: &mut Worker,
+) -> Result<Hunt> {
     let began = Instant::now();
     let mut hunt = Hunt {
         mutant,
@@ -144,7 +152,12 @@ fn hunt(options: &Options, mutant: Mutant, worker: &mut Worker) -> Result<Hunt> 
         unsound: Vec::new(),
         took: Duration::ZERO,
     };
-    for seed in options.first..options.first + options.seeds {
+    if let Some(trial) = known {
+        hunt.seeds += 1;
+        hunt.attempt(worker, trial)?;
+    }
+    let seeds = if options.known { 0 } else { options.seeds };
+    for seed in options.first..options.first + seeds {
         if hunt.found.is_some() || began.elapsed() > Duration::from_secs(options.seconds) {
             break;
         }
@@ -153,16 +166,11 @@ fn hunt(options: &Options, mutant: Mutant, worker: &mut Worker) -> Result<Hunt> 
             continue;
         }
         if (seed - options.first).is_multiple_of(IMAGES_EVERY) {
-            let command = |mutant| images::command(seed, mutant);
-            hunt.attempt::<u64>(worker, seed, command)?;
+            hunt.attempt(worker, Trial::Images { seed })?;
         }
         if hunt.found.is_none() {
-            let wish = Wish::of(seed, options.operations);
-            let command = |mutant| {
-                let wish = wish.clone();
-                shrink::command(&Wish { mutant, ..wish })
-            };
-            hunt.attempt::<Outcome>(worker, seed, command)?;
+            let operations = options.operations;
+            hunt.attempt(worker, Trial::Simulate { seed, operations })?;
         }
     }
     hunt.took = began.elapsed();
@@ -186,17 +194,12 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
 }
 
 impl Hunt {
-    /// Runs a seed with the mutant, and if it fails without it as well.
-    fn attempt<T: DeserializeOwned>(
-        &mut self,
-        worker: &mut Worker,
-        seed: u64,
-        command: impl Fn(Option<Mutant>) -> String,
-    ) -> Result<()> {
-        if let Err(why) = worker.ask::<T>(&command(Some(self.mutant)))? {
-            let sound = command(None);
-            match worker.ask::<T>(&sound)? {
-                Ok(_) => self.found = Some(Found { seed, why }),
+    /// Runs a trial with the mutant, and again without it if it fails.
+    fn attempt(&mut self, worker: &mut Worker, trial: Trial) -> Result<()> {
+        if let Err(why) = worker.ask::<IgnoredAny>(&trial.command(Some(self.mutant)))? {
+            let sound = trial.command(None);
+            match worker.ask::<IgnoredAny>(&sound)? {
+                Ok(_) => self.found = Some(Found { trial, why }),
                 Err(why) => self.unsound.push((sound, why)),
             }
         }

@@ -101,7 +101,9 @@ pub fn line(hunt: &Hunt) -> String {
     let mut text = match &hunt.found {
         Some(found) => format!(
             "{name}: found after {} seeds, {seconds:.1} s; SEED={}: {}",
-            hunt.seeds, found.seed, found.why
+            hunt.seeds,
+            found.trial.seed(),
+            found.why
         ),
         None => format!("{name}: NOT FOUND in {} seeds, {seconds:.1} s", hunt.seeds),
     };
@@ -145,7 +147,7 @@ fn rows(hunts: &[Hunt]) -> Table {
         let (by, seed, why) = match &hunt.found {
             Some(found) => (
                 checker(&found.why).to_owned(),
-                found.seed.to_string(),
+                found.trial.seed().to_string(),
                 shorten(&found.why),
             ),
             None => ("NOT FOUND".to_owned(), String::new(), String::new()),
