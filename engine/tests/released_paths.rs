@@ -1,4 +1,4 @@
-//! Checks that every public path of `engine` in release b338fa68 still resolves.
+//! Checks that every public path of `engine` in release 0.1 still resolves.
 //!
 //! This list only grows: a program may have been written against any of these names.
 

@@ -52,5 +52,6 @@ mod matrix;
 mod native_acl;
 mod planted_faults;
 mod released_client;
+mod released_data;
 mod snapshot_agent;
 mod tls_support;

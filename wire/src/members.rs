@@ -15,7 +15,7 @@ use crate::{
 
 const STATUS: &str = "cluster status";
 
-/// Longest list of servers that the first release decodes. Further servers go into a second field.
+/// Longest list of servers that release 0.1 decodes. Further servers go into a second field.
 const FIRST_LIST_MAX: usize = 9;
 
 /// Splits a list of servers for its two fields.

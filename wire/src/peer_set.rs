@@ -1,7 +1,7 @@
 //! The versioned peer set of a shard, and the log entry that changes it.
 //!
 //! Checkpoints and snapshots store a peer set as a [`Bootstrap`] table with additional fields. They are all
-//! absent until the first change, so an unchanged peer set has the encoding of the first release.
+//! absent until the first change, so an unchanged peer set has the encoding of release 0.1.
 //!
 //! ```text
 //!   Bootstrap       cluster_id  shards  members  | epoch  index  follows  superseded  departed  pruned

@@ -1,4 +1,4 @@
-//! Tests of the encoding of peer sets, and of what the first release sees of them.
+//! Tests of the encoding of peer sets, and of what release 0.1 sees of them.
 //!
 //! Logs and snapshots hold the formats of the golden files, so these are never regenerated. To write a missing
 //! one: `WIRE_GOLDEN=add cargo test -p wire --test peer_set`.
@@ -163,7 +163,7 @@ fn vector_length(bytes: &[u8], fields: &[usize]) -> usize {
     word(vector) as usize
 }
 
-/// The first release rejects longer lists, and ignores the fields that hold the rest.
+/// Release 0.1 rejects longer lists, and ignores the fields that hold the rest.
 #[test]
 fn the_first_list_of_servers_has_at_most_nine() {
     const HELLO_MEMBERS: usize = 32;

@@ -1,6 +1,6 @@
 //! The feature level, which switches new commands and outcomes on for a whole cluster at one log index.
 //!
-//! Every log starts at level 1, the rules of the first release. A leader raises the level by a command once
+//! Every log starts at level 1, the rules of release 0.1. A leader raises the level by a command once
 //! every member has reported that its build knows it. The level never falls.
 
 use bytes::Bytes;

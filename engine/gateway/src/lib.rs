@@ -233,7 +233,7 @@ pub trait Gateway: Clone + 'static {
     }
 
     /// Has the leader carry out an operation. Returns its JSON result, which is empty if it has none. A leader
-    /// of the first release knows no operations: the failure is then of kind `Invalid`.
+    /// of release 0.1 knows no operations: the failure is then of kind `Invalid`.
     fn operate(&self, operation: Operation) -> impl Future<Output = Result<Bytes, Failure>>;
 
     /// Contacts the server at `host[:port]`, so that the one of the two that has no cluster joins the other.

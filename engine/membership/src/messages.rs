@@ -1,6 +1,6 @@
 //! The messages in which servers describe themselves to each other.
 //!
-//! They are MessagePack with field names, and unknown fields are ignored. The first release neither sends nor
+//! They are MessagePack with field names, and unknown fields are ignored. Release 0.1 neither sends nor
 //! receives them: it ignores the blob of a Hello frame, and a server that sent none gets no reports.
 
 use std::collections::BTreeMap;
@@ -131,7 +131,7 @@ impl Details {
 pub struct Greeting {
     /// The frame's payload.
     pub hello: Hello,
-    /// The frame's blob; `None` from a client or a server of the first release.
+    /// The frame's blob; `None` from a client or a server of release 0.1.
     pub details: Option<Details>,
 }
 

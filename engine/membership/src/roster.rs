@@ -191,7 +191,7 @@ impl Roster {
             peer.listed_ns += passed_ns;
             peer.silent_ns += passed_ns;
             peer.report_age_ns += passed_ns;
-            // Followers of the first release send nothing to each other.
+            // Followers of release 0.1 send nothing to each other.
             let is_expected = level >= MEMBERSHIP_LEVEL || peer.report.is_some();
             let failed = is_expected && peer.silent_ns >= self.settings.failed_after_ns;
             if std::mem::replace(&mut peer.logged_failed, failed) != failed {

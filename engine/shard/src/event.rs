@@ -106,7 +106,7 @@ pub enum Event {
         shard: ShardId,
         /// The entries.
         chunk: EntriesChunk,
-        /// The sender's peer set; `None` from the first release.
+        /// The sender's peer set; `None` from release 0.1.
         peers: Option<Box<PeerSetStatus>>,
     },
     /// A peer sent its status report.

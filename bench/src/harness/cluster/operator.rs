@@ -69,6 +69,21 @@ pub fn feature_level(node: &Node) -> Result<u64> {
 /// Checks that no membership change is in progress: every server lists exactly `nodes` as voters, all are
 /// healthy, and the feature level allows the next change.
 pub fn check_settled(nodes: &[Node]) -> Result<()> {
+    check_voters(nodes)?;
+    failure_tolerance(&nodes[0])?;
+    match feature_level(&nodes[0])? {
+        FEATURE_LEVEL.. => Ok(()),
+        level => Err(Error::Server(format!("the feature level is still {level}"))),
+    }
+}
+
+/// How many voters may fail. An error while a server is unhealthy.
+pub fn failure_tolerance(node: &Node) -> Result<usize> {
+    field(node, "/v1/operator/autopilot/health", "/FailureTolerance")
+}
+
+/// Checks that every server lists exactly `nodes` as voters.
+pub fn check_voters(nodes: &[Node]) -> Result<()> {
     // Only the node id tells a wiped server from its earlier incarnation.
     let voter = |node: &Node| {
         Ok(Peer {
@@ -90,10 +105,5 @@ pub fn check_settled(nodes: &[Node]) -> Result<()> {
             )));
         }
     }
-    // The status is 429 while a server is unhealthy.
-    request(&nodes[0], "GET", "/v1/operator/autopilot/health", READ_MAX)?;
-    match feature_level(&nodes[0])? {
-        FEATURE_LEVEL.. => Ok(()),
-        level => Err(Error::Server(format!("the feature level is still {level}"))),
-    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! Validates the keys of the DNS interface.
 //!
-//! An unusable value is a warning, not an error: the first release starts with any value of these keys.
+//! An unusable value is a warning, not an error: release 0.1 starts with any value of these keys.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, ToSocketAddrs},

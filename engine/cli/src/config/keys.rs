@@ -427,7 +427,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("xds", Ignored),
 ];
 
-/// Keys for which a value of the wrong type is a warning. The first release accepts any value for them, and its
+/// Keys for which a value of the wrong type is a warning. Release 0.1 accepts any value for them, and its
 /// configuration files must keep working.
 pub(super) const LENIENT: &[&str] = &[
     "autopilot.disable_upgrade_migration",

@@ -1,6 +1,6 @@
 //! Validates the keys that decide whether an agent is a server, and how it takes part in the peer set.
 //!
-//! An unusable value is a warning, not an error: the first release starts with any value of these keys.
+//! An unusable value is a warning, not an error: release 0.1 starts with any value of these keys.
 
 use std::time::Duration;
 

@@ -126,6 +126,41 @@ fn an_upgrade_migration_waits_for_enough_new_servers() {
     ], steps);
 }
 
+/// Restarts the voters with a newer version one by one, in every order.
+#[test]
+fn an_upgrade_in_place_changes_no_vote() {
+    let others = [
+        "",
+        "; d nonvoter replica",
+        "; d nonvoter replica v=2",
+        "; set zones; d nonvoter zone=a; e nonvoter zone=b; f nonvoter zone=c",
+    ];
+    for (others, upgraded, restarting) in others
+        .iter()
+        .flat_map(|others| (0..8).map(move |upgraded| (others, upgraded)))
+        .flat_map(|(others, upgraded)| [None, Some(1), Some(2)].map(|at| (others, upgraded, at)))
+    {
+        let voter = |(at, name): (usize, &str)| {
+            let role = if at == 0 {
+                "leader"
+            } else if restarting == Some(at) {
+                "silent"
+            } else {
+                ""
+            };
+            format!("{name} zone={name} v={} {role}", 1 + (upgraded >> at & 1))
+        };
+        let voters: Vec<String> = ["a", "b", "c"].into_iter().enumerate().map(voter).collect();
+        let text = voters.join("; ") + others;
+        assert_eq!(steps(&text), "", "{text}");
+        assert_eq!(
+            health(&view(&text)).1,
+            usize::from(restarting.is_none()),
+            "{text}"
+        );
+    }
+}
+
 #[test]
 #[rustfmt::skip]
 fn at_voters_max_a_vote_is_given_up_first() {

@@ -78,7 +78,7 @@ fn a_failure_and_a_return_are_logged_once() {
     a.heard(id("b"));
     assert!(a.count_silence(1, &set, 2)[0].starts_with("server returned: name=b "));
     let at_level_1 = a.count_silence(99 * SECOND, &set, 1);
-    assert!(at_level_1.is_empty(), "the first release sends no reports");
+    assert!(at_level_1.is_empty(), "release 0.1 sends no reports");
 }
 
 #[test]

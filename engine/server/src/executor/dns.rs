@@ -1,6 +1,6 @@
 //! Opens the DNS ports and starts the DNS interface on the first executor.
 //!
-//! A DNS port that cannot be opened is logged and does not fail the start: the first release ignored the DNS keys,
+//! A DNS port that cannot be opened is logged and does not fail the start: release 0.1 ignored the DNS keys,
 //! and several agents may share a machine without having chosen ports for DNS.
 
 use std::{

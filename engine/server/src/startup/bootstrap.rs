@@ -160,7 +160,7 @@ impl BootstrapHandler for BootstrapState {
         let is_listed = hello.has_state && hello.members.iter().any(|it| it.raft_id == own);
         let peer_sets = match &theirs.details {
             Some(_) => theirs.admits(own),
-            // The first release has one peer set for all shards, which never changes.
+            // Release 0.1 has one peer set for all shards, which never changes.
             None => is_listed.then(|| {
                 initial_peer_sets(Bootstrap {
                     cluster_id: hello.cluster_id,

@@ -98,7 +98,7 @@ struct Link {
     waiting: Rc<Cell<usize>>,
     next_request: Cell<u64>,
     retired: Cell<bool>,
-    /// Whether the connected server is of the first release, which takes no reports or operations.
+    /// Whether the connected server is of release 0.1, which takes no reports or operations.
     is_first_release: Cell<bool>,
     /// Ends the wait before the next attempt to connect.
     redial: Signal,
@@ -169,7 +169,7 @@ impl PeerPool {
         }
     }
 
-    /// Whether `server` is known to run the first release.
+    /// Whether `server` is known to run release 0.1.
     pub fn is_first_release(&self, server: ServerId) -> bool {
         let links = self.0.links.borrow();
         (links.get(&server)).is_some_and(|link| link.is_first_release.get())

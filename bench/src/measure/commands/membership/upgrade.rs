@@ -1,4 +1,7 @@
 //! Upgrades a cluster server by server under load, and verifies every acknowledged write.
+//!
+//! The run fails if a server loses its vote, the failure tolerance does not return after a restart, or the feature
+//! level is not raised.
 
 use std::{
     path::Path,
@@ -8,8 +11,8 @@ use std::{
 
 use super::{KEYS, POLL_EVERY, Run, SERVERS, Target, verify, writers::under_load};
 use crate::{
-    Result,
-    harness::cluster::{Product, operator},
+    Error, Result,
+    harness::cluster::{Cluster, Product, READY_MAX, operator},
 };
 
 /// Load between two restarts.
@@ -32,14 +35,17 @@ pub fn measure(run: &mut Run<'_>, before: &Path) -> Result<()> {
                 cluster.terminate(position)?;
                 cluster.start_server(position)?;
                 cluster.wait_ready()?;
+                wait_for_tolerance(cluster)?;
             }
             let deadline = Instant::now() + RAISE_MAX;
             let level = || operator::feature_level(&cluster.nodes()[0]).ok();
             while level() < Some(operator::FEATURE_LEVEL) && Instant::now() < deadline {
                 sleep(POLL_EVERY);
             }
+            let level = level();
             sleep(BETWEEN_RESTARTS);
-            Ok((start..Instant::now(), level()))
+            super::settle(cluster)?;
+            Ok((start..Instant::now(), level))
         })?;
     let keys = verify(&mut subject)?;
     for position in 0..SERVERS {
@@ -65,4 +71,21 @@ pub fn measure(run: &mut Run<'_>, before: &Path) -> Result<()> {
     );
     run.record_failures("failed requests", &timeline.failures, Target::None);
     Ok(())
+}
+
+/// Waits until one server may fail again. All servers must be voters throughout.
+fn wait_for_tolerance(cluster: &Cluster) -> Result<()> {
+    let (nodes, deadline) = (cluster.nodes(), Instant::now() + READY_MAX);
+    loop {
+        operator::check_voters(nodes)?;
+        match operator::failure_tolerance(&nodes[0]) {
+            Ok(tolerance) if tolerance == SERVERS / 2 => return Ok(()),
+            found if Instant::now() > deadline => {
+                return Err(Error::Server(format!(
+                    "the failure tolerance has not returned {READY_MAX:?} after a restart: {found:?}"
+                )));
+            }
+            _ => sleep(POLL_EVERY),
+        }
+    }
 }

@@ -81,7 +81,7 @@ pub(super) fn synthetic_policy(template: &str, rules: &str) -> Value {
     })
 }
 
-/// Refuses templated policies below their feature level. A leader of the first release would store them, and
+/// Refuses templated policies below their feature level. A leader of release 0.1 would store them, and
 /// they would grant nothing on its servers.
 pub(super) fn check_level(
     gateway: &impl Gateway,

@@ -1,0 +1,106 @@
+//! Opens a whole data directory of each release, as `scripts/record-data` packed it.
+//!
+//! The release's own answers to a list of reads are packed with it. This build must give the same, before and
+//! after a restart at its own feature level.
+
+use std::{fs, fs::File, path::Path};
+
+use flate2::read::GzDecoder;
+use serde_json::Value;
+
+use crate::cluster::{check, group::Group, server::Server, wait_for};
+
+#[test]
+fn release_0_1_opens() {
+    opens("0.1", 1);
+}
+
+#[test]
+fn release_0_2_opens() {
+    opens("0.2", 1);
+}
+
+#[test]
+fn release_0_2_with_four_shards_opens() {
+    opens("0.2", 4);
+}
+
+fn opens(release: &str, shards: usize) {
+    let mut group = Group::empty();
+    let home = group.home().to_owned();
+    let name = format!("tests/released_data/{release}-shards-{shards}.tar.gz");
+    let packed = File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap();
+    tar::Archive::new(GzDecoder::new(packed))
+        .unpack(&home)
+        .unwrap();
+    let answers = fs::read_to_string(home.join("answers.txt")).unwrap();
+    let (root, _) = answers.split_once(' ').unwrap();
+    assert!(answers.lines().count() >= 19);
+
+    let server = group.add_plain(&[
+        format!("-config-file={}", home.join("config.hcl").display()),
+        format!("-shards={shards}"),
+        format!("-executors={}", shards.min(2)),
+    ]);
+    fs::rename(home.join("data"), &server.data).unwrap();
+    assert!(server.images().len() >= shards, "{:?}", server.images());
+
+    server.start();
+    wait_for("this build's feature level", || {
+        let state = get(server, root, "operator/autopilot/state")?;
+        check(state["FeatureLevel"] == curia_fsm::FEATURE_LEVEL, || {
+            state.to_string()
+        })
+    });
+    assert_same_answers(server, &answers);
+    server.put_through_elections(&format!("/v1/kv/later/key?token={root}"), b"written");
+    server.kill();
+
+    server.start();
+    let later = wait_for("the new key", || get(server, root, "kv/later/key"));
+    assert_eq!(later[0]["Value"], "d3JpdHRlbg==");
+    assert_same_answers(server, &answers);
+    // The agent registers this with the token that the release has stored.
+    wait_for("the agent's service in the catalog", || {
+        let found = get(server, root, "catalog/service/local-new")?;
+        check(found[0]["Address"] == server.ip.to_string(), || {
+            found.to_string()
+        })
+    });
+}
+
+fn get(server: &Server, token: &str, path: &str) -> Result<Value, String> {
+    let answer = server
+        .http()
+        .get_with(&format!("/v1/{path}"), "X-Consul-Token", token);
+    let answer = answer.map_err(|why| format!("{why:?}"))?;
+    check(answer.status == 200, || answer.text())?;
+    Ok(answer.json())
+}
+
+fn assert_same_answers(server: &Server, answers: &str) {
+    for line in answers.lines() {
+        let [token, path, recorded] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+            panic!("not a token, a path and an answer: {line}");
+        };
+        let recorded: Value = serde_json::from_str(recorded).unwrap();
+        let now = wait_for(path, || get(server, token, path));
+        assert!(
+            contains(&now, &recorded),
+            "{path}:\n{now}\ninstead of\n{recorded}"
+        );
+    }
+}
+
+/// Whether `now` equals `recorded`, apart from fields that later releases have added.
+fn contains(now: &Value, recorded: &Value) -> bool {
+    match (now, recorded) {
+        (Value::Object(now), Value::Object(recorded)) => recorded
+            .iter()
+            .all(|(name, recorded)| now.get(name).is_some_and(|now| contains(now, recorded))),
+        (Value::Array(now), Value::Array(recorded)) => {
+            now.len() == recorded.len() && now.iter().zip(recorded).all(|(a, b)| contains(a, b))
+        }
+        _ => now == recorded,
+    }
+}
