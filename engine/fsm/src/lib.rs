@@ -15,6 +15,7 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+pub mod access;
 pub mod acl;
 pub mod autopilot;
 pub mod catalog;
@@ -393,7 +394,9 @@ fn apply(
             if let Some(command) = replication::Replication::decode(&record) {
                 return Ok(replication::apply(txn, index, command));
             }
-            level::apply(txn, &record).map_err(unknown)
+            let outcome = level::apply(txn, &record).map_err(unknown)?;
+            access::note_tokens(txn, index);
+            Ok(outcome)
         }
         Some(Command::Record(record)) => match RecordOp::decode(&record) {
             Ok(op) => Ok(records::apply(txn, index, &op)),

@@ -238,7 +238,7 @@ fn leaders_own(what: &str) -> WireError {
 
 /// Applies a command at `index`. A refused command changes nothing.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp) -> Outcome {
-    if let Some(why) = replication::refusal(txn.tables(), op) {
+    if let Some(why) = replication::refusal(txn, op) {
         return Outcome::Refused(why);
     }
     if matches!(op, RecordOp::Restore(_)) {

@@ -16,7 +16,7 @@ use super::{
     links::{dedup, policy_links, role_links},
     token, token_by_secret,
 };
-use crate::level::TEMPLATED_POLICIES;
+use crate::{access, level::TEMPLATED_POLICIES};
 
 pub(crate) fn bootstrap(txn: &mut Txn<'_>, index: Index, request: &Bootstrap) -> Done {
     let before = bootstrapped_index(txn.tables());
@@ -54,6 +54,7 @@ pub(crate) fn set(txn: &mut Txn<'_>, index: Index, request: &TokenSet) -> Done {
             false => change_token(txn, index, token, request.now_ns)?,
         }
     }
+    access::note_tokens(txn, index);
     Ok(true)
 }
 

@@ -2,8 +2,7 @@
 //!
 //! A secondary datacenter stores the [`Source`] that it follows. The source is set by a check-and-set on the
 //! replicated tables, so it covers exactly the objects that were inspected, or confirmed by an operator. While
-//! it is set, only commands that name it change those objects. A restore in either datacenter ends it, because
-//! the secondary may then hold the only copy of an object.
+//! it is set, only commands that name it change those objects. From [`access::LEVEL`] on it outlasts a restore.
 //!
 //! The commands share the kind of the feature level command, because [`wire::RecordKind`] is released and takes
 //! no new variant.
@@ -27,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
 use crate::{
-    Outcome, acl, level,
+    Outcome, access, acl, level,
     records::{RecordOp, packed},
     restore::LAST_RESTORE_KEY,
 };
@@ -48,7 +47,7 @@ pub struct Source {
     pub cluster: String,
     /// Whether ACL objects are replicated; config entries always are.
     pub acls: bool,
-    /// Its [`last_restore`]. A primary that was restored is another source.
+    /// Its [`last_restore`]. After another one the leader stores the source again, without a confirmation.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub restore: String,
 }
@@ -114,7 +113,7 @@ fn source_key() -> Key {
     key
 }
 
-/// The source that this datacenter follows. One that was set before the last restore here does not count.
+/// The source that this datacenter follows. One that the last restore here has not kept does not count.
 pub fn source(tables: &Tables) -> Option<Source> {
     let row = tables.system_metadata.get(source_key().as_bytes())?;
     let restore = tables.system_metadata.get(LAST_RESTORE_KEY);
@@ -154,7 +153,10 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Ou
         } => copy(txn, index, &source, &delete, put),
     };
     match done {
-        Ok(ok) => Outcome::Done { ok },
+        Ok(ok) => {
+            access::note_tokens(txn, index);
+            Outcome::Done { ok }
+        }
         Err(why) => {
             txn.rollback_to(before);
             Outcome::Refused(why)
@@ -162,7 +164,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Ou
     }
 }
 
-fn follow(txn: &mut Txn<'_>, index: Index, source: &Source) -> Result<bool, String> {
+pub(crate) fn follow(txn: &mut Txn<'_>, index: Index, source: &Source) -> Result<bool, String> {
     let row = SystemMetadata {
         key: SOURCE_KEY.to_owned(),
         value: serde_json::to_string(source).expect("a source is plain data"),
@@ -173,7 +175,7 @@ fn follow(txn: &mut Txn<'_>, index: Index, source: &Source) -> Result<bool, Stri
     put.map(|()| true).map_err(|error| error.to_string())
 }
 
-fn copy(
+pub(crate) fn copy(
     txn: &mut Txn<'_>,
     index: Index,
     from: &Source,
@@ -198,9 +200,9 @@ fn copy(
 
 /// The refusal of an ordinary command that would change a replicated object, which replication would undo.
 #[inline]
-pub(crate) fn refusal(tables: &Tables, op: &RecordOp) -> Option<String> {
-    let kind = replicated_kind(tables, op)?;
-    let primary = source(tables).filter(|source| source.covers(kind))?;
+pub(crate) fn refusal(txn: &Txn<'_>, op: &RecordOp) -> Option<String> {
+    let kind = replicated_kind(txn, op)?;
+    let primary = source(txn.tables()).filter(|source| source.covers(kind))?;
     Some(format!(
         "{} objects are replicated from datacenter {}: write them there",
         kind.name(),
@@ -210,7 +212,7 @@ pub(crate) fn refusal(tables: &Tables, op: &RecordOp) -> Option<String> {
 
 /// Every leader may create the built-in objects and delete expired tokens, also without its primary.
 #[inline]
-fn replicated_kind(tables: &Tables, op: &RecordOp) -> Option<Kind> {
+fn replicated_kind(txn: &Txn<'_>, op: &RecordOp) -> Option<Kind> {
     let (kind, is_replicated) = match op {
         RecordOp::ConfigEntry(_) => (Kind::ConfigEntry, true),
         RecordOp::AclRoleSet(_) | RecordOp::AclRoleDelete(_) => (Kind::Role, true),
@@ -220,7 +222,10 @@ fn replicated_kind(tables: &Tables, op: &RecordOp) -> Option<Kind> {
             let are_builtin = policies.all(|policy| builtin_policy(&policy.id).is_some());
             (Kind::Policy, !(set.create && are_builtin))
         }
-        RecordOp::AclBootstrap(_) => (Kind::Token, true),
+        RecordOp::AclBootstrap(request) => {
+            let is_exempt = request.token.local && txn.feature_level() >= access::LEVEL;
+            (Kind::Token, !is_exempt)
+        }
         RecordOp::AclTokenSet(set) => {
             let is_exempt = |token: &AclToken| {
                 token.local || set.create && token.accessor_id == ANONYMOUS_ACCESSOR
@@ -228,7 +233,10 @@ fn replicated_kind(tables: &Tables, op: &RecordOp) -> Option<Kind> {
             (Kind::Token, !set.tokens.iter().all(is_exempt))
         }
         RecordOp::AclTokenDelete(delete) => {
-            let mut tokens = delete.ids.iter().filter_map(|id| acl::token(tables, id));
+            let mut tokens = delete
+                .ids
+                .iter()
+                .filter_map(|id| acl::token(txn.tables(), id));
             let is_replicated = tokens.any(|token| !token.local && token.expiration_time == 0);
             (Kind::Token, is_replicated)
         }

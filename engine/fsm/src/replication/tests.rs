@@ -13,6 +13,8 @@ use crate::{
     records,
 };
 
+mod access;
+
 const DONE: Outcome = Outcome::Done { ok: true };
 const NOT_DONE: Outcome = Outcome::Done { ok: false };
 

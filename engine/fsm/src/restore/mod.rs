@@ -49,7 +49,7 @@ pub use staged::stage;
 use wire::{Index, limits};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{acl, sessions, usage};
+use crate::{access::Kept, acl, sessions, usage};
 
 /// Bytes of rows in one piece; leaves room for the other fields of the command.
 pub const PIECE_BYTES: usize = 512 * 1024;
@@ -172,7 +172,9 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Resu
             if Index(*last_index) > restored_index(txn.tables()) {
                 note(txn, index, RESTORED_INDEX, last_index.to_string())?;
             }
+            let kept = Kept::before_restore(txn);
             commit(txn, index, id, servers, &mut staged)?;
+            kept.put_back(txn, index);
         }
         RestoreStep::Abort { id } => {
             if is_under_way(txn.tables(), id) {

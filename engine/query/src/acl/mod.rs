@@ -14,7 +14,7 @@ pub(crate) mod json;
 mod tests;
 
 use curia_acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, Template};
-use curia_fsm::{acl, acl::has_ended, queries};
+use curia_fsm::{access, acl, acl::has_ended, queries};
 use curia_state::{
     Tables,
     index::{Arg, DeclaredIndex},
@@ -172,7 +172,7 @@ pub struct Duties {
     pub anonymous: bool,
     /// The initial management token is missing.
     pub management: bool,
-    /// Index at which a first management token was made; 0 if none was.
+    /// The reset index of the ACL bootstrap; 0 if there has been no token but the anonymous one.
     pub bootstrapped_index: u64,
     /// Accessor ids of tokens that have ended.
     pub ended: Vec<String>,
@@ -405,7 +405,11 @@ fn duties(tables: &Tables, now_ns: u64, initial_management: &str) -> Duties {
         anonymous: acl::token(tables, ANONYMOUS_ACCESSOR).is_none(),
         management: !initial_management.is_empty()
             && acl::token_by_secret(tables, initial_management).is_none(),
-        bootstrapped_index: acl::bootstrapped_index(tables).0,
+        // Below `access::LEVEL`, tokens that were replicated or restored have left no index.
+        bootstrapped_index: match acl::bootstrapped_index(tables).0 {
+            0 => access::has_issued_token(tables).into(),
+            index => index,
+        },
         ended: acl::ended_tokens(tables, now_ns, ENDED_TOKENS_MAX),
     }
 }

@@ -35,7 +35,7 @@ pub use switch::replaced_index;
 use wire::{Command, Index, RecordCommand, RecordKind};
 
 use super::{keep, was_last};
-use crate::{Outcome, records::packed};
+use crate::{Outcome, access::Kept, records::packed};
 
 /// The feature level from which a restore takes these steps.
 pub const LEVEL: u32 = 3;
@@ -220,7 +220,9 @@ fn try_apply(
             }
             let to = switch::prepare(live.tables(), ours, index, &servers)?;
             let ours = staged.take().expect("it is in progress");
+            let kept = Kept::before_restore(live);
             switch::switch(live, ours, index, to, &servers);
+            kept.put_back(live, to);
         }
     }
     Ok(true)
