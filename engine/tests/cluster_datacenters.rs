@@ -215,7 +215,7 @@ fn forwards_requests(one: &Server, two: &Server, app: &str) {
     assert!(delete(two, "/v1/kv/a?dc=dc1", app).is_true());
     assert_eq!(put(two, "/v1/snapshot?dc=dc1", ROOT, archive).status, 200);
     assert_eq!(get(one, "/v1/kv/a?raw", app).text(), "second");
-    // This restore costs the secondary no object, so replication resumes without a confirmation.
+    // Replication goes on after the restore.
     policy(one, "restored", "");
     until(200, "", || get(two, "/v1/acl/policy/name/restored", ROOT));
 
@@ -320,7 +320,7 @@ fn secondary_of(dc1: &Group) -> Group {
 }
 
 #[test]
-fn after_a_restore_in_either_datacenter_nothing_is_lost_without_a_confirmation() {
+fn config_entries_follow_the_primary_after_a_restore_in_either_datacenter() {
     let dc1 = Group::formed(1, &["-datacenter=dc1"]);
     let dc2 = secondary_of(&dc1);
     let (one, two) = (&dc1[0], &dc2[0]);
@@ -329,25 +329,20 @@ fn after_a_restore_in_either_datacenter_nothing_is_lost_without_a_confirmation()
         until(200, "true", || write_entry(one, "", "http"));
         until(200, "http", || get(two, WEB, ""));
     };
-    let keeps_entry_until_confirmed = || {
-        let listing = until(200, "service-defaults/web", || {
-            get(two, "/v1/operator/replication", "")
-        });
-        assert_eq!(get(two, WEB, "").status, 200);
-        let id = listing.json()["ConfirmationID"].take();
-        let id = format!("-id={}", id.as_str().unwrap());
-        curia(two, "", &["operator", "replication", "confirm", &id]);
+    let loses_entry = || {
         until(404, "", || get(two, WEB, ""));
+        let listing = get(two, "/v1/operator/replication", "").json();
+        assert_eq!(listing["State"], "replicating");
     };
 
     let empty = save(one);
     copy_entry();
     let with_entry = save(two);
     assert_eq!(put(one, "/v1/snapshot", "", empty).status, 200);
-    keeps_entry_until_confirmed();
+    loses_entry();
 
     assert_eq!(put(two, "/v1/snapshot", "", with_entry).status, 200);
-    keeps_entry_until_confirmed();
+    loses_entry();
     copy_entry();
 }
 

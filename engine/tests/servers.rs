@@ -12,6 +12,7 @@ mod cli_support;
 mod cli_tls;
 mod cli_watch;
 mod cluster;
+mod cluster_access;
 mod cluster_acl;
 mod cluster_acl_endpoints;
 mod cluster_agent;

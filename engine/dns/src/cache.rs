@@ -1,6 +1,7 @@
 //! Caches answers, so that an unchanged catalog result is parsed and encoded only once.
 //!
-//! Invariant: an entry is used only with the token that it was read with. Unless `use_cache` is set, the catalog is
+//! Invariant: an entry is used only with the token that it was read with, and not after the agent has seen that token
+//! deleted or its rules changed. Unless `use_cache` is set, the catalog is
 //! still read for each lookup, and the entry is used only for the same bytes and the same compiled permissions.
 
 use std::{
@@ -10,6 +11,7 @@ use std::{
 };
 
 use ahash::AHashMap;
+use curia_gateway::auth::Principal;
 use hickory_proto::rr::{Name, RecordType};
 
 use crate::{answer::Answer, catalog::Document};
@@ -27,11 +29,18 @@ pub(crate) struct Entry {
     pub(crate) answer: Rc<Answer>,
     pub(crate) document: Document,
     pub(crate) token: String,
+    /// With `use_cache`: the permissions of `token` before the last read, if they were resolved.
+    pub(crate) principal: RefCell<Option<Principal>>,
     /// When the last read with this result started.
     pub(crate) read_at: Cell<Instant>,
 }
 
 impl Entry {
+    /// Whether its token still has the permissions that it was read with, as far as this agent has seen.
+    pub(crate) fn is_permitted(&self) -> bool {
+        (self.principal.borrow().as_ref()).is_some_and(Principal::is_current)
+    }
+
     fn bytes(&self) -> usize {
         self.document.json.len() + self.answer.bytes()
     }
@@ -56,6 +65,11 @@ impl Cache {
         }
     }
 
+    pub(crate) fn clear(&self) {
+        self.entries.borrow_mut().clear();
+        self.bytes.set(0);
+    }
+
     /// Replaces the entry of `key`. An empty result is not kept: it is cheap, and anyone can ask for countless names.
     pub(crate) fn put(&self, key: Key, entry: Entry) {
         self.remove(&key);
@@ -63,12 +77,11 @@ impl Cache {
         if matches!(entry.document.json.trim_ascii(), b"[]" | b"null") || bytes > CACHE_BYTES_MAX {
             return;
         }
-        let mut entries = self.entries.borrow_mut();
-        if entries.len() >= CACHE_ENTRIES_MAX || self.bytes.get() + bytes > CACHE_BYTES_MAX {
-            entries.clear();
-            self.bytes.set(0);
+        let count = self.entries.borrow().len();
+        if count >= CACHE_ENTRIES_MAX || self.bytes.get() + bytes > CACHE_BYTES_MAX {
+            self.clear();
         }
-        entries.insert(key, Rc::new(entry));
+        self.entries.borrow_mut().insert(key, Rc::new(entry));
         self.bytes.set(self.bytes.get() + bytes);
     }
 }
@@ -96,6 +109,7 @@ mod tests {
                         last_contact: Default::default(),
                     },
                     token: "t".into(),
+                    principal: RefCell::default(),
                     read_at: Cell::new(Instant::now()),
                 };
                 cache.put(key(number), entry);

@@ -6,7 +6,10 @@
 use std::{net::IpAddr, pin::Pin, time::Duration};
 
 use bytes::Bytes;
-use curia_gateway::auth::{AclFilter, Principal};
+use curia_gateway::{
+    Gateway,
+    auth::{AclFilter, AclResolver, Principal},
+};
 use curia_link::LinkBody;
 use curia_membership::wan::NoRoute;
 use http::{Response, StatusCode};
@@ -17,6 +20,28 @@ use wire::limits::DOCUMENT_BYTES_MAX;
 pub trait Catalog {
     /// Performs one read.
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a>;
+
+    /// The permissions of a token, which a cached answer must not outlast; `None` if they cannot be resolved.
+    fn principal<'a>(&'a self, _token: &'a str) -> Resolving<'a> {
+        Box::pin(async { Some(Principal::ANYONE) })
+    }
+}
+
+/// The resolution of a token in progress.
+pub type Resolving<'a> = Pin<Box<dyn Future<Output = Option<Principal>> + 'a>>;
+
+/// [`Catalog::principal`] by an agent's resolver, which is `None` with ACLs disabled.
+pub(crate) fn resolve<'a, G: Gateway>(
+    acl_resolver: Option<&'a AclResolver>,
+    gateway: &'a G,
+    token: &'a str,
+) -> Resolving<'a> {
+    Box::pin(async move {
+        match acl_resolver {
+            Some(resolver) => resolver.bearer_of(gateway, token).await.ok(),
+            None => Some(Principal::ANYONE),
+        }
+    })
 }
 
 /// A read in progress.

@@ -4,13 +4,18 @@
 
 use std::{rc::Rc, time::Duration};
 
+use curia_gateway::{Gateway, auth::AclResolver};
 use curia_link::{LinkRequest, Links, exchange};
 use http::{HeaderValue, Method};
 
-use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Subject};
+use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Resolving, Subject, resolve};
 
 /// The catalog as a client agent reads it.
-pub struct ClientCatalog {
+pub struct ClientCatalog<G> {
+    /// Where `acl_resolver` looks tokens up.
+    pub gateway: G,
+    /// `None` with ACLs disabled.
+    pub acl_resolver: Option<Rc<AclResolver>>,
     /// The links to its servers.
     pub servers: Rc<dyn Links>,
     /// Its node, for `Near = "_agent"` of a prepared query.
@@ -19,7 +24,7 @@ pub struct ClientCatalog {
     pub hold: Duration,
 }
 
-impl Catalog for ClientCatalog {
+impl<G: Gateway> Catalog for ClientCatalog<G> {
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
         let request = LinkRequest::new(Method::GET, read.http_target());
         let mut request = request.with_token(read.token).with_node(&self.node);
@@ -33,5 +38,9 @@ impl Catalog for ClientCatalog {
             let response = response.map_err(|error| ReadError::Failed(error.to_string()))?;
             Document::from_response(response).await
         })
+    }
+
+    fn principal<'a>(&'a self, token: &'a str) -> Resolving<'a> {
+        resolve(self.acl_resolver.as_deref(), &self.gateway, token)
     }
 }

@@ -299,7 +299,8 @@ impl Resolution<'_> {
         let entry = cache.get(&key, self.token);
         let age = |entry: &Entry| started.saturating_duration_since(entry.read_at.get());
         let reusable = entry.as_deref().filter(|entry| {
-            options.use_cache && options.cache_max_age.is_none_or(|max| age(entry) < max)
+            let is_young = options.cache_max_age.is_none_or(|max| age(entry) < max);
+            options.use_cache && is_young && entry.is_permitted()
         });
         if let Some(entry) = reusable.filter(|entry| age(entry) < CACHE_REFRESH) {
             return Ok(Rc::clone(&entry.answer));
@@ -311,17 +312,35 @@ impl Resolution<'_> {
             };
             Err(ReadError::Failed("the read is late".to_owned()))
         };
-        let reading = self.read(subject, question.datacenter.as_deref());
-        let document = match (reading.or(late).await, reusable) {
-            (Ok(document), _) => document,
-            (Err(ReadError::Failed(_)), Some(entry)) => return Ok(Rc::clone(&entry.answer)),
+        let reading = async {
+            let principal = match options.use_cache {
+                true => self.resolver.sources.catalog.principal(self.token).await,
+                false => None,
+            };
+            let document = self.read(subject, question.datacenter.as_deref()).await?;
+            Ok((document, principal))
+        };
+        let (document, principal) = match (reading.or(late).await, reusable) {
+            (Ok(read), _) => read,
+            (Err(ReadError::Failed(_)), Some(entry)) if entry.is_permitted() => {
+                return Ok(Rc::clone(&entry.answer));
+            }
             (Err(error), _) => {
                 cache.remove(&key);
+                // A prepared query may have a token of its own, and another datacenter has other tokens.
+                let own = &self.resolver.sources.datacenter;
+                if matches!(error, ReadError::Denied(_))
+                    && !matches!(subject, Subject::Query { .. })
+                    && question.datacenter.as_ref().is_none_or(|name| name == own)
+                {
+                    cache.clear();
+                }
                 return Err(error);
             }
         };
         if let Some(entry) = entry.as_ref().filter(|entry| entry.document.is(&document)) {
             entry.read_at.set(started);
+            entry.principal.replace(principal);
             return Ok(Rc::clone(&entry.answer));
         }
         let (records, json) = (self.records(question), document.visible()?);
@@ -336,6 +355,7 @@ impl Resolution<'_> {
             answer: Rc::clone(&answer),
             document,
             token: self.token.to_owned(),
+            principal: RefCell::new(principal),
             read_at: Cell::new(started),
         };
         cache.put(key, entry);

@@ -16,7 +16,7 @@ use curia_query::{
 };
 use wire::{Index, Query, QueryBody, ReadMode, Wait};
 
-use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Subject};
+use crate::catalog::{Catalog, Document, Read, ReadError, Reading, Resolving, Subject, resolve};
 
 /// The catalog as a server reads it.
 pub struct ServerCatalog<G> {
@@ -154,5 +154,9 @@ impl<G: Gateway> Catalog for ServerCatalog<G> {
             None => Box::pin(self.local(read)),
             Some(datacenter) => Box::pin(self.remote(read, datacenter)),
         }
+    }
+
+    fn principal<'a>(&'a self, token: &'a str) -> Resolving<'a> {
+        resolve(self.acl_resolver.as_deref(), &self.gateway, token)
     }
 }

@@ -210,6 +210,8 @@ fn use_cache_outlasts_an_outage_but_not_its_max_age_or_a_denial() {
         for resolver in [&cached, &aged, &uncached] {
             assert_eq!(code(resolver).await, ResponseCode::NoError);
         }
+        let other = async || ask(&cached, "db.service.consul.", RecordType::A).await;
+        assert_eq!(other().await.response_code, ResponseCode::NoError);
         sleep(CACHE_REFRESH).await;
         fake.error
             .replace(Some(ReadError::Failed("no leader".into())));
@@ -222,6 +224,7 @@ fn use_cache_outlasts_an_outage_but_not_its_max_age_or_a_denial() {
         fake.error
             .replace(Some(ReadError::Failed("no leader".into())));
         assert_eq!(code(&cached).await, ResponseCode::ServFail);
+        assert_eq!(other().await.response_code, ResponseCode::ServFail);
     });
 }
 

@@ -16,8 +16,10 @@ pub mod route_table;
 
 use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 
+use auth::{AccessState, TokenLookups};
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
+use curia_fsm::replication::Kind;
 use curia_membership::{clients::ClientNodes, operator::Operation};
 use curia_query::acl::Resolved;
 use curia_registry::{
@@ -143,6 +145,8 @@ pub struct ServerInfo {
     pub read_replica: bool,
     /// Its own tokens, where they may change while it runs; otherwise those of `acl`.
     pub tokens: Option<Arc<Tokens>>,
+    /// The latest lookup of each token, on any executor.
+    pub token_lookups: Arc<TokenLookups>,
     /// The data directory.
     pub data_dir: std::path::PathBuf,
     /// Started with `-dev`: answers are indented, as Consul's.
@@ -249,6 +253,16 @@ pub trait Gateway: Clone + 'static {
     /// The client agents in this server's catalog, at once. They may be a moment out of date.
     fn client_nodes(&self) -> Arc<ClientNodes> {
         Arc::default()
+    }
+
+    /// The state of this datacenter for one kind of object, or that of this client agent.
+    fn access_state(&self, _kind: Kind) -> impl Future<Output = Result<AccessState, Failure>> {
+        async { Ok(AccessState::Primary) }
+    }
+
+    /// The state of this client agent, at once; `None` on a server.
+    fn client_state(&self) -> Option<AccessState> {
+        None
     }
 
     /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.

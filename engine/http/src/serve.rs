@@ -78,7 +78,8 @@ impl<G: Gateway> HttpService<G> {
         let (datacenter, node) = (&info.datacenter, &info.node_name);
         let acl_resolver = match &info.tokens {
             Some(tokens) => {
-                AclResolver::with_tokens(&info.acl, Arc::clone(tokens), datacenter, node)
+                let lookups = Arc::clone(&info.token_lookups);
+                AclResolver::with_tokens(&info.acl, Arc::clone(tokens), lookups, datacenter, node)
             }
             None => AclResolver::new(&info.acl, datacenter, node),
         };

@@ -51,6 +51,17 @@ pub struct ReplicationState {
     pub last_restore: String,
 }
 
+impl ReplicationState {
+    /// The kinds with objects that replication may not replace without a confirmation, given that `confirmed` has one.
+    pub fn own_kinds(&self, confirmed: Option<&Source>, acls: bool) -> Vec<Kind> {
+        let kinds = Kind::replicated(acls).iter().copied();
+        kinds
+            .filter(|kind| self.populated.contains(kind))
+            .filter(|kind| !confirmed.is_some_and(|source| source.covers(*kind)))
+            .collect()
+    }
+}
+
 impl WanQuery {
     /// The body of a record query.
     pub fn encode(&self) -> Bytes {

@@ -735,6 +735,7 @@ fn server_info(config: &AgentConfig, place: &ExecutorSpec) -> ServerInfo {
         is_client: config.is_client(),
         read_replica: config.raft.membership.read_replica,
         tokens: Some(Arc::clone(&place.tokens)),
+        token_lookups: Arc::clone(&place.token_lookups),
         data_dir: place.path.clone(),
         dev_mode: config.dev,
         telemetry: config.telemetry.clone(),

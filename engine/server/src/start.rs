@@ -115,6 +115,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         )
         .map_err(|error| format!("-data-dir: {}: {error}", data.path().display()))?,
         buckets: Arc::default(),
+        token_lookups: Arc::default(),
         wan: Arc::new(pool_file::open(
             &config,
             &data.identity().node_id,

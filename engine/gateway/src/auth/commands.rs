@@ -25,9 +25,9 @@ use serde::Deserialize;
 use wire::{Failure, FailureKind, ReadMode, TxnError};
 
 use super::{
+    bootstrap::check_bootstrap,
     config_entries::config_entry,
     keys::check_key,
-    ready::last_bootstrap,
     resolver::{Principal, ask, forbidden},
 };
 use crate::Gateway;
@@ -65,7 +65,7 @@ pub async fn check_command<G: Gateway>(
         // The first works once, for anyone. To do it again takes a file in the data directory, which
         // is looked for where it is asked for over HTTP.
         RecordOp::AclBootstrap(request) if request.reset_index == 0 => {
-            Box::pin(last_bootstrap(gateway)).await.map(drop)
+            Box::pin(check_bootstrap(gateway, 0)).await.map(drop)
         }
         RecordOp::AclTokenDelete(request) => {
             write(Resource::Acl, "")?;

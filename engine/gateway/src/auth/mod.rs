@@ -8,6 +8,9 @@
 //!                                   └── filter ────────────► visibility of the elements of a JSON result
 //! config_entries   the permission that a config entry requires
 //! agent_sync       the agent's anti-entropy writes to the catalog
+//! state            the states of a datacenter and of a client agent
+//! bootstrap        who may bootstrap in which state
+//! lookups          the latest lookup of each token, on any executor
 //! ready            waits for the records that a cluster starts with
 //! ```
 //!
@@ -15,28 +18,34 @@
 //! authorization rule. With ACLs disabled there is no resolver, and a request pays only for that check.
 
 mod agent_sync;
+mod bootstrap;
 mod commands;
 mod config_entries;
 mod filter;
 mod keys;
+mod lookups;
 mod prepared_queries;
 mod reads;
 mod ready;
 mod resolver;
+mod state;
 #[cfg(test)]
 mod tests;
 
 pub use agent_sync::{Bearer, SyncAuthorizer};
+pub use bootstrap::check_bootstrap;
 pub use commands::{check_command, must_register, wrong_ops};
 pub use config_entries::config_entry;
 pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use keys::{
     Folders, Sees, check_key, list_all, may_hear, must_change, must_read, see_rows, wrong_keys,
 };
+pub use lookups::TokenLookups;
 pub use prepared_queries::{ExecutedParts, executed, found, hides_secrets, must_explain, must_see};
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
-pub use ready::{initial_management, last_bootstrap, wait as wait_for_policies};
+pub use ready::initial_management;
 pub use resolver::{AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};
+pub use state::{AccessState, PrimaryContact};
 use wire::{Failure, FailureKind};
 
 fn invalid(text: String) -> Failure {

@@ -7,16 +7,13 @@
 
 use std::time::{Duration, Instant};
 
-use curia_acl::{ANONYMOUS_SECRET, GLOBAL_MANAGEMENT};
+use curia_acl::ANONYMOUS_SECRET;
 use curia_config::acl::AclOptions;
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
 use wire::{Failure, Index, ReadMode, Wait};
 
-use super::resolver::{ask_after, forbidden, internal};
+use super::resolver::{ask, ask_after};
 use crate::Gateway;
-
-const NOT_YET: &str =
-    "the built-in policies are not there yet: the leader is still creating them, try again";
 
 /// The configured secret of the initial management token; empty for none. The anonymous token's secret
 /// counts as none, because every request without a token has it.
@@ -28,34 +25,20 @@ pub fn initial_management(options: &AclOptions) -> &str {
         .unwrap_or_default()
 }
 
-/// The log index of the last ACL bootstrap; 0 if the first one is open to any caller.
-///
-/// # Errors
-/// If the leader does not create its records in time, or if the first bootstrap is reserved for the
-/// initial management token.
-pub async fn last_bootstrap<G: Gateway>(gateway: &G) -> Result<u64, Failure> {
-    let info = gateway.info();
-    let secret = initial_management(&info.acl);
-    let is_decided =
-        |duties: &Duties| duties.bootstrapped_index != 0 || !duties.anonymous && !duties.management;
-    let duties = until(gateway, secret, info.hold, is_decided).await?;
-    match duties.bootstrapped_index {
-        0 if !secret.is_empty() => Err(forbidden(
-            "Permission denied: ACL bootstrap is not allowed with acl.tokens.initial_management: \
-             use that token, and configure it on every server",
-        )),
-        0 if duties.anonymous => Err(internal(NOT_YET)),
-        index => Ok(index),
+/// Waits for the anonymous token, which the leader creates last, unless this server has it.
+pub(super) async fn anonymous_token<G: Gateway>(gateway: &G) {
+    let here = ask::<_, Duties>(gateway, ReadMode::Stale, &duties("")).await;
+    if here.is_ok_and(|duties| duties.anonymous) {
+        // Without a leader, the request goes on with the records that exist.
+        let _ = until(gateway, "", gateway.info().hold, |it| !it.anonymous).await;
     }
 }
 
-/// Waits for the policy that gives all rights, at most `hold`.
-pub async fn wait<G: Gateway>(gateway: &G, hold: Duration) -> Result<(), Failure> {
-    let exists = |duties: &Duties| !duties.policies.iter().any(|id| id == GLOBAL_MANAGEMENT.id);
-    match exists(&until(gateway, "", hold, exists).await?) {
-        true => Ok(()),
-        false => Err(internal(NOT_YET)),
-    }
+fn duties(initial_management: &str) -> RecordQuery {
+    RecordQuery::from(AclQuery::Duties {
+        now_ns: 0,
+        initial_management: initial_management.to_owned(),
+    })
 }
 
 /// What the leader has left to do, once that satisfies `is_done` or `hold` is over.
@@ -65,10 +48,7 @@ pub(super) async fn until<G: Gateway>(
     hold: Duration,
     is_done: impl Fn(&Duties) -> bool,
 ) -> Result<Duties, Failure> {
-    let question = RecordQuery::from(AclQuery::Duties {
-        now_ns: 0,
-        initial_management: initial_management.to_owned(),
-    });
+    let question = duties(initial_management);
     let begun = Instant::now();
     let mut wait = Wait::default();
     loop {

@@ -5,6 +5,9 @@
 //! Permissions are compiled once per executor and cached until any token, policy or role changes on this
 //! server ([`Gateway::acl_index`]), or until the cache entry's TTL expires.
 //!
+//! While a token cannot be looked up, `acl.down_policy` may extend its cache entry, but only one with the latest
+//! result that any executor has seen ([`TokenLookups`]).
+//!
 //! The index is read before the lookup: permissions compiled from a newer state are at worst compiled again.
 //! Secrets are compared in constant time, and the map that holds them hashes with a random key.
 
@@ -30,7 +33,11 @@ use curia_registry::tokens::{Tokens, View};
 use subtle::ConstantTimeEq;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 
-use super::ready;
+use super::{
+    AccessState,
+    lookups::{TokenLookups, Version},
+    ready,
+};
 use crate::{AnswerBody, Gateway};
 
 /// Most tokens that an executor keeps compiled; beyond, it begins anew.
@@ -48,6 +55,18 @@ struct Bearer {
     /// Whether this server's own state had it then.
     here: bool,
     made: Instant,
+    /// `None` for permissions that come from the configuration.
+    version: Option<Version>,
+}
+
+impl Bearer {
+    fn is_latest(&self) -> bool {
+        self.version.as_ref().is_none_or(Version::is_latest)
+    }
+
+    fn has_expired(&self) -> bool {
+        self.expiration_time > 0 && self.expiration_time <= unix_time_ns()
+    }
 }
 
 /// The sender of a request and its permissions. With ACLs disabled, everything is permitted.
@@ -67,6 +86,12 @@ impl Principal {
     /// or role, a token resolves to another principal.
     pub fn is(&self, other: &Self) -> bool {
         self.0.as_ref().map(Rc::as_ptr) == other.0.as_ref().map(Rc::as_ptr)
+    }
+
+    /// Whether its token is still valid with these permissions, as far as this agent has seen.
+    pub fn is_current(&self) -> bool {
+        let is_current = |bearer: &Rc<Bearer>| bearer.is_latest() && !bearer.has_expired();
+        self.0.as_ref().is_none_or(is_current)
     }
 
     /// Whether it may.
@@ -194,19 +219,21 @@ pub struct AclResolver {
     node: String,
     hasher: RandomState,
     cache: RefCell<AHashMap<u64, Rc<Bearer>>>,
+    lookups: Arc<TokenLookups>,
 }
 
 impl AclResolver {
-    /// The resolver of a server with these options; `None` with ACLs disabled.
+    /// The resolver of an agent with one executor and these options; `None` with ACLs disabled.
     pub fn new(options: &AclOptions, datacenter: &str, node: &str) -> Option<Rc<Self>> {
         let tokens = Tokens::of(options.tokens.clone());
-        Self::with_tokens(options, tokens, datacenter, node)
+        Self::with_tokens(options, tokens, Arc::default(), datacenter, node)
     }
 
-    /// The resolver of a server whose own tokens may change.
+    /// The resolver of one executor. `tokens` and `lookups` are shared with the others.
     pub fn with_tokens(
         options: &AclOptions,
         tokens: Arc<Tokens>,
+        lookups: Arc<TokenLookups>,
         datacenter: &str,
         node: &str,
     ) -> Option<Rc<Self>> {
@@ -218,6 +245,7 @@ impl AclResolver {
                 node: node.to_owned(),
                 hasher: RandomState::new(),
                 cache: RefCell::default(),
+                lookups,
             })
         })
     }
@@ -241,28 +269,87 @@ impl AclResolver {
         gateway: &G,
         secret: &str,
     ) -> Result<Principal, Failure> {
-        let index = gateway.acl_index();
-        if let Some(known) = self.known(index, secret) {
+        if let Some(known) = self.known(gateway.acl_index(), secret) {
             return known;
         }
-        let slot = self.hasher.hash_one(secret);
-        let cached = self.cached_at(slot, secret);
-        let bearer = match self.look_up(gateway, secret).await {
-            Found::Here(resolved) => Rc::new(self.compile(secret, Some(resolved), index, true)?),
-            Found::Elsewhere(resolved) => Rc::new(self.compile(secret, resolved, index, false)?),
-            Found::Nowhere(why) => {
-                // One that was here is deleted; one of the leader's may still be on its way.
-                let cached = cached.filter(|bearer| !bearer.here);
-                return self.while_down(secret, cached, why);
+        let resolved = self.resolve(gateway, secret).await;
+        resolved.unwrap_or_else(|why| self.while_down(gateway, secret, why))
+    }
+
+    /// Looks a token up, and caches the result. The outer error is why it could not be looked up.
+    async fn resolve<G: Gateway>(
+        &self,
+        gateway: &G,
+        secret: &str,
+    ) -> Result<Result<Principal, Failure>, Failure> {
+        let (index, started) = (gateway.acl_index(), self.lookups.start());
+        let (resolved, here) = match self.look_up(gateway, secret).await {
+            Found::Here(resolved) => (resolved, true),
+            Found::Elsewhere(Some(resolved)) => (resolved, false),
+            // Before a leader has made it, it has no rights of its own.
+            Found::Elsewhere(None) if secret == ANONYMOUS_SECRET => {
+                let anonymous = Resolved {
+                    accessor: ANONYMOUS_ACCESSOR.to_owned(),
+                    secret: ANONYMOUS_SECRET.to_owned(),
+                    ..Resolved::default()
+                };
+                (anonymous, false)
             }
-            Found::Unknown(why) => return self.while_down(secret, cached, why),
+            Found::Elsewhere(None) => {
+                self.lookups.not_found(secret);
+                return Ok(Err(not_found()));
+            }
+            Found::Nowhere(why) => {
+                // A token that was here is deleted. After any change, another may have arrived and been deleted.
+                let cached = self.cached_for(secret);
+                if cached.is_some_and(|bearer| bearer.here || bearer.index != index) {
+                    self.lookups.not_found(secret);
+                }
+                return Err(why);
+            }
+            Found::Unknown(why) => return Err(why),
         };
-        let mut cache = self.cache.borrow_mut();
-        if cache.len() >= TOKENS_CACHED_MAX {
-            cache.clear();
+        let version = self.lookups.found(secret, &resolved, started);
+        let compiled = self.compile(resolved, version, index, here).map(Rc::new);
+        Ok(compiled.and_then(|bearer| {
+            let mut cache = self.cache.borrow_mut();
+            if cache.len() >= TOKENS_CACHED_MAX {
+                cache.clear();
+            }
+            cache.insert(self.hasher.hash_one(secret), Rc::clone(&bearer));
+            alive(&bearer)
+        }))
+    }
+
+    /// The secrets of the cached tokens that `acl.down_policy` could extend, and that were looked up at another
+    /// [`Gateway::acl_index`] than `index`.
+    pub fn outdated(&self, index: u64) -> Vec<String> {
+        let cache = self.cache.borrow();
+        let valid = cache
+            .values()
+            .filter(|it| it.is_latest() && !it.has_expired());
+        let outdated = valid.filter(|bearer| bearer.index != index);
+        outdated.map(|bearer| bearer.secret.clone()).collect()
+    }
+
+    /// On a client agent: a server has refused a request with this token, which may be deleted or have other
+    /// rules. Looks a cached token up again, and drops it if that fails.
+    pub async fn note_refused<G: Gateway>(&self, gateway: &G, secret: &str) {
+        if self.cached_for(secret).is_some_and(|it| it.is_latest())
+            && self.resolve(gateway, secret).await.is_err()
+        {
+            let slot = self.hasher.hash_one(secret);
+            self.cache.borrow_mut().remove(&slot);
         }
-        cache.insert(slot, Rc::clone(&bearer));
-        alive(&bearer)
+    }
+
+    /// On a client agent: a server has acknowledged the deletion of the token with this accessor id.
+    pub fn note_deleted(&self, accessor: &str) {
+        for bearer in self.cache.borrow().values() {
+            if bearer.accessor.eq_ignore_ascii_case(accessor) {
+                self.lookups.not_found(&bearer.secret);
+            }
+        }
     }
 
     /// Whoever bears this token, where that need not be looked up; `index` is [`Gateway::acl_index`].
@@ -272,12 +359,13 @@ impl AclResolver {
         {
             return Some(Ok(self.recovery(secret)));
         }
-        let bearer = self.cached_at(self.hasher.hash_one(secret), secret)?;
+        let bearer = self.cached_for(secret).filter(|it| it.is_latest())?;
         let is_fresh = bearer.index == index && bearer.made.elapsed() < self.options.token_ttl;
         is_fresh.then(|| alive(&bearer))
     }
 
-    fn cached_at(&self, slot: u64, secret: &str) -> Option<Rc<Bearer>> {
+    fn cached_for(&self, secret: &str) -> Option<Rc<Bearer>> {
+        let slot = self.hasher.hash_one(secret);
         let cached = self.cache.borrow().get(&slot).cloned();
         cached.filter(|bearer| same(&bearer.secret, secret))
     }
@@ -301,58 +389,41 @@ impl AclResolver {
             secret: secret.to_owned(),
             datacenter: self.datacenter.clone(),
         });
-        match ask(gateway, ReadMode::Stale, &question).await {
-            Err(why) => Found::Unknown(why),
+        let is_client = gateway.client_state().is_some();
+        // A client's server may be behind an earlier one, and must not undo what the client has learned there.
+        let is_behind = |bearer: Rc<Bearer>| gateway.acl_index() < bearer.index;
+        if is_client
+            && (self.lookups.is_not_found(secret) || self.cached_for(secret).is_some_and(is_behind))
+        {
+            let resolved = ask(gateway, ReadMode::Default, &question).await;
+            return resolved.map_or_else(Found::Unknown, Found::Elsewhere);
+        }
+        let is_initial = !is_client
+            && !secret.is_empty()
+            && same(secret, ready::initial_management(&self.options));
+        let found = match ask(gateway, ReadMode::Stale, &question).await {
+            Err(why) => return Found::Unknown(why),
             Ok(Some(resolved)) => Found::Here(resolved),
             Ok(None) if secret == ANONYMOUS_SECRET => Found::Elsewhere(None),
-            Ok(None) => match self.ask_leader(gateway, secret, &question).await {
+            Ok(None) => match ask_leader(gateway, secret, is_initial, &question).await {
                 Ok(resolved) => Found::Elsewhere(resolved),
-                Err(why) => Found::Nowhere(why),
+                Err(why) => return Found::Nowhere(why),
             },
+        };
+        if is_initial {
+            // No other token can be used before the anonymous one exists.
+            Box::pin(ready::anonymous_token(gateway)).await;
         }
-    }
-
-    /// Resolves a token at the leader, which may still have to create the initial management token, and then in
-    /// the primary datacenter.
-    async fn ask_leader<G: Gateway>(
-        &self,
-        gateway: &G,
-        secret: &str,
-        question: &RecordQuery,
-    ) -> Result<Option<Resolved>, Failure> {
-        let in_primary = || Box::pin(gateway.resolve_in_primary(secret));
-        if !secret.is_empty() && same(secret, ready::initial_management(&self.options)) {
-            // The leader of a secondary datacenter never creates it.
-            if let Some(resolved) = in_primary().await {
-                return Ok(Some(resolved));
-            }
-            let (hold, exists) = (gateway.info().hold, |duties: &Duties| !duties.management);
-            // Boxed, so that the futures of other requests keep no room for it.
-            Box::pin(ready::until(gateway, secret, hold, exists)).await?;
-        }
-        match ask(gateway, ReadMode::Default, question).await? {
-            None => Ok(in_primary().await),
-            resolved => Ok(resolved),
-        }
+        found
     }
 
     fn compile(
         &self,
-        secret: &str,
-        resolved: Option<Resolved>,
+        resolved: Resolved,
+        version: Version,
         index: u64,
         here: bool,
     ) -> Result<Bearer, Failure> {
-        let resolved = match resolved {
-            Some(resolved) => resolved,
-            // Before a leader has made it, it has no rights of its own.
-            None if secret == ANONYMOUS_SECRET => Resolved {
-                accessor: ANONYMOUS_ACCESSOR.to_owned(),
-                secret: ANONYMOUS_SECRET.to_owned(),
-                ..Resolved::default()
-            },
-            None => return Err(forbidden("ACL not found")),
-        };
         let parsed = resolved.rules.iter().map(|text| Rules::parse_stored(text));
         let mut rules = parsed
             .collect::<Result<Vec<_>, _>>()
@@ -367,6 +438,7 @@ impl AclResolver {
             index,
             here,
             made: Instant::now(),
+            version: Some(version),
         })
     }
 
@@ -418,16 +490,31 @@ impl AclResolver {
             index: 0,
             here: false,
             made: Instant::now(),
+            version: None,
         })))
     }
 
     /// `acl.down_policy`: tokens cannot be looked up.
-    fn while_down(
+    fn while_down<G: Gateway>(
         &self,
+        gateway: &G,
         secret: &str,
-        cached: Option<Rc<Bearer>>,
         why: Failure,
     ) -> Result<Principal, Failure> {
+        use AccessState::*;
+        let may_extend = |bearer: &Rc<Bearer>| match gateway.client_state() {
+            // A client knows of a change only through its lookups, which it repeats after each change.
+            Some(ClientAttached | ClientCutOff) => true,
+            Some(ClientRestarted) => false,
+            // A server has applied the change, which may be the token's deletion.
+            Some(
+                Primary | Promoted | Unjoined | Starting | Waiting | Restored | PrimaryReplaced
+                | Following | CutOff,
+            )
+            | None => bearer.index == gateway.acl_index(),
+        };
+        let cached = self.cached_for(secret);
+        let cached = cached.filter(|bearer| bearer.is_latest() && may_extend(bearer));
         match (self.options.down_policy, cached) {
             (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(bearer)) => alive(&bearer),
             (DownPolicy::Allow, _) => Ok(Principal(Some(Rc::new(Bearer {
@@ -438,7 +525,9 @@ impl AclResolver {
                 index: 0,
                 here: false,
                 made: Instant::now(),
+                version: None,
             })))),
+            _ if self.lookups.is_not_found(secret) => Err(not_found()),
             _ => Err(why),
         }
     }
@@ -465,12 +554,40 @@ impl<G: Gateway> Rights<G> {
     }
 }
 
+/// Resolves a token at the leader, and then in the primary datacenter. `is_initial` says that it is the initial
+/// management token, which the leader may still have to create.
+async fn ask_leader<G: Gateway>(
+    gateway: &G,
+    secret: &str,
+    is_initial: bool,
+    question: &RecordQuery,
+) -> Result<Option<Resolved>, Failure> {
+    let in_primary = || Box::pin(gateway.resolve_in_primary(secret));
+    if is_initial {
+        // The leader of a secondary datacenter never creates it.
+        if let Some(resolved) = in_primary().await {
+            return Ok(Some(resolved));
+        }
+        let (hold, exists) = (gateway.info().hold, |duties: &Duties| !duties.management);
+        // Boxed, so that the futures of other requests keep no room for it.
+        Box::pin(ready::until(gateway, secret, hold, exists)).await?;
+    }
+    match ask(gateway, ReadMode::Default, question).await? {
+        None => Ok(in_primary().await),
+        resolved => Ok(resolved),
+    }
+}
+
 /// Whoever bears it, unless its time is over.
 fn alive(bearer: &Rc<Bearer>) -> Result<Principal, Failure> {
-    if bearer.expiration_time > 0 && bearer.expiration_time <= unix_time_ns() {
-        return Err(forbidden("ACL not found"));
+    match bearer.has_expired() {
+        true => Err(not_found()),
+        false => Ok(Principal(Some(Rc::clone(bearer)))),
     }
-    Ok(Principal(Some(Rc::clone(bearer))))
+}
+
+fn not_found() -> Failure {
+    forbidden("ACL not found")
 }
 
 fn same(a: &str, b: &str) -> bool {

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use curia_acl::{Access, Resource};
 use curia_fsm::replication::Kind;
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, auth::AccessState};
 use curia_link::wan::{Pending, ReplicationStatus};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -43,7 +43,11 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         return listing(&call, primary, "replicating", None);
     };
     if !confirms {
+        // After a restore in the primary, the leader only has to store the source again.
+        let kind = Kind::replicated(pending.source.acls)[0];
+        let state = wan.access_state(&context.gateway, kind).await?;
         return match pending.losses.is_empty() {
+            true if state == AccessState::Following => listing(&call, primary, "replicating", None),
             true => listing(&call, primary, "starting", None),
             false => listing(&call, primary, "awaiting-confirmation", Some(&pending)),
         };

@@ -8,7 +8,7 @@ use std::{
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
 use curia_link::wan::Wan;
-use http::request::Parts;
+use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
 use super::{acl_memo::AclMemo, forward::Destination};
@@ -61,6 +61,24 @@ impl<G: Gateway> Context<G> {
                 let secret = acl_resolver.token_of(brought);
                 Ok(Box::pin(acl_resolver.bearer_of(&self.gateway, &secret)).await?)
             }
+        }
+    }
+
+    /// Tells a client agent's resolver what the response to a forwarded request shows about a token.
+    pub(crate) async fn note_revocation(&self, parts: &Parts, status: StatusCode) {
+        let (Some(resolver), Some(_)) = (&self.acl_resolver, self.upstream.get()) else {
+            return;
+        };
+        if status == StatusCode::FORBIDDEN
+            && let Ok(params) = Params::parse(parts.uri.query())
+        {
+            let secret = self.token(parts, &params);
+            Box::pin(resolver.note_refused(&self.gateway, &secret)).await;
+        } else if status == StatusCode::OK
+            && parts.method == Method::DELETE
+            && let Some(accessor) = parts.uri.path().strip_prefix("/v1/acl/token/")
+        {
+            resolver.note_deleted(accessor);
         }
     }
 

@@ -4,8 +4,8 @@
 //! pay nothing for the check. A request belongs elsewhere if `?dc=` or its body says so, or if it writes an
 //! object that this datacenter replicates from its primary.
 
-use curia_fsm::replication::Kind;
-use curia_gateway::Gateway;
+use curia_fsm::replication::{Id, Kind};
+use curia_gateway::{Gateway, auth::AccessState};
 use curia_link::{X_CONSUL_TOKEN, wan::is_local_token};
 use curia_query::AclQuery;
 use http::{HeaderValue, Method, StatusCode, request::Parts};
@@ -90,6 +90,7 @@ impl<G: Gateway> Context<G> {
 }
 
 /// Fails with [`HttpError::elsewhere`] if the request writes an object that is replicated from the primary.
+/// Refuses a revocation that would not take effect in both datacenters.
 pub(crate) async fn check_write<G: Gateway>(
     call: &mut Call<'_, G>,
     family: Family,
@@ -102,29 +103,62 @@ pub(crate) async fn check_write<G: Gateway>(
         _ if context.acl_resolver.is_none() => return Ok(()),
         (Family::Acl, "policy") => Kind::Policy,
         (Family::Acl, "role") => Kind::Role,
-        (Family::Acl, "token" | "bootstrap") => Kind::Token,
+        (Family::Acl, "token") => Kind::Token,
         _ => return Ok(()),
     };
     let Some(wan) = context.wan.get() else {
         return Ok(());
     };
-    if !wan.follows(&context.gateway, kind).await? {
-        return Ok(());
+    let state = wan.access_state(&context.gateway, kind).await?;
+    let (own, primary) = (&context.info.datacenter, &wan.state.own.primary);
+    let is_delete = kind != Kind::ConfigEntry && call.parts.method == Method::DELETE;
+    // An update can take permissions away too.
+    let is_update = kind != Kind::ConfigEntry && !id.is_empty() && !id.ends_with("/clone");
+    let waits = |cause: &str| {
+        format!(
+            "datacenter {own} waits for a confirmation of replication, because {cause}, so revocations in \
+             {primary} do not reach it; run `curia operator replication status` in {own}"
+        )
+    };
+    let conflict = |why: String| {
+        let why = format!("The {} is unchanged: {why}", kind.name());
+        HttpError::new(StatusCode::CONFLICT, why)
+    };
+    let is_local = async |call: &mut Call<'_, G>| match kind {
+        Kind::Token => writes_local_token(call, id).await,
+        Kind::Policy | Kind::Role | Kind::ConfigEntry => Ok(false),
+    };
+    use AccessState::*;
+    match state {
+        Waiting | Restored if is_delete && !is_local(call).await? => {
+            let why = waits(match state == Restored {
+                true => "it has the objects of a snapshot archive",
+                false => "it has objects of its own",
+            });
+            if let Err(refusal) = call.check_path().await {
+                let text = format!("{}; {why}", refusal.text).into();
+                return Err(HttpError { text, ..refusal });
+            }
+            // A deletion here would leave it valid there, and the first replication would bring it back.
+            let id = id.to_lowercase();
+            match wan.primary_has(&context.gateway, Id { kind, id }).await {
+                Ok(true) => Err(conflict(format!("delete it in {primary} first; {why}"))),
+                // Revocations of its own objects must not depend on the primary.
+                Ok(false) | Err(_) => Ok(()),
+            }
+        }
+        Primary | Promoted | Unjoined | Waiting | Restored => Ok(()),
+        // A client agent has forwarded the request before this check.
+        ClientAttached | ClientCutOff | ClientRestarted => Ok(()),
+        Starting | Following | CutOff | PrimaryReplaced if is_local(call).await? => Ok(()),
+        PrimaryReplaced if is_delete || is_update => Err(conflict(waits(&format!(
+            "{primary} is now another cluster"
+        )))),
+        Starting | Following | CutOff | PrimaryReplaced => {
+            wan.state.primary().map_err(HttpError::internal)?;
+            Err(HttpError::elsewhere(primary))
+        }
     }
-    let primary = &wan.state.own.primary;
-    if family == Family::Acl && name == "bootstrap" {
-        return Err(HttpError::new(
-            StatusCode::FORBIDDEN,
-            format!(
-                "Permission denied: ACLs are bootstrapped in the primary datacenter, {primary}"
-            ),
-        ));
-    }
-    if kind == Kind::Token && writes_local_token(call, id).await? {
-        return Ok(());
-    }
-    wan.state.primary().map_err(HttpError::internal)?;
-    Err(HttpError::elsewhere(primary))
 }
 
 /// Whether a write to `/v1/acl/token/<id>` concerns a local token.

@@ -84,7 +84,9 @@ pub(crate) async fn relay<G: Gateway>(
         destination,
         connection: link,
     };
-    Ok(reply(relay.run(parts, body, admitted).await?))
+    let response = relay.run(parts, body, admitted).await?;
+    context.note_revocation(parts, response.status()).await;
+    Ok(reply(response))
 }
 
 fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {

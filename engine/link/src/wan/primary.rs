@@ -2,12 +2,13 @@
 //!
 //! A datacenter follows its primary if it has stored it as its source, or has no objects of its own to lose.
 //! Until then it keeps to itself: it takes its own writes, and the primary's tokens are not valid in it.
+//! [`AccessState`] names the cases.
 
 use std::time::Instant;
 
 use bytes::Bytes;
 use curia_fsm::replication::{Id, Kind, Object, Replication, Source, losses};
-use curia_gateway::{AnswerBody, Gateway, json_stream::JsonStream};
+use curia_gateway::{AnswerBody, Gateway, auth::AccessState, json_stream::JsonStream};
 use curia_query::{
     acl::Resolved,
     wan::{ReplicationState, WanQuery},
@@ -109,47 +110,29 @@ impl Wan {
         parse(&json.whole().await?)
     }
 
-    /// The kinds with objects that replication has not been allowed to replace. `is_primary` says whether the
-    /// stored source counts.
-    fn own_kinds(
+    /// The state of this datacenter for one kind of object. A primary does not read its state for this, and
+    /// so is never [`AccessState::Promoted`] here.
+    pub async fn access_state<G: Gateway>(
         &self,
-        state: &ReplicationState,
-        is_primary: impl Fn(&Source) -> bool,
-    ) -> Vec<Kind> {
-        let source = state.source.as_ref().filter(|source| is_primary(source));
-        let kinds = Kind::replicated(self.state.own.acls).iter().copied();
-        kinds
-            .filter(|kind| state.populated.contains(kind))
-            .filter(|kind| !source.is_some_and(|source| source.covers(*kind)))
-            .collect()
-    }
-
-    /// Whether objects of this kind are written in another datacenter.
-    pub async fn follows<G: Gateway>(&self, gateway: &G, kind: Kind) -> Result<bool, Failure> {
+        gateway: &G,
+        kind: Kind,
+    ) -> Result<AccessState, Failure> {
         if !self.state.is_secondary() {
-            return Ok(false);
+            return Ok(AccessState::Primary);
         }
-        let state = self.replication_state(gateway, ReadMode::Stale).await?;
-        let is_primary = |source: &Source| source.datacenter == self.state.own.primary;
-        let is_stored = (state.source.as_ref()).is_some_and(|it| is_primary(it) && it.covers(kind));
-        Ok(is_stored
-            || self.state.expects_primary() && self.own_kinds(&state, is_primary).is_empty())
+        let stored = self.replication_state(gateway, ReadMode::Stale).await?;
+        Ok(self.state.access_state(&stored, kind))
     }
 
     /// Resolves a global token that has not been replicated yet. `None` also if the primary cannot be asked: a
     /// datacenter that is cut off goes on with the tokens that it has.
     pub async fn resolve<G: Gateway>(&self, gateway: &G, secret: &str) -> Option<Resolved> {
-        if !self.state.is_secondary() {
-            return None;
-        }
-        let primary = self.state.primary().ok()?;
-        let state = self
-            .replication_state(gateway, ReadMode::Stale)
-            .await
-            .ok()?;
-        if !(self.own_kinds(&state, |it| it.cluster == primary.cluster)).is_empty() {
-            return None;
-        }
+        use AccessState::*;
+        let primary = match self.access_state(gateway, Kind::Token).await.ok()? {
+            Starting | Following => self.state.primary().ok()?,
+            Primary | Promoted | Unjoined | Waiting | Restored | PrimaryReplaced | CutOff
+            | ClientAttached | ClientCutOff | ClientRestarted => return None,
+        };
         let links = self.links(&primary.datacenter).ok()?;
         let datacenter = Bytes::from(self.state.own.name.datacenter.clone());
         let request = LinkRequest::internal(RESOLVE_ROUTE, datacenter, true).with_token(secret);
@@ -178,6 +161,17 @@ impl Wan {
             Ok((index, compare(&local, &primary)))
         });
         compared.await.map_err(internal)?
+    }
+
+    /// Whether the primary datacenter has this object.
+    pub async fn primary_has<G: Gateway>(&self, gateway: &G, id: Id) -> Result<bool, Failure> {
+        let source = self.primary_source(gateway).await?;
+        let (_, objects) = self.fetch(gateway, &source, id.kind, 0).await?;
+        let has = self.worker.run(move || {
+            let objects: Vec<Object> = parse(&objects)?;
+            Ok(objects.iter().any(|object| object.id() == id))
+        });
+        has.await.map_err(internal)?
     }
 
     async fn fetch<G: Gateway>(
@@ -240,17 +234,23 @@ impl Wan {
         let mut hasher = Xxh3::new();
         hasher.update(&curia_query::json(&source));
         let mut losses = Vec::new();
-        let is_primary = |it: &Source| it.cluster == source.cluster && it.restore == source.restore;
-        for kind in self.own_kinds(&state, is_primary) {
+        // A confirmation holds for the primary's cluster, whatever is restored in it.
+        let confirmed = (state.source.as_ref()).filter(|it| it.cluster == source.cluster);
+        for kind in state.own_kinds(confirmed, own.acls) {
             let (_, (lost, hash)) = self.compare(gateway, &source, (kind, 0), list).await?;
             hasher.update(&hash.to_le_bytes());
             losses.extend(lost);
         }
+        // If all kinds are replicated already, writes of local tokens must not hold up revocations.
+        let index = match confirmed.is_some_and(|it| it.acls == source.acls) {
+            true => u64::MAX,
+            false => state.index,
+        };
         Ok(Some(Pending {
             source,
             losses,
             id: format!("{:016x}", hasher.digest()),
-            index: state.index,
+            index,
         }))
     }
 

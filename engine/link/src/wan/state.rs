@@ -8,7 +8,9 @@ use std::{
 
 use curia_config::wan::WanOptions;
 use curia_fsm::replication::{Kind, Source};
+use curia_gateway::auth::{AccessState, PrimaryContact};
 use curia_membership::wan::{NoRoute, WanMember, WanPool, WanServer};
+use curia_query::wan::ReplicationState;
 use serde::{Deserialize, Serialize};
 
 /// The progress of replication on the leader of a secondary datacenter.
@@ -68,10 +70,24 @@ impl WanState {
         self.own.primary != self.own.name.datacenter
     }
 
-    /// Whether this server knows the primary datacenter, or is configured to find it.
-    pub(super) fn expects_primary(&self) -> bool {
-        !self.options.retry_join.is_empty()
-            || self.pool().route(&self.own.primary).err() != Some(NoRoute::Unknown)
+    /// The state of this datacenter for one kind of object, given what it has `stored`.
+    pub fn access_state(&self, stored: &ReplicationState, kind: Kind) -> AccessState {
+        let primary = (&*self.own.primary, &self.contact());
+        AccessState::of_datacenter(stored, primary, self.own.acls, kind)
+    }
+
+    fn contact(&self) -> PrimaryContact {
+        if !self.is_secondary() {
+            return PrimaryContact::Own;
+        }
+        if let Ok(primary) = self.primary() {
+            return PrimaryContact::Cluster(primary.cluster);
+        }
+        let is_known = self.pool().route(&self.own.primary).err() != Some(NoRoute::Unknown);
+        match is_known || !self.options.retry_join.is_empty() {
+            true => PrimaryContact::Unreachable,
+            false => PrimaryContact::Unknown,
+        }
     }
 
     /// The primary datacenter as a source of replication, without its last restore, which probes do not tell.

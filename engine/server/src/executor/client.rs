@@ -20,7 +20,7 @@ use glommio::timer::sleep;
 
 use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK, STOP_PATIENCE};
 use crate::{
-    routing::upstream::Upstream,
+    routing::{token_refresh, upstream::Upstream},
     startup::{
         connector::{Connector, LocalAgent},
         discovery::with_port,
@@ -102,7 +102,12 @@ impl Executor {
             connector.run().await;
             std::future::pending().await
         };
+        let refresh = self.service.acl_resolver().map(|resolver| {
+            let (router, upstream) = (self.router.clone(), Rc::clone(upstream));
+            glommio::spawn_local(token_refresh::keep(router, upstream, resolver))
+        });
         self.told_to_stop(IDLE_SLEEP_MAX).or(attached).await;
+        drop(refresh);
         self.service.stop();
         upstream.stop();
         let deadline = Instant::now() + STOP_PATIENCE;

@@ -63,6 +63,8 @@ impl Executor {
         let (router, config) = (&self.router, &self.config);
         let catalog: Box<dyn Catalog> = match router.upstream() {
             Some(upstream) => Box::new(ClientCatalog {
+                gateway: router.clone(),
+                acl_resolver: self.service.acl_resolver(),
                 servers: upstream.clone(),
                 node: config.node_name.clone(),
                 hold: config.rpc_hold_timeout,

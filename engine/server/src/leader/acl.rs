@@ -42,10 +42,10 @@ pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() 
 
 /// Looks once, and writes what is missing. True if nothing was.
 async fn look(gateway: &Router, options: &AclOptions) -> bool {
-    let initial = match gateway.wan().follows(gateway, Kind::Token).await {
-        Ok(false) => initial_management(options),
+    let initial = match gateway.access_state(Kind::Token).await {
         // Global tokens come from the primary datacenter.
-        Ok(true) => "",
+        Ok(state) if state.is_replicated() => "",
+        Ok(_) => initial_management(options),
         Err(_) => return false,
     };
     let question = RecordQuery::from(AclQuery::Duties {

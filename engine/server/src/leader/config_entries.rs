@@ -47,7 +47,8 @@ pub(crate) async fn keep(
 }
 
 async fn write_missing(gateway: &Router, entries: &[ConfigEntry]) -> Result<(), Failure> {
-    if gateway.wan().follows(gateway, Kind::ConfigEntry).await? {
+    let state = gateway.access_state(Kind::ConfigEntry).await?;
+    if state.is_replicated() {
         log::info!(target: "agent.server", "config_entries.bootstrap is skipped: config entries are replicated from the primary datacenter");
         return Ok(());
     }

@@ -4,4 +4,5 @@ pub mod agent_rpc;
 pub(crate) mod operations;
 mod placement;
 pub(crate) mod router;
+pub(crate) mod token_refresh;
 pub mod upstream;

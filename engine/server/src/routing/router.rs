@@ -15,8 +15,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_fsm::replication::Kind;
 use curia_gateway::{
     Answer, Gateway, JoinError, ServerInfo, Written,
+    auth::AccessState,
     flow_control::{ReplyStream, Window, may_be_long},
     metrics::{Counted, Meter},
 };
@@ -568,6 +570,17 @@ impl Gateway for Router {
 
     async fn leave(&self) -> Result<(), Failure> {
         self.control().leave().await
+    }
+
+    async fn access_state(&self, kind: Kind) -> Result<AccessState, Failure> {
+        match self.client_state() {
+            Some(state) => Ok(state),
+            None => self.0.wan.access_state(self, kind).await,
+        }
+    }
+
+    fn client_state(&self) -> Option<AccessState> {
+        self.upstream().map(|upstream| upstream.state())
     }
 
     async fn resolve_in_primary(&self, secret: &str) -> Option<Resolved> {

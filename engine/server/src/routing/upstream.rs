@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
-use curia_gateway::{Answer, AnswerBody, Written};
+use curia_gateway::{Answer, AnswerBody, Written, auth::AccessState};
 use curia_link::{Link, LinkRequest, Links, LocalFuture, call};
 use curia_membership::clients::{CatalogWrite, ClusterNews, Standing};
 use curia_query::RecordQuery;
@@ -67,6 +67,15 @@ impl Upstream {
     /// Reads the last news of the cluster.
     pub fn cluster<T>(&self, read: impl FnOnce(&ClusterNews) -> T) -> T {
         read(&self.cluster.borrow())
+    }
+
+    /// Whether this agent has a server, has lost it, or has had none yet.
+    pub(crate) fn state(&self) -> AccessState {
+        match &*self.link.borrow() {
+            Some(_) => AccessState::ClientAttached,
+            None if self.cluster(|it| it.servers.is_empty()) => AccessState::ClientRestarted,
+            None => AccessState::ClientCutOff,
+        }
     }
 
     /// Whether the current server counts this agent's heartbeats.

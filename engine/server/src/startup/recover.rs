@@ -352,6 +352,8 @@ pub struct ExecutorSpec {
     pub tokens: Arc<Tokens>,
     /// How many requests the server may still answer.
     pub buckets: Arc<Buckets>,
+    /// The latest lookup of each ACL token.
+    pub token_lookups: Arc<curia_gateway::auth::TokenLookups>,
     /// The server's peers.
     pub directory: SharedDirectory,
     /// The servers of other datacenters.

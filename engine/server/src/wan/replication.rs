@@ -2,7 +2,8 @@
 //!
 //! Each kind has a blocking query on the primary, whose result is compared with the local objects. Nothing is
 //! kept between rounds, so a new leader needs no handover. [`curia_fsm::replication`] refuses every copy until
-//! the primary is stored as the source, which this task does only if no object is lost by it.
+//! the primary is stored as the source, which this task does only if no object is lost by it, or if
+//! this datacenter follows that cluster already.
 
 use std::{
     cell::{Cell, RefCell},
@@ -11,7 +12,7 @@ use std::{
 };
 
 use curia_fsm::replication::{Kind, Replication, Source, plan};
-use curia_gateway::Gateway;
+use curia_gateway::{Gateway, auth::AccessState};
 use curia_link::wan::{ReplicationStatus, Wan};
 use curia_runtime::log_throttle::LogThrottle;
 use futures_lite::FutureExt;
@@ -74,16 +75,16 @@ impl Replicator {
     async fn step(self: &Rc<Self>) -> Result<(), Failure> {
         let (wan, router) = (&self.wan, &self.router);
         let state = wan.replication_state(router, ReadMode::Default).await?;
-        if let Some(source) = &state.source
-            && source.datacenter != wan.state.own.primary
-        {
-            router.record(Replication::Unfollow.encode()).await?;
-            let former = &source.datacenter;
-            log::warn!(target: LOG, "stopped replication, because primary_datacenter has changed: former={former}");
-            return Ok(());
-        }
-        if !wan.state.is_secondary() {
-            return std::future::pending().await;
+        let former = (state.source.as_ref()).filter(|it| it.datacenter != wan.state.own.primary);
+        match (wan.state.access_state(&state, Kind::ConfigEntry), former) {
+            (AccessState::Primary, _) => return std::future::pending().await,
+            (AccessState::Promoted, _) | (_, Some(_)) => {
+                router.record(Replication::Unfollow.encode()).await?;
+                let former = state.source.map(|it| it.datacenter).unwrap_or_default();
+                log::warn!(target: LOG, "stopped replication, because primary_datacenter has changed: former={former}");
+                return Ok(());
+            }
+            (_, None) => {}
         }
         let Some(pending) = wan.inspect(router).await? else {
             // Without a source, an operator's confirmation has arrived in between.
@@ -111,7 +112,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Whether rounds may go on: not after a restore in either datacenter, or with another primary cluster.
+    /// Whether rounds may go on. They start anew after a restore in either datacenter, and end with another
+    /// primary cluster.
     async fn is_current(&self, source: &Source, last_restore: &str) -> bool {
         let stored = (self.wan).replication_state(&self.router, ReadMode::Stale);
         stored.await.is_ok_and(|stored| {

@@ -6,13 +6,14 @@
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
-use curia_acl::{Access, GLOBAL_MANAGEMENT, Resource, builtin_policy};
+use curia_acl::{Access, Resource};
 use curia_config::acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy, Secret};
 use curia_fsm::{
     Fsm,
     acl::{PolicySet, TokenDelete, TokenSet, decisions_index},
     catalog::{CatalogVerb, RegisterRequest},
     records::RecordOp,
+    replication::Kind,
     txn_catalog::MixedOp,
 };
 use curia_query::{
@@ -40,6 +41,7 @@ use crate::{Answer, AnswerBody, Gateway, RowStream, ServerInfo, Written, json_st
 mod filters;
 mod first_start;
 mod registrations;
+mod revocations;
 
 /// A state that is changed by commands.
 #[derive(Default)]
@@ -111,6 +113,10 @@ struct Inside {
     next: Vec<State>,
     asked: BTreeMap<&'static str, usize>,
     down: bool,
+    /// Only stale reads are answered.
+    has_no_leader: bool,
+    /// `None` for the primary datacenter.
+    state: Option<AccessState>,
     info: ServerInfo,
 }
 
@@ -139,7 +145,7 @@ impl Gateway for Fake {
     }
     async fn read(&self, query: Query) -> Result<Answer<NoRows>, Failure> {
         let mut inside = self.0.borrow_mut();
-        if inside.down {
+        if inside.down || inside.has_no_leader && query.mode != ReadMode::Stale {
             return Err(Failure {
                 kind: FailureKind::NoLeader,
                 message: String::new(),
@@ -203,6 +209,13 @@ impl Gateway for Fake {
     fn info(&self) -> ServerInfo {
         self.0.borrow().info.clone()
     }
+    async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
+        Ok(self.0.borrow().state.unwrap_or(AccessState::Primary))
+    }
+    fn client_state(&self) -> Option<AccessState> {
+        let inside = self.0.borrow();
+        inside.state.filter(|_| inside.info.is_client)
+    }
     fn acl_index(&self) -> u64 {
         decisions_index(self.0.borrow().here.fsm.store().tables()).0
     }
@@ -261,43 +274,6 @@ fn without_acls_there_is_no_guard() {
     assert!(AclResolver::new(&AclOptions::default(), "dc1", "n1").is_none());
     assert!(Principal::ANYONE.may(Resource::Acl, b"", Access::Write));
     assert!(Principal::ANYONE.may_write_prefix(b"") && Principal::ANYONE.may_read_prefix(b""));
-}
-
-/// An ACL bootstrap just after the cluster starts waits for the policy that its token links to, instead of
-/// failing with 500.
-#[test]
-fn bootstrap_waits_for_the_policies_that_every_cluster_has() {
-    let fake = Fake::default();
-    let wait = |hold| block_on(ready::wait(&fake, hold)).map_err(|failure| failure.message);
-    let why = wait(std::time::Duration::ZERO).unwrap_err();
-    assert!(
-        why.starts_with("the built-in policies are not there yet"),
-        "{why}"
-    );
-    assert_eq!(fake.asked(), (0, 1), "it does not wait longer than it may");
-    let mut made = State::default();
-    let builtin = builtin_policy(GLOBAL_MANAGEMENT.id).expect("built in");
-    let policies = vec![AclPolicy {
-        id: builtin.id.to_owned(),
-        name: builtin.name.to_owned(),
-        ..AclPolicy::default()
-    }];
-    made.apply(&RecordOp::AclPolicySet(PolicySet {
-        policies,
-        create: true,
-    }));
-    let mut other = State::default();
-    other.policy(1, "", true);
-    fake.0.borrow_mut().next = vec![made, other];
-    let hold = std::time::Duration::from_secs(3600);
-    assert_eq!(wait(hold), Ok(()));
-    assert_eq!(
-        fake.asked(),
-        (0, 4),
-        "woken by another policy, and by this one"
-    );
-    assert_eq!(wait(hold), Ok(()));
-    assert_eq!(fake.asked(), (0, 5));
 }
 
 #[test]

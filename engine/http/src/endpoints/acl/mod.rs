@@ -1,9 +1,9 @@
 //! `/v1/acl/…`: reads, writes and deletes tokens, policies and roles.
 //!
 //! Reading requires `acl:read` and writing `acl:write`; only `acl:write` reveals the secrets of other tokens.
-//! Reading the request's own token requires only its secret. Bootstrap needs no token. It works once, and
-//! once more after the file `acl-bootstrap-reset` is written into the data directory of the server that
-//! receives the request.
+//! Reading the request's own token requires only its secret. Bootstrap needs no token. It works once in the primary
+//! datacenter, and once in any after the file `acl-bootstrap-reset` is written into the data directory of the
+//! server that receives the request.
 //!
 //! Auth methods and `login` are not supported, and the error says so.
 
@@ -23,13 +23,13 @@ use curia_fsm::{
 };
 use curia_gateway::{
     Gateway,
-    auth::{Principal, ask, forbidden, hides_secrets, last_bootstrap, unix_time_ns},
+    auth::{Principal, ask, check_bootstrap, forbidden, hides_secrets, unix_time_ns},
 };
 use curia_query::{AclQuery, RecordQuery, acl::View};
 use curia_state::records::{AclToken, PolicyLink};
 use curia_syntax::go_compat::parse_bool;
 use http::{Method, StatusCode};
-use wire::ReadMode;
+use wire::{FailureKind, ReadMode};
 
 use super::sessions::random_uuid;
 use crate::{
@@ -201,23 +201,25 @@ async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let secret = request::bootstrap_secret(&body)?;
     let file = call.context.info.data_dir.join(RESET_FILE);
     let reset_index = reset_index(&file);
-    let index = last_bootstrap(&call.context.gateway).await?;
-    if index != 0 && reset_index == 0 {
-        let why = format!("ACL bootstrap no longer allowed (reset index: {index})");
-        return Err(forbidden(format!("Permission denied: {why}")).into());
-    }
+    let refused =
+        |refusal: HttpError| match refusal.text.contains("ACL bootstrap no longer allowed") {
+            true => forbidden(format!("Permission denied: {}", refusal.text)).into(),
+            false => refusal,
+        };
+    let local = match check_bootstrap(&call.context.gateway, reset_index).await {
+        Err(failure) if failure.kind == FailureKind::Refused => {
+            return Err(refused(HttpError::internal(failure.message)));
+        }
+        checked => checked?,
+    };
     let secret = match secret.is_empty() {
         true => random_uuid()?,
         false => secret,
     };
     let token = management_token(secret.clone(), "Bootstrap Token (Global Management)")?;
     let accessor = token.accessor_id.clone();
+    let token = AclToken { local, ..token };
     let op = RecordOp::AclBootstrap(Bootstrap { token, reset_index });
-    let refused =
-        |refusal: HttpError| match refusal.text.contains("ACL bootstrap no longer allowed") {
-            true => forbidden(format!("Permission denied: {}", refusal.text)).into(),
-            false => refusal,
-        };
     call.write(&op, "").await.map_err(refused)?;
     if reset_index != 0
         && let Err(error) = std::fs::remove_file(&file)

@@ -1,0 +1,179 @@
+//! Tests that a revocation which an agent has seen holds while tokens cannot be looked up.
+
+use std::{sync::Arc, time::Duration};
+
+use curia_registry::tokens::Tokens;
+
+use super::*;
+
+/// Tokens 2 and 3 may read the key `a`.
+fn issued() -> State {
+    let mut state = State::default();
+    state.policy(1, READS_A, true);
+    state.token(2, Some(1), 0);
+    state.token(3, Some(1), 0);
+    state
+}
+
+/// The same after the deletion of token 2.
+fn revoked() -> State {
+    let (mut state, ids) = (issued(), vec![uuid(2)]);
+    state.apply(&RecordOp::AclTokenDelete(TokenDelete { ids }));
+    state
+}
+
+fn narrowed() -> State {
+    let mut state = issued();
+    state.policy(1, "", false);
+    state
+}
+
+/// An agent with two executors, which have both cached both tokens.
+struct Agent {
+    fake: Fake,
+    executors: [Rc<AclResolver>; 2],
+}
+
+impl Agent {
+    fn new(inside: Inside, down_policy: DownPolicy) -> Self {
+        let options = AclOptions {
+            down_policy,
+            token_ttl: Duration::ZERO,
+            ..options()
+        };
+        let (tokens, lookups) = (Tokens::of(AclTokens::default()), Arc::default());
+        let executor = |()| {
+            let (tokens, lookups) = (Arc::clone(&tokens), Arc::clone(&lookups));
+            AclResolver::with_tokens(&options, tokens, lookups, "dc1", "n1").unwrap()
+        };
+        let agent = Self {
+            fake: Fake(Rc::new(RefCell::new(inside))),
+            executors: [(); 2].map(executor),
+        };
+        for (executor, token) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
+            assert_eq!(agent.reads(executor, token), Ok(true));
+        }
+        agent
+    }
+
+    fn client(down_policy: DownPolicy) -> Self {
+        let mut inside = Inside {
+            here: issued(),
+            state: Some(AccessState::ClientAttached),
+            ..Inside::default()
+        };
+        inside.info.is_client = true;
+        Self::new(inside, down_policy)
+    }
+
+    /// A server that has resolved the tokens elsewhere.
+    fn lagging_server() -> Self {
+        let inside = Inside {
+            there: Some(issued()),
+            ..Inside::default()
+        };
+        Self::new(inside, DownPolicy::ExtendCache)
+    }
+
+    fn inside(&self) -> std::cell::RefMut<'_, Inside> {
+        self.fake.0.borrow_mut()
+    }
+
+    fn cut_off(&self) {
+        self.inside().down = true;
+        self.inside().state = Some(AccessState::ClientCutOff);
+    }
+
+    fn reads(&self, executor: usize, token: u8) -> Result<bool, FailureKind> {
+        let principal = (self.fake).principal(&self.executors[executor], &uuid(token + 100));
+        principal.map(|it| reads_a(&it)).map_err(|why| why.kind)
+    }
+}
+
+const REFUSED: Result<bool, FailureKind> = Err(FailureKind::Forbidden);
+const UNKNOWN: Result<bool, FailureKind> = Err(FailureKind::NoLeader);
+
+#[test]
+fn a_deleted_token_stays_refused_on_every_executor_of_a_client_without_servers() {
+    for (down_policy, deleted, valid) in [
+        (DownPolicy::ExtendCache, REFUSED, Ok(true)),
+        (DownPolicy::AsyncCache, REFUSED, Ok(true)),
+        (DownPolicy::Deny, REFUSED, UNKNOWN),
+        (DownPolicy::Allow, Ok(true), Ok(true)),
+    ] {
+        let client = Agent::client(down_policy);
+        client.inside().here = revoked();
+        assert_eq!(client.reads(0, 2), REFUSED);
+        client.cut_off();
+        for executor in 0..2 {
+            let found = [2, 3].map(|token| client.reads(executor, token));
+            assert_eq!(found, [deleted, valid], "{down_policy:?}");
+        }
+    }
+}
+
+#[test]
+fn rules_that_one_executor_has_seen_replaced_are_not_extended_on_another() {
+    let client = Agent::client(DownPolicy::ExtendCache);
+    let before = client.fake.principal(&client.executors[1], &uuid(102));
+    client.inside().here = narrowed();
+    assert_eq!(client.reads(0, 2), Ok(false));
+    assert!(!before.unwrap().is_current());
+    client.cut_off();
+    assert_eq!([0, 1].map(|at| client.reads(at, 2)), [Ok(false), UNKNOWN]);
+}
+
+#[test]
+fn a_client_learns_from_forwarded_requests_and_from_changes() {
+    let (first, secret) = (0, uuid(102));
+    let ways: [&dyn Fn(&Agent, &AclResolver); 3] = [
+        &|client, resolver| block_on(resolver.note_refused(&client.fake, &secret)),
+        &|_, resolver| resolver.note_deleted(&uuid(2).to_uppercase()),
+        &|client, resolver| {
+            for secret in resolver.outdated(client.fake.acl_index()) {
+                let _ = client.fake.principal(resolver, &secret);
+            }
+            assert!(resolver.outdated(client.fake.acl_index()).is_empty());
+        },
+    ];
+    for learn in ways {
+        let client = Agent::client(DownPolicy::ExtendCache);
+        client.inside().here = revoked();
+        learn(&client, &client.executors[first]);
+        client.cut_off();
+        assert_eq!([2, 3].map(|it| client.reads(1, it)), [REFUSED, Ok(true)]);
+    }
+}
+
+#[test]
+fn a_server_that_is_behind_does_not_undo_what_a_client_has_seen() {
+    for (newer, seen) in [(revoked as fn() -> State, REFUSED), (narrowed, Ok(false))] {
+        let client = Agent::client(DownPolicy::ExtendCache);
+        client.inside().here = newer();
+        assert_eq!(client.reads(0, 2), seen);
+        client.inside().here = issued();
+        client.inside().has_no_leader = true;
+        assert_eq!(client.reads(0, 2), seen);
+        // The leader can bring the token back, by a restore.
+        client.inside().has_no_leader = false;
+        assert_eq!(client.reads(0, 2), Ok(true));
+    }
+}
+
+#[test]
+fn a_server_without_a_leader_does_not_revive_a_token_that_was_resolved_elsewhere() {
+    let server = Agent::lagging_server();
+    server.inside().there = Some(revoked());
+    assert_eq!(server.reads(0, 2), REFUSED);
+    server.inside().has_no_leader = true;
+    assert_eq!([2, 3].map(|it| server.reads(1, it)), [REFUSED, Ok(true)]);
+
+    // The server has applied the deletion, and no request has looked the token up since.
+    for (is_down, refusal) in [(false, REFUSED), (true, UNKNOWN)] {
+        let server = Agent::lagging_server();
+        server.inside().here = revoked();
+        server.inside().has_no_leader = true;
+        server.inside().down = is_down;
+        assert_eq!(server.reads(0, 2), refusal);
+    }
+}
