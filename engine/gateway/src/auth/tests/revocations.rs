@@ -125,8 +125,9 @@ fn rules_that_one_executor_has_seen_replaced_are_not_extended_on_another() {
 
 #[test]
 fn a_client_learns_from_forwarded_requests_and_from_changes() {
-    let (first, secret) = (0, uuid(102));
-    let ways: [&dyn Fn(&Agent, &AclResolver); 3] = [
+    type Learn<'a> = &'a dyn Fn(&Agent, &AclResolver);
+    let secret = uuid(102);
+    let ways: [Learn<'_>; 3] = [
         &|client, resolver| block_on(resolver.note_refused(&client.fake, &secret)),
         &|_, resolver| resolver.note_deleted(&uuid(2).to_uppercase()),
         &|client, resolver| {
@@ -139,7 +140,7 @@ fn a_client_learns_from_forwarded_requests_and_from_changes() {
     for learn in ways {
         let client = Agent::client(DownPolicy::ExtendCache);
         client.inside().here = revoked();
-        learn(&client, &client.executors[first]);
+        learn(&client, &client.executors[0]);
         client.cut_off();
         assert_eq!([2, 3].map(|it| client.reads(1, it)), [REFUSED, Ok(true)]);
     }
