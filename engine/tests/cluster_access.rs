@@ -1,5 +1,6 @@
-//! Tests the table in `docs/internals/access-states.md` on real processes: what each caller may do in each state
-//! of a datacenter and of a client agent.
+//! Tests what each caller may do in each state of a datacenter and of a client agent.
+//!
+//! The expected results are the table in `docs/internals/access-states.md`.
 
 use std::collections::BTreeSet;
 
