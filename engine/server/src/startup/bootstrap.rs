@@ -400,7 +400,10 @@ async fn probe_all<'s>(
                     ));
                 }
                 Ok(_) => answers = true,
-                Err(error) => failed = Some(format!("no server answers there yet: {error}")),
+                Err(error) => {
+                    let hint = super::discovery::only_servers(&error);
+                    failed = Some(format!("no server answers there yet: {error}{hint}"));
+                }
             }
         }
         // Of several addresses of a name, one is enough.

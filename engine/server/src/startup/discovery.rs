@@ -14,6 +14,9 @@ use wire::{FLAG_OPERATION, Frame, FrameKind, PeerSet, Reply, ReplyBody, Role};
 use super::retry_join::{look_up, seed, seeds};
 use crate::transport::greeter::{Greeted, Greeter};
 
+/// Added to the error for an address to join at which nothing listens.
+pub const ONLY_SERVERS: &str = "only servers can be joined, not client agents";
+
 /// Between two searches for the other members while there is no leader.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
 /// Searches without a leader after which the log names outage recovery, and after which it does so again.
@@ -65,12 +68,23 @@ pub async fn contact(
     let own = greeter.greeting(Role::Probe);
     for address in seed[0].addresses().unwrap_or_default() {
         let found = probe(greeter, address, config.server_bind.port(), &own).await;
-        result = found.map_err(|error| format!("no server answers at {address}: {error}"));
+        result = found.map_err(|error| {
+            let hint = only_servers(&error);
+            format!("no server answers at {address}: {error}{hint}")
+        });
         if result.is_ok() {
             break;
         }
     }
     result
+}
+
+/// [`ONLY_SERVERS`] as the end of a message, unless a server has answered and refused.
+pub fn only_servers(error: &DialError) -> String {
+    match error {
+        DialError::Refused(_) => String::new(),
+        _ => format!("; {ONLY_SERVERS}"),
+    }
 }
 
 /// Asks a probed member to have this server added to its cluster.
