@@ -16,7 +16,7 @@ use crate::cluster::{
 };
 
 /// A started client agent that knows only the server at `seed`. `slot` picks its address.
-fn client(group: &Group, slot: usize, name: &str, seed: usize, more: &[&str]) -> Server {
+pub fn client(group: &Group, slot: usize, name: &str, seed: usize, more: &[&str]) -> Server {
     let (ip, label) = (group.ip(slot), format!("{name}-{slot}"));
     let mut flags = vec![
         format!("-node={name}"),
@@ -33,14 +33,14 @@ fn client(group: &Group, slot: usize, name: &str, seed: usize, more: &[&str]) ->
 }
 
 /// Waits until a document satisfies `holds`.
-fn wait_until(agent: &Server, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
+pub fn wait_until(agent: &Server, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
     wait_for(path, || {
         let document = agent.document(path)?;
         check(holds(&document), || document.to_string()).map(|()| document)
     })
 }
 
-fn wait_for_serf_health(agent: &Server, node: &str, status: &str) {
+pub fn wait_for_serf_health(agent: &Server, node: &str, status: &str) {
     wait_until(agent, &format!("/v1/health/node/{node}"), |checks| {
         let mut checks = checks.as_array().into_iter().flatten();
         checks.any(|it| it["CheckID"] == "serfHealth" && it["Status"] == status)
@@ -48,7 +48,7 @@ fn wait_for_serf_health(agent: &Server, node: &str, status: &str) {
 }
 
 /// Takes a lock with a new session of the agent's node, and returns the session.
-fn lock(agent: &Server, key: &str) -> String {
+pub fn lock(agent: &Server, key: &str) -> String {
     let session = wait_for("a session", || {
         let answer = agent.http().put("/v1/session/create", b"").unwrap();
         check(answer.status == 200, || answer.text())?;
@@ -58,7 +58,7 @@ fn lock(agent: &Server, key: &str) -> String {
     session
 }
 
-fn holder(agent: &Server, key: &str) -> Value {
+pub fn holder(agent: &Server, key: &str) -> Value {
     wait_until(agent, &format!("/v1/kv/{key}"), |_| true)[0]["Session"].clone()
 }
 
@@ -360,18 +360,17 @@ fn restored_clients_keep_their_locks_unless_they_stay_silent() {
 
 #[test]
 fn a_client_that_was_moved_to_another_cluster_does_not_fall_back_to_the_old_one() {
-    let (mut old, mut new) = (Group::formed(1, &[]), Group::formed(1, &[]));
+    let (old, mut new) = (Group::formed(1, &[]), Group::formed(1, &[]));
     let mut a = client(&old, 4, "a", 0, &[]);
     wait_for("known-servers", || {
         check(old.home().join("a-4/known-servers").exists(), String::new)
     });
     a.kill();
+    std::fs::remove_file(a.data.join("known-servers")).unwrap();
     a.flags.retain(|flag| !flag.starts_with("-retry-join"));
     a.flags.push(format!("-retry-join={}", new.ip(0)));
-    old[0].pause();
     a.start();
     wait_for_serf_health(&new[0], "a", "passing");
-    old[0].resume();
 
     // The client logs this only if no candidate has accepted it.
     new[0].kill();

@@ -21,6 +21,8 @@ mod cluster_blocking;
 mod cluster_catalog;
 mod cluster_catalog_cache;
 mod cluster_checks;
+mod cluster_client_access;
+mod cluster_client_identity;
 mod cluster_clients;
 mod cluster_crowds;
 mod cluster_datacenters;

@@ -235,6 +235,17 @@ impl DataDir {
         Ok(())
     }
 
+    /// Writes, durably, another datacenter into a directory that has no cluster.
+    #[doc(hidden)]
+    pub fn change_datacenter(&mut self, datacenter: &str) -> Result<(), IdentityError> {
+        assert!(
+            self.identity.cluster_id.is_none(),
+            "a cluster keeps its datacenter"
+        );
+        datacenter.clone_into(&mut self.identity.datacenter);
+        self.save()
+    }
+
     /// Writes the identity, durably.
     #[doc(hidden)]
     pub fn save(&self) -> Result<(), IdentityError> {

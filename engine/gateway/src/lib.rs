@@ -20,7 +20,10 @@ use auth::{AccessState, TokenLookups};
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
 use curia_fsm::replication::Kind;
-use curia_membership::{clients::ClientNodes, operator::Operation};
+use curia_membership::{
+    clients::{ClientNodes, Standing},
+    operator::Operation,
+};
 use curia_query::acl::Resolved;
 use curia_registry::{
     request::{AgentReply, AgentRequest},
@@ -249,6 +252,11 @@ pub trait Gateway: Clone + 'static {
 
     /// The newest peer set of the system shard that this server knows; empty before it has a cluster.
     fn peer_set(&self) -> PeerSet;
+
+    /// Whether the servers have admitted this agent's node, at once. A server is always admitted.
+    fn standing(&self) -> Standing {
+        Standing::Admitted
+    }
 
     /// The client agents in this server's catalog, at once. They may be a moment out of date.
     fn client_nodes(&self) -> Arc<ClientNodes> {

@@ -26,7 +26,7 @@ use curia_gateway::{
     metrics::Counted,
     route_table::{ROUTES, TIMED_ROUTES},
 };
-use curia_link::{Links, wan::Wan};
+use curia_link::{Links, explain_refusal, wan::Wan};
 use curia_runtime::stream::{Detached, Stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -317,11 +317,17 @@ pub(crate) async fn respond<G: Gateway>(
     let rules = context.rules.borrow().clone();
     let let_in = host::check(&parts).and_then(|()| {
         http_rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip())
-            .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
-            .or_else(|refusal| match link.origin() {
+            .or_else(|text| match link.origin() {
                 Some(origin) if origin.is_authenticated => Ok(()),
-                _ => Err(refusal),
+                Some(_) => Err(explain_refusal(
+                    &rules,
+                    parts.uri.path(),
+                    link.client_ip(),
+                    text,
+                )),
+                None => Err(text.to_owned()),
             })
+            .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
     });
     let route = path::parse(parts.uri.path());
     let served = routes::place_of(&route);
@@ -415,7 +421,7 @@ pub(crate) async fn answer<G: Gateway>(
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
         && served.is_some_and(|at| ROUTES[at].methods.contains(method))
-        && Box::pin(servers.takes(&route)).await
+        && Box::pin(servers.takes(context, parts, &route)).await
     {
         let relay = forward::relay(context, servers, link, parts, body, admitted);
         return Box::pin(relay).await;

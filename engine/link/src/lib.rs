@@ -25,6 +25,6 @@ pub use io::STREAMS_MAX;
 pub use io::{LinkIo, server};
 pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange};
 pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON};
-pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, open};
+pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, explain_refusal, open};
 pub use routes::{ROUTES_PREFIX, internal_response};
 pub use sender::{Link, LinkError};

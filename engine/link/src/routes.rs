@@ -3,7 +3,11 @@
 //! Their paths are `/link/NAME`, and their errors are [`Failure`]s. Anyone who reaches the server port can call
 //! them, so each route authorizes its caller by the token and by [`LinkCall::admit_as`].
 
-use std::{net::SocketAddr, rc::Rc, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    rc::Rc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use curia_config::http_rules::{HttpRules, admit};
@@ -60,8 +64,12 @@ impl LinkCall {
             return Ok(());
         }
         let ip = || self.peer.address.map(|address| address.ip());
-        admit(&self.rules, method, path, ip)
-            .map_err(|refusal| Failure::new(FailureKind::Forbidden, refusal))
+        admit(&self.rules, method, path, ip).map_err(|refusal| {
+            Failure::new(
+                FailureKind::Forbidden,
+                explain_refusal(&self.rules, path, ip(), refusal),
+            )
+        })
     }
 
     /// Reads the whole body, which must not exceed `bytes_max`.
@@ -80,6 +88,20 @@ impl LinkCall {
             Err(Broken(why))
         }
     }
+}
+
+/// Extends the text with which `rules` refuse `path` to the agent at `ip`. Without the rule and its owner, the
+/// operator would look at that agent's own settings.
+pub fn explain_refusal(rules: &HttpRules, path: &str, ip: Option<IpAddr>, refusal: &str) -> String {
+    let ip = ip.map_or_else(|| "the agent".to_owned(), |ip| ip.to_string());
+    let cause = match admit(rules, &Method::GET, path, || None) {
+        Ok(()) => format!("allow_write_http_from does not include {ip}"),
+        Err(_) => format!("block_endpoints covers {path}"),
+    };
+    format!(
+        "{refusal}: the server's http_config.{cause}; change that rule, or authenticate the agent with TLS or \
+         encrypt, which exempts it"
+    )
 }
 
 /// A server's internal routes.

@@ -31,6 +31,7 @@ use std::{
 
 use curia_config::acl::{AclTokens, Secret};
 use serde_json::{Value, json};
+use subtle::ConstantTimeEq;
 
 /// Name of the file in the data directory.
 pub const FILE: &str = "acl-tokens.json";
@@ -201,6 +202,22 @@ impl Tokens {
             held.set.clear();
         }
         self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    /// Whether `secret` is the recovery token, which is never sent to another agent. That does not hold if the
+    /// agent has the same secret for a use in the cluster.
+    pub fn must_stay_local(&self, secret: &str) -> bool {
+        let own = self.now();
+        let is_secret = |token: &Option<Secret>| {
+            (token.iter()).any(|token| token.expose().as_bytes().ct_eq(secret.as_bytes()).into())
+        };
+        let sent = [
+            own.agent,
+            own.default,
+            own.dns,
+            own.config_file_service_registration,
+        ];
+        is_secret(&own.agent_recovery) && !sent.iter().any(is_secret)
     }
 
     /// The tokens as they are now.
@@ -413,5 +430,15 @@ mod tests {
             let error = Tokens::open(dir.path(), configured(), true).unwrap_err();
             assert!(error.to_string().contains(why), "{error}");
         }
+    }
+
+    #[test]
+    fn the_recovery_token_stays_local_unless_it_has_another_use() {
+        let tokens = Tokens::of(AclTokens::default());
+        assert!(!tokens.must_stay_local("r") && !tokens.must_stay_local(""));
+        tokens.set(TokenKind::AgentRecovery, Secret::new("r".into()));
+        assert!(tokens.must_stay_local("r") && !tokens.must_stay_local("other"));
+        tokens.set(TokenKind::Agent, Secret::new("r".into()));
+        assert!(!tokens.must_stay_local("r"));
     }
 }

@@ -19,7 +19,10 @@ use std::{
     time::Duration,
 };
 
-use curia_cluster::{departure::Departure, identity::DataDir};
+use curia_cluster::{
+    departure::Departure,
+    identity::{DataDir, IdentityError},
+};
 use curia_config::{
     AgentConfig, BootstrapMode, DataDir as WhereData, HttpAddress, changes::Source,
 };
@@ -27,7 +30,7 @@ use curia_http::{
     UnixSocketFile, bind_after_others, bind_after_predecessor, listen_after_predecessor,
 };
 use curia_io::{private, random::random_u64};
-use curia_membership::Directory;
+use curia_membership::{Directory, clients::KNOWN_SERVERS_FILE};
 use curia_registry::tokens::Tokens;
 use curia_runtime::{affinity, startup_watchdog::StartupWatchdog};
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
@@ -72,8 +75,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         (WhereData::Temporary, None) => unreachable!("a temporary directory was made"),
     };
     let wanted_logs = config.shards.unwrap_or(1).min(config.executors);
-    let mut data = DataDir::open(&path, config.node_id, &config.datacenter, wanted_logs)
-        .map_err(|error| format!("-data-dir: {error}"))?;
+    let mut data = open_data_dir(&path, &config, wanted_logs)?;
     data.hold_until_exit()
         .map_err(|error| format!("-data-dir: {}: {error}", path.display()))?;
     if config.is_client() && data.identity().cluster_id.is_some() {
@@ -146,6 +148,31 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     watches.end();
     drop(temporary);
     result
+}
+
+/// Opens the data directory. Its datacenter is fixed only once the agent has joined a cluster.
+fn open_data_dir(path: &Path, config: &AgentConfig, logs: u16) -> Result<DataDir, String> {
+    let open = |datacenter: &str| DataDir::open(path, config.node_id, datacenter, logs);
+    let failed = |error: IdentityError| format!("-data-dir: {error}");
+    let wanted = &config.datacenter;
+    let identity = DataDir::peek(path).ok();
+    let Some(old) = identity.filter(|it| it.datacenter != *wanted && it.cluster_id.is_none())
+    else {
+        return open(wanted).map_err(failed);
+    };
+    let mut data = open(&old.datacenter).map_err(failed)?;
+    let known_servers = path.join(KNOWN_SERVERS_FILE);
+    if known_servers.exists() {
+        return Err(format!(
+            "-datacenter={wanted}: this agent has joined a cluster in datacenter {}; correct -datacenter, or \
+             delete {} to move the agent",
+            old.datacenter,
+            known_servers.display()
+        ));
+    }
+    data.change_datacenter(wanted).map_err(failed)?;
+    log::info!(target: "agent", "this agent has no cluster, and changes its datacenter from {} to {wanted}", old.datacenter);
+    Ok(data)
 }
 
 /// Takes every port and socket of the configuration, and puts the chosen port for port 0.

@@ -129,6 +129,12 @@ fn register(flags: &ServicesRegister) -> Result<(), CliError> {
                 &[],
                 service.to_string().as_bytes(),
             )
+            .inspect(|reply| {
+                reply
+                    .warnings
+                    .iter()
+                    .for_each(|it| eprintln!("Warning: {it}"))
+            })
             .and_then(|reply| reply.success())
             .map_err(|CliError(why)| {
                 CliError(format!("Error registering service {name:?}: {why}"))

@@ -38,7 +38,7 @@ use super::{
     definitions::{Findings, check_meta, definitions},
     entries::entries,
     layer::{Layer, Sourced},
-    membership::{check_client, is_client, membership},
+    membership::{check_client, is_client, membership, missing_agent_token},
     options::{acl, autopilot, http_rules, log_file, outputs, telemetry},
     scripts::check_scripts,
     security::security,
@@ -88,6 +88,7 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
     };
     let config = complete(&layer, purpose, &mut out);
     check_scripts(&config, &mut out);
+    out.warnings.extend(missing_agent_token(&config));
     match out.errors.is_empty() {
         true => Ok(AgentConfig {
             warnings: out.warnings,

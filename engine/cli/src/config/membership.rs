@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use curia_config::{BootstrapMode, MembershipOptions};
+use curia_config::{AgentConfig, BootstrapMode, DataDir, MembershipOptions, acl::DefaultPolicy};
 
 use super::{
     ConfigError,
@@ -41,6 +41,23 @@ pub(super) fn check_client(layer: &Layer) -> Result<(), ConfigError> {
         ))),
         None => Ok(()),
     }
+}
+
+/// The warning for a client that has no token with which to register its node.
+pub(super) fn missing_agent_token(config: &AgentConfig) -> Option<String> {
+    let acl = &config.acl;
+    let denies = acl.enabled && acl.default_policy == DefaultPolicy::Deny;
+    let has_token = acl.tokens.agent.is_some() || acl.tokens.default.is_some();
+    let may_have_stored_one = || {
+        acl.enable_token_persistence
+            && matches!(&config.data_dir, DataDir::At(path) if path.join(curia_registry::tokens::FILE).exists())
+    };
+    (config.is_client() && denies && !has_token && !may_have_stored_one()).then(|| {
+        "acl.tokens.agent: not set, and the default policy is deny: this client agent's node, services and checks \
+         do not reach the catalog until it has an agent token with node:write on its node; set the key, or run \
+         `curia acl set-agent-token agent`"
+            .to_owned()
+    })
 }
 
 /// Reads the options. A read replica cannot create a cluster, so it gives up `bootstrap` if it `can_join` one.

@@ -56,7 +56,8 @@ pub const PIECE_BYTES: usize = 512 * 1024;
 /// System metadata key: the id of the last completed restore.
 const LAST_RESTORE: &str = "last-restore";
 /// Primary key of [`LAST_RESTORE`].
-pub(crate) const LAST_RESTORE_KEY: &[u8] = b"last-restore\0";
+#[doc(hidden)]
+pub const LAST_RESTORE_KEY: &[u8] = b"last-restore\0";
 /// System metadata key: the greatest index of any restored archive.
 const RESTORED_INDEX: &str = "restored-index";
 /// Primary key of [`RESTORED_INDEX`].

@@ -2,6 +2,9 @@
 //!
 //! The request leaves with the token that it brought, or else this agent's default token. The server that
 //! answers it authorizes it and filters the result.
+//!
+//! The recovery token never leaves. The anonymous token takes its place, except for the list of members: the
+//! recovery token may read every node, so that list is read with the agent's own token.
 
 use std::{
     net::IpAddr,
@@ -10,9 +13,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_acl::ANONYMOUS_SECRET;
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{Broken, LinkBody, LinkError, LinkRequest, Links, exchange};
+use curia_membership::clients::Standing;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, header, request::Parts};
@@ -61,11 +66,30 @@ impl Destination {
     }
 
     /// Whether a request that is not local is forwarded. A client agent without a server lists itself as the
-    /// only member.
-    pub(crate) async fn takes(&self, route: &Route<'_>) -> bool {
-        !matches!(route, Route::Family(Family::Agent, rest) if rest == "members")
-            || self.links.link(Instant::now()).await.is_ok()
+    /// only member. So it does for the recovery token while the servers do not accept the agent's own.
+    pub(crate) async fn takes<G: Gateway>(
+        &self,
+        context: &Context<G>,
+        parts: &Parts,
+        route: &Route<'_>,
+    ) -> bool {
+        if !is_members(route) {
+            return true;
+        }
+        let params = Params::parse(parts.uri.query()).unwrap_or_default();
+        let token = auth::brought(&parts.headers, params.get("token"));
+        let is_recovery = token.is_some_and(|token| must_stay_local(&context.info, token));
+        (!is_recovery || context.gateway.standing() == Standing::Admitted)
+            && self.links.link(Instant::now()).await.is_ok()
     }
+}
+
+fn is_members(route: &Route<'_>) -> bool {
+    matches!(route, Route::Family(Family::Agent, rest) if rest == "members")
+}
+
+fn must_stay_local(info: &ServerInfo, token: &str) -> bool {
+    (info.tokens.as_ref()).is_some_and(|tokens| tokens.must_stay_local(token))
 }
 
 /// Answers a request with the response of a server of `destination`.
@@ -157,9 +181,9 @@ impl Relay<'_> {
     }
 
     fn request(&self, parts: &Parts, params: &Params<'_>, route: &Route<'_>) -> LinkRequest {
-        let target = parts.uri.path_and_query().map_or("/", |it| it.as_str());
         let node = self.connection.origin_node(&self.info.node_name);
-        let mut request = LinkRequest::new(parts.method.clone(), target.to_owned()).with_node(node);
+        let mut request =
+            LinkRequest::new(parts.method.clone(), self.target(parts, params)).with_node(node);
         copy_headers(&parts.headers, &mut request.headers);
         // `?near=_ip` of a prepared query means the address of the application.
         if matches!(route, Route::Family(Family::Query, _))
@@ -168,13 +192,32 @@ impl Relay<'_> {
         {
             request.headers.entry(X_FORWARDED_FOR).or_insert(ip);
         }
-        if let Some(token) = auth::brought(&parts.headers, params.get("token")) {
-            return request.with_token(token);
-        }
-        match (self.info.tokens.as_ref()).and_then(|tokens| tokens.now().default) {
+        let own = || self.info.tokens.as_ref().map(|tokens| tokens.now());
+        let token = match auth::brought(&parts.headers, params.get("token")) {
+            Some(token) if !must_stay_local(self.info, token) => return request.with_token(token),
+            Some(_) if !is_members(route) => return request.with_token(ANONYMOUS_SECRET),
+            Some(_) => own().and_then(|own| own.agent.or(own.default)),
+            None => own().and_then(|own| own.default),
+        };
+        match token {
             Some(token) => request.with_token(token.expose()),
             None => request,
         }
+    }
+
+    /// The request's path and query, without any parameter that has the recovery token.
+    fn target(&self, parts: &Parts, params: &Params<'_>) -> String {
+        let has_secret = |params: &Params<'_>| {
+            (params.all("token")).any(|token| must_stay_local(self.info, token))
+        };
+        if !has_secret(params) {
+            let target = parts.uri.path_and_query();
+            return target.map_or("/", |it| it.as_str()).to_owned();
+        }
+        let pairs = parts.uri.query().unwrap_or_default().split('&');
+        let is_kept = |pair: &&str| Params::parse(Some(pair)).is_ok_and(|it| !has_secret(&it));
+        let kept: Vec<&str> = pairs.filter(is_kept).collect();
+        format!("{}?{}", parts.uri.path(), kept.join("&"))
     }
 
     /// Runs a blocking query for as long as its client waits.

@@ -1,10 +1,12 @@
 //! Decides whether a client agent may have the node that it claims.
 //!
 //! The state machine has the last word on a name. These rules spare the log the registrations that it would
-//! refuse, and also keep a second process from renaming a live node with the same id.
+//! refuse, and also keep a second process from renaming a live node with the same id. A second process with the
+//! same name and id is a clone or a client that has moved; only the leader can tell
+//! ([`Liveness::claim`](super::Liveness::claim)).
 
 use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
-use curia_state::records::Node;
+use curia_state::records::{Check, Node, catalog::SERF_HEALTH};
 use wire::{Member, NodeId};
 
 use super::{ClientNodes, serf_health};
@@ -14,8 +16,10 @@ use super::{ClientNodes, serf_health};
 pub enum Need {
     /// Nothing: it shows the node as alive.
     Nothing,
-    /// A [`registration`] of the node that it has already, which has failed or has another address.
+    /// A [`registration`] of the node that it has already, which has failed.
     Update,
+    /// A [`registration`] of the node that it shows as alive at this other address.
+    Move(String),
     /// A [`registration`] of a new node.
     Registration,
 }
@@ -50,16 +54,31 @@ pub fn need(
         }
     }
     match (catalog.named(name), catalog.get(id)) {
-        (Some((holder, held)), _) if holder == id => {
-            Ok(match held.is_alive && held.address == node.address {
-                true => Need::Nothing,
-                false => Need::Update,
-            })
-        }
+        (Some((holder, held)), _) if holder == id => Ok(match held.is_alive {
+            true if held.address == node.address => Need::Nothing,
+            true => Need::Move(held.address.clone()),
+            false => Need::Update,
+        }),
         (Some((holder, held)), _) if held.is_alive => Err(name_taken(holder, &held.address)),
         (_, Some(held)) if held.is_alive => Err(id_taken(&held.name, &held.address)),
         _ => Ok(Need::Registration),
     }
+}
+
+/// The address at which the catalog's rows under a client's name show the node `id` as alive.
+pub fn listed_at(id: NodeId, node: Option<Node>, checks: &[Check]) -> Option<String> {
+    let is_alive = |check: &Check| check.check_id == SERF_HEALTH && check.status != "critical";
+    let node = node.filter(|node| NodeId::parse(&node.id) == Some(id))?;
+    checks.iter().any(is_alive).then_some(node.address)
+}
+
+/// Why a client is refused while an agent with its name and id is alive at the address `holder`.
+pub fn clone_refusal(node: &Node, holder: &str) -> String {
+    format!(
+        "node {} with id {} is alive at {holder}, so the agent at {} is refused. If that agent is a clone, give \
+         it its own -node, -node-id and -data-dir; if the node has moved, it is admitted once {holder} is silent",
+        node.node, node.id, node.address
+    )
 }
 
 /// The command that registers a client's node as alive.

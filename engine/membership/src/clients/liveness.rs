@@ -15,7 +15,8 @@ use curia_state::records::{Check, Node};
 use wire::{NodeId, ServerId, Uuid};
 
 use super::{
-    ABSENT_AFTER, FAILED_AFTER, PresenceMessage, PresenceReport, SERVER_LOST_AFTER, TICK_MAX,
+    ABSENT_AFTER, AddressClaim, FAILED_AFTER, PresenceMessage, PresenceReport, RESERVED_FOR,
+    SERVER_LOST_AFTER, TICK_MAX,
 };
 use super::{ClientNode, ClientNodes, serf_health};
 
@@ -64,11 +65,20 @@ struct Client {
     check_index: u64,
 }
 
+/// The last granted claim to a node.
+#[derive(Debug)]
+struct Grant {
+    address: String,
+    /// The leader's age until which no other claim is granted.
+    reserved_until: Duration,
+}
+
 /// What a leader knows of the clients.
 #[derive(Debug, Default)]
 pub struct Liveness {
     reporters: BTreeMap<ServerId, Reporter>,
     clients: AHashMap<NodeId, Client>,
+    grants: AHashMap<NodeId, Grant>,
     /// Time since this leader's first tick.
     age: Duration,
 }
@@ -97,6 +107,37 @@ impl Liveness {
         };
         self.reporters.insert(server, reporter);
         PresenceMessage::Accepted
+    }
+
+    /// Decides whether a node may be registered at an address. A live node changes its address only after a
+    /// silence of [`ABSENT_AFTER`]: a clone is refused, and a client that has moved is in before it fails.
+    ///
+    /// # Errors
+    /// The other address, at which the node is alive.
+    pub fn claim(&mut self, claim: &AddressClaim) -> Result<(), String> {
+        let id = Uuid(claim.id);
+        let is_silent = !is_present(&self.reporters, id)
+            && (self.clients.get(&id)).is_some_and(|client| client.silence >= ABSENT_AFTER);
+        let holder = match (self.grants.get(&id), &claim.listed_at) {
+            (Some(grant), _) if self.age < grant.reserved_until => Some(&grant.address),
+            (_, None) => None,
+            (_, Some(listed)) if is_silent || *listed == claim.address => None,
+            // A restore or a registration by others may have put another address into the catalog.
+            (Some(grant), Some(_)) => Some(&grant.address),
+            (None, Some(listed)) => Some(listed),
+        };
+        if let Some(holder) = holder.filter(|holder| **holder != claim.address) {
+            return Err(holder.clone());
+        }
+        let grant = Grant {
+            address: claim.address.clone(),
+            reserved_until: self.age + RESERVED_FOR,
+        };
+        self.grants.insert(id, grant);
+        if let Some(client) = self.clients.get_mut(&id) {
+            client.silence = Duration::ZERO;
+        }
+        Ok(())
     }
 
     /// Lets time pass, and judges the clients in `catalog`. A verdict is repeated until the catalog shows it.
@@ -137,6 +178,8 @@ impl Liveness {
         if self.clients.len() > catalog.iter().len() {
             self.clients.retain(|id, _| catalog.get(*id).is_some());
         }
+        (self.grants)
+            .retain(|id, grant| self.age < grant.reserved_until || self.clients.contains_key(id));
         verdicts
     }
 }

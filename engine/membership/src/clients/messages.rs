@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use wire::WireError;
 
+use super::advice::AclMode;
 use crate::messages::{pack, unpack};
 
 /// Set on an Event frame between servers: the payload is a [`PresenceMessage`].
@@ -23,6 +24,8 @@ pub enum News {
     Standing(Standing),
     /// An encoded user event.
     Event(String),
+    /// The server's ACL settings. Release 0.2 does not send them.
+    Acls(AclMode),
 }
 
 impl News {
@@ -107,6 +110,18 @@ pub struct PresenceReport {
     pub absent: Vec<[u8; 16]>,
 }
 
+/// A server's request to register a client's node at an address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AddressClaim {
+    /// The node id.
+    pub id: [u8; 16],
+    /// The address that the client advertises.
+    pub address: String,
+    /// The address at which the leader's catalog has just shown the node as alive.
+    pub listed_at: Option<String>,
+}
+
 /// A message between a server and the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PresenceMessage {
@@ -116,6 +131,10 @@ pub enum PresenceMessage {
     Accepted,
     /// From the leader: it has missed a report, and needs a full one.
     Resend,
+    /// To the leader, from [`CLAIMS_LEVEL`](super::CLAIMS_LEVEL): a claim, with a number for its decision.
+    Claim(u64, AddressClaim),
+    /// From the leader: the claim with this number is granted, or the node is alive at this other address.
+    Decision(u64, Result<(), String>),
 }
 
 impl PresenceMessage {

@@ -1,4 +1,4 @@
-//! The sans-io rules that decide which client agents are alive.
+//! The sans-io rules that decide which client agents are alive, and which cluster a client belongs to.
 //!
 //! ```text
 //! client ── heartbeat ──► its server ── changes ──► leader ── Verdict ──► log
@@ -12,6 +12,8 @@
 //! server or a snapshot restore, the client has the whole of [`FAILED_AFTER`] to reach a server.
 
 pub mod admission;
+pub mod advice;
+mod known_servers;
 mod liveness;
 mod messages;
 mod nodes;
@@ -21,15 +23,19 @@ mod tests;
 
 use std::time::Duration;
 
+pub use known_servers::{Choice, Incarnation, KNOWN_SERVERS_FILE, KnownServers, ServerAnswer};
 pub use liveness::{Liveness, Verdict};
 pub use messages::{
-    CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport, Standing,
+    AddressClaim, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport,
+    Standing,
 };
 pub use nodes::{ClientNode, ClientNodes, Scan, serf_health};
 pub use presence::Presence;
 
 /// The feature level from which all servers take client agents.
 pub const CLIENTS_LEVEL: u32 = 3;
+/// The feature level from which every leader decides on an [`AddressClaim`].
+pub const CLAIMS_LEVEL: u32 = 4;
 
 /// Between two heartbeats of a client.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
@@ -41,6 +47,8 @@ pub const TICK: Duration = Duration::from_millis(500);
 pub const TICK_MAX: Duration = Duration::from_secs(1);
 /// Silence after which a server reports a client as absent.
 pub const ABSENT_AFTER: Duration = Duration::from_secs(5);
+/// Time for which a granted [`AddressClaim`] excludes all others, so that its registration can be committed.
+pub const RESERVED_FOR: Duration = Duration::from_secs(2);
 /// Silence after which a client is marked as failed.
 pub const FAILED_AFTER: Duration = Duration::from_secs(8);
 /// Silence between a server and the leader after which the leader discards the server's reports, and the

@@ -7,9 +7,12 @@
 use std::collections::BTreeMap;
 
 pub use curia_fsm::catalog::agents::serf_health;
-use curia_fsm::catalog::{
-    agents::{agent_health, client_health},
-    nodes,
+use curia_fsm::{
+    catalog::{
+        agents::{agent_health, client_health},
+        nodes,
+    },
+    restore::LAST_RESTORE_KEY,
 };
 use curia_state::{
     RecordRow, Tables,
@@ -29,6 +32,8 @@ pub struct ClientNode {
     pub is_alive: bool,
     /// The modify index of its `serfHealth`.
     pub check_index: u64,
+    /// Whether a snapshot restore has created its node.
+    pub is_restored: bool,
 }
 
 /// The client agents of the catalog at one point in time.
@@ -61,6 +66,8 @@ pub struct Scan {
     nodes: Cursor<RecordRow<Node>>,
     checks: View<RecordRow<Check>>,
     servers: Vec<NodeId>,
+    /// The index of the last restore, if there was one.
+    restored_at: Option<u64>,
     found: ClientNodes,
 }
 
@@ -80,7 +87,9 @@ impl Scan {
         };
         let removed = peers.departed.iter().map(|departed| &departed.member);
         let servers = peers.members.iter().chain(removed.filter(is_registered));
+        let restore = tables.system_metadata.get(LAST_RESTORE_KEY);
         Self {
+            restored_at: restore.map(|restore| restore.modify_index),
             nodes: tables.nodes.view().cursor(),
             servers: servers.map(|server| server.node_id).collect(),
             checks,
@@ -106,6 +115,7 @@ impl Scan {
                 address: node.address.clone(),
                 is_alive: check.status != "critical",
                 check_index: check.modify_index,
+                is_restored: self.restored_at.is_some_and(|at| node.create_index <= at),
             };
             self.found.by_name.insert(node.node.to_lowercase(), id);
             self.found.by_id.insert(id, client);

@@ -77,6 +77,31 @@ impl World {
         self.presences[server].heard(Uuid([client; 16]));
     }
 
+    /// Claims a client's node for `address`, and registers it there if the leader agrees.
+    fn claim(&mut self, client: u8, address: &str) -> Result<(), String> {
+        let (id, catalog) = (Uuid([client; 16]), self.catalog());
+        let listed = catalog.get(id).filter(|node| node.is_alive);
+        self.liveness.claim(&AddressClaim {
+            id: id.0,
+            address: address.to_owned(),
+            listed_at: listed.map(|node| node.address.clone()),
+        })?;
+        self.apply(&admission::registration(&Node {
+            address: address.to_owned(),
+            ..node(client, &format!("c{client}"))
+        }));
+        Ok(())
+    }
+
+    /// Lets time pass, while a clone of client 2 claims its node at each tick.
+    fn refuse_clone_for(&mut self, time: Duration) {
+        let end = self.now + time;
+        while self.now < end {
+            assert_eq!(self.claim(2, "clone"), Err("10.0.0.2".to_owned()));
+            self.tick(TICK);
+        }
+    }
+
     fn catalog(&self) -> ClientNodes {
         let mut scan = Scan::new(self.fsm.store().tables(), &self.peers);
         std::iter::repeat_with(|| scan.advance())
@@ -323,4 +348,75 @@ fn a_name_or_id_is_refused_while_its_holder_is_alive() {
         let found = found.as_ref().cloned().map_err(|why| &why[..4]);
         assert_eq!(found, need, "{client} {name}");
     }
+}
+
+#[test]
+fn a_clone_is_refused_through_the_loss_of_a_server_or_leader_and_a_restart_of_the_original() {
+    for mut world in at_each_phase() {
+        let clone = Node {
+            address: "clone".into(),
+            ..node(2, "c2")
+        };
+        let need = admission::need(Uuid([2; 16]), &clone, &world.catalog(), &[]);
+        assert_eq!(need, Ok(Need::Move("10.0.0.2".into())));
+        world.refuse_clone_for(12 * SECOND);
+
+        world.attached.remove(&2);
+        world.refuse_clone_for(3 * TICK);
+        world.attach(2, 1);
+        world.refuse_clone_for(12 * SECOND);
+
+        world.cut_off.insert(1);
+        world.refuse_clone_for(HEARTBEAT_INTERVAL + HEARTBEAT_TIMEOUT + SECOND);
+        world.attach(2, 2);
+        world.refuse_clone_for(12 * SECOND);
+
+        (world.leader, world.liveness) = (2, Liveness::default());
+        world.refuse_clone_for(12 * SECOND);
+        assert_eq!(world.writes, 2);
+    }
+}
+
+#[test]
+fn a_client_that_has_moved_is_admitted_before_it_fails() {
+    // A refused client asks again within 2 s.
+    for pause in [TICK, 2 * SECOND] {
+        for mut world in at_each_phase() {
+            world.attached.remove(&2);
+            while world.claim(2, "new").is_err() {
+                world.run(pause);
+            }
+            world.attach(2, 2);
+            for _ in 0..30 {
+                assert_eq!(world.claim(2, "10.0.0.2"), Err("new".to_owned()));
+                world.tick(TICK);
+            }
+            assert_eq!((world.is_alive(2), world.writes), (Some(true), 3));
+        }
+    }
+}
+
+#[test]
+fn of_two_clones_that_start_together_one_is_granted_the_node() {
+    let mut world = World::new();
+    let claim = |address: &str| AddressClaim {
+        id: [3; 16],
+        address: address.to_owned(),
+        listed_at: None,
+    };
+    assert_eq!(world.liveness.claim(&claim("a")), Ok(()));
+    world.run(RESERVED_FOR - TICK);
+    assert_eq!(world.liveness.claim(&claim("b")), Err("a".to_owned()));
+    world.run(TICK);
+    assert_eq!(world.liveness.claim(&claim("b")), Ok(()));
+}
+
+#[test]
+fn a_live_client_takes_its_node_back_from_another_address_in_the_catalog() {
+    let mut world = World::new();
+    world.claim(3, "new").unwrap();
+    world.attach(3, 1);
+    world.run(10 * SECOND);
+    world.register(3);
+    assert_eq!(world.claim(3, "new"), Ok(()));
 }

@@ -10,17 +10,22 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ahash::AHashMap;
 use bytes::Bytes;
+use curia_io::random::random_u64;
 use curia_membership::clients::{
-    CLIENTS_LEVEL, ClusterNews, FLAG_PRESENCE, Liveness, News, Presence, PresenceMessage, Standing,
-    TICK, TICK_MAX, Verdict,
+    ABSENT_AFTER, AddressClaim, CLAIMS_LEVEL, CLIENTS_LEVEL, ClusterNews, FLAG_PRESENCE, Liveness,
+    News, Presence, PresenceMessage, Standing, TICK, TICK_MAX, Verdict,
 };
 use curia_membership::clients::{ClientNodes, Scan};
-use curia_runtime::latch::Latch;
 use curia_runtime::{dial::frame, notify::Signal, reactor::let_others_run};
+use curia_runtime::{
+    latch::Latch,
+    log_throttle::{LogThrottle, left_out},
+};
 use curia_shard::Request;
-use futures_channel::mpsc;
-use futures_lite::future::zip;
+use futures_channel::{mpsc, oneshot};
+use futures_lite::{FutureExt, future::zip};
 use glommio::timer::sleep;
 use wire::{Frame, FrameKind, Index, NodeId, ServerId, ShardId};
 
@@ -34,11 +39,17 @@ const SCAN_PAUSE_FACTOR: u32 = 100;
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Slices of a scan between two yields.
 const SCAN_SLICES_AT_ONCE: usize = 8;
+/// How long the leader may take to decide on a claim.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Between two log lines about refused clients.
+const REFUSALS_PAUSE: Duration = Duration::from_secs(30);
 
 /// The heartbeat stream of one client.
 pub struct Attachment {
     /// The client's node id.
     pub id: NodeId,
+    /// The address that the client advertises.
+    address: String,
     /// What the client was told last.
     pub standing: RefCell<Standing>,
     /// Rung when the client's admission is to be decided again.
@@ -89,6 +100,9 @@ pub struct ClientAgents {
     liveness: RefCell<Option<(u64, Liveness)>>,
     /// The versions of the catalog and of the peer set that were scanned last.
     scanned: Cell<Option<((u64, u64), Index)>>,
+    /// The claims that wait for the leader's decision, by number.
+    claims: RefCell<AHashMap<u64, oneshot::Sender<Result<(), String>>>>,
+    refusals: LogThrottle,
     told: RefCell<ClusterNews>,
     is_stopping: Cell<bool>,
 }
@@ -102,6 +116,8 @@ impl ClientAgents {
             presence: RefCell::default(),
             liveness: RefCell::default(),
             scanned: Cell::new(None),
+            claims: RefCell::default(),
+            refusals: LogThrottle::new(REFUSALS_PAUSE),
             told: RefCell::default(),
             is_stopping: Cell::new(false),
         }
@@ -111,12 +127,14 @@ impl ClientAgents {
     pub fn attach(
         &self,
         id: NodeId,
+        address: String,
         lines: mpsc::Sender<Bytes>,
         link_closed: Latch,
     ) -> Rc<Attachment> {
         self.tell_changes();
         let attachment = Rc::new(Attachment {
             id,
+            address,
             standing: RefCell::default(),
             review_due: Signal::default(),
             is_review_wanted: Cell::new(false),
@@ -132,6 +150,32 @@ impl ClientAgents {
     /// Counts an authorized heartbeat.
     pub fn heard(&self, client: NodeId) {
         self.presence.borrow_mut().heard(client);
+    }
+
+    /// Has the leader decide on a claim; `None` without a decision. The error is the address at which the node
+    /// is alive.
+    pub async fn claim(&self, claim: AddressClaim) -> Option<Result<(), String>> {
+        // The leader may not know the message, so a client that has moved waits until its node has failed.
+        if self.event_loop.status_cache.feature_level() < CLAIMS_LEVEL {
+            let holder = claim.listed_at.filter(|listed| *listed != claim.address);
+            return Some(holder.map_or(Ok(()), Err));
+        }
+        let (leader, number) = (self.leader()?, random_u64());
+        let (decide, decided) = oneshot::channel();
+        self.claims.borrow_mut().insert(number, decide);
+        self.send(leader, PresenceMessage::Claim(number, claim));
+        let late = async {
+            sleep(DECISION_TIMEOUT).await;
+            None
+        };
+        async { decided.await.ok() }.or(late).await
+    }
+
+    /// Logs why a client is refused its node. A refused client keeps trying.
+    pub fn log_refusal(&self, why: &str) {
+        if let Some(others) = self.refusals.speak(Instant::now()) {
+            log::warn!(target: "agent.server", "client agent refused: {why}{}", left_out(others));
+        }
     }
 
     /// The clients in this server's catalog, as of the last scan.
@@ -166,6 +210,17 @@ impl ClientAgents {
             }
             PresenceMessage::Accepted => self.presence.borrow_mut().accepted(),
             PresenceMessage::Resend => self.presence.borrow_mut().resend(),
+            PresenceMessage::Claim(number, claim) => {
+                if let Some(decision) = self.as_leader(|liveness| liveness.claim(&claim)) {
+                    self.send(from, PresenceMessage::Decision(number, decision));
+                }
+            }
+            PresenceMessage::Decision(number, decision) => {
+                if let Some(decide) = self.claims.borrow_mut().remove(&number) {
+                    // The client may have gone.
+                    let _ = decide.send(decision);
+                }
+            }
         }
     }
 
@@ -180,8 +235,8 @@ impl ClientAgents {
         loop {
             sleep(TICK).await;
             let passed = std::mem::replace(&mut last, Instant::now()).elapsed();
-            let leader = self.event_loop.leader(SYSTEM);
-            let leader = (leader.here.then(|| self.own_id())).or(leader.server);
+            (self.claims.borrow_mut()).retain(|_, decide| !decide.is_canceled());
+            let leader = self.leader();
             let report = self.presence.borrow_mut().tick(passed, leader);
             if let (Some(leader), Some(report)) = (leader, report) {
                 self.send(leader, PresenceMessage::Report(report));
@@ -243,9 +298,15 @@ impl ClientAgents {
             }
         };
         self.each(|attachment| {
-            let is_alive = catalog.get(attachment.id).is_some_and(|node| node.is_alive);
-            if attachment.is_admitted() && !is_alive {
-                attachment.review();
+            let alive = catalog.get(attachment.id).filter(|node| node.is_alive);
+            match alive.map(|node| node.address == attachment.address) {
+                Some(true) => {}
+                _ if !attachment.is_admitted() => {}
+                // Another agent has the node now. This one must not sync or deregister it when it wakes up.
+                Some(false) if attachment.silence.get() >= ABSENT_AFTER => {
+                    attachment.link_closed.set()
+                }
+                Some(false) | None => attachment.review(),
             }
         });
         self.scanned.set(version);
@@ -327,6 +388,11 @@ impl ClientAgents {
     fn members(&self) -> Vec<wire::Member> {
         let peers = self.event_loop.directory().with(|it| it.system().cloned());
         peers.unwrap_or_default().members
+    }
+
+    fn leader(&self) -> Option<ServerId> {
+        let leader = self.event_loop.leader(SYSTEM);
+        (leader.here.then(|| self.own_id())).or(leader.server)
     }
 
     fn own_id(&self) -> ServerId {

@@ -1,8 +1,8 @@
 //! The executor of a client agent: it keeps a link to a server instead of running shards.
 
 use std::{
-    fs,
-    net::SocketAddr,
+    cell::Cell,
+    fs, io,
     path::{Path, PathBuf},
     rc::Rc,
     time::{Duration, Instant},
@@ -11,7 +11,12 @@ use std::{
 use curia_agent::service::Agent;
 use curia_config::{GOSSIP_PORT, SERVER_PORT};
 use curia_gateway::JoinError;
-use curia_membership::LinkDetails;
+use curia_io::{Dir, replace_file};
+use curia_link::LocalFuture;
+use curia_membership::{
+    LinkDetails,
+    clients::{KNOWN_SERVERS_FILE, KnownServers, advice::AclMode},
+};
 use curia_registry::events::UserEvent;
 use curia_runtime::worker_thread::WorkerThread;
 use curia_state::records::Node;
@@ -20,7 +25,10 @@ use glommio::timer::sleep;
 
 use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK, STOP_PATIENCE};
 use crate::{
-    routing::{token_refresh, upstream::Upstream},
+    routing::{
+        token_refresh,
+        upstream::{Upstream, acl_mode},
+    },
     startup::{
         connector::{Connector, LocalAgent},
         discovery::with_port,
@@ -29,14 +37,15 @@ use crate::{
     },
 };
 
-/// The file with the addresses of the servers, one per line. It is only a hint for the next start.
-const SERVERS_FILE: &str = "known-servers";
 /// How long a leaving client waits for its deregistration.
 const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
 struct ClientAgent {
     agent: Rc<Agent>,
-    servers_file: PathBuf,
+    acl_mode: AclMode,
+    data_dir: PathBuf,
+    /// Whether [`KNOWN_SERVERS_FILE`] was read or written, so that its absence means a deletion.
+    has_file: Rc<Cell<bool>>,
     files: Rc<WorkerThread>,
 }
 
@@ -55,45 +64,73 @@ impl LocalAgent for ClientAgent {
         }
     }
 
-    fn servers_changed(&self, servers: &[String]) {
-        let (path, files) = (self.servers_file.clone(), Rc::clone(&self.files));
-        let text = servers.join("\n") + "\n";
+    fn acl_mode(&self) -> AclMode {
+        self.acl_mode
+    }
+
+    fn store(&self, known: &KnownServers) -> LocalFuture<'static, ()> {
+        let (path, text) = (self.data_dir.clone(), known.encode());
+        let (files, has_file) = (Rc::clone(&self.files), Rc::clone(&self.has_file));
         let write = async move {
-            let write = move || {
-                let temporary = path.with_extension("tmp");
-                fs::write(&temporary, text).and_then(|()| fs::rename(&temporary, &path))
-            };
-            if let Err(error) = files.run(write).await.flatten() {
-                log::warn!(
+            let write =
+                move || replace_file(&Dir::open(&path)?, KNOWN_SERVERS_FILE, text.as_bytes());
+            match files.run(write).await.flatten() {
+                Ok(()) => has_file.set(true),
+                Err(error) => log::warn!(
                     target: "agent.client",
-                    "cannot write {SERVERS_FILE} in -data-dir: {error}; the next start knows only -retry-join"
-                );
+                    "cannot write {KNOWN_SERVERS_FILE} in -data-dir: {error}; the next start may not know this \
+                     agent's cluster and its servers"
+                ),
             }
         };
-        glommio::spawn_local(write).detach();
+        let written = glommio::spawn_local(write).detach();
+        Box::pin(async { written.await.unwrap_or_default() })
+    }
+
+    fn was_deleted(&self) -> LocalFuture<'_, bool> {
+        let path = self.data_dir.join(KNOWN_SERVERS_FILE);
+        Box::pin(async move {
+            if !self.has_file.get() {
+                return false;
+            }
+            let exists = self.files.run(move || path.try_exists()).await.flatten();
+            matches!(exists, Ok(false)) && self.has_file.replace(false)
+        })
     }
 }
 
-fn remembered_servers(path: &Path) -> Vec<SocketAddr> {
-    let text = fs::read_to_string(path).unwrap_or_default();
-    text.lines().filter_map(|line| line.parse().ok()).collect()
+fn read_known_servers(data_dir: &Path) -> Option<KnownServers> {
+    match fs::read(data_dir.join(KNOWN_SERVERS_FILE)) {
+        Ok(bytes) => Some(KnownServers::parse(&String::from_utf8_lossy(&bytes))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            log::warn!(
+                target: "agent.client",
+                "cannot read {KNOWN_SERVERS_FILE} in -data-dir: {error}; this agent takes the cluster at -retry-join"
+            );
+            None
+        }
+    }
 }
 
 impl Executor {
     /// Stays attached to a server until this agent is told to stop.
     pub(super) async fn serve_as_client(&self, upstream: &Rc<Upstream>) -> Result<(), String> {
         let config = &self.config;
-        let servers_file = self.place.path.join(SERVERS_FILE);
         let own = LinkDetails {
             is_server: false,
             node: config.node_name.clone(),
             datacenter: config.datacenter.clone(),
         };
         let search = ServerSearch::new(self.greeter.clone(), own, seeds(config));
-        search.remember(remembered_servers(&servers_file));
+        let known = read_known_servers(&self.place.path);
+        let has_file = Rc::new(Cell::new(known.is_some()));
+        search.known.replace(known.unwrap_or_default());
         let agent = ClientAgent {
             agent: Rc::clone(self.calls.agent().expect("the agent starts first")),
-            servers_file,
+            acl_mode: acl_mode(&config.acl),
+            data_dir: self.place.path.clone(),
+            has_file,
             files: WorkerThread::new("curia-servers"),
         };
         let connector = Connector::new(Rc::clone(upstream), search, Box::new(agent));

@@ -23,7 +23,10 @@ use curia_gateway::{
     metrics::{Counted, Meter},
 };
 use curia_link::wan::Wan;
-use curia_membership::{clients::ClientNodes, operator::Operation};
+use curia_membership::{
+    clients::{ClientNodes, Standing},
+    operator::Operation,
+};
 use curia_query::acl::Resolved;
 use curia_registry::{
     events::UserEvent,
@@ -604,6 +607,10 @@ impl Gateway for Router {
             },
             None => self.0.event_loop.status_cache.status(ShardId(0)),
         }
+    }
+
+    fn standing(&self) -> Standing {
+        (self.upstream()).map_or(Standing::Admitted, |upstream| upstream.standing())
     }
 
     fn client_nodes(&self) -> Arc<ClientNodes> {

@@ -11,10 +11,11 @@ use std::{
 
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
+use curia_config::acl::{AclOptions, DefaultPolicy};
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{Answer, AnswerBody, Written, auth::AccessState};
 use curia_link::{Link, LinkRequest, Links, LocalFuture, call};
-use curia_membership::clients::{CatalogWrite, ClusterNews, Standing};
+use curia_membership::clients::{CatalogWrite, ClusterNews, Standing, advice::AclMode};
 use curia_query::RecordQuery;
 use curia_registry::tokens::Tokens;
 use curia_runtime::latch::Latch;
@@ -26,6 +27,15 @@ use crate::reply::rows::Rows;
 
 /// Consul's error for a client without a server.
 const NO_SERVERS: &str = "No known Consul servers";
+
+/// The mode of an agent with these options.
+pub(crate) fn acl_mode(options: &AclOptions) -> AclMode {
+    match options.default_policy {
+        _ if !options.enabled => AclMode::Disabled,
+        DefaultPolicy::Allow => AclMode::Allow,
+        DefaultPolicy::Deny => AclMode::Deny,
+    }
+}
 
 /// A client agent's servers.
 pub struct Upstream {
@@ -81,6 +91,11 @@ impl Upstream {
     /// Whether the current server counts this agent's heartbeats.
     pub fn is_admitted(&self) -> bool {
         *self.standing.borrow() == Standing::Admitted
+    }
+
+    /// What the current server has decided on this agent's node.
+    pub fn standing(&self) -> Standing {
+        self.standing.borrow().clone()
     }
 
     /// Replaces the link, and returns the previous one, retired.
@@ -140,8 +155,7 @@ impl Upstream {
     async fn admitted(&self) -> Result<(), Failure> {
         let deadline = Instant::now() + self.hold;
         loop {
-            let standing = self.standing.borrow().clone();
-            match standing {
+            match self.standing() {
                 Standing::Admitted => return Ok(()),
                 Standing::Forbidden(why) | Standing::Conflict(why) => {
                     return Err(Failure::new(FailureKind::NotMember, why));
@@ -178,6 +192,7 @@ impl Upstream {
         mut tokens: Vec<String>,
     ) -> Result<Written, Failure> {
         self.admitted().await?;
+        tokens.retain(|token| !self.tokens.must_stay_local(token));
         let own = self.tokens.now();
         let own = [own.config_file_service_registration, own.agent, own.default];
         tokens.extend(own.iter().flatten().map(|it| it.expose().to_owned()));

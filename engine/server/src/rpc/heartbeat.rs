@@ -1,31 +1,38 @@
 //! The internal route `heartbeat`: admits a client agent, and counts its heartbeats.
 //!
 //! The request lasts as long as the client stays with this server. Its admission is decided again whenever the
-//! ACLs change or the catalog no longer shows the node as alive, so the token is checked before each registration.
+//! ACLs change or the catalog no longer shows the node as alive at its address, so the token is checked before each
+//! registration.
 
-use std::{cell::Cell, rc::Rc};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use curia_acl::{Access, Resource};
 use curia_gateway::{
     Gateway,
-    auth::{Principal, check_command},
+    auth::{Principal, ask, check_command},
 };
 use curia_link::{LinkBody, LinkCall};
 use curia_membership::clients::{
-    CLIENTS_LEVEL, News, Standing,
-    admission::{Need, need, registration},
+    AddressClaim, CLIENTS_LEVEL, News, Standing,
+    admission::{Need, clone_refusal, listed_at, need, registration},
 };
+use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_state::records::Node;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
+use glommio::timer::sleep;
 use http::Method;
-use wire::{Failure, FailureKind, NodeId, Uuid};
+use wire::{Failure, FailureKind, NodeId, ReadMode, Uuid};
 
 use super::{dispatch::Serving, link::invalid};
-use crate::{driver::client_agents::Attachment, transport::lines::Lines};
+use crate::{
+    driver::client_agents::Attachment, routing::upstream::acl_mode, transport::lines::Lines,
+};
 
 /// Lines that may wait for a client to read them.
 const LINES_QUEUED_MAX: usize = 4096;
+/// How long a new stream waits for the leader's decision on a move. Its client waits twice as long.
+const MOVE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// One client's claim to a node.
 struct Claim {
@@ -40,7 +47,7 @@ struct Claim {
 /// Starts the heartbeat stream of a client, and returns its news.
 pub(super) async fn answer(serving: Rc<Serving>, mut call: LinkCall) -> Result<LinkBody, Failure> {
     if serving.router.feature_level() < CLIENTS_LEVEL {
-        let why = "the cluster has no leader yet, or a server that takes no client agents; upgrade all servers";
+        let why = below_level(!serving.router.status().leader.is_empty());
         return Err(Failure::new(FailureKind::NotMember, why));
     }
     let mut heartbeats = Lines::new(std::mem::take(&mut call.body));
@@ -58,20 +65,33 @@ pub(super) async fn answer(serving: Rc<Serving>, mut call: LinkCall) -> Result<L
         counts: Cell::new(false),
     };
     // A client must not forward anything under the name of another node.
-    if let Err(conflict) = claim.examine().await
-        && conflict.kind == FailureKind::Refused
-    {
-        return Err(conflict);
+    let clients = claim.serving.router.client_agents();
+    if let Some(conflict) = Box::pin(claim.conflict()).await {
+        clients.log_refusal(&conflict);
+        return Err(Failure::new(FailureKind::Refused, conflict));
     }
     let (lines, queued) = mpsc::channel(LINES_QUEUED_MAX);
-    let clients = claim.serving.router.client_agents();
-    let attachment = clients.attach(id, lines, claim.call.peer.closed.clone());
+    let (address, closed) = (claim.node.address.clone(), claim.call.peer.closed.clone());
+    let attachment = clients.attach(id, address, lines, closed);
+    attachment.send(News::Acls(acl_mode(&claim.serving.router.info().acl)).line());
     let attend = async move {
         let listening = claim.listen(&attachment, heartbeats);
         listening.or(Box::pin(claim.review(&attachment))).await;
     };
     glommio::spawn_local(attend).detach();
     Ok(LinkBody::streamed(queued.map(Ok)))
+}
+
+/// Why a cluster below [`CLIENTS_LEVEL`] takes no client. A new cluster is below it until just after its first
+/// election.
+fn below_level(has_leader: bool) -> &'static str {
+    match has_leader {
+        false => "the cluster has no leader yet",
+        true => {
+            "the cluster takes no client agents yet: its leader enables them once every server has reported \
+             that it runs release 0.2 or later"
+        }
+    }
 }
 
 impl Claim {
@@ -99,6 +119,7 @@ impl Claim {
                 Err(failure) => match failure.kind {
                     FailureKind::Forbidden => Standing::Forbidden(failure.message),
                     FailureKind::Refused | FailureKind::Invalid => {
+                        (self.serving.router.client_agents()).log_refusal(&failure.message);
                         Standing::Conflict(failure.message)
                     }
                     _ => Standing::Pending,
@@ -127,10 +148,43 @@ impl Claim {
         }
     }
 
+    /// Why the node is another agent's, if that is known or likely.
+    async fn conflict(&self) -> Option<String> {
+        let holder = match self.examine().await {
+            Ok((_, Need::Move(holder))) => holder,
+            Err(failure) if failure.kind == FailureKind::Refused => return Some(failure.message),
+            Ok(_) | Err(_) => return None,
+        };
+        let late = async {
+            sleep(MOVE_PATIENCE).await;
+            None
+        };
+        let decision = async { self.ask_leader().await.ok() }.or(late).await;
+        let holder = decision.unwrap_or(Err(holder)).err()?;
+        Some(clone_refusal(&self.node, &holder))
+    }
+
+    /// The leader's decision on the node's address. The scan of the catalog may be too old for it.
+    async fn ask_leader(&self) -> Result<Result<(), String>, Failure> {
+        let (router, node) = (&self.serving.router, self.node.node.clone());
+        let query = RecordQuery::Agent(AgentQuery::Node { node });
+        let rows: NodeRows = ask(router, ReadMode::Default, &query).await?;
+        let claim = AddressClaim {
+            id: self.id.0,
+            address: self.node.address.clone(),
+            listed_at: listed_at(self.id, rows.node, &rows.checks),
+        };
+        let decision = router.client_agents().claim(claim).await;
+        decision.ok_or_else(|| Failure::new(FailureKind::NoLeader, "No cluster leader"))
+    }
+
     /// Makes the catalog show the node as alive. Returns whether that took a write.
     async fn admit(&self) -> Result<bool, Failure> {
         let (principal, need) = self.examine().await?;
-        self.counts.set(need != Need::Registration);
+        // The heartbeats of a clone must not keep the original alive.
+        if !matches!(need, Need::Move(_)) {
+            self.counts.set(need != Need::Registration);
+        }
         self.count();
         if need == Need::Nothing {
             return Ok(false);
@@ -139,6 +193,10 @@ impl Claim {
         let command = op.encode();
         self.serving.check_sent(&command)?;
         check_command(router, &principal, &op).await?;
+        if let Err(holder) = self.ask_leader().await? {
+            let why = clone_refusal(&self.node, &holder);
+            return Err(Failure::new(FailureKind::Refused, why));
+        }
         router.record(command).await?;
         log::info!(target: "agent.server", "member joined, marking health alive: member={}", self.node.node);
         self.counts.set(true);

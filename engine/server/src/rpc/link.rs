@@ -1,6 +1,6 @@
 //! Serves a link on the server port, and its internal routes.
 //!
-//! The caller is never trusted as a peer: each route authorizes it by its token.
+//! The caller is never trusted as a peer: each route authorizes it by its token, or by an id that it must know.
 
 use std::{io, rc::Rc};
 
@@ -18,13 +18,15 @@ use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream};
 use futures_lite::{AsyncReadExt, FutureExt};
 use glommio::timer::sleep;
 use http::Method;
-use wire::{Failure, FailureKind, Query, QueryBody, ReadMode, Wait, limits};
+use wire::{Failure, FailureKind, Query, QueryBody, ReadMode, Uuid, Wait, limits};
 
 use super::{dispatch::Serving, heartbeat};
 use crate::{transport::link::START, wan::routes::WanRoutes};
 
 /// Tokens with one write of a client agent: those of a service and of its checks, and the agent's own.
 const SYNC_TOKENS_MAX: usize = 256;
+/// The length of a node id as text.
+const NODE_ID_BYTES: usize = 36;
 
 /// Serves a link whose Hello was accepted, until it closes.
 pub(super) async fn serve(serving: Serving, mut stream: Stream, peer: LinkPeer) -> io::Result<()> {
@@ -49,6 +51,7 @@ impl LinkRoutes for Serving {
             match call.name.as_str() {
                 "heartbeat" => Box::pin(heartbeat::answer(self, call)).await,
                 "sync" => Box::pin(sync(&self, call)).await,
+                "restored" => Box::pin(restored(&self, call)).await,
                 "query" => Box::pin(query(&self, call)).await,
                 name if name.starts_with("wan/") => {
                     let routes = WanRoutes {
@@ -64,6 +67,18 @@ impl LinkRoutes for Serving {
             }
         })
     }
+}
+
+/// Answers whether a restore has created the client's node whose id is the body. It takes no token, because a
+/// client must not show its own to a cluster that it has not accepted.
+async fn restored(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failure> {
+    call.admit_as(&Method::GET, "/v1/catalog/nodes")?;
+    let id = call.payload(NODE_ID_BYTES).await?;
+    let id = Uuid::parse(&String::from_utf8_lossy(&id));
+    let id = id.ok_or_else(|| invalid("the body is not a node id"))?;
+    let catalog = serving.router.client_agents().catalog();
+    let is_restored = catalog.get(id).is_some_and(|node| node.is_restored);
+    Ok(Bytes::from(is_restored.to_string()).into())
 }
 
 /// Answers one of the queries that an agent needs for itself. The body is an encoded [`Query`].

@@ -2,10 +2,11 @@
 //!
 //! The client sends heartbeats and takes the server's news. It moves at once when the link breaks, a heartbeat
 //! goes unanswered or the server stops. From a server that has lost the leader it moves only to one that has
-//! not, because stale reads still work during an outage.
+//! not, because stale reads still work during an outage. Which cluster it may attach to is decided by
+//! [`KnownServers`].
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     net::SocketAddr,
     rc::Rc,
     time::{Duration, Instant, SystemTime},
@@ -13,9 +14,11 @@ use std::{
 
 use bytes::Bytes;
 use curia_io::random::random_u64;
-use curia_link::{Link, LinkBody, LinkRequest, open};
+use curia_link::{Link, LinkBody, LinkRequest, LocalFuture, open};
 use curia_membership::clients::{
-    ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, News, Standing,
+    ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Incarnation, KNOWN_SERVERS_FILE,
+    KnownServers, News, Standing,
+    advice::{self, AclMode},
 };
 use curia_runtime::latch::Latch;
 use curia_runtime::{log_throttle::LogThrottle, notify::Signal};
@@ -39,6 +42,12 @@ const HEARTBEAT_SLOT: Duration = Duration::from_millis(100);
 const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
 /// How long the writes in flight on a retired link may take before it is closed.
 const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);
+/// How long a new link waits until its cluster is recorded on disk.
+const STORE_PATIENCE: Duration = Duration::from_millis(500);
+/// The bits of an ACL index that a cluster uses. Those above count the client's changes of cluster.
+const ACL_INDEX_BITS: u32 = 48;
+
+const STOPPING: &str = "it is stopping, or was removed from the cluster";
 
 /// The agent that a [`Connector`] works for.
 pub trait LocalAgent {
@@ -48,13 +57,18 @@ pub trait LocalAgent {
     fn admitted(&self);
     /// A server has passed on an encoded user event.
     fn event(&self, event: &[u8]);
-    /// The addresses of the servers have changed.
-    fn servers_changed(&self, servers: &[String]);
+    /// Its ACL settings.
+    fn acl_mode(&self) -> AclMode;
+    /// Starts to store what the client knows of its cluster. The future only waits for that.
+    fn store(&self, known: &KnownServers) -> LocalFuture<'static, ()>;
+    /// Whether the operator has deleted what was stored. It is true once for each deletion.
+    fn was_deleted(&self) -> LocalFuture<'_, bool>;
 }
 
 /// A link with its heartbeat stream.
 struct Attached {
     address: SocketAddr,
+    incarnation: Incarnation,
     link: Link,
     token: String,
     heartbeats: mpsc::UnboundedSender<Bytes>,
@@ -71,7 +85,12 @@ pub struct Connector {
     /// Ends the pause between two searches.
     search_now: Signal,
     stopped: Latch,
-    remembered: RefCell<Vec<String>>,
+    /// Ends the current attachment or search, after `curia join` has named another cluster.
+    start_over: Signal,
+    stored: RefCell<KnownServers>,
+    /// The cluster of the last news, and how often it has changed.
+    current: Cell<Option<(Incarnation, u64)>>,
+    acl_warning: Cell<Option<&'static str>>,
     last_complaint: RefCell<String>,
     complaints: LogThrottle,
 }
@@ -79,22 +98,49 @@ pub struct Connector {
 impl Connector {
     /// A connector that does nothing until it is [run](Self::run).
     pub fn new(upstream: Rc<Upstream>, search: ServerSearch, agent: Box<dyn LocalAgent>) -> Self {
+        let stored = search.known.clone();
         Self {
             upstream,
             search,
             agent,
             search_now: Signal::default(),
             stopped: Latch::default(),
-            remembered: RefCell::default(),
+            start_over: Signal::default(),
+            stored,
+            current: Cell::new(None),
+            acl_warning: Cell::new(None),
             last_complaint: RefCell::default(),
             complaints: LogThrottle::new(COMPLAINTS_PAUSE),
         }
     }
 
-    /// Adds the address of a server, if one answers there.
+    /// Adds the address of a server, if one answers there, and moves to its cluster.
     pub(crate) async fn join(&self, seed: Rc<Seed>) -> Result<(), String> {
-        self.search.add(seed).await?;
-        self.search_now.ring();
+        let Dialled {
+            answer, warning, ..
+        } = self.search.add(seed).await?;
+        if let Some(warning) = warning {
+            log::warn!(target: "agent.client", "{warning}");
+        }
+        let (own, theirs) = (self.search.known.borrow().own(), answer.incarnation);
+        if own == Some(theirs) {
+            self.search_now.ring();
+        } else {
+            if let Some(own) = own {
+                log::warn!(target: "agent.client", "this agent moves from {own} to {theirs}, because it was told to join {}", answer.address);
+            }
+            self.search.known.borrow_mut().adopt(theirs, answer.members);
+            // No request may reach the old cluster once the join has returned.
+            self.install(None);
+            self.start_over.ring();
+            self.store().or(sleep(STORE_PATIENCE)).await;
+        }
+        let decided = async {
+            while self.upstream.standing() == Standing::Pending {
+                self.upstream.changed().await;
+            }
+        };
+        decided.or(sleep(HEARTBEAT_TIMEOUT)).await;
         Ok(())
     }
 
@@ -105,18 +151,24 @@ impl Connector {
 
     /// Runs until it is stopped.
     pub async fn run(&self) {
-        self.stopped.wait().or(self.stay_attached()).await;
+        let attached = async {
+            loop {
+                self.start_over.rung().or(self.stay_attached()).await;
+            }
+        };
+        self.stopped.wait().or(attached).await;
     }
 
     async fn stay_attached(&self) {
-        let (mut last, mut pause) = (None, SEARCH_PAUSE_MIN);
+        let (id, mut last, mut pause) = (self.agent.node().id, None, SEARCH_PAUSE_MIN);
         loop {
             let begun = Instant::now();
-            let attached = match self.search.any(last).await {
+            let attached = match self.search.any(&id, last).await {
                 Ok(dialled) => {
-                    last = Some(dialled.address);
+                    last = Some(dialled.answer.address);
                     self.attach(dialled).await
                 }
+                Err(_) if self.forget_if_deleted().await => continue,
                 Err(why) => Err(why),
             };
             let problem = match attached {
@@ -142,6 +194,8 @@ impl Connector {
     async fn follow_and_move(&self, mut attached: Attached) -> (SocketAddr, String) {
         loop {
             let address = attached.address;
+            let stored = self.learn(attached.incarnation, std::mem::take(&mut attached.cluster));
+            stored.or(sleep(STORE_PATIENCE)).await;
             log::info!(target: "agent.client", "attached to server {}", attached.link.server());
             self.install(Some(attached.link.clone()));
             self.upstream.set_problem(String::new());
@@ -164,7 +218,8 @@ impl Connector {
     }
 
     /// Opens the heartbeat stream, and waits for the first news.
-    async fn attach(&self, Dialled { address, link, .. }: Dialled) -> Result<Attached, String> {
+    async fn attach(&self, dialled: Dialled) -> Result<Attached, String> {
+        let (link, address) = (dialled.link, dialled.answer.address);
         let token = self.upstream.agent_token();
         let request = LinkRequest::internal("heartbeat", Bytes::new(), false).with_token(&token);
         let mut node = serde_json::to_vec(&self.agent.node()).expect("plain data into memory");
@@ -176,7 +231,7 @@ impl Connector {
             let mut news = Lines::new(news.map_err(|failure| failure.message)?);
             match News::parse(&news.next().await.map_err(|broken| broken.0)?) {
                 Some(News::Cluster(cluster)) if !cluster.is_stopping => Ok((news, cluster)),
-                _ => Err("it is stopping".to_owned()),
+                _ => Err(STOPPING.to_owned()),
             }
         };
         let late = async {
@@ -185,8 +240,12 @@ impl Connector {
         };
         let opened = opened.or(late).await.inspect_err(|_| link.close());
         let (news, cluster) = opened.map_err(|why| format!("{address}: {why}"))?;
+        if let Some(warning) = dialled.warning {
+            log::warn!(target: "agent.client", "{warning}");
+        }
         Ok(Attached {
             address,
+            incarnation: dialled.answer.incarnation,
             link,
             token,
             heartbeats,
@@ -197,8 +256,7 @@ impl Connector {
 
     /// Sends heartbeats and takes news. Returns why the server is given up.
     async fn follow(&self, mut attached: Attached) -> String {
-        self.learn(std::mem::take(&mut attached.cluster));
-        let has_answered = std::cell::Cell::new(false);
+        let (incarnation, has_answered) = (attached.incarnation, Cell::new(false));
         let listen = async {
             loop {
                 let line = match attached.news.next().await {
@@ -206,7 +264,8 @@ impl Connector {
                     Err(broken) => return format!("the link broke: {broken}"),
                 };
                 has_answered.set(true);
-                if let Some(Err(why)) = News::parse(&line).map(|news| self.take(news)) {
+                if let Some(Err(why)) = News::parse(&line).map(|news| self.take(incarnation, news))
+                {
                     return why;
                 }
             }
@@ -235,19 +294,19 @@ impl Connector {
         listen.or(beat).or(retired).await
     }
 
-    fn take(&self, news: News) -> Result<(), String> {
+    fn take(&self, incarnation: Incarnation, news: News) -> Result<(), String> {
         match news {
-            News::Cluster(cluster) if cluster.is_stopping => return Err("it is stopping".into()),
-            News::Cluster(cluster) => self.learn(cluster),
+            News::Cluster(cluster) if cluster.is_stopping => return Err(STOPPING.into()),
+            News::Cluster(cluster) => drop(self.learn(incarnation, cluster)),
+            News::Acls(servers) => self.compare_acls(servers),
             News::Event(event) => self.agent.event(event.as_bytes()),
             News::Standing(Standing::Conflict(why)) => return Err(why),
+            News::Standing(Standing::Forbidden(why)) => {
+                let why = advice::not_registered(&why, self.agent.acl_mode());
+                self.complain(why.clone());
+                self.upstream.set_standing(Standing::Forbidden(why));
+            }
             News::Standing(standing) => {
-                if let Standing::Forbidden(why) = &standing {
-                    self.complain(format!(
-                        "this node is not registered, and its services are not synced: {why}; give the agent \
-                         a token with node:write (acl.tokens.agent), and check the servers' http_config"
-                    ));
-                }
                 self.upstream.set_standing(standing);
                 if self.upstream.is_admitted() {
                     self.agent.admitted();
@@ -257,12 +316,61 @@ impl Connector {
         Ok(())
     }
 
-    fn learn(&self, cluster: ClusterNews) {
-        self.search.learn(cluster.servers.iter());
-        if self.remembered.replace(cluster.servers.clone()) != cluster.servers {
-            self.agent.servers_changed(&cluster.servers);
+    /// Takes news of the cluster. The result waits until they are stored, and may be dropped.
+    fn learn(
+        &self,
+        incarnation: Incarnation,
+        mut cluster: ClusterNews,
+    ) -> LocalFuture<'static, ()> {
+        let servers = cluster.servers.iter().filter_map(|it| it.parse().ok());
+        let has_leader = !cluster.leader.is_empty();
+        (self.search.known.borrow_mut()).learn(incarnation, servers.collect(), has_leader);
+        // A server of release 0.2 shows only by this index that it has ACLs.
+        if cluster.acl_index > 0 && self.agent.acl_mode() == AclMode::Disabled {
+            self.compare_acls(AclMode::Deny);
         }
+        let (last, moves) = self.current.get().unwrap_or((incarnation, 0));
+        let moves = moves + u64::from(last != incarnation);
+        self.current.set(Some((incarnation, moves)));
+        // Rules that one cluster has resolved must not pass for current in another with the same index.
+        cluster.acl_index = cluster.acl_index.wrapping_add(moves << ACL_INDEX_BITS);
         self.upstream.set_cluster(cluster);
+        self.store()
+    }
+
+    fn store(&self) -> LocalFuture<'static, ()> {
+        let known = self.search.known.borrow();
+        let before = self.stored.replace(known.clone());
+        if before == *known {
+            return Box::pin(async {});
+        }
+        if let (Some(old), Some(new)) = (before.own(), known.own())
+            && old.cluster == new.cluster
+            && old.epoch != new.epoch
+        {
+            log::warn!(target: "agent.client", "after an outage recovery, this agent uses only the servers of {new}");
+        }
+        self.agent.store(&known)
+    }
+
+    /// Forgets the cluster if the operator has deleted its record, and returns whether that is so.
+    async fn forget_if_deleted(&self) -> bool {
+        let was_deleted = self.agent.was_deleted().await;
+        if was_deleted {
+            log::warn!(target: "agent.client", "{KNOWN_SERVERS_FILE} was deleted: this agent forgets its cluster");
+            self.search.known.take();
+            self.stored.take();
+        }
+        was_deleted
+    }
+
+    fn compare_acls(&self, servers: AclMode) {
+        let warning = advice::acl_mismatch(self.agent.acl_mode(), servers);
+        if self.acl_warning.replace(warning) != warning
+            && let Some(warning) = warning
+        {
+            log::warn!(target: "agent.client", "{warning}");
+        }
     }
 
     /// Waits until the current server has lost the leader, and another one has not.
@@ -272,11 +380,21 @@ impl Connector {
                 self.upstream.changed().await;
                 continue;
             }
-            if let Ok(dialled) = self.search.with_leader(current).await
-                && let Ok(attached) = self.attach(dialled).await
-                && attached.cluster.reaches_leader
-            {
-                return Ok(attached);
+            match self.search.with_leader(current).await {
+                Ok(dialled) => {
+                    if let Ok(attached) = self.attach(dialled).await
+                        && attached.cluster.reaches_leader
+                    {
+                        return Ok(attached);
+                    }
+                }
+                Err(_) if self.forget_if_deleted().await => {
+                    return Err("it has no leader".to_owned());
+                }
+                Err(Some(other)) => {
+                    self.complain(format!("this agent's server has no leader; {other}"))
+                }
+                Err(None) => {}
             }
             sleep(jittered(SEARCH_PAUSE_MAX)).await;
         }

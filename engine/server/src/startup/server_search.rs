@@ -1,20 +1,27 @@
 //! Finds a server for a client agent.
 //!
 //! Candidates are dialled in random order, which spreads the clients, and in parallel with a delay between two,
-//! so that dead servers cost little time (as in RFC 8305).
+//! so that dead servers cost little time (as in RFC 8305). The first server of the client's own cluster ends a
+//! search. [`KnownServers`] decides on any other, after all candidates have answered or failed.
 
 use std::{cell::RefCell, net::SocketAddr, rc::Rc, time::Duration};
 
+use bytes::Bytes;
 use curia_io::random::random_u64;
-use curia_link::Link;
-use curia_membership::LinkDetails;
+use curia_link::{Link, LinkRequest, open};
+use curia_membership::{
+    LinkDetails,
+    clients::{Choice, KnownServers, ServerAnswer},
+};
 use curia_runtime::dial::DIAL_TIMEOUT;
 use futures_channel::mpsc;
-use futures_lite::StreamExt;
+use futures_lite::{FutureExt, StreamExt};
 use glommio::timer::sleep;
-use wire::Hello;
 
-use super::retry_join::{Seed, look_up};
+use super::{
+    discovery::ONLY_SERVERS,
+    retry_join::{Seed, look_up},
+};
 use crate::transport::{greeter::Greeter, link::dial};
 
 /// Between the dials of two candidates.
@@ -22,9 +29,41 @@ const DIAL_DELAY: Duration = Duration::from_millis(200);
 
 /// A link that has no heartbeat stream yet.
 pub(super) struct Dialled {
-    pub(super) address: SocketAddr,
     pub(super) link: Link,
-    pub(super) hello: Hello,
+    pub(super) answer: ServerAnswer,
+    has_leader: bool,
+    /// To be logged if the client goes on to use this server.
+    pub(super) warning: Option<String>,
+}
+
+/// The result of dialling all candidates without finding the server that was wanted.
+#[derive(Default)]
+struct Round {
+    /// The servers that have accepted a link.
+    others: Vec<Dialled>,
+    /// Why the other candidates have not.
+    failures: Vec<String>,
+}
+
+impl Round {
+    fn answers(&self) -> Vec<ServerAnswer> {
+        self.others.iter().map(|it| it.answer.clone()).collect()
+    }
+
+    /// The chosen server, or else the reason of each candidate.
+    fn take(mut self, choice: Option<Choice>, known: &KnownServers) -> Result<Dialled, String> {
+        if let Some(Choice { at, warning }) = choice {
+            let chosen = self.others.swap_remove(at);
+            return Ok(Dialled { warning, ..chosen });
+        }
+        let refusals = self.others.iter().map(|it| known.refusal(&it.answer));
+        self.failures.extend(refusals);
+        if self.failures.is_empty() {
+            return Err("no address to join; use -retry-join or `curia join`".to_owned());
+        }
+        self.failures.sort();
+        Err(self.failures.join("; "))
+    }
 }
 
 /// What a client agent knows of where servers are.
@@ -33,10 +72,8 @@ pub struct ServerSearch {
     own: LinkDetails,
     /// The addresses from `-retry-join` and `curia join`.
     seeds: RefCell<Vec<Rc<Seed>>>,
-    /// The servers of the previous run. They may be in another cluster by now, so a peer set replaces them.
-    remembered: RefCell<Vec<SocketAddr>>,
-    /// The peer set, as the last server has named it.
-    servers: RefCell<Vec<SocketAddr>>,
+    /// The client's cluster and its peer set.
+    pub(crate) known: RefCell<KnownServers>,
 }
 
 impl ServerSearch {
@@ -46,89 +83,108 @@ impl ServerSearch {
             greeter,
             own,
             seeds: RefCell::new(seeds),
-            remembered: RefCell::default(),
-            servers: RefCell::default(),
+            known: RefCell::default(),
         }
     }
 
-    /// Adds the servers of the previous run, which are dialled after the seeds until a server has answered.
-    pub(crate) fn remember(&self, servers: Vec<SocketAddr>) {
-        self.remembered.replace(servers);
-    }
-
-    /// Checks that a server of this datacenter answers at `seed`, and keeps the address.
-    pub(super) async fn add(&self, seed: Rc<Seed>) -> Result<(), String> {
+    /// Dials a server of this datacenter at `seed`, of any cluster, and keeps the address.
+    pub(super) async fn add(&self, seed: Rc<Seed>) -> Result<Dialled, String> {
         look_up(std::slice::from_ref(&seed), DIAL_TIMEOUT).await;
         let addresses = seed.addresses().unwrap_or_default();
         if addresses.is_empty() {
             return Err(format!("{} cannot be resolved", seed.name));
         }
-        self.first_to_answer(addresses, false).await?;
+        let known = self.known.borrow().clone();
+        let is_own = |it: &Dialled| known.own() == Some(it.answer.incarnation);
+        let dialled = self
+            .first(&addresses, true, is_own)
+            .await
+            .or_else(|round| {
+                let choice = KnownServers::largest(&round.answers());
+                round.take(choice, &known)
+            })?;
         let mut seeds = self.seeds.borrow_mut();
         seeds.retain(|other| other.name != seed.name);
         seeds.insert(0, seed);
-        Ok(())
+        Ok(dialled)
     }
 
-    /// Takes note of the peer set.
-    pub(super) fn learn<'a>(&self, servers: impl Iterator<Item = &'a String>) {
-        *self.servers.borrow_mut() = servers.filter_map(|it| it.parse().ok()).collect();
-        self.remembered.take();
-    }
-
-    /// Dials any server, `last` only after all others.
-    pub(super) async fn any(&self, last: Option<SocketAddr>) -> Result<Dialled, String> {
-        if self.servers.borrow().is_empty() {
-            // Many clients have one seed, so it only names the candidates.
-            let seeds = self.seed_addresses(DIAL_TIMEOUT).await;
-            let first = self.first_to_answer(seeds, false).await?;
-            self.learn(first.hello.members.iter().map(|member| &member.address));
-            if first.hello.members.len() == 1 {
-                return Ok(first);
+    /// Dials a server that the client with the node id `id` may use, `last` only after all others.
+    pub(super) async fn any(&self, id: &str, last: Option<SocketAddr>) -> Result<Dialled, String> {
+        let known = self.known.borrow().clone();
+        let mut candidates = self.candidates(&known).await;
+        candidates.sort_by_key(|address| Some(*address) == last);
+        let is_own = |it: &Dialled| known.recognises(&it.answer, &candidates);
+        let dialled = match self.first(&candidates, known.is_empty(), is_own).await {
+            Ok(dialled) => dialled,
+            Err(mut round) => {
+                for other in round.others.iter_mut().filter(|_| !known.is_empty()) {
+                    other.answer.has_restored_node = has_restored_node(&other.link, id).await;
+                }
+                let choice = known.choose(&round.answers());
+                round.take(choice, &known)?
             }
+        };
+        if known.servers().contains(&dialled.answer.address) || dialled.answer.members.len() <= 1 {
+            return Ok(dialled);
         }
-        let mut candidates = self.shuffled_servers();
-        for address in self.seed_addresses(DIAL_DELAY).await {
+        // Many clients have one seed, so it only names the candidates.
+        let mut members = shuffled(&dialled.answer.members);
+        if !members.contains(&dialled.answer.address) {
+            members.push(dialled.answer.address);
+        }
+        members.sort_by_key(|address| Some(*address) == last);
+        let is_peer = |it: &Dialled| it.answer.incarnation == dialled.answer.incarnation;
+        Ok(match self.first(&members, false, is_peer).await {
+            Ok(peer) => Dialled {
+                warning: dialled.warning,
+                ..peer
+            },
+            Err(_) => dialled,
+        })
+    }
+
+    /// Dials a server of the client's cluster other than `current` that knows a leader. If there is none, the
+    /// error names a server that has a leader in another cluster.
+    pub(super) async fn with_leader(&self, current: SocketAddr) -> Result<Dialled, Option<String>> {
+        let known = self.known.borrow().clone();
+        let mut candidates = self.candidates(&known).await;
+        candidates.retain(|address| *address != current);
+        let is_better = |it: &Dialled| it.has_leader && known.recognises(&it.answer, &candidates);
+        let found = self.first(&candidates, false, is_better).await;
+        found.map_err(|round| {
+            let others = round.others.iter().filter(|it| it.has_leader);
+            others.map(|it| known.refusal(&it.answer)).min()
+        })
+    }
+
+    /// The known servers, and then the seeds.
+    async fn candidates(&self, known: &KnownServers) -> Vec<SocketAddr> {
+        let mut candidates = shuffled(known.servers());
+        let patience = match candidates.is_empty() {
+            true => DIAL_TIMEOUT,
+            false => DIAL_DELAY,
+        };
+        let seeds = self.seeds.borrow().clone();
+        look_up(&seeds, patience).await;
+        for address in seeds.iter().filter_map(|seed| seed.addresses()).flatten() {
             if !candidates.contains(&address) {
                 candidates.push(address);
             }
         }
-        candidates.sort_by_key(|address| Some(*address) == last);
-        self.first_to_answer(candidates, false).await
+        candidates
     }
 
-    /// Dials a server other than `current` that knows a leader.
-    pub(super) async fn with_leader(&self, current: SocketAddr) -> Result<Dialled, String> {
-        let mut candidates = self.shuffled_servers();
-        candidates.retain(|address| *address != current);
-        self.first_to_answer(candidates, true).await
-    }
-
-    fn shuffled_servers(&self) -> Vec<SocketAddr> {
-        let mut servers = self.servers.borrow().clone();
-        servers.sort_by_cached_key(|_| random_u64());
-        servers
-    }
-
-    async fn seed_addresses(&self, patience: Duration) -> Vec<SocketAddr> {
-        let seeds = self.seeds.borrow().clone();
-        look_up(&seeds, patience).await;
-        let addresses = seeds.iter().filter_map(|seed| seed.addresses());
-        let mut addresses: Vec<_> = addresses.flatten().collect();
-        let mut remembered = self.remembered.borrow().clone();
-        remembered.retain(|address| !addresses.contains(address));
-        addresses.extend(remembered);
-        addresses
-    }
-
-    /// The first candidate that accepts a link. The error has the reason of each.
-    async fn first_to_answer(
+    /// The first candidate that accepts a link and is wanted. With `may_be_clients`, no candidate is known to be
+    /// a server.
+    async fn first(
         &self,
-        candidates: Vec<SocketAddr>,
-        needs_leader: bool,
-    ) -> Result<Dialled, String> {
+        candidates: &[SocketAddr],
+        may_be_clients: bool,
+        is_wanted: impl Fn(&Dialled) -> bool,
+    ) -> Result<Dialled, Round> {
         let (results, mut finished) = mpsc::unbounded();
-        let start = |(position, address): (u32, SocketAddr)| {
+        let start = |(position, &address): (u32, &SocketAddr)| {
             let (greeter, own, results) = (self.greeter.clone(), self.own.clone(), results.clone());
             glommio::spawn_local(async move {
                 sleep(position * DIAL_DELAY).await;
@@ -138,31 +194,54 @@ impl ServerSearch {
         };
         let _dials: Vec<_> = (0..).zip(candidates).map(start).collect();
         drop(results);
-        let mut reasons = Vec::new();
+        let mut round = Round::default();
         while let Some((address, result)) = finished.next().await {
-            let why = match result.map(|(link, theirs)| (link, theirs.hello)) {
-                Ok((_, hello)) if hello.datacenter != self.own.datacenter => format!(
+            let why = match result {
+                Ok((_, theirs)) if theirs.hello.datacenter != self.own.datacenter => format!(
                     "it is in datacenter {}, and this agent in {}; check -datacenter",
-                    hello.datacenter, self.own.datacenter
+                    theirs.hello.datacenter, self.own.datacenter
                 ),
-                Ok((_, hello)) if needs_leader && hello.leader.is_empty() => {
-                    "it knows no leader".to_owned()
-                }
-                Ok((link, hello)) => {
-                    return Ok(Dialled {
-                        address,
+                Ok((link, theirs)) => {
+                    let dialled = Dialled {
                         link,
-                        hello,
-                    });
+                        answer: ServerAnswer::of(address, &theirs),
+                        has_leader: !theirs.hello.leader.is_empty(),
+                        warning: None,
+                    };
+                    if is_wanted(&dialled) {
+                        return Ok(dialled);
+                    }
+                    round.others.push(dialled);
+                    continue;
+                }
+                Err(why) if may_be_clients && why.starts_with("Connection refused") => {
+                    format!("{why}; {ONLY_SERVERS}")
                 }
                 Err(why) => why,
             };
-            reasons.push(format!("{address}: {why}"));
+            round.failures.push(format!("{address}: {why}"));
         }
-        if reasons.is_empty() {
-            return Err("no address to join; use -retry-join or `curia join`".to_owned());
-        }
-        reasons.sort();
-        Err(reasons.join("; "))
+        Err(round)
     }
+}
+
+/// Asks a server of another cluster, without a token. One of release 0.2 does not know the route.
+async fn has_restored_node(link: &Link, id: &str) -> bool {
+    let request = LinkRequest::internal("restored", Bytes::new(), true);
+    let asked = async {
+        let id = Bytes::copy_from_slice(id.as_bytes());
+        let mut body = open(link, &request, id.into()).await.ok()?;
+        body.whole("false".len()).await.ok()
+    };
+    let late = async {
+        sleep(DIAL_TIMEOUT).await;
+        None
+    };
+    asked.or(late).await.is_some_and(|answer| answer == "true")
+}
+
+fn shuffled(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+    let mut addresses = addresses.to_vec();
+    addresses.sort_by_cached_key(|_| random_u64());
+    addresses
 }

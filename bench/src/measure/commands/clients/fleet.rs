@@ -4,6 +4,7 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
+    pin::Pin,
     rc::Rc,
     sync::{
         Arc,
@@ -13,7 +14,10 @@ use std::{
     time::Duration,
 };
 
-use curia_membership::{Directory, LinkDetails};
+use curia_membership::{
+    Directory, LinkDetails,
+    clients::{KnownServers, advice::AclMode},
+};
 use curia_registry::tokens::Tokens;
 use curia_runtime::{security::Security, startup_watchdog::StartupWatchdog};
 use curia_server::{
@@ -94,7 +98,15 @@ impl LocalAgent for Idle {
     }
     fn admitted(&self) {}
     fn event(&self, _: &[u8]) {}
-    fn servers_changed(&self, _: &[String]) {}
+    fn acl_mode(&self) -> AclMode {
+        AclMode::Disabled
+    }
+    fn store(&self, _: &KnownServers) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(async {})
+    }
+    fn was_deleted(&self) -> Pin<Box<dyn Future<Output = bool> + '_>> {
+        Box::pin(async { false })
+    }
 }
 
 fn connector(number: u32, first: SocketAddr) -> Connector {

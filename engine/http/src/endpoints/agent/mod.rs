@@ -1,4 +1,4 @@
-//! `/v1/agent/…` and `/v1/event/…`: requests that the receiving server handles itself.
+//! `/v1/agent/…` and `/v1/event/…`: requests that the receiving agent handles itself.
 //!
 //! Registrations go to the server's agent, which runs on one executor. Responses that describe the server are
 //! built here. Status codes and texts are Consul's.
@@ -12,6 +12,7 @@ mod monitor;
 use bytes::Bytes;
 use curia_config::acl::Secret;
 use curia_gateway::Gateway;
+use curia_membership::clients::Standing;
 use curia_registry::{
     events::UserEvent,
     local::{AgentError, CheckDefinition, ServiceDefinition, Status},
@@ -35,6 +36,7 @@ use crate::{
 
 const X_CONSUL_CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 const X_CONSUL_REASON: HeaderName = HeaderName::from_static("x-consul-reason");
+const X_CURIA_WARNING: HeaderName = HeaderName::from_static("x-curia-warning");
 
 pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
     let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
@@ -73,13 +75,13 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
                 reason,
                 token,
             };
-            ask(call, request).await
+            register(call, request).await
         }
         ("service", _) => service(call, argument).await,
         ("maintenance", _) => {
             let (on, reason) = maintenance(&call)?;
             let token = call.brought().to_owned();
-            ask(call, AgentRequest::MaintainNode { on, reason, token }).await
+            register(call, AgentRequest::MaintainNode { on, reason, token }).await
         }
         ("check", "register") => register_check(call).await,
         ("check", "deregister") => {
@@ -114,6 +116,18 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, request: AgentRequest) -> Outcom
     replied(&call, reply)
 }
 
+/// As [`ask`], with a warning if the servers keep this agent's registrations out of the catalog.
+async fn register<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
+    let gateway = &call.context.gateway;
+    let reply = ask(call, request).await?;
+    let Standing::Forbidden(why) = gateway.standing() else {
+        return Ok(reply);
+    };
+    let printable = why.replace(|letter| !matches!(letter, ' '..='~'), "?");
+    let warning = HeaderValue::try_from(printable).expect("printable ASCII");
+    Ok(reply.header(X_CURIA_WARNING, warning))
+}
+
 fn replied<G: Gateway>(call: &Call<'_, G>, reply: AgentReply) -> Outcome<G> {
     match reply {
         AgentReply::Done => Ok(Reply::new(StatusCode::OK, Content::Empty)),
@@ -143,16 +157,23 @@ fn replied<G: Gateway>(call: &Call<'_, G>, reply: AgentReply) -> Outcome<G> {
             };
             Err(HttpError::new(status, error.to_string()))
         }
-        AgentReply::NotKept(why) => Err(HttpError::internal(format!(
-            "applied, but not persisted for a restart of this server: {why}; retrying"
-        ))),
+        AgentReply::NotKept(why) => {
+            let kind = if call.context.info.is_client {
+                "agent"
+            } else {
+                "server"
+            };
+            Err(HttpError::internal(format!(
+                "applied, but not persisted for a restart of this {kind}: {why}; retrying"
+            )))
+        }
         AgentReply::TokenNotKept(why) => Err(HttpError::internal(format!(
             "failed to persist tokens: {why}; the token was not changed"
         ))),
         AgentReply::Events { .. } | AgentReply::Owner(_) => Err(HttpError::internal(
             "internal error: the answer to another request",
         )),
-        AgentReply::Gone => Err(HttpError::internal("this server's agent does not answer")),
+        AgentReply::Gone => Err(HttpError::internal("the agent does not answer")),
     }
 }
 
@@ -177,7 +198,7 @@ async fn register_service<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         definition: Box::new(definition),
         replace,
     };
-    ask(call, request).await
+    register(call, request).await
 }
 
 async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
@@ -189,7 +210,7 @@ async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     auth::check_check(&call.context.gateway, &principal, node, id, service_id).await?;
     definition.bring(call.brought());
     let definition = Box::new(definition);
-    ask(call, AgentRequest::RegisterCheck { definition }).await
+    register(call, AgentRequest::RegisterCheck { definition }).await
 }
 
 /// Has this server use another token itself.

@@ -1,0 +1,470 @@
+//! A client agent's record of its cluster, and the rules for the servers that it may attach to.
+//!
+//! An address does not identify a cluster: a wiped server with `-bootstrap` answers at its old address as a new,
+//! empty one. So a client attaches only to the cluster that it knows, and takes another only on evidence that it
+//! replaces that one. Time is no such evidence.
+//!
+//! ```text
+//! known-servers    10.0.0.1:8300          the peer set, one address per line
+//!                  cluster UUID EPOCH     the client's cluster; the recovery epoch is hexadecimal
+//!                  former UUID EPOCH      a cluster that it has left, oldest first
+//! ```
+//!
+//! Other lines are ignored. Release 0.2 writes and reads only the addresses.
+
+use core::{fmt, net::SocketAddr};
+
+use wire::{ClusterId, Member, Uuid};
+
+use crate::Greeting;
+
+/// The name of the file in the data directory.
+pub const KNOWN_SERVERS_FILE: &str = "known-servers";
+/// Clusters that a client remembers having left.
+const FORMER_CLUSTERS_MAX: usize = 16;
+
+/// A cluster between two outage recoveries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Incarnation {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// Its [recovery epoch](crate::recovery), whose upper half counts the recoveries.
+    pub epoch: u64,
+}
+
+impl Incarnation {
+    fn is_older_than(&self, other: &Self) -> bool {
+        self.cluster == other.cluster && self.epoch >> 32 < other.epoch >> 32
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (cluster, epoch) = text.split_once(' ')?;
+        Some(Self {
+            cluster: Uuid::parse(cluster)?,
+            epoch: u64::from_str_radix(epoch, 16).ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Incarnation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.epoch {
+            0 => write!(f, "cluster {}", self.cluster),
+            epoch => write!(f, "cluster {} (recovery epoch {epoch:x})", self.cluster),
+        }
+    }
+}
+
+/// What a server has told a client that dialled it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerAnswer {
+    /// The address that was dialled.
+    pub address: SocketAddr,
+    /// The address that the server advertises.
+    pub advertised: SocketAddr,
+    /// Its cluster.
+    pub incarnation: Incarnation,
+    /// The addresses of its peer set.
+    pub members: Vec<SocketAddr>,
+    /// The addresses of the servers that its cluster has removed last.
+    pub departed: Vec<SocketAddr>,
+    /// Whether its catalog has the client's node from a snapshot restore.
+    pub has_restored_node: bool,
+}
+
+impl ServerAnswer {
+    /// Reads the greeting of the server at `address`.
+    pub fn of(address: SocketAddr, greeting: &Greeting) -> Self {
+        let sets = greeting.details.iter().flat_map(|it| it.peer_sets());
+        let system = sets.flatten().next().unwrap_or_default();
+        let address_of = |member: &Member| member.address.parse().ok();
+        let (hello, departed) = (&greeting.hello, system.departed.iter());
+        Self {
+            address,
+            advertised: hello.address.parse().unwrap_or(address),
+            incarnation: Incarnation {
+                cluster: hello.cluster_id,
+                epoch: system.epoch,
+            },
+            members: hello.members.iter().filter_map(address_of).collect(),
+            departed: departed.filter_map(|it| address_of(&it.member)).collect(),
+            has_restored_node: false,
+        }
+    }
+
+    fn is_from(&self, address: &SocketAddr) -> bool {
+        [self.address, self.advertised].contains(address)
+    }
+
+    /// How many of `addresses` are, or were, servers of this answer's cluster.
+    fn lists(&self, addresses: &[SocketAddr]) -> usize {
+        let is_listed = |it: &&SocketAddr| {
+            self.is_from(it) || self.members.contains(it) || self.departed.contains(it)
+        };
+        addresses.iter().filter(is_listed).count()
+    }
+}
+
+/// The server that a client takes although it does not recognise its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Choice {
+    /// The position of its answer.
+    pub at: usize,
+    /// What the operator must be told.
+    pub warning: Option<String>,
+}
+
+/// What a client remembers of its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KnownServers {
+    /// `None` before the first attachment, and from a file of release 0.2.
+    own: Option<Incarnation>,
+    former: Vec<Incarnation>,
+    servers: Vec<SocketAddr>,
+}
+
+impl KnownServers {
+    /// Reads the file.
+    pub fn parse(text: &str) -> Self {
+        let mut known = Self::default();
+        for line in text.lines().map(str::trim) {
+            match line.split_once(' ') {
+                Some(("cluster", rest)) => known.own = Incarnation::parse(rest),
+                Some(("former", rest)) => known.former.extend(Incarnation::parse(rest)),
+                _ => known.servers.extend(line.parse::<SocketAddr>()),
+            }
+        }
+        known
+    }
+
+    /// The content of the file.
+    pub fn encode(&self) -> String {
+        let line = |word, it: &Incarnation| format!("{word} {} {:x}\n", it.cluster, it.epoch);
+        let servers = self.servers.iter().map(|address| format!("{address}\n"));
+        let own = self.own.iter().map(|it| line("cluster", it));
+        let former = self.former.iter().map(|it| line("former", it));
+        servers.chain(own).chain(former).collect()
+    }
+
+    /// The client's cluster, if it knows one.
+    pub fn own(&self) -> Option<Incarnation> {
+        self.own
+    }
+
+    /// The addresses of its servers.
+    pub fn servers(&self) -> &[SocketAddr] {
+        &self.servers
+    }
+
+    /// Whether the client has never had a cluster.
+    pub fn is_empty(&self) -> bool {
+        self.own.is_none() && self.servers.is_empty()
+    }
+
+    /// Whether the client may attach to this server without waiting for the other `candidates`.
+    pub fn recognises(&self, answer: &ServerAnswer, candidates: &[SocketAddr]) -> bool {
+        let theirs = &answer.incarnation;
+        match self.own {
+            Some(own) => {
+                own == *theirs || own.is_older_than(theirs) && !self.former.contains(theirs)
+            }
+            None if self.is_empty() => answer.lists(candidates) == candidates.len(),
+            None => self.is_most(answer.lists(&self.servers)),
+        }
+    }
+
+    /// Decides among `answers` after all candidates have been dialled, and none was recognised.
+    pub fn choose(&self, answers: &[ServerAnswer]) -> Option<Choice> {
+        if self.is_empty() {
+            return Self::largest(answers);
+        }
+        let eligible = || {
+            let answers = answers.iter().enumerate();
+            answers.filter(|(_, answer)| !self.is_outdated(&answer.incarnation))
+        };
+        let take = |(at, answer): (usize, &ServerAnswer), why: &str| Choice {
+            at,
+            warning: Some(format!(
+                "this agent moves to {} at {}, because {} does not answer and {why}",
+                answer.incarnation,
+                answer.address,
+                self.own_name()
+            )),
+        };
+        let has_most_servers = |(_, answer): &(usize, &ServerAnswer)| {
+            let same = || (answers.iter()).filter(|it| it.incarnation == answer.incarnation);
+            let servers = self.servers.iter();
+            self.is_most(servers.filter(|at| same().any(|it| it.is_from(at))).count())
+        };
+        if let Some(found) = eligible().find(has_most_servers) {
+            return Some(take(found, "most of its servers belong to that one now"));
+        }
+        // A cluster that the client has been in had its node before, so the node shows no replacement.
+        let is_restored = |(_, answer): &(usize, &ServerAnswer)| {
+            let mut visited = self.own.iter().chain(&self.former);
+            answer.has_restored_node && visited.all(|it| it.cluster != answer.incarnation.cluster)
+        };
+        if let Some(found) = eligible().find(is_restored) {
+            return Some(take(found, "that one has this node from a restore"));
+        }
+        // Without an identity, a cluster whose servers all have new addresses looks like this.
+        let has_moved = |(_, answer): &(usize, &ServerAnswer)| {
+            self.own.is_none() && answer.lists(&self.servers) == 0
+        };
+        let found = eligible().find(has_moved)?;
+        Some(take(found, "the identity of that cluster is not recorded"))
+    }
+
+    /// Decides among `answers` for a client that has no preference: the cluster with the most servers.
+    pub fn largest(answers: &[ServerAnswer]) -> Option<Choice> {
+        let (at, best) = (answers.iter().enumerate().rev()).max_by_key(|(_, answer)| {
+            let same = (answers.iter()).filter(|it| it.incarnation == answer.incarnation);
+            let is_newest =
+                (answers.iter()).all(|it| !answer.incarnation.is_older_than(&it.incarnation));
+            (is_newest, answer.members.len(), same.count())
+        })?;
+        let other = answers.iter().find(|it| it.incarnation != best.incarnation);
+        let warning = other.map(|other| {
+            format!(
+                "the addresses to join belong to different clusters: this agent takes {} at {}, and not {} at {}; \
+                 `curia join ADDRESS` moves it",
+                best.incarnation, best.address, other.incarnation, other.address
+            )
+        });
+        Some(Choice { at, warning })
+    }
+
+    /// Why the client does not attach to a server that it has neither recognised nor chosen.
+    pub fn refusal(&self, answer: &ServerAnswer) -> String {
+        let (address, theirs) = (answer.address, answer.incarnation);
+        let what = match self.is_outdated(&theirs) {
+            true => "from before an outage recovery",
+            false => "which is another cluster",
+        };
+        format!(
+            "{address}: it is in {theirs}, {what}, and this agent stays with {}; to move the agent there, run \
+             `curia join {address}` on it, or delete {KNOWN_SERVERS_FILE} in its data directory",
+            self.own_name()
+        )
+    }
+
+    /// Takes the peer set from the server that the client is attached to. A recovery of the client's cluster
+    /// counts only once it has a leader: until then it may be given up, or repeated with other servers.
+    pub fn learn(&mut self, theirs: Incarnation, servers: Vec<SocketAddr>, has_leader: bool) {
+        if has_leader || !self.own.is_some_and(|own| own.is_older_than(&theirs)) {
+            self.adopt(theirs, servers);
+        }
+    }
+
+    /// Makes a cluster the client's own.
+    pub fn adopt(&mut self, theirs: Incarnation, servers: Vec<SocketAddr>) {
+        self.former.extend(self.own.replace(theirs));
+        self.former.retain(|former| *former != theirs);
+        let surplus = self.former.len().saturating_sub(FORMER_CLUSTERS_MAX);
+        self.former.drain(..surplus);
+        self.servers = servers;
+    }
+
+    fn is_most(&self, servers: usize) -> bool {
+        2 * servers > self.servers.len()
+    }
+
+    fn is_outdated(&self, theirs: &Incarnation) -> bool {
+        let mut visited = self.own.iter().chain(&self.former);
+        visited.any(|it| theirs.is_older_than(it))
+    }
+
+    fn own_name(&self) -> String {
+        let unnamed = || format!("the cluster in {KNOWN_SERVERS_FILE}");
+        self.own.map_or_else(unnamed, |own| own.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: Incarnation = incarnation(0xa, 0, 0);
+    const A1: Incarnation = incarnation(0xa, 1, 7);
+    /// Another recovery from `A`, with other servers.
+    const A1_OTHER: Incarnation = incarnation(0xa, 1, 3);
+    const A2: Incarnation = incarnation(0xa, 2, 1);
+    const B: Incarnation = incarnation(0xb, 0, 0);
+    const C: Incarnation = incarnation(0xc, 0, 0);
+
+    const fn incarnation(cluster: u8, recoveries: u64, hash: u64) -> Incarnation {
+        Incarnation {
+            cluster: Uuid([cluster; 16]),
+            epoch: recoveries << 32 | hash,
+        }
+    }
+
+    fn addresses(hosts: &[u8]) -> Vec<SocketAddr> {
+        let address = |host: &u8| SocketAddr::from(([10, 0, 0, *host], 8300));
+        hosts.iter().map(address).collect()
+    }
+
+    fn answer(host: u8, incarnation: Incarnation, members: &[u8]) -> ServerAnswer {
+        let address = addresses(&[host])[0];
+        ServerAnswer {
+            address,
+            advertised: address,
+            incarnation,
+            members: addresses(members),
+            departed: Vec::new(),
+            has_restored_node: false,
+        }
+    }
+
+    /// The answers of all servers of a cluster.
+    fn all(incarnation: Incarnation, members: &[u8]) -> Vec<ServerAnswer> {
+        let of = |host: &u8| answer(*host, incarnation, members);
+        members.iter().map(of).collect()
+    }
+
+    fn restored(incarnation: Incarnation) -> Vec<ServerAnswer> {
+        vec![ServerAnswer {
+            has_restored_node: true,
+            ..answer(9, incarnation, &[9])
+        }]
+    }
+
+    /// A client that has been in these clusters in turn, each with the servers 1, 2 and 3.
+    fn after(history: &[Incarnation]) -> KnownServers {
+        let mut known = KnownServers::default();
+        for incarnation in history {
+            known.adopt(*incarnation, addresses(&[1, 2, 3]));
+        }
+        known
+    }
+
+    /// The cluster that a search ends with, and whether with a warning.
+    fn search(known: &KnownServers, answers: &[ServerAnswer]) -> Option<(Incarnation, bool)> {
+        let candidates: Vec<_> = answers.iter().map(|it| it.address).collect();
+        if let Some(own) = answers.iter().find(|it| known.recognises(it, &candidates)) {
+            return Some((own.incarnation, false));
+        }
+        let choice = known.choose(answers)?;
+        Some((answers[choice.at].incarnation, choice.warning.is_some()))
+    }
+
+    #[test]
+    fn a_client_takes_another_cluster_only_on_evidence_that_it_replaces_its_own() {
+        let own = || vec![answer(3, A, &[1, 2, 3])];
+        let (stays, moves) = (|it| Some((it, false)), |it| Some((it, true)));
+        let mut twice = all(B, &[1]);
+        twice.push(ServerAnswer {
+            address: addresses(&[8])[0],
+            ..twice[0].clone()
+        });
+        #[rustfmt::skip]
+        let rows = [
+            ("nobody answers", vec![A], vec![], None),
+            ("own cluster", vec![A], own(), stays(A)),
+            ("own cluster at new addresses", vec![A], all(A, &[7]), stays(A)),
+            ("one wiped server", vec![A], all(B, &[1]), None),
+            ("one wiped server at two addresses", vec![A], twice, None),
+            ("one server that lists the others", vec![A], vec![answer(1, B, &[1, 2, 3])], None),
+            ("two wiped servers, each alone", vec![A], [all(B, &[1]), all(C, &[2])].concat(), None),
+            ("a large cluster elsewhere", vec![A], all(B, &[1, 7, 8, 9]), None),
+            ("rebuilt in place", vec![A], all(B, &[1, 2]), moves(B)),
+            ("rebuilt, and own answers", vec![A], [all(B, &[1, 2]), own()].concat(), stays(A)),
+            ("restored elsewhere", vec![A], restored(B), moves(B)),
+            ("restored, and own answers", vec![A], [restored(B), own()].concat(), stays(A)),
+            ("a former cluster with the node", vec![A, B], restored(A), None),
+            ("a former cluster back in place", vec![A, B], all(A, &[1, 2, 3]), moves(A)),
+            ("recovered", vec![A], all(A1, &[1]), stays(A1)),
+            ("recovered twice", vec![A], all(A2, &[1]), stays(A2)),
+            ("left out of a recovery", vec![A1], all(A, &[1, 2, 3]), None),
+            ("left out, with the node", vec![A1], restored(A), None),
+            ("left out of a former cluster", vec![A1, B], all(A, &[1, 2, 3]), None),
+            ("a rival recovery", vec![A1], all(A1_OTHER, &[2]), None),
+            ("a rival recovery of most", vec![A1], all(A1_OTHER, &[2, 3]), moves(A1_OTHER)),
+            ("a recovery that was left by a join", vec![A1, A], all(A1, &[1]), None),
+        ];
+        for (case, history, answers, wanted) in rows {
+            assert_eq!(search(&after(&history), &answers), wanted, "{case}");
+        }
+    }
+
+    #[test]
+    fn half_of_the_servers_are_not_most() {
+        let mut known = KnownServers::default();
+        known.adopt(A, addresses(&[1, 2]));
+        assert_eq!(search(&known, &all(B, &[1])), None);
+        known.adopt(A, addresses(&[1]));
+        assert_eq!(search(&known, &all(B, &[1])), Some((B, true)));
+    }
+
+    #[test]
+    fn a_file_of_release_0_2_identifies_the_cluster_by_its_addresses() {
+        let known = KnownServers::parse("10.0.0.1:8300\n10.0.0.2:8300\n10.0.0.3:8300\n");
+        assert_eq!(known.servers(), addresses(&[1, 2, 3]));
+        let shrunk = ServerAnswer {
+            departed: addresses(&[2, 3]),
+            ..answer(1, A, &[1])
+        };
+        for (answers, wanted) in [
+            (vec![answer(2, A, &[1, 2, 3])], Some((A, false))),
+            (vec![answer(4, A, &[2, 3, 4])], Some((A, false))),
+            (vec![shrunk], Some((A, false))),
+            (all(B, &[1]), None),
+            (restored(B), Some((B, true))),
+            (all(A, &[7, 8, 9]), Some((A, true))),
+        ] {
+            assert_eq!(search(&known, &answers), wanted, "{answers:?}");
+        }
+    }
+
+    #[test]
+    fn a_new_client_takes_the_largest_cluster_and_names_any_other() {
+        let own = || vec![answer(2, A, &[1, 2, 3])];
+        for (answers, wanted) in [
+            (all(B, &[1]), (B, false)),
+            ([all(B, &[7]), own()].concat(), (A, true)),
+            ([all(B, &[1]), own()].concat(), (A, false)),
+            ([own(), all(A1, &[7])].concat(), (A1, true)),
+            ([all(B, &[7]), all(C, &[8])].concat(), (B, true)),
+        ] {
+            let found = search(&KnownServers::default(), &answers);
+            assert_eq!(found, Some(wanted), "{answers:?}");
+        }
+    }
+
+    #[test]
+    fn a_recovery_is_remembered_once_it_has_a_leader() {
+        let mut known = after(&[A]);
+        known.learn(A1, addresses(&[1]), false);
+        assert_eq!(known, after(&[A]));
+        known.learn(A1, addresses(&[1]), true);
+        assert_eq!(known.own(), Some(A1));
+        let refusal = known.refusal(&answer(2, A, &[1, 2, 3]));
+        for part in ["before an outage", "curia join 10.0.0.2", "known-servers"] {
+            assert!(refusal.contains(part), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn the_file_keeps_everything_and_release_0_2_finds_its_addresses() {
+        let known = after(&[B, A1]);
+        let text = known.encode();
+        assert_eq!(
+            text,
+            "10.0.0.1:8300\n10.0.0.2:8300\n10.0.0.3:8300\n\
+             cluster 0a0a0a0a-0a0a-0a0a-0a0a-0a0a0a0a0a0a 100000007\n\
+             former 0b0b0b0b-0b0b-0b0b-0b0b-0b0b0b0b0b0b 0\n"
+        );
+        assert_eq!(KnownServers::parse(&text), known);
+        let edited = format!("later field\n{}", text.replace('\n', "\r\n"));
+        assert_eq!(KnownServers::parse(&edited), known);
+        let parsed = text.lines().filter_map(|line| line.parse().ok());
+        assert_eq!(parsed.collect::<Vec<SocketAddr>>(), known.servers());
+    }
+
+    #[test]
+    fn the_oldest_former_clusters_are_forgotten() {
+        let history: Vec<_> = (0..20).map(|cluster| incarnation(cluster, 0, 0)).collect();
+        let former = after(&history).former;
+        assert_eq!(former, history[19 - FORMER_CLUSTERS_MAX..19]);
+    }
+}
