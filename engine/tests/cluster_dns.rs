@@ -264,6 +264,107 @@ fn other_names_go_to_the_first_recursor_that_answers() {
 }
 
 #[test]
+fn addresses_in_any_spelling_and_names_of_any_bytes_resolve_if_the_token_may_read_them() {
+    let group = guarded(1, json!({}));
+    let server = &group[0];
+    let rules = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }
+        node "hidden" { policy = "deny" }"#;
+    let token = bearer(server, "dns", rules);
+    let body = json!({ "Token": token }).to_string();
+    assert_eq!(put(server, "/v1/agent/token/dns", ROOT, body).status, 200);
+    let mut clients = Group::empty();
+    let flags = [
+        "-server=false".to_owned(),
+        "-node=client".to_owned(),
+        format!("-retry-join={}", server.ip),
+        format!(r#"-hcl=acl {{ enabled = true tokens {{ agent = "{ROOT}" dns = "{token}" }} }}"#),
+    ];
+    clients.add_plain(&flags).start();
+    for (node, address, service, service_address) in [
+        ("long", "2001:0DB8:0:0::1", "a/b", "::FFFF:a00:15"),
+        ("similar", "2001:db8:1::", "dotted", "64:ff9b::10.0.0.5"),
+        ("rack/1", "::ffff:10.0.0.3", "web", "10.0.0.23"),
+        ("hidden", "10.0.0.2", "db", "10.0.0.22"),
+        ("hidden", "10.0.0.2", "secret", "10.0.0.23"),
+    ] {
+        let tags = ["a/b", "a b", "a\tb", "?%#"];
+        let service = json!({"Service": service, "Address": service_address, "Tags": tags});
+        register(
+            server,
+            json!({"Node": node, "Address": address, "Service": service}),
+        );
+    }
+    let web = &["10.0.0.23"][..];
+    for agent in [server, &clients[0]] {
+        for (question, data) in [
+            ("-x 2001:db8::1", &["long.node.dc1.consul."][..]),
+            ("-x 2001:db8:1::", &["similar.node.dc1.consul."]),
+            ("-x 2001:db8::1:0", &[]),
+            ("-x 10.0.0.3", &["rack/1.node.dc1.consul."]),
+            ("-x 10.0.0.21", &["a/b.service.dc1.consul."]),
+            ("-x 64:ff9b::a00:5", &["dotted.service.dc1.consul."]),
+            ("-x 10.0.0.23", &["web.service.dc1.consul."]),
+            ("-x 10.0.0.22", &[]),
+            ("-x 10.0.0.2", &[]),
+            ("rack/1.node.consul", &["10.0.0.3"]),
+            ("a/b.service.consul", &["10.0.0.21"]),
+            ("a/b.web.service.consul", web),
+            (r"a\032b.web.service.consul", web),
+            (r"a\009b.web.service.consul", web),
+            ("?%#.web.service.consul", web),
+            ("web/.service.consul", &[]),
+            ("/web.service.consul", &[]),
+            (r"a\194\160b.service.consul", &[]),
+            (r"web\000.service.consul", &[]),
+            (r"long\000.node.consul", &[]),
+            (r"a\000.query.consul", &[]),
+            (r"\255.web.service.consul", &[]),
+        ] {
+            let status = if data.is_empty() {
+                "NXDOMAIN"
+            } else {
+                "NOERROR"
+            };
+            let response = wait_for_dns(agent, question, status, data);
+            let has_soa = response.authorities.iter().any(|it| it.contains("SOA"));
+            assert_eq!(has_soa, data.is_empty(), "{}", response.text);
+        }
+    }
+
+    let mapped = json!({"Name": "mapped", "Address": "::ffff:10.0.0.9"}).to_string();
+    assert_eq!(
+        put(server, "/v1/agent/service/register", ROOT, mapped).status,
+        200
+    );
+    let mapped = get(server, "/v1/agent/service/mapped", ROOT).json();
+    assert!(
+        mapped["TaggedAddresses"]["lan_ipv4"].is_object(),
+        "{mapped}"
+    );
+    for node in ["long", "similar", "rack/1"] {
+        register(
+            server,
+            json!({"Node": node, "SkipNodeUpdate": true, "Service": {"Service": "near"}}),
+        );
+    }
+    create_query(
+        server,
+        json!({"Name": "near", "Service": {"Service": "near", "Near": "_ip"}}),
+    );
+    for _ in 0..8 {
+        let text = dig(server, "near.query.consul SRV +subnet=2001:db8::1/128").text;
+        let first = text
+            .split("ANSWER SECTION:\n")
+            .nth(1)
+            .and_then(|it| it.lines().next());
+        assert!(
+            first.is_some_and(|it| it.ends_with("long.node.dc1.consul.")),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn lookups_have_the_rights_of_the_dns_token_or_else_of_the_default_token() {
     let group = guarded(1, json!({}));
     let server = &group[0];

@@ -52,6 +52,8 @@ pub(crate) struct Group {
     pub(crate) extras: Vec<Encoded>,
     /// The host name in its CNAME or SRV record, whose addresses are yet to be looked up.
     pub(crate) alias: Option<Name>,
+    /// The records of that host name. A response has as many of them as fit after all groups.
+    pub(crate) of_alias: Vec<Encoded>,
 }
 
 impl Group {

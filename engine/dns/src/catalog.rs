@@ -12,9 +12,12 @@ use curia_gateway::{
 };
 use curia_link::LinkBody;
 use curia_membership::wan::NoRoute;
+use curia_syntax::go_compat::is_print;
 use http::{Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use wire::limits::DOCUMENT_BYTES_MAX;
+
+use crate::address::spellings;
 
 /// Reads the catalog for DNS.
 pub trait Catalog {
@@ -74,10 +77,12 @@ pub enum Subject<'a> {
     },
     /// A node by name; `null` if there is none.
     Node(&'a str),
-    /// The nodes with this address.
+    /// The nodes whose address may be this one. Like the next two, it can include similar addresses.
     NodesAt(IpAddr),
-    /// The names of the services that have an instance with this address.
+    /// The names of the services with an instance at this address, even on a node that the token may not read.
     ServicesAt(IpAddr),
+    /// The instances of a service at this address.
+    InstancesAt(&'a str, IpAddr),
     /// The execution of a prepared query.
     Query {
         /// Its name or id.
@@ -113,8 +118,10 @@ impl Subject<'_> {
     /// The filter expression of the read; empty for none.
     pub(crate) fn filter(&self) -> String {
         match self {
-            Self::NodesAt(ip) => format!("Address == \"{ip}\""),
-            Self::ServicesAt(ip) => format!("ServiceAddress == \"{ip}\""),
+            Self::NodesAt(ip) => format!("Address matches \"{}\"", spellings(*ip)),
+            Self::ServicesAt(ip) | Self::InstancesAt(_, ip) => {
+                format!("ServiceAddress matches \"{}\"", spellings(*ip))
+            }
             _ => String::new(),
         }
     }
@@ -122,8 +129,14 @@ impl Subject<'_> {
 
 impl Read<'_> {
     /// The path and query of the corresponding `GET` request, without the token.
-    pub(crate) fn http_target(&self) -> String {
+    ///
+    /// The HTTP API refuses a path with an unprintable character, so such a name is not found.
+    pub(crate) fn http_target(&self) -> Result<String, ReadError> {
         let escaped = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        let segment = |name: &str| match name.chars().all(is_print) {
+            true => Ok(escaped(name)),
+            false => Err(ReadError::NotFound),
+        };
         let filter = Some(self.subject.filter()).filter(|filter| !filter.is_empty());
         let mut pairs = vec![("dc", self.datacenter), ("filter", filter.as_deref())];
         let path = match self.subject {
@@ -134,17 +147,21 @@ impl Read<'_> {
             } => {
                 pairs.push(("tag", tag));
                 let kind = if connect { "connect" } else { "service" };
-                format!("health/{kind}/{}", escaped(service))
+                format!("health/{kind}/{}", segment(service)?)
             }
-            Subject::Node(node) => format!("catalog/node/{}", escaped(node)),
+            Subject::Node(node) => format!("catalog/node/{}", segment(node)?),
             Subject::NodesAt(_) => "catalog/nodes".to_owned(),
             Subject::ServicesAt(_) => "catalog/services".to_owned(),
-            Subject::Query { name, .. } => format!("query/{}/execute", escaped(name)),
+            Subject::InstancesAt(service, _) => format!("catalog/service/{}", segment(service)?),
+            Subject::Query { name, .. } => format!("query/{}/execute", segment(name)?),
         };
         pairs.push(("stale", self.stale.then_some("")));
         let pairs = pairs.into_iter();
         let pairs = pairs.filter_map(|(name, value)| Some(format!("{name}={}", escaped(value?))));
-        format!("/v1/{path}?{}", pairs.collect::<Vec<_>>().join("&"))
+        Ok(format!(
+            "/v1/{path}?{}",
+            pairs.collect::<Vec<_>>().join("&")
+        ))
     }
 }
 

@@ -26,14 +26,14 @@ pub struct ClientCatalog<G> {
 
 impl<G: Gateway> Catalog for ClientCatalog<G> {
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
-        let request = LinkRequest::new(Method::GET, read.http_target());
-        let mut request = request.with_token(read.token).with_node(&self.node);
-        if let Subject::Query { client, .. } = read.subject
-            && let Ok(client) = HeaderValue::try_from(client.to_string())
-        {
-            request.headers.insert("x-forwarded-for", client);
-        }
         Box::pin(async move {
+            let request = LinkRequest::new(Method::GET, read.http_target()?);
+            let mut request = request.with_token(read.token).with_node(&self.node);
+            if let Subject::Query { client, .. } = read.subject
+                && let Ok(client) = HeaderValue::try_from(client.to_string())
+            {
+                request.headers.insert("x-forwarded-for", client);
+            }
             let response = exchange(&*self.servers, &request, self.hold).await;
             let response = response.map_err(|error| ReadError::Failed(error.to_string()))?;
             Document::from_response(response).await

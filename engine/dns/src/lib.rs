@@ -10,6 +10,7 @@
 //!   cache          answers, valid while their catalog result is unchanged
 //!   records        catalog results -> records
 //!   answer         encoded records, in the groups that are shuffled and dropped together
+//!   address        the spellings of an IP address
 //!   recursor       forwards other names
 //! catalog          the interface to the catalog
 //!   server_catalog on a server: its own state, or another datacenter
@@ -23,6 +24,7 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+mod address;
 mod answer;
 mod cache;
 mod catalog;

@@ -16,6 +16,7 @@ use hickory_proto::{
 use serde::Deserialize;
 
 use crate::{
+    address::parse_ip,
     answer::{Answer, Encoded, Group},
     catalog::ReadError,
 };
@@ -42,6 +43,14 @@ struct Service {
     tagged_addresses: BTreeMap<String, Service>,
     port: u64,
     weights: BTreeMap<String, u64>,
+}
+
+/// A row of a service's catalog result.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServiceRow {
+    service_name: String,
+    service_address: String,
 }
 
 #[derive(Deserialize)]
@@ -143,7 +152,7 @@ impl Records<'_> {
 
     /// The address that an `addr` name encodes.
     pub(crate) fn literal(&self, ip: IpAddr) -> Answer {
-        let group = self.host(&ip.to_string(), self.options.node_ttl_s);
+        let group = self.address_if_asked(ip, self.options.node_ttl_s);
         Answer::of(Vec::from_iter(group))
     }
 
@@ -152,7 +161,7 @@ impl Records<'_> {
         let ttl_s = self.options.node_ttl_s;
         let group = |Instance { node, .. }: &Instance| {
             let name = self.within(&node.node, "node")?;
-            let glue = (node.address.parse().ok()).and_then(|ip| address(&name, ip, ttl_s));
+            let glue = parse_ip(&node.address).and_then(|ip| address(&name, ip, ttl_s));
             let record = Encoded::new(self.domain, ttl_s, RData::NS(NS(name)))?;
             Some(Group {
                 extras: Vec::from_iter(glue),
@@ -184,20 +193,34 @@ impl Records<'_> {
         Encoded::new(self.domain, soa.min_ttl_s, RData::SOA(data))
     }
 
-    /// A PTR record for the first of a list of nodes.
-    pub(crate) fn node_pointer(&self, json: &[u8]) -> Result<Option<Encoded>, ReadError> {
+    /// A PTR record for the first of a list of nodes that has the address.
+    pub(crate) fn node_pointer(
+        &self,
+        json: &[u8],
+        ip: IpAddr,
+    ) -> Result<Option<Encoded>, ReadError> {
         let nodes: Vec<Node> = serde_json::from_slice(json)?;
-        Ok((nodes.iter()).find_map(|node| self.pointer(&node.node, "node")))
+        let mut there = nodes.iter().filter(|it| parse_ip(&it.address) == Some(ip));
+        Ok(there.find_map(|node| self.pointer(&node.node, "node")))
     }
 
-    /// A PTR record for the first of a map of service names.
-    pub(crate) fn service_pointer(&self, json: &[u8]) -> Result<Option<Encoded>, ReadError> {
-        let services: BTreeMap<String, serde_json::Value> = serde_json::from_slice(json)?;
-        Ok((services.keys()).find_map(|service| self.pointer(service, "service")))
+    /// A PTR record for a service, if one of a list of its instances has the address.
+    pub(crate) fn service_pointer(
+        &self,
+        json: &[u8],
+        ip: IpAddr,
+    ) -> Result<Option<Encoded>, ReadError> {
+        let rows: Vec<ServiceRow> = serde_json::from_slice(json)?;
+        let mut there = (rows.iter()).filter(|it| parse_ip(&it.service_address) == Some(ip));
+        Ok(there.find_map(|row| self.pointer(&row.service_name, "service")))
     }
 
+    /// Its target may have any bytes, as the name in a question may.
     fn pointer(&self, name: &str, kind: &str) -> Option<Encoded> {
-        Encoded::new(self.name, 0, RData::PTR(PTR(self.within(name, kind)?)))
+        let labels = name.split('.').chain([kind, self.datacenter]);
+        let relative = Name::from_labels(labels.map(str::as_bytes)).ok()?;
+        let target = relative.append_domain(self.domain).ok()?;
+        Encoded::new(self.name, 0, RData::PTR(PTR(target)))
     }
 
     fn healthy(&self, json: &[u8]) -> Result<Vec<Instance>, ReadError> {
@@ -247,7 +270,7 @@ impl Records<'_> {
         let node_name = self.within(&node.node, "node");
         let own = self.service_address(service);
         let host = own.unwrap_or(&node.address);
-        let ip: Option<IpAddr> = host.parse().ok();
+        let ip = parse_ip(host);
         let target = match (ip, own, &node_name) {
             (None, ..) => host_name(host)?,
             (Some(_), None, Some(node_name)) => node_name.clone(),
@@ -266,7 +289,7 @@ impl Records<'_> {
 
     /// The A or AAAA record of an IP address if that type is asked for, or the CNAME record of a host name.
     fn host(&self, host: &str, ttl_s: u32) -> Option<Group> {
-        let Ok(ip) = host.parse() else {
+        let Some(ip) = parse_ip(host) else {
             let alias = host_name(host)?;
             let record = Encoded::new(self.name, ttl_s, RData::CNAME(CNAME(alias.clone())))?;
             return Some(Group {
@@ -274,13 +297,17 @@ impl Records<'_> {
                 ..Group::of(record)
             });
         };
+        self.address_if_asked(ip, ttl_s)
+    }
+
+    fn address_if_asked(&self, ip: IpAddr, ttl_s: u32) -> Option<Group> {
         let record = address(self.name, ip, ttl_s)?;
         (self.kind == record.kind || self.kind == RecordType::ANY).then(|| Group::of(record))
     }
 
     /// The tagged address that stands in for `address` when the other IP version is asked for.
     fn other_version(&self, address: &str) -> Option<&'static str> {
-        match (self.kind, address.parse().ok()?) {
+        match (self.kind, parse_ip(address)?) {
             (RecordType::A, IpAddr::V6(_)) => Some("lan_ipv4"),
             (RecordType::AAAA, IpAddr::V4(_)) => Some("lan_ipv6"),
             _ => None,

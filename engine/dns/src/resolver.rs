@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     net::IpAddr,
     rc::Rc,
     sync::Arc,
@@ -22,6 +23,7 @@ use hickory_proto::{
     op::{Message, Query, ResponseCode},
     rr::{DNSClass, Name, RecordType},
 };
+use serde::de::IgnoredAny;
 
 use crate::{
     answer::{Answer, Encoded, Group, Random},
@@ -38,6 +40,8 @@ use crate::{
 pub(crate) const ALIASES_MAX: usize = 8;
 /// Length of a chain of CNAME records within the domain that is followed, as in Consul.
 pub(crate) const ALIAS_DEPTH_MAX: usize = 3;
+/// Services with an instance at the address that one PTR lookup searches for a visible instance.
+pub(crate) const POINTER_SERVICES_MAX: usize = 64;
 /// With `use_cache`: how long an answer is used without a read, and how long a read may then take.
 pub(crate) const CACHE_REFRESH: Duration = Duration::from_secs(1);
 /// A read counts as stale when its server has not heard from the leader for this long, as in Consul.
@@ -138,6 +142,7 @@ impl Resolver {
             }
             Err(ReadError::Failed(why)) => return self.fail(requests, &why),
         };
+        let answer = resolution.with_soa(route, answer);
         let timed = match route {
             Route::Domain(_) => Some(Timed::DnsDomainQuery),
             Route::Reverse(_) => Some(Timed::DnsPtrQuery),
@@ -209,30 +214,41 @@ impl Resolution<'_> {
     }
 
     async fn in_domain(&self, question: &Question) -> Found {
-        let found = match question.kind {
+        match question.kind {
             RecordType::SOA | RecordType::NS => Box::pin(self.authorities(question)).await,
             _ => self.look_up(question, ALIAS_DEPTH_MAX).await,
-        };
-        let (code, per_client) = match found {
-            Ok(answer) if answer.groups.is_empty() => (answer.code, answer.per_client),
-            Err(ReadError::NotFound) => (ResponseCode::NXDomain, false),
-            found => return found,
-        };
-        // The SOA record tells resolvers how long to cache a negative answer (RFC 2308).
-        let group = Group {
-            authorities: self.soa(question),
-            ..Group::default()
-        };
-        Ok(Rc::new(Answer {
-            code,
-            per_client,
-            ..Answer::of(vec![group])
-        }))
+        }
     }
 
-    fn soa(&self, question: &Question) -> Vec<Encoded> {
+    /// Adds the SOA record to a negative answer, which tells resolvers how long to cache it (RFC 2308).
+    fn with_soa(&self, route: &Route, answer: Rc<Answer>) -> Rc<Answer> {
+        let is_negative = answer.groups.is_empty()
+            && matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain);
+        let domain = match route {
+            Route::Domain(question) => Some(&question.domain),
+            // As in Consul, a reverse lookup has the SOA of the domain.
+            _ => self.settings.domains.first(),
+        };
+        let Some(domain) = domain.filter(|_| is_negative) else {
+            return answer;
+        };
+        let group = Group {
+            authorities: self.soa(domain),
+            ..Group::default()
+        };
+        Rc::new(Answer {
+            code: answer.code,
+            per_client: answer.per_client,
+            ..Answer::of(vec![group])
+        })
+    }
+
+    fn soa(&self, domain: &Name) -> Vec<Encoded> {
         let serial = (unix_time_ns() / 1_000_000_000) as u32;
-        Vec::from_iter(self.records(question).authority(serial))
+        Vec::from_iter(
+            self.own_records(domain, RecordType::SOA, domain)
+                .authority(serial),
+        )
     }
 
     /// The domain's NS or SOA records. As in Consul, they are the answer for any name in it.
@@ -254,7 +270,7 @@ impl Resolution<'_> {
             return Ok(servers);
         }
         let mut group = Group {
-            answers: self.soa(question),
+            answers: self.soa(&question.domain),
             ..Group::default()
         };
         for server in servers.draw(&self.resolver.random) {
@@ -327,14 +343,6 @@ impl Resolution<'_> {
             }
             (Err(error), _) => {
                 cache.remove(&key);
-                // A prepared query may have a token of its own, and another datacenter has other tokens.
-                let own = &self.resolver.sources.datacenter;
-                if matches!(error, ReadError::Denied(_))
-                    && !matches!(subject, Subject::Query { .. })
-                    && question.datacenter.as_ref().is_none_or(|name| name == own)
-                {
-                    cache.clear();
-                }
                 return Err(error);
             }
         };
@@ -376,10 +384,18 @@ impl Resolution<'_> {
             // As in Consul, `use_cache` implies `allow_stale`.
             stale: options.allow_stale || options.use_cache,
         };
-        let document = sources.catalog.read(read).await?;
+        // No cached answer may outlast the revocation of its token, even if the servers are lost next.
+        // Another datacenter, or a prepared query with its own token, can also deny a valid one.
+        let tests_token = read.datacenter.is_none() && !matches!(subject, Subject::Query { .. });
+        let forget = |error: &ReadError| {
+            if tests_token && matches!(error, ReadError::Denied(_)) {
+                self.settings.cache.clear();
+            }
+        };
+        let document = sources.catalog.read(read).await.inspect_err(forget)?;
         if read.stale && document.last_contact > options.max_stale {
             read.stale = false;
-            return sources.catalog.read(read).await;
+            return sources.catalog.read(read).await.inspect_err(forget);
         }
         if document.last_contact > STALE_COUNTED_AFTER {
             sources.meter.count(Counted::DnsStale);
@@ -398,21 +414,43 @@ impl Resolution<'_> {
         }
     }
 
-    /// The PTR record of a node with this address, or else of a service.
-    async fn pointer(&self, query: &Query, ip: IpAddr) -> Result<Option<Encoded>, ReadError> {
-        let records = Records {
-            name: query.name(),
-            kind: RecordType::PTR,
-            domain: self.settings.domains.first().ok_or(ReadError::NotFound)?,
+    /// Builds records about this datacenter.
+    fn own_records<'r>(
+        &'r self,
+        name: &'r Name,
+        kind: RecordType,
+        domain: &'r Name,
+    ) -> Records<'r> {
+        Records {
+            name,
+            kind,
+            domain,
             datacenter: &self.resolver.sources.datacenter,
             options: &self.settings.options,
-        };
-        let nodes = self.read(Subject::NodesAt(ip), None).await?.visible()?;
-        if let Some(record) = records.node_pointer(&nodes)? {
+        }
+    }
+
+    /// The PTR record of a node with this address, or else of a service.
+    async fn pointer(&self, query: &Query, ip: IpAddr) -> Result<Option<Encoded>, ReadError> {
+        let domain = self.settings.domains.first().ok_or(ReadError::NotFound)?;
+        let records = self.own_records(query.name(), RecordType::PTR, domain);
+        let visible = async |subject: Subject<'_>| self.read(subject, None).await?.visible();
+        if let Some(record) = records.node_pointer(&visible(Subject::NodesAt(ip)).await?, ip)? {
             return Ok(Some(record));
         }
-        let services = self.read(Subject::ServicesAt(ip), None).await?.visible()?;
-        records.service_pointer(&services)
+        let services = visible(Subject::ServicesAt(ip)).await?;
+        let services: BTreeMap<String, IgnoredAny> = serde_json::from_slice(&services)?;
+        // Only the list of a service's instances is filtered by the rights to their nodes.
+        for service in services.keys().take(POINTER_SERVICES_MAX) {
+            let record = match visible(Subject::InstancesAt(service, ip)).await {
+                Err(ReadError::NotFound) => None,
+                instances => records.service_pointer(&instances?, ip)?,
+            };
+            if record.is_some() {
+                return Ok(record);
+            }
+        }
+        Ok(None)
     }
 
     /// Draws the groups of an answer, and adds the addresses of the first host names among them.
@@ -423,12 +461,8 @@ impl Resolution<'_> {
             .iter_mut()
             .filter_map(|group| Some((group.alias.take()?, group)));
         for (alias, group) in aliased.take(ALIASES_MAX) {
-            let mut records = self.addresses(alias, kind, depth).await;
-            records.retain(|it| it.kind.is_ip_addr() || it.kind == RecordType::CNAME);
-            match kind {
-                RecordType::SRV => group.addresses.extend(records),
-                _ => group.answers.extend(records),
-            }
+            group.of_alias = self.addresses(alias, kind, depth).await;
+            (group.of_alias).retain(|it| it.kind.is_ip_addr() || it.kind == RecordType::CNAME);
             if started.elapsed() >= self.settings.options.recursor_timeout {
                 break;
             }
@@ -452,21 +486,29 @@ impl Resolution<'_> {
         let Ok(answer) = Box::pin(self.look_up(&question, depth)).await else {
             return Vec::new();
         };
-        // They share one group, which has to fit into a datagram.
-        let groups = answer.draw(&self.resolver.random).take(ALIASES_MAX);
-        groups.flat_map(|group| group.answers.clone()).collect()
+        let groups = answer.draw(&self.resolver.random);
+        let records = groups.flat_map(|group| group.answers.iter().chain(&group.of_alias));
+        records.cloned().collect()
     }
 
     async fn recursed(&self, name: Name, kind: RecordType) -> Option<Vec<Encoded>> {
         let mut message = Message::query();
         message.metadata.recursion_desired = true;
         message.add_query(Query::query(name, kind));
-        let request = Request::parse(&message.to_vec().ok()?, self.client, Transport::Udp).ok()?;
+        let message = message.to_vec().ok()?;
         let Resolver {
             recursors, random, ..
         } = self.resolver;
-        let response = recursors.forward(&request, &self.settings.options, random);
-        let answers = Message::from_vec(&response.await.ok()?).ok()?.answers;
+        let ask = async |transport| {
+            let request = Request::parse(&message, self.client, transport).ok()?;
+            let response = recursors.forward(&request, &self.settings.options, random);
+            Message::from_vec(&response.await.ok()?).ok()
+        };
+        let mut response = ask(Transport::Udp).await?;
+        if response.metadata.truncation {
+            response = ask(Transport::Tcp).await.unwrap_or(response);
+        }
+        let answers = response.answers;
         let encoded = answers
             .into_iter()
             .map(|it| Encoded::new(&it.name, it.ttl, it.data));

@@ -1,15 +1,19 @@
 //! Encodes an answer as the response to one request.
 //!
 //! Groups are copied from the answer until the response is full. Only owner names are compressed: to the question,
-//! or to the target of the group's SRV record.
+//! or to the target of the group's SRV or CNAME record.
 //!
-//! Invariant: a response is never longer than its client accepts, and holds only whole groups.
+//! Invariant: a response is never longer than its client accepts, and holds only whole groups, apart from the
+//! records of their host names.
 
 use ahash::AHashSet;
 use curia_config::dns::DnsOptions;
 use hickory_proto::{
     op::{Edns, Header, HeaderCounts, Metadata, ResponseCode},
-    rr::rdata::opt::{ClientSubnet, EdnsOption},
+    rr::{
+        RecordType,
+        rdata::opt::{ClientSubnet, EdnsOption},
+    },
     serialize::binary::BinEncodable,
 };
 
@@ -40,8 +44,8 @@ pub(crate) fn encode(
         _ => usize::MAX,
     };
     let mut writer = Writer::new(request, opt.len(), !options.disable_compression);
-    let sent = writer.fill(answer.draw(random).take(groups_max));
-    let is_complete = sent == answer.groups.len().min(answer.groups_max);
+    let (sent, has_aliases) = writer.fill(answer.draw(random).take(groups_max));
+    let is_complete = has_aliases && sent == answer.groups.len().min(answer.groups_max);
 
     let mut metadata = Metadata::response_from_request(&request.metadata);
     metadata.response_code = answer.code;
@@ -82,7 +86,7 @@ fn opt_record(request: &Request, answer: &Answer) -> Vec<u8> {
     edns.to_bytes().unwrap_or_default()
 }
 
-/// A group's first answer, and the offset of its end in the message. An SRV record ends with its target.
+/// A group's first answer, and the offset of its end in the message. An SRV or CNAME record ends with its target.
 type Anchor<'a> = Option<(&'a Encoded, usize)>;
 
 struct Writer<'a> {
@@ -110,9 +114,10 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes groups while they fit, then their extras while those fit. Returns the number of groups.
-    fn fill(&mut self, groups: impl Iterator<Item = &'a Group>) -> usize {
-        let (mut sent, mut extras) = (0, Vec::new());
+    /// Writes groups while they fit, then the records of their host names, then their extras. Returns the
+    /// number of groups, and whether all records of their host names fit.
+    fn fill(&mut self, groups: impl Iterator<Item = &'a Group>) -> (usize, bool) {
+        let (mut sent, mut aliases, mut extras) = (0, Vec::new(), Vec::new());
         for group in groups {
             let mut anchor = None;
             let fits = self.all_or_nothing(|writer| {
@@ -127,10 +132,15 @@ impl<'a> Writer<'a> {
                 break;
             }
             sent += 1;
+            if !group.of_alias.is_empty() {
+                aliases.push((&group.of_alias, anchor));
+            }
             if !group.extras.is_empty() {
                 extras.push((&group.extras, anchor));
             }
         }
+        let has_aliases =
+            (aliases.into_iter()).all(|(records, anchor)| self.put_alias(records, anchor));
         for (records, anchor) in extras {
             let put_all = |writer: &mut Self| {
                 (records.iter()).for_each(|record| writer.put(ADDITIONAL, record, anchor));
@@ -139,7 +149,20 @@ impl<'a> Writer<'a> {
                 break;
             }
         }
-        sent
+        (sent, has_aliases)
+    }
+
+    /// Writes the records of the host name in `anchor` while they fit. Returns whether all do.
+    fn put_alias(&mut self, records: &'a [Encoded], mut anchor: Anchor<'a>) -> bool {
+        let is_of_srv = anchor.is_some_and(|(record, _)| record.kind == RecordType::SRV);
+        let section = if is_of_srv { ADDITIONAL } else { ANSWER };
+        records.iter().all(|record| {
+            let fits = self.all_or_nothing(|writer| writer.put(section, record, anchor));
+            if section == ANSWER && record.kind == RecordType::CNAME {
+                anchor = Some((record, self.sections[ANSWER].len()));
+            }
+            fits
+        })
     }
 
     /// Undoes `write` if the message becomes too long. Returns whether it fits.
@@ -166,7 +189,8 @@ impl<'a> Writer<'a> {
             owner = self.question;
             Some(HEADER_BYTES)
         } else {
-            let anchor = anchor.filter(|(answer, _)| answer.wire.ends_with(owner));
+            let anchor =
+                anchor.filter(|(answer, _)| answer.wire[answer.owner_bytes..].ends_with(owner));
             anchor.map(|(_, end)| end.saturating_sub(owner.len()))
         };
         let out = &mut self.sections[section];

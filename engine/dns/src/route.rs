@@ -60,10 +60,11 @@ impl Route {
         let own = name
             .iter()
             .take(name.iter().count() - domain.iter().count());
-        let labels: Vec<String> = own
-            .map(|label| String::from_utf8_lossy(label).to_ascii_lowercase())
+        // The catalog's names are UTF-8.
+        let labels: Option<Vec<String>> = own
+            .map(|label| Some(str::from_utf8(label).ok()?.to_ascii_lowercase()))
             .collect();
-        let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
+        let labels: Vec<&str> = labels.iter().flatten().map(String::as_str).collect();
         let (lookup, datacenter) = lookup(&labels, kind).unwrap_or((Lookup::Nothing, None));
         Self::Domain(Box::new(Question {
             name: name.clone(),
@@ -85,15 +86,11 @@ fn reverse(name: &Name) -> Route {
         return Route::Outside;
     };
     let is_whole = network.prefix_len() == network.max_prefix_len();
-    Route::Reverse(is_whole.then(|| network.addr()))
+    Route::Reverse(is_whole.then(|| network.addr().to_canonical()))
 }
 
 /// The lookup and the datacenter of the labels before the domain.
 fn lookup<'a>(labels: &[&'a str], kind: RecordType) -> Option<(Lookup, Option<&'a str>)> {
-    // The HTTP API, which a client agent asks, could not carry these in a path.
-    if (labels.iter()).any(|label| label.contains(|c: char| c == '/' || c.is_control())) {
-        return None;
-    }
     let is_kind = |label: &str| matches!(label, "service" | "connect" | "node" | "query" | "addr");
     let implies_service = |label: &str| kind == RecordType::SRV && label.starts_with('_');
     let at = (labels.iter()).rposition(|label| is_kind(label) || implies_service(label))?;

@@ -65,6 +65,13 @@ impl<G: Gateway> ServerCatalog<G> {
             Subject::Node(node) => (About::Node { node: node.into() }, AclFilter::NodeServices),
             Subject::NodesAt(_) => (About::Nodes, AclFilter::Nodes),
             Subject::ServicesAt(_) => (About::Services, AclFilter::ServiceNames),
+            Subject::InstancesAt(service, _) => {
+                let instances = Instances {
+                    service: service.to_owned(),
+                    ..Instances::default()
+                };
+                (About::Service(instances), AclFilter::ServiceRows)
+            }
             Subject::Query { name, client } => {
                 return Box::pin(self.execute(read, name, client, &principal)).await;
             }
@@ -136,7 +143,7 @@ impl<G: Gateway> ServerCatalog<G> {
             datacenter: None,
             ..read
         };
-        let response = (self.wan).get(&self.gateway, datacenter, there.http_target(), read.token);
+        let response = (self.wan).get(&self.gateway, datacenter, there.http_target()?, read.token);
         Document::from_response(response.await?).await
     }
 }

@@ -28,7 +28,7 @@ use crate::{
     records::NAME_SERVERS_MAX,
     recursor::RECURSIONS_MAX,
     request::{Request, Transport},
-    resolver::{ALIAS_DEPTH_MAX, ALIASES_MAX, CACHE_REFRESH, Resolver},
+    resolver::{ALIAS_DEPTH_MAX, ALIASES_MAX, CACHE_REFRESH, POINTER_SERVICES_MAX, Resolver},
     service::{CONNECTIONS_MAX, REQUESTS_MAX},
 };
 
@@ -46,9 +46,9 @@ struct Fake {
 
 impl Catalog for Fake {
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
-        let target = read.http_target();
-        self.reads.borrow_mut().push(target.clone());
         Box::pin(async move {
+            let target = read.http_target()?;
+            self.reads.borrow_mut().push(target.clone());
             if target.contains("/slow") {
                 sleep(PATIENCE).await;
             }
@@ -225,6 +225,112 @@ fn use_cache_outlasts_an_outage_but_not_its_max_age_or_a_denial() {
             .replace(Some(ReadError::Failed("no leader".into())));
         assert_eq!(code(&cached).await, ResponseCode::ServFail);
         assert_eq!(other().await.response_code, ResponseCode::ServFail);
+    });
+}
+
+#[test]
+fn a_denied_token_loses_the_cached_answers_of_all_names() {
+    on_executor(async || {
+        let fake = Fake::with_instances(1);
+        let resolver = fake.resolver(|it| it.use_cache = true);
+        let code = async |name| ask(&resolver, name, RecordType::A).await.response_code;
+        assert_eq!(code(WEB).await, ResponseCode::NoError);
+        fake.error
+            .replace(Some(ReadError::Denied("no token".into())));
+        assert_eq!(code("db.service.consul.").await, ResponseCode::ServFail);
+        fake.error
+            .replace(Some(ReadError::Failed("no server".into())));
+        assert_eq!(code(WEB).await, ResponseCode::ServFail);
+    });
+}
+
+#[test]
+fn an_alias_has_as_many_addresses_as_fit() {
+    on_executor(async || {
+        let host = format!("{}.service.consul", "h".repeat(46));
+        for (count, plain, fitting) in [(6, false, 6), (40, false, 25), (6, true, 4)] {
+            let host = host.clone();
+            let fake = Fake::new(move |target| match target.contains("/web") {
+                true => json!([instance(0, &host)]),
+                false => (0..count)
+                    .map(|it| instance(it, &format!("10.0.0.{it}")))
+                    .collect(),
+            });
+            let resolver = fake.resolver(|options| {
+                (options.enable_truncate, options.disable_compression) = (true, plain);
+                options.node_meta_txt = false;
+            });
+            let udp =
+                async |kind| respond(&resolver, &question(WEB, kind, None), Transport::Udp).await;
+            let response = udp(RecordType::A).await.unwrap();
+            let (alias, addresses) = response.answers.split_first().unwrap();
+            assert_eq!(
+                (addresses.len(), response.truncation),
+                (fitting, fitting < count as usize)
+            );
+            assert!(
+                addresses
+                    .iter()
+                    .all(|it| it.name.to_string() == alias.data.to_string())
+            );
+            let response = udp(RecordType::SRV).await.unwrap();
+            assert!(response.answers.len() == 1 && response.additionals.len() >= fitting - 1);
+        }
+    });
+}
+
+#[test]
+fn pointer_services_max_is_reached_and_every_negative_answer_has_a_soa() {
+    on_executor(async || {
+        let fake = Fake::new(|target| match target {
+            _ if target.contains("/catalog/services") => (0..=POINTER_SERVICES_MAX)
+                .map(|it| (format!("s{it}"), json!([])))
+                .collect(),
+            _ if target.contains("/catalog/nodes") => json!([{"Node": "n", "Address": "10.0.0.1"}]),
+            _ => json!([]),
+        });
+        let resolver = fake.resolver(|_| {});
+        for (name, kind, code, reads) in [
+            (
+                "2.0.0.10.in-addr.arpa.",
+                RecordType::PTR,
+                ResponseCode::NXDomain,
+                2 + POINTER_SERVICES_MAX,
+            ),
+            (
+                "1.0.0.10.in-addr.arpa.",
+                RecordType::A,
+                ResponseCode::NoError,
+                1,
+            ),
+            (
+                "10.in-addr.arpa.",
+                RecordType::PTR,
+                ResponseCode::NXDomain,
+                0,
+            ),
+            (WEB, RecordType::A, ResponseCode::NXDomain, 1),
+            (
+                "0a000001.addr.consul.",
+                RecordType::AAAA,
+                ResponseCode::NoError,
+                0,
+            ),
+        ] {
+            let response = ask(&resolver, name, kind).await;
+            let authorities =
+                Vec::from_iter(response.authorities.iter().map(|it| it.record_type()));
+            assert_eq!(
+                (response.response_code, response.answers.len()),
+                (code, 0),
+                "{name}"
+            );
+            assert_eq!(
+                (authorities, fake.reads.take().len()),
+                (vec![RecordType::SOA], reads),
+                "{name}"
+            );
+        }
     });
 }
 

@@ -130,10 +130,13 @@ fn near(tables: &Tables, query: &ServiceQuery, how: &Execution) -> Option<String
 }
 
 fn by_address(tables: &Tables, ip: &str) -> Option<String> {
-    let mut found = None;
+    // An IP address has several spellings.
+    let parse = |text: &str| Some(text.parse::<std::net::IpAddr>().ok()?.to_canonical());
+    let (parsed, mut found) = (parse(ip), None);
     let mut cursor = tables.nodes.view().cursor();
     while cursor.scan(|node| {
-        if !ip.is_empty() && node.address == ip {
+        let is_same = parsed.is_some() && parse(&node.address) == parsed;
+        if is_same || !ip.is_empty() && node.address == ip {
             found = Some(node.node.clone());
         }
         found.is_none()

@@ -104,7 +104,7 @@ fn tagged_addresses(fields: &Fields<'_>) -> BTreeMap<String, (String, u16)> {
 
 /// Consul's tagged addresses that follow from the service's address.
 fn add_default_addresses(service: &mut ServiceDefinition) {
-    let names = match service.address.parse::<IpAddr>() {
+    let names = match service.address.parse().map(|ip: IpAddr| ip.to_canonical()) {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"],
         Ok(IpAddr::V6(_)) => ["lan_ipv6", "wan_ipv6"],
         Err(_) => return,
