@@ -2,28 +2,22 @@
 //!
 //! It uses rustls with ring, and trusts the machine's root certificates. They are read on a worker thread
 //! when the first check needs them (`SSL_CERT_FILE` and `SSL_CERT_DIR` give their location, as for Go and
-//! OpenSSL). A check with `TLSSkipVerify` accepts any certificate, but the service must still hold that
-//! certificate's key. A handshake takes about a millisecond on the executor; at most `RUNS_IN_FLIGHT_MAX`
-//! checks run at once.
+//! OpenSSL). A check with `TLSSkipVerify` accepts any certificate. A handshake takes about a millisecond
+//! on the executor; at most `RUNS_IN_FLIGHT_MAX` checks run at once.
 
 use std::{cell::RefCell, io, net::IpAddr, rc::Rc, sync::Arc};
 
 use curia_runtime::{stream::Stream, worker_thread::WorkerThread};
-use curia_tls::verify::Verifier;
+use curia_tls::{Connector, TlsError, TlsErrorKind};
 use futures_rustls::{TlsConnector, client::TlsStream};
-use rustls::{
-    ClientConfig, Error, RootCertStore,
-    crypto::{CryptoProvider, ring},
-    pki_types::ServerName,
-};
+use rustls::pki_types::ServerName;
 
 /// The TLS configurations of checks.
 pub(crate) struct Trust {
     files: Rc<WorkerThread>,
-    provider: Arc<CryptoProvider>,
     /// Once a check has needed it.
-    verifying: RefCell<Option<Arc<ClientConfig>>>,
-    believing: RefCell<Option<Arc<ClientConfig>>>,
+    verifying: RefCell<Option<Connector>>,
+    unverified: Connector,
 }
 
 impl Trust {
@@ -31,9 +25,8 @@ impl Trust {
     pub(crate) fn new(files: Rc<WorkerThread>) -> Self {
         Self {
             files,
-            provider: Arc::new(ring::default_provider()),
             verifying: RefCell::default(),
-            believing: RefCell::default(),
+            unverified: Connector::unverified(None),
         }
     }
 
@@ -48,8 +41,8 @@ impl Trust {
     ) -> Result<TlsStream<Stream>, String> {
         let server = server_name(name)?;
         let config = match skip_verify {
-            true => self.believing()?,
-            false => self.verifying().await?,
+            true => self.unverified.config(),
+            false => self.verifying().await?.config(),
         };
         let mut config = Arc::unwrap_or_clone(config);
         config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
@@ -58,52 +51,32 @@ impl Trust {
         connected.map_err(|error| words(&error))
     }
 
-    fn believing(&self) -> Result<Arc<ClientConfig>, String> {
-        if let Some(config) = &*self.believing.borrow() {
-            return Ok(Arc::clone(config));
+    async fn verifying(&self) -> Result<Connector, String> {
+        if let Some(connector) = &*self.verifying.borrow() {
+            return Ok(connector.clone());
         }
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| format!("tls: {error}"))?;
-        let builder = builder
-            .dangerous()
-            .with_custom_certificate_verifier(Verifier::any());
-        let config = Arc::new(builder.with_no_client_auth());
-        *self.believing.borrow_mut() = Some(Arc::clone(&config));
-        Ok(config)
-    }
-
-    async fn verifying(&self) -> Result<Arc<ClientConfig>, String> {
-        if let Some(config) = &*self.verifying.borrow() {
-            return Ok(Arc::clone(config));
-        }
-        let provider = Arc::clone(&self.provider);
-        let made = self.files.run(move || machines(provider)).await;
-        let config = made.map_err(|error| format!("tls: {error}")).flatten()?;
-        *self.verifying.borrow_mut() = Some(Arc::clone(&config));
-        Ok(config)
+        let made = self.files.run(system_connector).await;
+        let connector = made.map_err(|error| format!("tls: {error}")).flatten()?;
+        *self.verifying.borrow_mut() = Some(connector.clone());
+        Ok(connector)
     }
 }
 
-/// A configuration that trusts the machine's root certificates. Blocks.
-fn machines(provider: Arc<CryptoProvider>) -> Result<Arc<ClientConfig>, String> {
+/// A connector that trusts the machine's root certificates. Blocks.
+fn system_connector() -> Result<Connector, String> {
     let found = rustls_native_certs::load_native_certs();
-    let mut roots = RootCertStore::empty();
-    let (taken, _) = roots.add_parsable_certificates(found.certs);
-    if taken == 0 {
-        let why = found.errors.first().map(|error| format!(": {error}"));
+    if found.certs.is_empty() {
+        let why = found
+            .errors
+            .first()
+            .map(|error| format!(": {}", error.context));
         return Err(format!(
             "tls: this machine has no CA certificates{}; install them (ca-certificates), \
              name them with SSL_CERT_FILE, or set TLSSkipVerify",
             why.unwrap_or_default()
         ));
     }
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| format!("tls: {error}"))?;
-    Ok(Arc::new(
-        builder.with_root_certificates(roots).with_no_client_auth(),
-    ))
+    Ok(Connector::new(found.certs, None))
 }
 
 /// A host as a certificate names it; an IPv6 address may be in brackets.
@@ -117,16 +90,19 @@ fn server_name(name: &str) -> Result<ServerName<'static>, String> {
 }
 
 fn words(error: &io::Error) -> String {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
-    match inner {
-        Some(Error::InvalidCertificate(why)) => {
-            format!("tls: failed to verify certificate: {why}")
-        }
-        Some(Error::InvalidMessage(_)) => {
-            format!("tls: first record does not look like a TLS handshake: {error}")
-        }
-        Some(other) => format!("tls: {other}"),
-        None => format!("tls: {error}"),
+    const UNVERIFIED: &str = "tls: failed to verify certificate";
+    let Some(error) = TlsError::of(error) else {
+        return format!("tls: {error}");
+    };
+    let cause = error.cause();
+    match error.kind() {
+        TlsErrorKind::UnknownAuthority => format!(
+            "{UNVERIFIED}: {cause}; name its CA in the agent's SSL_CERT_FILE, or set TLSSkipVerify"
+        ),
+        TlsErrorKind::WrongName => format!("{UNVERIFIED}: {cause}; set TLSServerName"),
+        TlsErrorKind::InvalidCertificate => format!("{UNVERIFIED}: {cause}"),
+        TlsErrorKind::NotTls => "tls: first record does not look like a TLS handshake".to_owned(),
+        _ => format!("tls: {cause}"),
     }
 }
 

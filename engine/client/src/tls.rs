@@ -45,7 +45,8 @@ impl ClientTls {
         cert_file: impl AsRef<Path>,
         key_file: impl AsRef<Path>,
     ) -> Result<Self, ClientError> {
-        let identity = Identity::load(cert_file.as_ref(), key_file.as_ref()).map_err(invalid)?;
+        let identity = Identity::load(cert_file.as_ref(), key_file.as_ref());
+        let identity = identity.and_then(Identity::for_agents).map_err(invalid)?;
         Self::load(ca_file.as_ref(), server_name, Some(identity))
     }
 

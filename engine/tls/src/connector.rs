@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use rustls::{
-    ClientConfig, ClientConnection, client::Resumption, pki_types::ServerName,
+    ClientConfig, ClientConnection,
+    client::{Resumption, danger::ServerCertVerifier},
+    pki_types::ServerName,
     sign::SingleCertAndKey,
 };
 
@@ -11,7 +13,7 @@ use crate::{
     pem::{Certificate, Identity},
     session::Session,
     settings::Endpoint,
-    verify::{Name, Verifier},
+    verify::{AnyServer, Name, ServerVerifier},
 };
 
 /// The authorities that a client trusts, and the certificate that it presents.
@@ -29,12 +31,25 @@ impl Connector {
         Self::of(&endpoint, Name::Requested)
     }
 
+    /// A connector that accepts any certificate.
+    pub fn unverified(identity: Option<Identity>) -> Self {
+        let endpoint = Endpoint {
+            identity,
+            ..Endpoint::default()
+        };
+        Self::with(&endpoint, Arc::new(AnyServer))
+    }
+
     pub(crate) fn of(endpoint: &Endpoint, name: Name) -> Self {
+        Self::with(endpoint, ServerVerifier::new(&endpoint.authorities, name))
+    }
+
+    fn with(endpoint: &Endpoint, verifier: Arc<dyn ServerCertVerifier>) -> Self {
         let builder = ClientConfig::builder_with_provider(endpoint.provider())
             .with_protocol_versions(endpoint.versions())
             .expect("the cipher suites of TLS 1.3 are always enabled")
             .dangerous()
-            .with_custom_certificate_verifier(Verifier::new(&endpoint.authorities, name));
+            .with_custom_certificate_verifier(verifier);
         let mut config = match &endpoint.identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {
@@ -44,6 +59,11 @@ impl Connector {
         };
         config.resumption = Resumption::disabled();
         Self(Arc::new(config))
+    }
+
+    /// The configuration, for a client that drives rustls itself.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.0)
     }
 
     /// Starts a session with the server of this DNS name or IP address.

@@ -6,23 +6,33 @@
 //! | file | purpose |
 //! |---|---|
 //! | `error` | explains a failed handshake and its remedy |
+//! | `der` | splits and joins DER values |
+//! | `key` | loads private keys, and describes unsupported keys |
 //! | [`pem`] | reads certificates and keys from files |
-//! | [`verify`] | verifies a server's certificate and name |
+//! | `chain` | verifies a certificate chain |
+//! | `defect` | finds out why a chain was refused |
+//! | [`verify`] | verifies the remote side's certificate and name |
 //! | `session` | encrypts and decrypts one connection |
 //! | [`nonblocking`] | adapts a session to polled sockets |
 //! | [`cluster_key`] | proves knowledge of the `encrypt` key |
 //! | `settings` | an agent's validated configuration |
 //! | `connector` | starts the sessions of a client |
 //! | `policy` | starts an agent's sessions, and decides who may connect |
+//! | `own` | verifies an agent's own certificates |
 //! | [`expiry`] | when an agent's certificates expire |
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+mod chain;
 pub mod cluster_key;
 mod connector;
+mod defect;
+mod der;
 mod error;
 pub mod expiry;
+mod key;
 pub mod nonblocking;
+mod own;
 pub mod pem;
 mod policy;
 mod session;
@@ -32,7 +42,8 @@ mod tests;
 pub mod verify;
 
 pub use connector::Connector;
-pub use error::TlsError;
+pub use error::{TlsError, TlsErrorKind};
+pub use own::Finding;
 pub use policy::{Claim, Credentials, Policy, Port};
 pub use session::{HANDSHAKE_RECORD, Session};
 pub use settings::{Endpoint, KeySettings, Settings, cipher_suite};

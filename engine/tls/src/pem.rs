@@ -9,10 +9,20 @@ use std::{
 };
 
 use rustls::{
-    Error, RootCertStore,
-    crypto::ring::sign::any_supported_type,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    pki_types::{
+        CertificateDer, PrivateKeyDer,
+        pem::{self, PemObject},
+    },
     sign::CertifiedKey,
+};
+use webpki::EndEntityCert;
+use x509_parser::parse_x509_certificate;
+
+use crate::{
+    chain::Authorities,
+    defect, der,
+    error::certificate_fault,
+    key::{self, KeyError, SUPPORTED},
 };
 
 /// One X.509 certificate.
@@ -36,14 +46,33 @@ fn wrong(path: &Path, why: impl fmt::Display) -> FileError {
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, FileError> {
-    fs::read(file).map_err(|error| wrong(file, error))
+    let text = fs::read(file).map_err(|error| wrong(file, error))?;
+    Ok(text
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(&text)
+        .to_vec())
+}
+
+fn pem_fault(error: &pem::Error) -> &'static str {
+    match error {
+        pem::Error::NoItemsFound => {
+            "the file contains none; a PEM key begins with a line such as -----BEGIN PRIVATE KEY-----"
+        }
+        pem::Error::MissingSectionEnd { .. } => {
+            "a PEM block has no -----END line; copy the whole file again"
+        }
+        pem::Error::IllegalSectionStart { .. } => {
+            "a -----BEGIN line is malformed; it must end with five dashes and a line break"
+        }
+        _ => "a PEM block is not valid Base64; copy the file again, with its line breaks",
+    }
 }
 
 /// The certificates in a file, at least one.
 pub fn certificates(file: &Path) -> Result<Vec<Certificate>, FileError> {
     let text = read(file)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let found = found.map_err(|error| wrong(file, error))?;
+    let found = found.map_err(|error| wrong(file, pem_fault(&error)))?;
     match found.is_empty() {
         true => Err(wrong(
             file,
@@ -56,7 +85,7 @@ pub fn certificates(file: &Path) -> Result<Vec<Certificate>, FileError> {
 /// The CA certificates in a file, of which at least one is valid.
 pub fn authorities(file: &Path) -> Result<Vec<Certificate>, FileError> {
     let found = certificates(file)?;
-    match root_store(&found).is_empty() {
+    match Authorities::new(&found).is_empty() {
         true => Err(wrong(file, "the file contains no valid certificate")),
         false => Ok(found),
     }
@@ -93,10 +122,44 @@ fn files_below(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-pub(crate) fn root_store(authorities: &[Certificate]) -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities.iter().cloned());
-    roots
+/// Why no certificate of these authorities can be verified, if so.
+pub fn unsupported_authorities(authorities: &[Certificate]) -> Option<String> {
+    let kinds = authorities.iter().map(|it| key::unsupported_public(it));
+    Some(format!(
+        "the key of the CA certificate is {}, which curia does not support, so the certificates \
+         that it issued are refused; use a CA with {SUPPORTED}",
+        kinds.collect::<Option<Vec<_>>>()?.first()?
+    ))
+}
+
+fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
+    let text = read(file)?;
+    PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
+        let why = match String::from_utf8_lossy(&text).contains("ENCRYPTED") {
+            true => "it is encrypted; decrypt it with `openssl pkey`",
+            false => pem_fault(&error),
+        };
+        wrong(file, format!("cannot read the private key: {why}"))
+    })
+}
+
+/// Puts the leaf first, and each issuer after its certificate, as TLS 1.2 requires.
+fn in_order(mut rest: Vec<Certificate>, leaf_at: usize) -> Vec<Certificate> {
+    let (mut chain, mut next) = (Vec::new(), Some(leaf_at));
+    while let Some(at) = next {
+        let certificate = rest.remove(at);
+        next = parse_x509_certificate(&certificate)
+            .ok()
+            .and_then(|(_, issued)| {
+                rest.iter().position(|other| {
+                    let other = parse_x509_certificate(other);
+                    other.is_ok_and(|(_, it)| it.subject().as_raw() == issued.issuer().as_raw())
+                })
+            });
+        chain.push(certificate);
+    }
+    chain.extend(rest);
+    chain
 }
 
 /// A certificate, the intermediate certificates that lead to its CA, and its private key.
@@ -109,44 +172,63 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads both files, and checks that the key belongs to the certificate. The key is PKCS #8, SEC1 or
-    /// PKCS #1.
+    /// Reads both files. The key is PKCS #8, SEC1 or PKCS #1, and belongs to one of the certificates, which
+    /// may be in any order.
     pub fn load(cert_file: &Path, key_file: &Path) -> Result<Self, FileError> {
-        let chain = certificates(cert_file)?;
-        let key = PrivateKeyDer::from_pem_slice(&read(key_file)?).map_err(|error| {
-            let why = format!("cannot read the private key: {error}");
-            wrong(key_file, why + "; it must be PEM, and not encrypted")
-        })?;
-        let key = any_supported_type(&key).map_err(|_| {
-            let supported = "ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
-            wrong(
+        let found = certificates(cert_file)?;
+        let loaded = key::load(private_key(key_file)?.secret_der(), &found);
+        let (key, leaf_at) = loaded.map_err(|error| match error {
+            KeyError::Mismatch => mismatch(&found, cert_file, key_file),
+            KeyError::Unsupported(kind) => wrong(
                 key_file,
-                format!("unsupported private key; use {supported}"),
-            )
-        })?;
-        let certified = CertifiedKey::new(chain, key);
-        certified.keys_match().map_err(|error| match error {
-            Error::InconsistentKeys(_) => {
-                let why = format!("the key does not match {}", cert_file.display());
-                wrong(key_file, why + "; use the key that it was issued for")
-            }
-            error => {
-                let remedy = "it must be X.509 v3 (`openssl x509 -req` needs -extfile for that)";
-                wrong(
-                    cert_file,
-                    format!("unusable certificate: {error}; {remedy}"),
-                )
-            }
+                format!(
+                    "the private key is {kind}, which curia does not support; issue the \
+                     certificate for a key that is {SUPPORTED}"
+                ),
+            ),
+            KeyError::Damaged => wrong(
+                key_file,
+                "the private key is malformed; check it with `openssl pkey -check`",
+            ),
         })?;
         Ok(Self {
             file: cert_file.to_owned(),
-            certified: Arc::new(certified),
+            certified: Arc::new(CertifiedKey::new(in_order(found, leaf_at), key)),
         })
+    }
+
+    /// Refuses a certificate that no agent can parse. Other programs may accept it.
+    pub fn for_agents(self) -> Result<Self, FileError> {
+        let leaf = &self.chain()[0];
+        if EndEntityCert::try_from(leaf).is_err() {
+            let why = certificate_fault(&defect::unreadable(leaf));
+            return Err(wrong(&self.file, format!("the certificate {why}")));
+        }
+        Ok(self)
     }
 
     /// The certificates, the agent's own first.
     pub fn chain(&self) -> &[Certificate] {
         &self.certified.cert
+    }
+}
+
+/// Why a supported key belongs to none of the certificates.
+fn mismatch(certificates: &[Certificate], cert_file: &Path, key_file: &Path) -> FileError {
+    let first = &certificates[0];
+    let fault = match der::public_key_info(first) {
+        None => Some(defect::unreadable(first)),
+        Some(_) => defect::of_key(first).filter(|_| certificates.len() == 1),
+    };
+    match fault {
+        Some(fault) => wrong(
+            cert_file,
+            format!("the certificate {}", certificate_fault(&fault)),
+        ),
+        None => {
+            let why = format!("the key does not match {}", cert_file.display());
+            wrong(key_file, why + "; use the key that it was issued for")
+        }
     }
 }
 

@@ -9,17 +9,15 @@
 use std::sync::Arc;
 
 use rustls::{
-    ServerConfig, ServerConnection,
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
-    sign::SingleCertAndKey,
+    ServerConfig, ServerConnection, server::NoServerSessionStorage, sign::SingleCertAndKey,
 };
 
 use crate::{
     connector::Connector,
-    pem::{Certificate, root_store},
+    pem::Certificate,
     session::Session,
     settings::{Endpoint, Settings},
-    verify::{Name, has_name, server_name},
+    verify::{ClientVerifier, Name, has_name, server_name},
 };
 
 /// A kind of port.
@@ -63,9 +61,6 @@ pub struct Policy {
 
 impl Policy {
     /// Prepares validated settings.
-    ///
-    /// # Panics
-    /// If they verify incoming connections without an authority.
     pub fn new(settings: Settings) -> Self {
         let connector = |name| match settings.verify_server_hostname {
             true => Connector::of(&settings.rpc, name),
@@ -174,17 +169,12 @@ impl Policy {
 /// `asks`: a client certificate is requested even if none is required.
 fn server_config(endpoint: &Endpoint, asks: bool) -> Option<ServerConfig> {
     let certified = Arc::clone(&endpoint.identity.as_ref()?.certified);
-    let provider = endpoint.provider();
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+    let builder = ServerConfig::builder_with_provider(endpoint.provider())
         .with_protocol_versions(endpoint.versions())
         .expect("the cipher suites of TLS 1.3 are always enabled");
     let builder = if endpoint.verify_incoming || asks {
-        let roots = Arc::new(root_store(&endpoint.authorities));
-        let mut verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
-        if !endpoint.verify_incoming {
-            verifier = verifier.allow_unauthenticated();
-        }
-        builder.with_client_cert_verifier(verifier.build().expect("verification has an authority"))
+        let verifier = ClientVerifier::new(&endpoint.authorities, endpoint.verify_incoming);
+        builder.with_client_cert_verifier(verifier)
     } else {
         builder.with_no_client_auth()
     };

@@ -1,4 +1,4 @@
-//! Verifies the certificate of the side that accepts a connection.
+//! Verifies the certificate of the remote side of a connection, and its signature of the handshake.
 //!
 //! Agents are dialled by address, so the usual check of the host name does not apply. As in Consul, a server
 //! is recognised by the name `server.<datacenter>.<domain>`, and only with `verify_server_hostname`.
@@ -6,18 +6,28 @@
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+        verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-    server::ParsedCertificate,
+    crypto::{verify_tls12_signature, verify_tls13_signature},
+    pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime},
+    server::{
+        ParsedCertificate,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
 };
+use webpki::RawPublicKeyEntity;
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
-use crate::pem::{Certificate, root_store};
+use crate::{
+    chain::{Authorities, Usage, algorithms},
+    defect, der,
+    pem::Certificate,
+};
+
+type Signed = Result<HandshakeSignatureValid, Error>;
 
 /// The name that a certificate must have.
 #[derive(Debug)]
@@ -30,54 +40,33 @@ pub(crate) enum Name {
     ServerIn(String),
 }
 
-/// Verifies a server's certificate. In any case the server must hold the certificate's key.
+/// Verifies a server's certificate.
 #[derive(Debug)]
-pub struct Verifier {
-    /// `None` accepts any issuer.
-    roots: Option<RootCertStore>,
+pub(crate) struct ServerVerifier {
+    authorities: Authorities,
     name: Name,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Verifier {
-    /// Accepts any certificate.
-    pub fn any() -> Arc<Self> {
-        Self::with(None, Name::Unchecked)
-    }
-
+impl ServerVerifier {
     pub(crate) fn new(authorities: &[Certificate], name: Name) -> Arc<Self> {
-        Self::with(Some(root_store(authorities)), name)
-    }
-
-    fn with(roots: Option<RootCertStore>, name: Name) -> Arc<Self> {
-        Arc::new(Self {
-            roots,
-            name,
-            algorithms: ring::default_provider().signature_verification_algorithms,
-        })
+        let authorities = Authorities::new(authorities);
+        Arc::new(Self { authorities, name })
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         requested: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(roots) = &self.roots else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        let (parsed, all) = (
-            ParsedCertificate::try_from(end_entity)?,
-            self.algorithms.all,
-        );
-        verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
+        (self.authorities).verify(leaf, intermediates, Usage::Server, now)?;
         match &self.name {
-            Name::Requested => verify_server_name(&parsed, requested)?,
-            Name::ServerIn(domain) if !names_any_server(end_entity, domain) => {
+            Name::Requested => verify_server_name(&ParsedCertificate::try_from(leaf)?, requested)?,
+            Name::ServerIn(domain) if !names_any_server(leaf, domain) => {
                 return Err(CertificateError::NotValidForName.into());
             }
             Name::ServerIn(_) | Name::Unchecked => {}
@@ -88,23 +77,172 @@ impl ServerCertVerifier for Verifier {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    ) -> Signed {
+        explained(
+            verify_tls12_signature(message, leaf, signature, &algorithms()),
+            leaf,
+        )
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    ) -> Signed {
+        explained(
+            verify_tls13_signature(message, leaf, signature, &algorithms()),
+            leaf,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        algorithms().supported_schemes()
+    }
+}
+
+/// Verifies a client's certificate, whatever its name.
+#[derive(Debug)]
+pub(crate) struct ClientVerifier {
+    authorities: Authorities,
+    subjects: Vec<DistinguishedName>,
+    is_mandatory: bool,
+}
+
+impl ClientVerifier {
+    pub(crate) fn new(authorities: &[Certificate], is_mandatory: bool) -> Arc<Self> {
+        let authorities = Authorities::new(authorities);
+        Arc::new(Self {
+            subjects: authorities.subjects(),
+            authorities,
+            is_mandatory,
+        })
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        (self.authorities).verify(leaf, intermediates, Usage::Client, now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Signed {
+        explained(
+            verify_tls12_signature(message, leaf, signature, &algorithms()),
+            leaf,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Signed {
+        explained(
+            verify_tls13_signature(message, leaf, signature, &algorithms()),
+            leaf,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        algorithms().supported_schemes()
+    }
+}
+
+/// Blames a failed signature on the key, if that is not supported.
+fn explained(verified: Signed, leaf: &[u8]) -> Signed {
+    verified.map_err(|error| defect::of_key(leaf).map_or(error, Into::into))
+}
+
+/// Accepts any server's certificate, and reads only its key.
+///
+/// The handshake's signature is checked where ring can. It proves nothing about a server that may present any
+/// key, so other keys are accepted without it.
+#[derive(Debug)]
+pub(crate) struct AnyServer;
+
+impl AnyServer {
+    fn verify(message: &[u8], leaf: &[u8], signed: &DigitallySignedStruct) -> Signed {
+        let info = der::public_key_info(leaf).ok_or(CertificateError::BadEncoding)?;
+        let info = SubjectPublicKeyInfoDer::from(info);
+        let key = RawPublicKeyEntity::try_from(&info).map_err(|_| CertificateError::BadEncoding)?;
+        let mut schemes = algorithms().mapping.iter();
+        let known = schemes.find(|(scheme, _)| *scheme == signed.scheme);
+        let is_valid = defect::of_key(leaf).is_some()
+            || known.map_or(
+                signed.scheme == SignatureScheme::ECDSA_NISTP521_SHA512,
+                |(_, all)| {
+                    (all.iter()).any(|it| {
+                        key.verify_signature(*it, message, signed.signature())
+                            .is_ok()
+                    })
+                },
+            );
+        match is_valid {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => Err(CertificateError::BadSignature.into()),
+        }
+    }
+}
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _leaf: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _requested: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Signed {
+        Self::verify(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Signed {
+        Self::verify(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let mut schemes = algorithms().supported_schemes();
+        schemes.extend([
+            SignatureScheme::ECDSA_NISTP521_SHA512,
+            SignatureScheme::ED448,
+        ]);
+        schemes
     }
 }
 

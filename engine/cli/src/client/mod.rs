@@ -5,8 +5,9 @@
 
 mod address;
 pub(crate) mod flags;
+pub(crate) mod https;
 pub(crate) mod kv_row;
-pub(crate) mod tls;
+mod tls;
 mod unix;
 
 use std::{env, io::Read, time::Duration};

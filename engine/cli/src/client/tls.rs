@@ -2,31 +2,18 @@
 //!
 //! The flags, the variables and their precedence are Consul's: a flag overrides its variable, a CA file
 //! overrides a CA directory, and either overrides the system's CAs.
-//!
-//! `ureq` panics on an invalid client certificate and silently skips invalid CA certificates. Both are
-//! therefore validated here, where an error can still name the file.
 
-use std::{fmt::Display, fs, path::Path};
+use std::path::Path;
 
 use curia_syntax::go_compat::parse_bool;
-use curia_tls::pem::{self, FileError, Identity};
-use rustls::{
-    CertificateError, Error as TlsError,
-    pki_types::{CertificateDer, ServerName},
+use curia_tls::{
+    Connector, TlsErrorKind,
+    pem::{self, FileError, Identity},
 };
-use ureq::{
-    Agent, Error,
-    config::ConfigBuilder,
-    http::Uri,
-    tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig},
-    typestate::AgentScope,
-    unversioned::{
-        resolver::DefaultResolver,
-        transport::{ConnectionDetails, Connector, RustlsConnector, TcpConnector, Transport},
-    },
-};
+use rustls::pki_types::ServerName;
+use ureq::{Agent, Error, config::ConfigBuilder, typestate::AgentScope};
 
-use super::flags::TlsFlags;
+use super::{flags::TlsFlags, https};
 use crate::error::CliError;
 
 const CA_FILE: &str = "-ca-file (CONSUL_CACERT)";
@@ -56,159 +43,85 @@ pub(super) fn agent(
             )));
         }
     };
-    let mut tls = TlsConfig::builder().disable_verification(!verify);
-    if verify {
-        let file = said(&flags.ca_file, "CONSUL_CACERT");
-        let dir = said(&flags.ca_path, "CONSUL_CAPATH");
-        tls = tls.root_certs(match (&*file, &*dir) {
-            ("", "") => authorities_of_machine()
-                .map_err(|why| CliError(format!("Error: {why}, or with {CA_FILE}")))?,
-            ("", dir) => roots(&pem::authorities_in(Path::new(dir)).map_err(named(CA_PATH))?),
-            (file, _) => roots(&pem::authorities(Path::new(file)).map_err(named(CA_FILE))?),
-        });
-    }
+    let file = said(&flags.ca_file, "CONSUL_CACERT");
+    let dir = said(&flags.ca_path, "CONSUL_CAPATH");
+    let authorities = verify.then(|| match (&*file, &*dir) {
+        ("", "") => https::system_authorities()
+            .map_err(|why| CliError(format!("Error: {why}, or with {CA_FILE}"))),
+        ("", dir) => pem::authorities_in(Path::new(dir)).map_err(named(CA_PATH)),
+        (file, _) => pem::authorities(Path::new(file)).map_err(named(CA_FILE)),
+    });
+    let authorities = authorities.transpose()?;
     let certificate = said(&flags.client_cert, "CONSUL_CLIENT_CERT");
     let key = said(&flags.client_key, "CONSUL_CLIENT_KEY");
-    match (&*certificate, &*key) {
-        ("", "") => {}
+    let identity = match (&*certificate, &*key) {
+        ("", "") => None,
         ("", _) | (_, "") => {
             return Err(CliError(format!(
                 "Error: {CLIENT_CERT} and {CLIENT_KEY} must be given together"
             )));
         }
-        (certificate, key) => {
-            let identity = identity(Path::new(certificate), Path::new(key))?;
-            tls = tls.client_cert(Some(identity));
-        }
-    }
-    let config = config.https_only(true).tls_config(tls.build()).build();
-    let name = said(&flags.tls_server_name, "CONSUL_TLS_SERVER_NAME");
-    if name.is_empty() {
-        return Ok(config.into());
-    }
-    let named = format!("https://{name}").parse::<Uri>();
-    let (Ok(named), Ok(_)) = (named, ServerName::try_from(&*name)) else {
-        return Err(CliError(format!(
-            "Error: {SERVER_NAME} {name:?}: not a valid DNS name or IP address"
-        )));
+        (certificate, key) => Some(identity(Path::new(certificate), Path::new(key))?),
     };
-    let connector = ().chain(TcpConnector::default()).chain(NamedConnector {
-        named,
-        tls: RustlsConnector::default(),
-    });
-    Ok(Agent::with_parts(
-        config,
+    let name = said(&flags.tls_server_name, "CONSUL_TLS_SERVER_NAME");
+    let server_name = (!name.is_empty()).then(|| ServerName::try_from(name.clone()));
+    let server_name = server_name.transpose().map_err(|_| {
+        CliError(format!(
+            "Error: {SERVER_NAME} {name:?}: not a valid DNS name or IP address"
+        ))
+    })?;
+    let connector = match authorities {
+        Some(authorities) => Connector::new(authorities, identity),
+        None => Connector::unverified(identity),
+    };
+    Ok(https::agent(
+        config.https_only(true),
         connector,
-        DefaultResolver::default(),
+        server_name,
     ))
-}
-
-/// Whom this machine believes, as by a server's checks.
-pub(crate) fn authorities_of_machine() -> Result<RootCerts, String> {
-    let found = rustls_native_certs::load_native_certs();
-    if found.certs.is_empty() {
-        let why = found.errors.first().map(|error| format!(": {error}"));
-        return Err(format!(
-            "this machine has no CA certificates{}; install them (ca-certificates), or specify \
-             them with SSL_CERT_FILE",
-            why.unwrap_or_default()
-        ));
-    }
-    Ok(roots(&found.certs))
 }
 
 /// Why there is no HTTPS with a server, and what to do; `None` if the error is about something else.
 pub(super) fn trouble(error: &Error) -> Option<String> {
-    let error = match error {
-        Error::Io(error) => error.get_ref()?.downcast_ref::<TlsError>()?,
-        Error::Rustls(error) => error,
-        _ => return None,
-    };
-    let advice = match error {
-        TlsError::InvalidCertificate(
-            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-        ) => format!(". Specify one of the certificate's names with {SERVER_NAME}"),
-        TlsError::InvalidCertificate(
-            CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        ) => format!(". Specify the CA certificate with {CA_FILE}"),
-        TlsError::InvalidMessage(_) => {
+    let error = https::failure(error)?;
+    let advice = match error.kind() {
+        TlsErrorKind::WrongName => {
+            format!(". Specify one of the certificate's names with {SERVER_NAME}")
+        }
+        TlsErrorKind::UnknownAuthority => format!(". Specify the CA certificate with {CA_FILE}"),
+        TlsErrorKind::NotTls => {
             ". That address does not serve HTTPS (an agent serves it on ports.https): use that \
              port, or use http://HOST:PORT and leave CONSUL_HTTP_SSL unset"
                 .into()
         }
-        TlsError::AlertReceived(_) => {
-            format!(
-                ". The server may require a client certificate: use {CLIENT_CERT} and {CLIENT_KEY}"
-            )
-        }
-        _ => String::new(),
+        TlsErrorKind::CertificateRequired => format!(". Use {CLIENT_CERT} and {CLIENT_KEY}"),
+        TlsErrorKind::Incompatible => format!(
+            ". The server may require a client certificate: use {CLIENT_CERT} and {CLIENT_KEY}"
+        ),
+        TlsErrorKind::InvalidCertificate | TlsErrorKind::Other => String::new(),
     };
-    Some(format!("{error}{advice}"))
-}
-
-fn wrong(name: &str, file: &Path, why: impl Display) -> CliError {
-    CliError(format!("Error: {name} {}: {why}", file.display()))
+    Some(error.cause() + &advice)
 }
 
 fn named(name: &str) -> impl Fn(FileError) -> CliError {
-    move |error| wrong(name, &error.path, error.why)
-}
-
-fn roots(certificates: &[CertificateDer<'static>]) -> RootCerts {
-    let certificates = certificates.iter();
-    RootCerts::from(certificates.map(|one| Certificate::from_der(one).to_owned()))
+    move |error| CliError(format!("Error: {name} {error}"))
 }
 
 /// A client's certificate, with those that lead to its authority, and its key.
-fn identity(certificate: &Path, key: &Path) -> Result<ClientCert, CliError> {
-    let chain = pem::certificates(certificate).map_err(named(CLIENT_CERT))?;
-    Identity::load(certificate, key).map_err(|error| match error.path == key {
+fn identity(certificate: &Path, key: &Path) -> Result<Identity, CliError> {
+    // The two may be one file, so the path in an error does not tell the flag.
+    pem::certificates(certificate).map_err(named(CLIENT_CERT))?;
+    let loaded = Identity::load(certificate, key).map_err(|error| match error.path == key {
         true => named(CLIENT_KEY)(error),
         false => named(CLIENT_CERT)(error),
-    })?;
-    let text = fs::read(key).map_err(|error| wrong(CLIENT_KEY, key, error))?;
-    let private = PrivateKey::from_pem(&text).map_err(|error| wrong(CLIENT_KEY, key, error))?;
-    let chain = chain.iter();
-    let chain: Vec<_> = chain
-        .map(|one| Certificate::from_der(one).to_owned())
-        .collect();
-    Ok(ClientCert::new_with_certs(&chain, private))
-}
-
-/// Speaks TLS with whoever holds a certificate of another name than the address has.
-#[derive(Debug)]
-struct NamedConnector {
-    /// `https://NAME`.
-    named: Uri,
-    tls: RustlsConnector,
-}
-
-impl<In: Transport> Connector<In> for NamedConnector {
-    type Out = <RustlsConnector as Connector<In>>::Out;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails<'_>,
-        chained: Option<In>,
-    ) -> Result<Option<Self::Out>, Error> {
-        let named = ConnectionDetails {
-            uri: &self.named,
-            addrs: details.addrs.clone(),
-            config: details.config,
-            request_level: details.request_level,
-            resolver: details.resolver,
-            now: details.now,
-            timeout: details.timeout,
-            current_time: details.current_time.clone(),
-            run_connector: details.run_connector.clone(),
-            register_shutdown: details.register_shutdown.clone(),
-        };
-        self.tls.connect(&named, chained)
-    }
+    });
+    loaded?.for_agents().map_err(named(CLIENT_CERT))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, io::Read, time::Duration};
 
-use ureq::{Agent, http::Request, tls::TlsConfig};
+use ureq::{Agent, http::Request};
 
 use crate::{
-    client::tls::authorities_of_machine,
+    client::https,
     watch::{
         WatchFlags,
         plan::{Answer, Mark},
@@ -55,7 +55,7 @@ impl Post {
         let response = self
             .agent()?
             .run(request)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| https::explain(&error).unwrap_or_else(|| error.to_string()))?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
@@ -76,18 +76,15 @@ impl Post {
     }
 
     fn agent(&self) -> Result<Agent, String> {
-        let mut tls = TlsConfig::builder().disable_verification(self.tls_skip_verify);
-        if self.url.starts_with("https:") && !self.tls_skip_verify {
-            tls = tls.root_certs(authorities_of_machine()?);
-        }
+        let scheme = self.url.split(':').next().unwrap_or_default();
+        let verifies = !scheme.eq_ignore_ascii_case("http") && !self.tls_skip_verify;
         let config = Agent::config_builder()
             .http_status_as_error(false)
             .allow_non_standard_methods(true)
             // What is posted would arrive there as a GET without it.
             .max_redirects(0)
             .proxy(None)
-            .timeout_global(Some(self.timeout))
-            .tls_config(tls.build());
-        Ok(config.build().into())
+            .timeout_global(Some(self.timeout));
+        https::system_agent(config, verifies)
     }
 }

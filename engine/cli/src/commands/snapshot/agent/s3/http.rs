@@ -6,10 +6,10 @@
 use std::{io::Read, time::Duration};
 
 use rusty_s3::Method;
-use ureq::{Agent, Body, Error, http::Response, tls::TlsConfig};
+use ureq::{Agent, Body, Error, http::Response};
 use url::Url;
 
-use crate::{client::tls::authorities_of_machine, commands::snapshot::agent::cancel::Failure};
+use crate::{client::https, commands::snapshot::agent::cancel::Failure};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time without progress in a request or response.
@@ -31,10 +31,6 @@ pub(super) struct Http {
 
 impl Http {
     pub(super) fn new(endpoint: &Url) -> Result<Self, String> {
-        let mut tls = TlsConfig::builder();
-        if endpoint.scheme() == "https" {
-            tls = tls.root_certs(authorities_of_machine()?);
-        }
         let config = Agent::config_builder()
             .http_status_as_error(false)
             // Archives and signatures go to the configured endpoint and nowhere else.
@@ -45,10 +41,9 @@ impl Http {
             .timeout_resolve(Some(CONNECT_TIMEOUT))
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_per_read(Some(STALL_TIMEOUT))
-            .timeout_per_write(Some(STALL_TIMEOUT))
-            .tls_config(tls.build());
+            .timeout_per_write(Some(STALL_TIMEOUT));
         Ok(Self {
-            agent: config.build().into(),
+            agent: https::system_agent(config, endpoint.scheme() == "https")?,
             origin: endpoint.origin().ascii_serialization(),
         })
     }
@@ -85,19 +80,17 @@ impl Http {
     }
 
     fn unanswered(&self, error: &Error) -> Failure {
+        if let Some(why) = https::explain(error) {
+            return Failure::transient(format!("no response from {}: {why}", self.origin));
+        }
         let why = match error {
-            Error::Io(_)
-            | Error::Timeout(_)
-            | Error::Rustls(_)
-            | Error::HostNotFound
-            | Error::ConnectionFailed => error.to_string(),
+            Error::Io(_) | Error::Timeout(_) | Error::HostNotFound | Error::ConnectionFailed => {
+                error.to_string()
+            }
             // The others may quote the URL.
             _ => "not a valid HTTP exchange".to_owned(),
         };
-        let remedy = match why.contains("certificate") {
-            true => "trust the endpoint's CA with SSL_CERT_FILE",
-            false => "check -aws-s3-endpoint and -aws-s3-force-path-style",
-        };
+        let remedy = "check -aws-s3-endpoint and -aws-s3-force-path-style";
         Failure::transient(format!("no response from {}: {why}; {remedy}", self.origin))
     }
 }

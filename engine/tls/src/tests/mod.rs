@@ -1,5 +1,7 @@
 //! Tests of handshakes, sessions and the rules of the server port, in memory.
 
+mod certificates;
+
 use std::{fs, io::IoSlice};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
