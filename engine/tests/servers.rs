@@ -20,6 +20,7 @@ mod cluster_autopilot;
 mod cluster_blocking;
 mod cluster_catalog;
 mod cluster_catalog_cache;
+mod cluster_certificates;
 mod cluster_checks;
 mod cluster_client_access;
 mod cluster_client_identity;

@@ -13,6 +13,8 @@ pub struct SecurityOptions {
     pub https_addresses: Vec<SocketAddr>,
     /// `tls`, `encrypt` and related keys.
     pub settings: Settings,
+    /// `encrypt = ""`: the agent is meant to have no cluster key, even if it has had one.
+    pub declines_key: bool,
 }
 
 impl AgentConfig {

@@ -48,13 +48,17 @@ impl Reload {
 
     fn carried_out(&self) -> Result<Arc<InForce>, String> {
         let new = (self.source)()?;
-        for warning in &new.warnings {
-            log::warn!(target: "agent", "{warning}");
-        }
         let mut in_force = self
             .in_force
             .lock()
             .map_err(|_| "an earlier reload has failed: restart the server".to_owned())?;
+        let (tls, is_server) = (&in_force.config.security().settings, !new.is_client());
+        if let Some(why) = tls.objection_to(&new.security().settings, is_server) {
+            return Err(why);
+        }
+        for warning in &new.warnings {
+            log::warn!(target: "agent", "{warning}");
+        }
         let changes = in_force.config.reload(new);
         in_force.generation += 1;
         monitor::set_level(in_force.config.log_level);

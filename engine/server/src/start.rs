@@ -42,7 +42,7 @@ use crate::{
     reload::Reload,
     signals::Signals,
     startup::{
-        host, https,
+        cluster_key, host, https,
         outage::apply_peers_file,
         recover::{ExecutorSpec, in_dir},
     },
@@ -98,6 +98,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     https::serve_watches(&mut config, data.path());
     let (listeners, _socket_files) = listen(&mut config)?;
     https::warn_of_exposure(&config);
+    cluster_key::warn_if_removed(&config, data.path());
     let _pid_file = PidFile::write(config.pid_file.as_deref())?;
     let watches = Watches::start(&config, descriptors)
         .map_err(|error| format!("watches: cannot start a thread: {error}"))?;

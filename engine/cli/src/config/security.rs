@@ -56,8 +56,9 @@ impl<'a> Section<'a> {
 
     fn endpoint(self, out: &mut Findings) -> Endpoint {
         let errors_before = out.errors.len();
+        let authorities = self.authorities(&mut out.warnings);
         let mut endpoint = Endpoint {
-            authorities: out.or(self.authorities(), Vec::new()),
+            authorities: out.or(authorities, Vec::new()),
             identity: out.or(self.identity(), None),
             ..Endpoint::default()
         };
@@ -88,13 +89,17 @@ impl<'a> Section<'a> {
         files.any(|name| self.text(name).is_some())
     }
 
-    fn authorities(self) -> Result<Vec<Certificate>, ConfigError> {
-        let (found, origin) = match (self.text("ca_file"), self.text("ca_path")) {
-            (Some(file), _) => (pem::authorities(Path::new(file.value)), file.origin),
-            (None, Some(dir)) => (pem::authorities_in(Path::new(dir.value)), dir.origin),
+    fn authorities(self, warnings: &mut Vec<String>) -> Result<Vec<Certificate>, ConfigError> {
+        let (found, given) = match (self.text("ca_file"), self.text("ca_path")) {
+            (Some(file), _) => (pem::authorities(Path::new(file.value)), file),
+            (None, Some(dir)) => (pem::authorities_in(Path::new(dir.value)), dir),
             (None, None) => return Ok(Vec::new()),
         };
-        found.or_else(|error| err(format!("{origin}: {error}")))
+        let Sourced { value, origin } = given;
+        let found = found.or_else(|error| err(format!("{origin}: {error}")))?;
+        let unsupported = pem::unsupported_authorities(&found);
+        warnings.extend(unsupported.map(|why| format!("{origin}: {value}: {why}")));
+        Ok(found)
     }
 
     fn identity(self) -> Result<Option<Identity>, ConfigError> {
@@ -187,6 +192,7 @@ pub(super) fn security(
     if let Some(datacenter) = server_of {
         complete_for_server(datacenter, &mut settings, &mut found);
     }
+    verify_own(layer, &settings, server_of.is_some(), &mut found);
     let has_tls = rpc.is_used() || https.is_used();
     refuse_tls_for_checks(layer, has_tls, &mut found);
     for name in ["tls_min_version", "tls_cipher_suites"] {
@@ -200,6 +206,29 @@ pub(super) fn security(
     SecurityOptions {
         https_addresses,
         settings,
+        declines_key: layer.text("encrypt").is_some_and(|it| it.value.is_empty()),
+    }
+}
+
+/// Reports the agent's certificates that others will refuse.
+///
+/// That is an error only where the agent cannot work. A server may be the only agent, and the servers of a
+/// client may ask for no certificate.
+fn verify_own(layer: &Layer, settings: &Settings, is_server: bool, out: &mut Findings) {
+    let shown = (settings.rpc.identity.clone()).filter(|_| settings.verify_outgoing);
+    if let Some(Err(error)) = shown.map(Identity::for_agents) {
+        return out.error(error.to_string());
+    }
+    let has_peers = match layer.number("bootstrap_expect").map_or(0, |it| it.value) {
+        0 if layer.dev || layer.is_on("bootstrap") => false,
+        0 => !layer.texts("retry_join").is_empty(),
+        expected => expected > 1,
+    };
+    for finding in settings.verify_own(is_server) {
+        match finding.is_fatal && is_server && has_peers {
+            true => out.error(finding.text),
+            false => out.warnings.push(finding.text),
+        }
     }
 }
 
@@ -214,7 +243,7 @@ fn refuse_tls_for_checks(layer: &Layer, has_tls: bool, out: &mut Findings) {
             "{origin}: checks cannot use the agent's CA and certificate: remove the key, and name \
              the CA in the agent's environment variable SSL_CERT_FILE"
         )),
-        false => (out.warnings).push(format!("{origin}: has no effect on a curia server")),
+        false => (out.warnings).push(format!("{origin}: has no effect on a curia agent")),
     }
 }
 
@@ -304,7 +333,7 @@ fn complete_for_server(datacenter: &str, settings: &mut Settings, out: &mut Find
         Some(own) if settings.verify_server_hostname && !has_name(&own.chain()[0], &name) => {
             out.warnings.push(format!(
                 "{} is not valid for the name {name}, so other agents will refuse this server: \
-                 create a certificate with `curia tls cert create -server -dc={datacenter}`",
+                 create a certificate with that subject alternative name, as does `curia tls cert create -server -dc={datacenter}`",
                 own.file.display()
             ));
         }

@@ -1,6 +1,7 @@
 //! What precedes serving: cluster bootstrap, recovery and repair.
 
 pub(crate) mod bootstrap;
+pub(crate) mod cluster_key;
 pub mod connector;
 pub(crate) mod discovery;
 pub(crate) mod host;

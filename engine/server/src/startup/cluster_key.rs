@@ -1,0 +1,39 @@
+//! Warns when an agent that had a cluster key starts without one.
+//!
+//! Consul keeps the key in its data directory, so its users remove `encrypt` from their files. curia keeps only
+//! an empty file, which records that there was a key.
+
+use std::path::Path;
+
+use curia_config::AgentConfig;
+use curia_io::{Dir, Disk, replace_file};
+
+const MARKER_FILE: &str = "had-cluster-key";
+
+/// Records whether the agent has a key, and warns if the key is gone without `encrypt = ""`.
+pub fn warn_if_removed(config: &AgentConfig, data_dir: &Path) {
+    let (security, marker) = (config.security(), data_dir.join(MARKER_FILE));
+    let recorded = match (security.settings.key.is_some(), marker.exists()) {
+        (true, false) => Dir::open(data_dir).and_then(|dir| replace_file(&dir, MARKER_FILE, b"")),
+        (false, true) if security.declines_key => {
+            Dir::open(data_dir).and_then(|dir| dir.remove(MARKER_FILE))
+        }
+        (false, true) => {
+            let consequence = match config.is_client() {
+                true => "it attaches to servers without the key, and those with the key refuse it",
+                false => "agents without the key can join it, and servers with the key refuse it",
+            };
+            log::warn!(
+                target: "agent",
+                "encrypt is not set, but this agent had a cluster key, and unlike Consul curia does not \
+                 remember it: {consequence}; set encrypt again, or set encrypt = \"\" to run without a key"
+            );
+            Ok(())
+        }
+        _ => Ok(()),
+    };
+    // A full disk must not keep an agent from starting.
+    if let Err(error) = recorded {
+        log::warn!(target: "agent", "cannot update {}: {error}; the next start tries again", marker.display());
+    }
+}
