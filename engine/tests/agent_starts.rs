@@ -207,13 +207,13 @@ fn py_consuls_dev_server_with_more_keys_ended_by_sigterm() {
     // One warning for each key that means nothing here, and none for what is not wanted.
     let warned = agent
         .output()
-        .matches("has no effect on a curia server")
+        .matches("has no effect on a curia agent")
         .count();
     assert_eq!(warned, 1, "{}", agent.output());
     // Also with a thread for the log's file, which must not be the one that dies of the signal.
     agent.end(libc::SIGTERM);
     let log = fs::read_to_string(dir.path().join("curia.log")).unwrap();
-    let warned = log.matches("has no effect on a curia server").count();
+    let warned = log.matches("has no effect on a curia agent").count();
     assert_eq!(warned, 1, "{log}");
 }
 
@@ -848,7 +848,7 @@ fn validate_says_valid_or_all_that_is_wrong() {
     assert_eq!((code, &*out), (Some(0), "Configuration is valid!\n"));
     assert_eq!(
         error,
-        format!("{good}: ui_dir: has no effect on a curia server\n")
+        format!("{good}: ui_dir: has no effect on a curia agent\n")
     );
     let (code, out, error) = said(&curia(&["validate", "-quiet", good]));
     assert_eq!((code, &*out, &*error), (Some(0), "", ""));

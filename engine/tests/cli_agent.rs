@@ -630,7 +630,7 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
         "ui_config.content_path",
     ]
     .iter()
-    .map(|key| format!("{path}: {key}: has no effect on a curia server"))
+    .map(|key| format!("{path}: {key}: has no effect on a curia agent"))
     .collect();
     let mut warnings = config.warnings;
     warnings.sort();
@@ -914,7 +914,7 @@ fn consuls_flags_are_taken_as_their_keys() {
     ]);
     let meta: Vec<_> = config.node_meta.iter().map(|(k, v)| (&**k, &**v)).collect();
     assert_eq!(meta, [("rack", "r1"), ("zone", "z:1")]);
-    let expected = ["-grpc-port: has no effect on a curia server"];
+    let expected = ["-grpc-port: has no effect on a curia agent"];
     assert_eq!(config.warnings, expected);
     assert!(config.raft.membership.rejoin_after_leave);
     assert!(config.dns().addresses.is_empty());

@@ -42,7 +42,7 @@ fn server(name: &str, text: &str) -> AgentConfig {
 /// Keys that were warned of as having no effect.
 fn ignored(config: &AgentConfig) -> Vec<String> {
     let warnings = config.warnings.iter().map(|warning| {
-        let key = warning.strip_suffix(": has no effect on a curia server");
+        let key = warning.strip_suffix(": has no effect on a curia agent");
         key.and_then(|at| at.split_once(": "))
             .map_or(&**warning, |(_, key)| key)
     });

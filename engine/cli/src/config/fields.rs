@@ -123,7 +123,7 @@ impl<'o> Fields<'o> {
                 if !value.is_null() {
                     self.out
                         .warnings
-                        .push(format!("{at}.{written}: has no effect on a curia server"));
+                        .push(format!("{at}.{written}: has no effect on a curia agent"));
                 }
                 continue;
             }

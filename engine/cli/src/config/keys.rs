@@ -474,6 +474,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_manual_lists_exactly_the_ignored_keys() {
+        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+        let manual = std::fs::read_to_string(manual).unwrap();
+        let (_, table) = manual.split_once("| Object | Keys |\n|---|---|\n").unwrap();
+        let mut listed = Vec::new();
+        for row in table.lines().take_while(|row| !row.is_empty()) {
+            let (object, keys) = row[1..].split_once('|').unwrap();
+            let prefix = object
+                .split('`')
+                .nth(1)
+                .map_or_else(String::new, |it| format!("{it}."));
+            listed.extend(
+                keys.split('`')
+                    .skip(1)
+                    .step_by(2)
+                    .map(|key| format!("{prefix}{key}")),
+            );
+        }
+        let ignored = KEYS.iter().filter(|(_, kind)| *kind == Ignored);
+        let mut ignored = Vec::from_iter(ignored.map(|(key, _)| *key));
+        listed.sort();
+        ignored.sort();
+        assert_eq!(listed, ignored);
+    }
+
+    #[test]
     fn every_key_is_listed_once_and_below_an_object() {
         for (at, (key, kind)) in KEYS.iter().enumerate() {
             assert!(

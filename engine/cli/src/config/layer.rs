@@ -198,7 +198,7 @@ impl Layer {
         let Some((key, kind)) = find(key) else {
             // Consul has many keys here, and all of them concern only its own UI.
             if key.starts_with("ui_config.") {
-                let warning = format!("{}: has no effect on a curia server", origin(key));
+                let warning = format!("{}: has no effect on a curia agent", origin(key));
                 return self.warn(key, warning);
             }
             return self.errors.push(unknown(key, &origin(key)));
@@ -236,7 +236,7 @@ impl Layer {
             // Consul's way of saying that a port is not wanted, and it is not there.
             Kind::Ignored if key.starts_with("ports.") && value.as_i64() == Some(-1) => {}
             Kind::Ignored => {
-                self.warn(key, format!("{at}: has no effect on a curia server"));
+                self.warn(key, format!("{at}: has no effect on a curia agent"));
             }
             Kind::Protection if off(&value) => {}
             Kind::Protection => self.errors.push(ConfigError(format!(
@@ -487,7 +487,7 @@ mod tests {
             assert!(layer.errors.is_empty(), "{key}: {:?}", layer.errors);
             assert_eq!(
                 layer.warnings,
-                [format!("0.json: {key}: has no effect on a curia server")]
+                [format!("0.json: {key}: has no effect on a curia agent")]
             );
         }
     }
@@ -521,7 +521,7 @@ mod tests {
         let layer = layer(&[json!({"ports": {"dns": -1, "grpc": -1, "rpc": 8400}})]);
         assert_eq!(
             layer.warnings,
-            ["0.json: ports.rpc: has no effect on a curia server"]
+            ["0.json: ports.rpc: has no effect on a curia agent"]
         );
     }
 

@@ -90,7 +90,7 @@ fn a_block_is_a_list_of_one_and_names_are_ids() {
     assert!(out.errors.is_empty(), "{out:?}");
     assert_eq!(
         out.warnings,
-        ["service[0].connect.sidecar_service: has no effect on a curia server",]
+        ["service[0].connect.sidecar_service: has no effect on a curia agent",]
     );
     let sent = curia_registry::configured::service_json(&found.services[0]);
     assert_eq!(

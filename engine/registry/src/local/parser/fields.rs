@@ -112,7 +112,7 @@ impl<'a> Fields<'a> {
 
     /// Warns that a field means nothing here.
     pub(super) fn no_effect(&self, name: &str) {
-        let text = format!("{}: has no effect on a curia server", self.path_of(name));
+        let text = format!("{}: has no effect on a curia agent", self.path_of(name));
         self.findings.borrow_mut().warnings.push(text);
     }
 
