@@ -131,7 +131,7 @@ fn near(tables: &Tables, query: &ServiceQuery, how: &Execution) -> Option<String
 
 fn by_address(tables: &Tables, ip: &str) -> Option<String> {
     // An IP address has several spellings.
-    let parse = |text: &str| Some(text.parse::<std::net::IpAddr>().ok()?.to_canonical());
+    let parse = |text: &str| Some(text.parse::<core::net::IpAddr>().ok()?.to_canonical());
     let (parsed, mut found) = (parse(ip), None);
     let mut cursor = tables.nodes.view().cursor();
     while cursor.scan(|node| {
