@@ -153,7 +153,9 @@ fn lock(
     held: Option<KvRow>,
     scratch: &mut Vec<u8>,
 ) -> Outcome {
-    if sessions::is_delayed(txn.tables(), kv.key) {
+    // Only a restore at feature level 4 leaves a held key with a lock-delay.
+    let is_holder = |held: &KvRow| sessions::is_same(held.session(), kv.session);
+    if sessions::is_delayed(txn.tables(), kv.key) && !held.as_ref().is_some_and(is_holder) {
         return Outcome::Done { ok: false };
     }
     let id = std::str::from_utf8(kv.session).ok();

@@ -131,6 +131,7 @@ mutants! {
     LockDelayIgnored: "lock-delay", "A key can be locked again at once after its holder was lost.";
     TxnNotUndone: "linearizable", "A transaction that fails is not undone.";
     RestoreKeepsKeys: "a restore is complete", "A restore leaves the keys behind the archive's last one.";
+    RestoreFreesLocks: "lock-delay", "A restore takes a lock from a session that continues, without its lock-delay.";
     TombstoneNotWritten: "indexes never fall", "A deletion leaves no tombstone.";
 }
 

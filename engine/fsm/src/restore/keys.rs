@@ -15,7 +15,7 @@ use curia_state::{
 };
 use wire::{Index, KvRowRef};
 
-use super::staged::Staged;
+use super::{locks, staged::Staged};
 use crate::{kv, sessions};
 
 /// Iterates over the KV rows from before the restore, with one row of lookahead.
@@ -95,7 +95,7 @@ fn put_key(
     // the session record spells it.
     let session = holder.map(|session| session.id.clone()).unwrap_or_default();
     let session = session.as_bytes();
-    if !session.is_empty() {
+    if !session.is_empty() && txn.feature_level() < locks::LEVEL {
         txn.remove::<LockDelays>(row.key());
     }
     let wanted = KvRowRef {

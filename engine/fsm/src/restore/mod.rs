@@ -29,6 +29,7 @@
 //! sessions that only Consul's gossip would invalidate are invalidated at once.
 
 mod keys;
+mod locks;
 #[doc(hidden)]
 pub mod piecewise;
 mod records;
@@ -42,6 +43,7 @@ use curia_state::{
     schema::{Change, Indexes, Kvs, RestorePieces, RowChange, SystemMetadatas},
     table::TableDef,
 };
+use locks::Locks;
 use records::Records;
 use serde::{Deserialize, Serialize};
 use staged::Staged;
@@ -110,6 +112,13 @@ pub fn is_done(change: &Change) -> bool {
         Change::SystemMetadatas(RowChange::Put { new, .. }) => new.key == LAST_RESTORE,
         _ => false,
     }
+}
+
+/// Index of the last completed restore; 0 for none.
+#[doc(hidden)]
+pub fn completed_index(tables: &Tables) -> Index {
+    let last = tables.system_metadata.get(LAST_RESTORE_KEY);
+    Index(last.map_or(0, |last| last.modify_index))
 }
 
 /// The greatest index of any restored archive. A blocking query whose index is at most this, but beyond this
@@ -226,6 +235,7 @@ fn commit(
     staged: &mut Staged,
 ) -> Result<(), String> {
     note(txn, index, LAST_RESTORE, id.to_owned())?;
+    let locks = Locks::of(txn);
     let mut records = Records::default();
     let mut bootstrapped = false;
     while staged.next()? {
@@ -238,6 +248,9 @@ fn commit(
     records.replace(txn, index, servers)?;
     sessions::bind_all(txn, index)?;
     keys::replace(txn, index, staged)?;
+    if let Some(locks) = locks {
+        locks.protect(txn, index);
+    }
     records::end_endless(txn, index, servers);
     usage::recount(txn, index);
     records::raise_names(txn, index)?;

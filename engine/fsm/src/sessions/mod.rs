@@ -239,7 +239,7 @@ fn remove(txn: &mut Txn<'_>, index: Index, id: &str) -> Vec<RecordRow<Check>> {
 }
 
 /// The keys that a session holds.
-fn keys_of(tables: &Tables, session: &Session) -> Vec<KvRow> {
+pub(crate) fn keys_of(tables: &Tables, session: &Session) -> Vec<KvRow> {
     found(|each| search(tables.kvs.find(&KVS_SESSION, session.id.as_bytes(), each)))
 }
 
@@ -276,20 +276,18 @@ fn let_go(txn: &mut Txn<'_>, index: Index, session: &Session, row: &KvRow) {
     delay_lock(txn, session, row.key());
 }
 
-/// Gives the keys that a session holds its lock-delay.
-pub(crate) fn delay_locks(txn: &mut Txn<'_>, session: &Session) {
-    for row in keys_of(txn.tables(), session) {
-        delay_lock(txn, session, row.key());
-    }
-}
-
-fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
+/// Gives a key the lock-delay of a session that has lost it.
+pub(crate) fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
     let delay_ms = session
         .lock_delay
         .min(LOCK_DELAY_NS_MAX)
         .div_ceil(1_000_000);
     if delay_ms > 0 {
-        let moved = lease_clock_moved(txn.tables());
+        let tables = txn.tables();
+        // Only a restore at feature level 4 leaves a held key with a lock-delay, which must not be shortened.
+        let running = tables.lock_delays.get(key);
+        let left_ms = running.map_or(0, |delay| delay.left_ms(lease_clock_ms(tables)));
+        let (moved, delay_ms) = (lease_clock_moved(tables), delay_ms.max(left_ms));
         let delay = LockDelay::not_begun(key, moved, delay_ms);
         put::<LockDelays, _>(txn, delay).expect("a key that kvs holds");
     }

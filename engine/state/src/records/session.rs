@@ -203,6 +203,14 @@ impl LockDelay {
         self.until_ms < NOT_BEGUN
     }
 
+    /// The rest of the delay when the lease clock reads `now_ms`, ms.
+    pub fn left_ms(&self, now_ms: u64) -> u64 {
+        match self.has_begun() {
+            true => self.until_ms.saturating_sub(now_ms),
+            false => self.until_ms & ((1 << DELAY_BITS) - 1),
+        }
+    }
+
     /// The delay's length, ms, if it is pending and a tick was applied after its creation. `moved` is the
     /// index of the last tick.
     pub fn begins_after(&self, moved: u64) -> Option<u64> {

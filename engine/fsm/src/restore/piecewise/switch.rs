@@ -4,7 +4,7 @@
 
 use curia_fault::mutant;
 use curia_state::{
-    RecordRow, Tables, Txn,
+    RecordRow, Store, Tables, Txn,
     records::{Node, Session},
     schema::{
         AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
@@ -18,7 +18,7 @@ use wire::Index;
 use super::Staged;
 use crate::{
     catalog::{agents::client_health, nodes},
-    restore::{LAST_RESTORE, note, records::depends_on_gossip},
+    restore::{LAST_RESTORE, locks::Locks, note, records::depends_on_gossip},
     sessions,
 };
 
@@ -113,18 +113,14 @@ fn keep_server(
 pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, servers: &[String]) {
     let Staged { store, progress } = ours;
     let earlier = txn.tables().sessions.view();
-    let restored = &store.tables().sessions;
-    // Their holders do not know yet that these sessions end.
-    for session in rows(&earlier, |session| restored.get(session.key()).is_none()) {
-        sessions::delay_locks(txn, &session);
+    match Locks::of(txn) {
+        Some(locks) => {
+            txn.switch_to(store, from, to);
+            locks.protect(txn, to);
+        }
+        None => switch_at_level_3(txn, store, from, to),
     }
-    txn.switch_to(store, from, to);
 
-    let tables = txn.tables();
-    let is_held = |key: &[u8]| (tables.kvs.get(key)).is_some_and(|row| !row.session().is_empty());
-    for delay in rows(&tables.lock_delays.view(), |delay| is_held(delay.key())) {
-        txn.remove::<LockDelays>(delay.key());
-    }
     let tables = txn.tables();
     let is_endless = |session: &RecordRow<Session>| {
         depends_on_gossip(session)
@@ -139,6 +135,23 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
     }
     note(txn, to, LAST_RESTORE, progress.id).expect("it is short");
     txn.settle();
+}
+
+/// Only the keys of sessions that end get a lock-delay, and every holder that the archive names ends one.
+fn switch_at_level_3(txn: &mut Txn<'_>, store: Store, from: Index, to: Index) {
+    let (earlier, restored) = (txn.tables().sessions.view(), &store.tables().sessions);
+    for session in rows(&earlier, |session| restored.get(session.key()).is_none()) {
+        for row in sessions::keys_of(txn.tables(), &session) {
+            sessions::delay_lock(txn, &session, row.key());
+        }
+    }
+    txn.switch_to(store, from, to);
+
+    let tables = txn.tables();
+    let is_held = |key: &[u8]| (tables.kvs.get(key)).is_some_and(|row| !row.session().is_empty());
+    for delay in rows(&tables.lock_delays.view(), |delay| is_held(delay.key())) {
+        txn.remove::<LockDelays>(delay.key());
+    }
 }
 
 /// Whether the leader fails this node's `serfHealth` if its agent stays silent.

@@ -1,0 +1,113 @@
+//! Keeps a restore from handing a lock to one session while another may still act on it.
+//!
+//! The holder of a lock does not know that a restore takes it away, even if its session continues. From feature
+//! level 4 the key is therefore treated as if that session had been invalidated:
+//!
+//! | the key before the restore | the archive names | the key afterwards |
+//! |---|---|---|
+//! | is held | the same holder | stays held |
+//! | is held | another holder, none, or not the key | has no holder, and gets the former holder's lock-delay |
+//! | has a lock-delay | the session that lost it | is held by that session again, and the delay continues |
+//! | has a lock-delay | another holder, none, or not the key | has no holder, and the delay continues |
+//!
+//! The `LockIndex` of such a key does not fall. The time that this takes depends on the number of sessions,
+//! locks and lock-delays.
+
+#[cfg(test)]
+mod tests;
+
+use curia_fault::mutant;
+use curia_state::{KvRow, RecordRow, Txn, index::Key, records::Session, schema::Kvs, tree::View};
+use wire::{Index, KvRowRef};
+
+use crate::sessions;
+
+/// The feature level from which a restore follows these rules.
+pub(super) const LEVEL: u32 = 4;
+
+/// The locks and lock-delays of the state that a restore replaces.
+pub(super) struct Locks {
+    locks: Vec<Lock>,
+    sessions: View<RecordRow<Session>>,
+}
+
+/// A key that is held or has a lock-delay.
+struct Lock {
+    key: Vec<u8>,
+    /// 0 if the key does not exist.
+    lock_index: u64,
+    holder: Option<RecordRow<Session>>,
+}
+
+impl Locks {
+    /// Those of a state that is about to be replaced; `None` below [`LEVEL`].
+    pub(super) fn of(txn: &Txn<'_>) -> Option<Self> {
+        if txn.feature_level() < LEVEL || mutant!(RestoreFreesLocks) {
+            return None;
+        }
+        let tables = txn.tables();
+        let (sessions, mut locks) = (tables.sessions.view(), Vec::new());
+        let mut holders = sessions.cursor();
+        while holders.scan(|session| {
+            let held = sessions::keys_of(tables, session);
+            locks.extend(held.iter().map(|row| Lock {
+                key: row.key().to_vec(),
+                lock_index: row.lock_index(),
+                holder: Some(session.clone()),
+            }));
+            true
+        }) {}
+        let mut delays = tables.lock_delays.view().cursor();
+        while delays.scan(|delay| {
+            let row = tables.kvs.get(&delay.key);
+            let is_free = row.is_none_or(|row| row.session().is_empty());
+            if is_free && sessions::is_delayed(tables, &delay.key) {
+                locks.push(Lock {
+                    key: delay.key.clone(),
+                    lock_index: row.map_or(0, KvRow::lock_index),
+                    holder: None,
+                });
+            }
+            true
+        }) {}
+        Some(Self { locks, sessions })
+    }
+
+    /// Applies the rules to the restored state. Keys that change get `index`.
+    pub(super) fn protect(self, txn: &mut Txn<'_>, index: Index) {
+        let mut scratch = Vec::new();
+        for lock in &self.locks {
+            let restored = txn.get::<Kvs>(&lock.key).cloned();
+            let keeps_holder =
+                (restored.as_ref()).is_some_and(|row| self.is_last_holder(lock, row));
+            if let Some(holder) = lock.holder.as_ref().filter(|_| !keeps_holder) {
+                sessions::delay_lock(txn, holder, &lock.key);
+            }
+            let Some(row) = restored else { continue };
+            let wanted = KvRowRef {
+                session: if keeps_holder { row.session() } else { b"" },
+                lock_index: row.lock_index().max(lock.lock_index),
+                ..row.as_ref()
+            };
+            if wanted != row.as_ref() {
+                let changed = KvRowRef {
+                    modify_index: index,
+                    ..wanted
+                };
+                txn.put::<Kvs>(KvRow::new(changed, &mut scratch))
+                    .expect("no index of kvs can refuse a row");
+            }
+        }
+    }
+
+    /// Whether the holder that the archive names is the last one that the key had before the restore.
+    fn is_last_holder(&self, lock: &Lock, restored: &KvRow) -> bool {
+        if let Some(holder) = &lock.holder {
+            return sessions::is_same(holder.id.as_bytes(), restored.session());
+        }
+        // A lock-delay does not name its session. That session has ended, and the key was not locked after it.
+        let mut named = Key::default();
+        named.lower(&String::from_utf8_lossy(restored.session()));
+        self.sessions.get(named.as_bytes()).is_none() && lock.lock_index <= restored.lock_index()
+    }
+}
