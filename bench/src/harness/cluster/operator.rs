@@ -8,8 +8,10 @@ use serde_json::Value;
 use super::{Node, curia};
 use crate::{Error, Result, harness::http};
 
-/// The feature level from which the peer set can change.
-pub const FEATURE_LEVEL: u64 = 3;
+/// The feature level that a cluster of this build reaches.
+pub const FEATURE_LEVEL: u64 = curia_fsm::FEATURE_LEVEL as u64;
+/// The feature level from which the peer set can change, and client agents attach.
+const SETTLED_LEVEL: u64 = 3;
 /// Timeout of a change: longer than a server holds a request while there is no leader.
 pub const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Timeout of a read.
@@ -72,7 +74,7 @@ pub fn check_settled(nodes: &[Node]) -> Result<()> {
     check_voters(nodes)?;
     failure_tolerance(&nodes[0])?;
     match feature_level(&nodes[0])? {
-        FEATURE_LEVEL.. => Ok(()),
+        SETTLED_LEVEL.. => Ok(()),
         level => Err(Error::Server(format!("the feature level is still {level}"))),
     }
 }

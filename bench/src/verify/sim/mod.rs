@@ -15,7 +15,7 @@
 //! | [`clients`], [`workload`] | client requests and their responses |
 //! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
 //! | [`readers`] | listings and watches, and checks of their results |
-//! | [`restorers`] | snapshot archive restores, and checks of their rows and indexes |
+//! | [`restorers`], [`restore_model`] | snapshot archive restores, and checks of their rows, indexes and locks |
 //! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | fault injection, and limits on what it may destroy |
 //! | [`operator`] | joins, removals, wipes, moves and leadership transfers |
 //! | [`repair`] | the startup of a server, and checks of its repairs |
@@ -49,6 +49,7 @@ mod recorder;
 mod repair;
 mod replica_state;
 mod restart;
+mod restore_model;
 mod restorers;
 mod server;
 mod session_checks;

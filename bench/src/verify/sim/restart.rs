@@ -209,7 +209,11 @@ impl World {
             let level = &mut self.operator.levels[usize::from(shard.0)];
             *level = member.fsm().feature_level().max(*level);
             if self.plan.restore_shard == Some(*shard) {
-                self.restorers.look(index, self.servers[at].rows(*shard));
+                self.restorers.look(
+                    index,
+                    self.servers[at].rows(*shard),
+                    member.fsm().store().tables(),
+                );
             }
         }
         Ok(())

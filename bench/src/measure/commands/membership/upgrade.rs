@@ -47,6 +47,11 @@ pub fn measure(run: &mut Run<'_>, before: &Path) -> Result<()> {
             super::settle(cluster)?;
             Ok((start..Instant::now(), level))
         })?;
+    if level != Some(operator::FEATURE_LEVEL) {
+        return Err(Error::Server(format!(
+            "the feature level is {level:?}, {RAISE_MAX:?} after the last restart"
+        )));
+    }
     let keys = verify(&mut subject)?;
     for position in 0..SERVERS {
         subject.verify_own_copy(position)?;
