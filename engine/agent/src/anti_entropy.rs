@@ -1,7 +1,7 @@
 //! The anti-entropy task, which syncs this agent's registrations to the catalog.
 //!
-//! A change is synced at once. A full sync runs every minute or more often, since other clients may have
-//! written to this node's part of the catalog, and changes of a check's output alone wait for it. One
+//! A change is synced at once. A full sync runs after a snapshot restore, and every minute or more often, since other
+//! clients may have written to this node's part of the catalog. Changes of a check's output alone wait for it. One
 //! task sends the commands, one after the other; while there is no leader it retries with backoff. As in
 //! Consul, a client that registers something waits until the sync is done or has failed.
 //!

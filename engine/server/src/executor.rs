@@ -439,13 +439,17 @@ impl Executor {
         glommio::spawn_local(config_entries::keep(self.router.clone(), wanted, leads)).detach();
     }
 
-    /// Tracks the liveness of client agents.
+    /// Tracks the liveness of client agents, and has agents sync after a restore.
     fn keep_clients(&self) {
         let (router, timeout) = (
             self.router.clone(),
             self.config.raft.membership.reconnect_timeout,
         );
         glommio::spawn_local(async move { router.client_agents().run(timeout).await }).detach();
+        let agent = Rc::clone(self.calls.agent().expect("the agent starts first"));
+        let (router, sync_own) = (self.router.clone(), move || agent.resync_now());
+        glommio::spawn_local(async move { router.client_agents().follow_restores(sync_own).await })
+            .detach();
     }
 
     /// Takes part in the WAN pool, and replicates from the primary datacenter while this server leads.

@@ -9,6 +9,8 @@
 //! catalog. As in Consul, an output that changes while the status does not is synced only after a delay:
 //! otherwise every run of every check would be a command.
 
+pub mod restores;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -398,8 +400,9 @@ impl Seen {
         if held != *wanted {
             return true;
         }
-        let since_ms = check.output_changed_ms.unwrap_or(now_ms);
-        now_ms.saturating_sub(since_ms) >= told_after_ms
+        // An output that was synced already differs because the catalog was changed, such as by a restore.
+        (check.output_changed_ms)
+            .is_none_or(|since_ms| now_ms.saturating_sub(since_ms) >= told_after_ms)
     }
 
     /// The catalog was told.

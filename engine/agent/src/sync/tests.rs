@@ -184,6 +184,23 @@ fn an_output_alone_waits() {
     assert_eq!(read(&store).checks["service:web"].output, "news");
 }
 
+#[test]
+fn an_older_output_in_a_restored_catalog_is_replaced_at_once() {
+    let (mut local, mut store, mut index) = (Local::new("n1"), Store::default(), 10);
+    register(&mut local, json!({"Name": "web", "Check": {"TTL": "1h"}}));
+    full(&mut local, &mut store, &mut index, 0);
+    let mut check = read(&store).checks["service:web"].clone();
+    check.output = "older".into();
+    let request = RegisterRequest {
+        checks: vec![check],
+        skip_node_update: true,
+        ..own().registration()
+    };
+    carry_out(&mut store, &mut index, &RecordOp::Register(request));
+    assert_eq!(full(&mut local, &mut store, &mut index, 0), 1);
+    assert_eq!(read(&store).checks["service:web"].output, "");
+}
+
 /// `check_update_interval` decides when a changed output is synced.
 #[test]
 fn an_output_waits_for_as_long_as_it_was_told_to() {

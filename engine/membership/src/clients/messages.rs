@@ -20,7 +20,7 @@ pub const FLAG_PRESENCE: u32 = 1 << 8;
 pub enum News {
     /// The state of the cluster. It is the first line, and is repeated when it changes.
     Cluster(ClusterNews),
-    /// Whether the client's heartbeats count. `Admitted` is repeated when the node was registered again.
+    /// Whether the client's heartbeats count. `Admitted` is repeated when the client is to sync.
     Standing(Standing),
     /// An encoded user event.
     Event(String),

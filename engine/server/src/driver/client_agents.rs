@@ -12,6 +12,8 @@ use std::{
 
 use ahash::AHashMap;
 use bytes::Bytes;
+use curia_agent::sync::restores::RestoreSyncs;
+use curia_fsm::restore;
 use curia_io::random::random_u64;
 use curia_membership::clients::{
     ABSENT_AFTER, AddressClaim, CLAIMS_LEVEL, CLIENTS_LEVEL, ClusterNews, FLAG_PRESENCE, Liveness,
@@ -227,6 +229,28 @@ impl ClientAgents {
     /// Runs for as long as the server serves.
     pub async fn run(&self, reconnect_timeout: Duration) {
         zip(self.report(), self.judge(reconnect_timeout)).await;
+    }
+
+    /// Has this server's clients sync after each snapshot restore, and calls `sync_own` for its own agent.
+    pub async fn follow_restores(&self, sync_own: impl Fn()) {
+        let mut syncs = RestoreSyncs::default();
+        loop {
+            sleep(TICK).await;
+            let restore = self.event_loop.inspect(|core| {
+                let tables = core.member(SYSTEM)?.fsm().store().tables();
+                Some(restore::completed_index(tables))
+            });
+            if let Some(restore) = restore.await.flatten()
+                && syncs.observe(restore, || self.attachments.borrow().clone())
+            {
+                sync_own();
+            }
+            let due = syncs.tick().filter_map(|client| client.upgrade());
+            for client in due.filter(|client| client.is_admitted()) {
+                // Clients of every release sync whenever they are told this.
+                client.send(News::Standing(Standing::Admitted).line());
+            }
+        }
     }
 
     /// Reports this server's clients to the leader, and tells them what has changed.
