@@ -27,9 +27,8 @@ pub(super) enum Loss {
     Field(&'static str),
     Negative(&'static str),
     CheckOutput,
-    SessionCheck,
     QueryTemplate,
-    RemoteQuery,
+    PeerQuery,
 }
 
 impl fmt::Display for Loss {
@@ -69,16 +68,12 @@ impl fmt::Display for Loss {
                 "truncated check outputs that exceed curia's size limits",
                 "",
             ),
-            Self::SessionCheck => (
-                "checks of type session, which keep their status and do not follow their sessions",
-                "",
-            ),
             Self::QueryTemplate => (
                 "prepared query templates that curia cannot render, which fail until they are updated",
                 "",
             ),
-            Self::RemoteQuery => (
-                "prepared queries that refer to other datacenters or peers, which curia does not reach",
+            Self::PeerQuery => (
+                "prepared queries that refer to peers or sameness groups, which curia does not reach",
                 "",
             ),
         };

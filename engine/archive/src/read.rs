@@ -17,7 +17,7 @@ use std::{
 };
 
 use curia_acl::{Rules, Template};
-use curia_definitions::prepared::{Definition, Failover, template::check as check_template};
+use curia_definitions::prepared::{Definition, template::check as check_template};
 use curia_fsm::{
     catalog::{DIMENSIONS, cut_output},
     level::TEMPLATED_POLICIES,
@@ -553,8 +553,6 @@ impl Found {
             self.skipped.insert(digest::<Checks>(&[node, &id]));
             return Ok(());
         }
-        self.losses
-            .add_if(given.kind == "session", Loss::SessionCheck);
         let check = check_of(node.to_owned(), given, &mut self.losses).and_then(|mut check| {
             RecordRow::new(check.clone()).ok().or_else(|| {
                 check.output = cut_output(&check.output).into_owned();
@@ -590,10 +588,10 @@ impl Found {
         let fails = !given.template.kind.is_empty() && check_template(given).is_err();
         self.losses.add_if(fails, Loss::QueryTemplate);
         let service = &given.service;
-        let is_remote = service.failover != Failover::default()
+        let has_peer = (service.failover.targets.iter()).any(|target| !target.peer.is_empty())
             || !service.peer.is_empty()
             || !service.sameness_group.is_empty();
-        self.losses.add_if(is_remote, Loss::RemoteQuery);
+        self.losses.add_if(has_peer, Loss::PeerQuery);
         Ok(())
     }
 

@@ -99,7 +99,7 @@ fn what_has_no_effect_in_curia_is_counted() {
     let locality = json!({"Region": "eu", "Zone": ""});
     let templated = json!([{"TemplateName": "builtin/dns", "TemplateVariables": null}]);
     let service = json!({"ID": "s", "Locality": locality, "Ports": [{"Name": "http", "Port": 80}]});
-    let check = json!({"CheckID": "c", "Status": "passing", "Type": "session"});
+    let check = json!({"CheckID": "c", "Status": "passing"});
     let template = json!({"Type": "name_prefix_match"});
     let (fsm, notes) = restored(&[
         (REGISTER, json!({"Node": "n", "Locality": locality})),
@@ -132,7 +132,7 @@ fn what_has_no_effect_in_curia_is_counted() {
         ),
         (
             PREPARED_QUERY,
-            json!({"ID": uuid(6, 2), "Service": {"Failover": {"NearestN": 2}}}),
+            json!({"ID": uuid(6, 2), "Service": {"Failover": {"Targets": [{"Peer": "p"}]}}}),
         ),
     ]);
     let expected = [
@@ -144,7 +144,6 @@ fn what_has_no_effect_in_curia_is_counted() {
         "Locality of nodes (1)",
         "Locality of services (1)",
         "Ports of services (1)",
-        "do not follow their sessions (1)",
         "fail until they are updated (1)",
         "which curia does not reach (1)",
     ];
@@ -153,6 +152,23 @@ fn what_has_no_effect_in_curia_is_counted() {
         assert!(note.ends_with(end), "{note}");
     }
     assert_eq!(said(&fsm)["tokens"].len(), 1);
+}
+
+#[test]
+fn failover_and_session_checks_are_restored_without_a_warning() {
+    let check = json!({"CheckID": "c", "Status": "passing", "Type": "session"});
+    let query = |n, failover: Value| {
+        let query = json!({"ID": uuid(6, n), "Service": {"Service": "s", "Failover": failover}});
+        (PREPARED_QUERY, query)
+    };
+    let (fsm, notes) = restored(&[
+        (REGISTER, json!({"Node": "n", "Check": check})),
+        query(1, json!({"NearestN": 2, "Datacenters": ["dc2"]})),
+        query(2, json!({"Targets": [{"Datacenter": "dc2"}]})),
+    ]);
+    assert_eq!(notes, [""; 0]);
+    let tables = fsm.store().tables();
+    assert_eq!((tables.checks.len(), tables.prepared_queries.len()), (1, 2));
 }
 
 #[test]
