@@ -354,7 +354,8 @@ fn new_identity(
     datacenter: &str,
     logs: u16,
 ) -> Result<Identity, IdentityError> {
-    let kept = fs::read_to_string(path.join(NODE_ID_FILE)).ok();
+    let kept = fs::read(path.join(NODE_ID_FILE)).ok();
+    let kept = kept.map(|bytes| curia_syntax::encoding::decode(&bytes).unwrap_or_default());
     let node_id = match (node_id, kept) {
         (Some(id), _) => id,
         (None, Some(text)) => Uuid::parse(text.trim()).ok_or_else(|| IdentityError::Damaged {

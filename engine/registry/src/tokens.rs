@@ -284,7 +284,7 @@ fn read(data: &Path) -> Result<Set, TokenFileError> {
 }
 
 fn decode(bytes: &[u8]) -> Result<Set, String> {
-    let document: Value = serde_json::from_slice(bytes)
+    let document: Value = serde_json::from_str(&curia_syntax::encoding::decode(bytes)?)
         .map_err(|error| format!("it is not what was written: {error}"))?;
     match document["Version"].as_u64() {
         Some(VERSION) => {}
@@ -410,6 +410,8 @@ mod tests {
             String::from_utf8_lossy(golden)
         );
         assert_eq!(decode(golden).unwrap(), set);
+        let edited = [&b"\xef\xbb\xbf"[..], golden, b"\r\n"].concat();
+        assert_eq!(decode(&edited).unwrap(), set);
     }
 
     #[test]

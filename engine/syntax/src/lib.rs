@@ -1,8 +1,9 @@
-//! Parsers for HCL 1, filter expressions and Go's durations, numbers and strings.
+//! Parsers for HCL 1, filter expressions and Go's durations, numbers and strings, and the encodings of text files.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod durations;
+pub mod encoding;
 pub mod filter;
 pub mod go_compat;
 pub mod hcl;

@@ -241,13 +241,15 @@ async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 
 /// The index that the file holds; 0 without a file that can be read.
 fn reset_index(file: &Path) -> u64 {
-    match std::fs::read_to_string(file) {
-        Ok(text) => text.trim().parse().unwrap_or_else(|_| {
-            log::error!(target: "agent.acl", "{}: not an index: {text:?}", file.display());
-            0
-        }),
-        Err(_) => 0,
-    }
+    let Ok(bytes) = std::fs::read(file) else {
+        return 0;
+    };
+    let parse = |text: String| (text.trim().parse()).map_err(|_| format!("not an index: {text:?}"));
+    let index = curia_syntax::encoding::decode(&bytes).and_then(parse);
+    index.unwrap_or_else(|why| {
+        log::error!(target: "agent.acl", "{}: {why}", file.display());
+        0
+    })
 }
 
 /// A token with all rights and this secret.

@@ -11,7 +11,7 @@ use std::{
 
 use rusty_s3::Credentials;
 
-use crate::commands::snapshot::agent::config::Environment;
+use crate::{commands::snapshot::agent::config::Environment, format::encoding::decode};
 
 /// Variables with which AWS's libraries would obtain the credentials of a role.
 const ROLE_VARIABLES: [&str; 4] = [
@@ -84,8 +84,9 @@ impl Source {
     pub(super) fn current(&self) -> Result<Credentials, String> {
         match self {
             Self::Fixed(credentials) => Ok(credentials.clone()),
-            Self::Profile { file, name } => fs::read_to_string(file)
+            Self::Profile { file, name } => fs::read(file)
                 .map_err(|error| format!("cannot read the file: {error}"))
+                .and_then(|bytes| decode(&bytes))
                 .and_then(|text| of_profile(&text, name))
                 .map_err(|why| format!("{}: profile {name}: {why}", file.display())),
         }
@@ -169,7 +170,7 @@ mod tests {
         fs::create_dir(home.path().join(".aws")).unwrap();
         let write = |secret: &str| {
             let text = format!(
-                "[default]\nrole_arn = x\n\n[backup] # hourly\r\naws_access_key_id=id\r\n\
+                "\u{feff}[default]\nrole_arn = x\n\n[backup] # hourly\r\naws_access_key_id=id\r\n\
                  aws_secret_access_key = {secret} ; new\n# aws_session_token = old\n\
                  [other]\naws_session_token = other\n"
             );
