@@ -44,7 +44,7 @@ fn told(refusal: HttpError) -> Refused {
 
 /// Where a client is sent that asks for this path, if it is sent anywhere.
 pub fn moved(path: &str) -> Option<String> {
-    match path::parse(path) {
+    match path::parse(&Method::GET, path) {
         Route::Moved(to) => Some(to),
         _ => None,
     }
@@ -53,7 +53,7 @@ pub fn moved(path: &str) -> Option<String> {
 /// What a token must have for this method and path, in words; of keys and transactions their
 /// handlers know.
 pub fn need(method: &Method, path: &str) -> String {
-    match path::parse(path) {
+    match path::parse(method, path) {
         Route::Family(family, rest) => format!("{:?}", auth::need_of(method, family, &rest, "n1")),
         Route::Fixed(endpoint) => format!("{:?}", auth::need_of_fixed(endpoint, "n1")),
         other => format!("{other:?}"),

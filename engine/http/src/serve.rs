@@ -329,7 +329,7 @@ pub(crate) async fn respond<G: Gateway>(
             })
             .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
     });
-    let route = path::parse(parts.uri.path());
+    let route = path::parse(&parts.method, parts.uri.path());
     let served = routes::place_of(&route);
     let answered = match let_in {
         Ok(()) => {

@@ -80,7 +80,7 @@ async fn answer<G: Gateway>(
         };
         return internal_response(routes.answer(call).await);
     }
-    if path::parse(parts.uri.path()).is_local() {
+    if path::parse(&parts.method, parts.uri.path()).is_local() {
         let why = "this endpoint is served only at an agent's own HTTP address";
         let mut refusal = Response::new(bytes::Bytes::from(why).into());
         *refusal.status_mut() = StatusCode::FORBIDDEN;

@@ -443,11 +443,10 @@ fn basic_auth(user: &str) -> Option<String> {
 
 /// Path of a key.
 pub(crate) fn kv_path(key: &str) -> String {
-    let escaped = utf8_percent_encode(key, PATH).to_string();
-    // With its slashes escaped, such a key can still be read and deleted.
+    // As one segment, such a key can still be read and deleted.
     match is_redirected(key) {
-        true => format!("/v1/kv/{}", escaped.replace('/', "%2F")),
-        false => format!("/v1/kv/{escaped}"),
+        true => path_of("/v1/kv", key),
+        false => format!("/v1/kv/{}", utf8_percent_encode(key, PATH)),
     }
 }
 
@@ -476,7 +475,11 @@ pub(crate) fn check_key(key: &str) -> Result<(), String> {
 
 /// `prefix/name`, where the name is one segment whatever is in it.
 pub(crate) fn path_of(prefix: &str, name: &str) -> String {
-    format!("{prefix}/{}", utf8_percent_encode(name, SEGMENT))
+    let escaped = match name {
+        "." | ".." => NON_ALPHANUMERIC,
+        _ => SEGMENT,
+    };
+    format!("{prefix}/{}", utf8_percent_encode(name, escaped))
 }
 
 /// `name=value`, escaped.
@@ -540,6 +543,7 @@ mod tests {
             ("a//b", "/v1/kv/a%2F%2Fb"),
             ("/a/b", "/v1/kv/%2Fa%2Fb"),
             ("a/../b", "/v1/kv/a%2F..%2Fb"),
+            ("..", "/v1/kv/%2E%2E"),
             ("\u{e9}", "/v1/kv/%C3%A9"),
         ] {
             assert_eq!(kv_path(key), path);

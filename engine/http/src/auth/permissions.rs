@@ -236,7 +236,7 @@ mod tests {
 
     /// What this path needs, by the route that it leads to.
     fn need(method: Method, path: &str) -> Permission<'static> {
-        match path::parse(path) {
+        match path::parse(&method, path) {
             Route::Family(family, rest) => of(&method, family, rest.leak(), "n1"),
             Route::Fixed(endpoint) => of_fixed(endpoint, "n1"),
             other => panic!("{path} is {other:?}"),

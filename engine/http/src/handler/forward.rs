@@ -145,7 +145,7 @@ impl Relay<'_> {
     ) -> Result<Response<LinkBody>, HttpError> {
         let (load, limits) = (self.load, &self.limits);
         let params = Params::parse(parts.uri.query())?.within(limits);
-        let route = path::parse(parts.uri.path());
+        let route = path::parse(&parts.method, parts.uri.path());
         let mut request = self.request(parts, &params, &route);
         if matches!(route, Route::Family(Family::Snapshot, _)) {
             *admitted = Some(Admitted::archive(load, limits)?);

@@ -84,7 +84,7 @@ mod tests {
             (Method::PUT, "/v1/operator/autopilot/configuration", None),
             (Method::OPTIONS, "/v1/kv/a", None),
         ] {
-            let route = path::parse(path);
+            let route = path::parse(&method, path);
             assert_eq!(super::rated(&method, &route), rated, "{method} {path}");
         }
     }

@@ -4,6 +4,9 @@
 //! `/./` and `/../` with `301`), and only then is it percent-decoded; `%2F` decodes into the key. The common
 //! case, a clean path without escapes, takes one scan and no allocation.
 //!
+//! Unlike in Consul, a request that removes something may have an unprintable path: a request body or a restore can
+//! store such a name, and whatever is stored must be removable.
+//!
 //! A path is decoded only here. Authorization ([`crate::auth`]) uses the same [`Route`] as the handler, so no
 //! spelling of a path can reach one endpoint and be authorized as another.
 
@@ -115,8 +118,16 @@ impl Endpoint {
     }
 }
 
+/// The endpoints that remove something by `PUT`, and whose path ends with its name.
+const REMOVALS: [&str; 4] = [
+    "/v1/agent/check/deregister/",
+    "/v1/agent/force-leave/",
+    "/v1/agent/service/deregister/",
+    "/v1/session/destroy/",
+];
+
 /// Parses the path of a request line.
-pub(crate) fn parse(path: &str) -> Route<'_> {
+pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
     let decoded = match decode(path) {
         Ok(decoded) => decoded,
         Err(at) => {
@@ -124,13 +135,18 @@ pub(crate) fn parse(path: &str) -> Route<'_> {
             return Route::BadEscape(String::from_utf8_lossy(&path.as_bytes()[at..end]).into());
         }
     };
-    if !printable(&decoded) {
+    if !printable(&decoded) && !removes(method, &decoded) {
         return Route::Unprintable;
     }
     if let Some(clean) = clean(path) {
         return Route::Moved(clean);
     }
     route(decoded)
+}
+
+fn removes(method: &Method, path: &[u8]) -> bool {
+    let is_removal = |prefix: &&str| path.starts_with(prefix.as_bytes());
+    method == Method::DELETE || method == Method::PUT && REMOVALS.iter().any(is_removal)
 }
 
 fn route(decoded: Cow<'_, [u8]>) -> Route<'_> {
@@ -360,14 +376,26 @@ mod tests {
             ("/ui/pages/key.js", Route::Ui("/pages/key.js".into())),
             ("/uid", Route::Unknown { v1: false }),
         ] {
-            assert_eq!(parse(path), route, "{path}");
+            assert_eq!(parse(&Method::GET, path), route, "{path}");
+        }
+    }
+
+    #[test]
+    fn only_a_removal_may_have_an_unprintable_path() {
+        assert_eq!(parse(&Method::DELETE, "/v1/kv/a%0A"), kv("a\n"));
+        assert_eq!(parse(&Method::PUT, "/v1/kv/a%0A"), Route::Unprintable);
+        for prefix in REMOVALS {
+            let path = format!("{prefix}a%C2%A0");
+            let route = parse(&Method::PUT, &path);
+            assert!(matches!(route, Route::Family(_, rest) if rest.ends_with("/a\u{a0}")));
+            assert_eq!(parse(&Method::GET, &path), Route::Unprintable);
         }
     }
 
     #[test]
     fn a_plain_key_is_not_copied() {
         assert!(matches!(
-            parse("/v1/kv/plain"),
+            parse(&Method::GET, "/v1/kv/plain"),
             Route::Kv(Cow::Borrowed(b"plain"))
         ));
     }

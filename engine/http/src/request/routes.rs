@@ -107,7 +107,7 @@ mod tests {
     fn every_route_is_led_to_by_its_own_path() {
         for served in ROUTES {
             let path = filled(served.pattern);
-            let route = path::parse(&path);
+            let route = path::parse(&Method::GET, &path);
             let found = place_of(&route).map(|at| ROUTES[at].methods);
             assert_eq!(found, Some(served.methods), "{path}");
             match route {
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn the_times_of_requests_have_consuls_labels() {
         let name = |method: Method, path: &str| {
-            let route = place_of(&path::parse(path)).expect("it is served");
+            let route = place_of(&path::parse(&Method::GET, path)).expect("it is served");
             let name = TIMED_ROUTES.name(route, &method)?;
             let (method, path) = &TIMED_ROUTES.names[name];
             Some(format!("{method} {path}"))
@@ -168,7 +168,7 @@ mod tests {
         for served in ROUTES {
             let path = filled(served.pattern);
             for method in served.methods {
-                let route = path::parse(&path);
+                let route = path::parse(&Method::GET, &path);
                 let need = match &route {
                     Route::Family(family, rest) => need_of(method, *family, rest, "n"),
                     Route::Fixed(endpoint) => need_of_fixed(*endpoint, "n"),
