@@ -115,6 +115,23 @@ fn each_block_of_backup_destinations_is_a_destination() {
 }
 
 #[test]
+fn a_block_of_empty_strings_and_defaults_is_skipped() {
+    let file = r#"{"snapshot_agent": {"backup_destinations": {
+        "local_storage": [{"path": ""}, {"path": "/"}],
+        "aws_storage": [{"s3_region": "", "s3_bucket": "", "s3_key_prefix": "consul-snapshot",
+                         "s3_server_side_encryption": false}],
+        "google_storage": [{"bucket": ""}]
+    }}}"#;
+    let config = config("", file).unwrap();
+    assert_eq!(destinations(&config), ["directory /"]);
+    let skipped = config
+        .warnings
+        .iter()
+        .filter(|it| it.ends_with("is skipped"));
+    assert_eq!(skipped.count(), 2, "{:?}", config.warnings);
+}
+
+#[test]
 fn a_single_directory_is_also_the_scratch_path() {
     let config = config("--local-path=/", "").unwrap();
     assert_eq!(config.backup.scratch_path, PathBuf::from("/"));
@@ -195,12 +212,8 @@ fn mistakes_are_refused_by_name_and_without_secrets() {
         ),
         ("local_storage {} local_storage {}", "more than once"),
         (
-            r#"backup_destinations { local_storage { path = "" } }"#,
-            "lacks local_storage.path",
-        ),
-        (
-            r#"backup_destinations { aws_storage { s3_bucket = "" } }"#,
-            "lacks aws_storage.s3_bucket",
+            r#"backup_destinations { aws_storage { s3_bucket = "" s3_region = "r" } }"#,
+            "no bucket is set",
         ),
         (
             r#"backup_destinations { google_storage { bucket = "x" } }"#,

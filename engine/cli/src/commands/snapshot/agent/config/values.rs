@@ -159,10 +159,9 @@ impl Merged {
                 let mut values = Values::default();
                 self.take(&mut values, kind, block, &origin);
                 if let Some(key) = required_key(kind).filter(|key| values.get(key).is_none()) {
-                    // Skipping the block would silently drop a destination.
-                    self.errors.push(format!(
-                        "{origin}: a block lacks {key}: set it, or remove the block"
-                    ));
+                    // One with settings of its own is refused with the other destinations' errors.
+                    self.warnings
+                        .push(format!("{origin}: a block without {key} is skipped"));
                 }
                 self.destinations.push(values);
             }

@@ -20,7 +20,7 @@ pub(super) const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 const CODE_BYTES_MAX: usize = 64;
 
 /// A header that is both signed and sent.
-pub(super) type Header = (&'static str, &'static str);
+pub(super) type Header<'v> = (&'static str, &'v str);
 
 /// The connections to one endpoint.
 pub(super) struct Http {
@@ -53,7 +53,7 @@ impl Http {
         &self,
         method: Method,
         url: &Url,
-        header: Option<Header>,
+        headers: &[Header<'_>],
         body: &[u8],
     ) -> Result<Response<Body>, Failure> {
         let url = url.as_str();
@@ -66,7 +66,7 @@ impl Http {
                     Method::Put => self.agent.put(url),
                     _ => self.agent.post(url),
                 };
-                if let Some((name, value)) = header {
+                for &(name, value) in headers {
                     request = request.header(name, value);
                 }
                 request.send(body)

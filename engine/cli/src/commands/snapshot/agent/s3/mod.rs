@@ -1,7 +1,8 @@
 //! Stores archives in a bucket of S3-compatible storage.
 //!
 //! S3 shows an object only once all of it has arrived, so an upload needs no temporary name. The object is
-//! then read back and compared, because S3-compatible servers differ in the checksums that they verify.
+//! then read back and compared, because S3-compatible servers differ in the checksums that they verify. Each object
+//! and part is also sent with `Content-MD5`, which a bucket with Object Lock requires.
 
 pub(super) mod credentials;
 mod http;
@@ -17,11 +18,14 @@ use std::{
     time::Duration,
 };
 
+use base64::{Engine, engine::general_purpose::STANDARD};
+use md5::{Digest, Md5};
 use ring::digest::{Context, SHA256};
 use rusty_s3::{
     Bucket, Credentials, Method, S3Action,
     actions::{CreateMultipartUpload, ListObjectsV2},
 };
+use url::Url;
 
 use self::http::{Header, Http, document};
 use super::{
@@ -37,7 +41,8 @@ const PARTS_MAX: u64 = 10_000;
 /// How long a signature is valid: for all tries of one request.
 const SIGNATURE_TTL: Duration = Duration::from_secs(3600);
 /// Asks for encryption with keys that S3 manages (SSE-S3).
-const ENCRYPTION: Header = ("x-amz-server-side-encryption", "AES256");
+const ENCRYPTION: Header<'static> = ("x-amz-server-side-encryption", "AES256");
+const CONTENT_MD5: &str = "content-md5";
 
 /// The keys of the archives in a bucket.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,7 +56,7 @@ pub(super) enum Keys {
 pub(super) struct S3 {
     bucket: Bucket,
     keys: Keys,
-    encryption: Option<Header>,
+    encryption: Option<Header<'static>>,
     credentials: credentials::Source,
     http: Http,
 }
@@ -82,16 +87,13 @@ impl S3 {
     /// Signs and sends a request, with retries, and returns its XML document.
     fn call<'a, A: S3Action<'a>>(
         &self,
-        mut action: A,
-        header: Option<Header>,
+        action: A,
+        headers: &[Header<'_>],
         body: &[u8],
         cancel: &Cancel,
     ) -> Result<String, String> {
-        if let Some((name, value)) = header {
-            action.headers_mut().insert(name, value);
-        }
-        let url = action.sign(SIGNATURE_TTL);
-        cancel.retry(|| document(self.http.send(A::METHOD, &url, header, body)?))
+        let url = signed(action, headers);
+        cancel.retry(|| document(self.http.send(A::METHOD, &url, headers, body)?))
     }
 
     fn upload(&self, key: &str, archive: &File, cancel: &Cancel) -> Result<(), String> {
@@ -100,10 +102,12 @@ impl S3 {
         if bytes <= PART_BYTES {
             let put = self.bucket.put_object(Some(credentials), key);
             let body = read_part(archive, 0, bytes)?;
-            return self.call(put, self.encryption, &body, cancel).map(drop);
+            let checksum = content_md5(&body);
+            let headers = [&[(CONTENT_MD5, &*checksum)], self.encryption.as_slice()].concat();
+            return self.call(put, &headers, &body, cancel).map(drop);
         }
         let create = self.bucket.create_multipart_upload(Some(credentials), key);
-        let created = self.call(create, self.encryption, b"", cancel)?;
+        let created = self.call(create, self.encryption.as_slice(), b"", cancel)?;
         let created = CreateMultipartUpload::parse_response(&created).map_err(|_| not_s3())?;
         let upload = Upload {
             s3: self,
@@ -124,7 +128,7 @@ impl S3 {
             .get_object(Some(&credentials), key)
             .sign(SIGNATURE_TTL);
         cancel.retry(|| {
-            let response = self.http.send(Method::Get, &url, None, b"")?;
+            let response = self.http.send(Method::Get, &url, &[], b"")?;
             let is_encrypted = response.headers().contains_key(ENCRYPTION.0);
             let mut body = response.into_body().into_reader();
             let digest = digest(&mut cancel.reader(&mut body));
@@ -184,7 +188,7 @@ impl Storage for S3 {
             if let Some(token) = &token {
                 list.with_continuation_token(token.clone());
             }
-            let page = self.call(list, None, b"", cancel).map_err(failed)?;
+            let page = self.call(list, &[], b"", cancel).map_err(failed)?;
             let page = ListObjectsV2::parse_response(&page).map_err(|_| failed(not_s3()))?;
             let names = page
                 .contents
@@ -203,7 +207,7 @@ impl Storage for S3 {
         let (credentials, key) = (self.credentials.current()?, self.key(id));
         self.call(
             self.bucket.delete_object(Some(&credentials), &key),
-            None,
+            &[],
             b"",
             cancel,
         )
@@ -232,11 +236,11 @@ impl Upload<'_> {
         let mut etags = Vec::new();
         for (offset, number) in (0..bytes).step_by(part_bytes as usize).zip(1..) {
             let part = read_part(archive, offset, part_bytes.min(bytes - offset))?;
-            let url = s3
-                .bucket
-                .upload_part(Some(credentials), key, number, id)
-                .sign(SIGNATURE_TTL);
-            let response = cancel.retry(|| s3.http.send(Method::Put, &url, None, &part))?;
+            let checksum = content_md5(&part);
+            let headers = [(CONTENT_MD5, &*checksum)];
+            let put = s3.bucket.upload_part(Some(credentials), key, number, id);
+            let url = signed(put, &headers);
+            let response = cancel.retry(|| s3.http.send(Method::Put, &url, &headers, &part))?;
             let etag = response
                 .headers()
                 .get("etag")
@@ -249,7 +253,7 @@ impl Upload<'_> {
             .complete_multipart_upload(Some(credentials), key, id, etags);
         let body = complete.clone().body();
         // The caller reads the object back, which proves more than this response.
-        s3.call(complete, None, body.as_bytes(), cancel).map(drop)
+        s3.call(complete, &[], body.as_bytes(), cancel).map(drop)
     }
 
     /// Frees the parts, which S3 would otherwise keep and charge for.
@@ -261,10 +265,22 @@ impl Upload<'_> {
             id,
         } = *self;
         let abort = s3.bucket.abort_multipart_upload(Some(credentials), key, id);
-        if let Err(why) = s3.call(abort, None, b"", &Cancel::default()) {
+        if let Err(why) = s3.call(abort, &[], b"", &Cancel::default()) {
             log::warn!(target: LOG, "{s3}: cannot abort the upload of {key} (s3:AbortMultipartUpload): {why}");
         }
     }
+}
+
+fn signed<'a>(mut action: impl S3Action<'a>, headers: &[Header<'_>]) -> Url {
+    for &(name, value) in headers {
+        action.headers_mut().insert(name, value.to_owned());
+    }
+    action.sign(SIGNATURE_TTL)
+}
+
+/// The value of [`CONTENT_MD5`] (RFC 1864).
+fn content_md5(body: &[u8]) -> String {
+    STANDARD.encode(Md5::digest(body))
 }
 
 fn part_bytes(archive_bytes: u64) -> u64 {

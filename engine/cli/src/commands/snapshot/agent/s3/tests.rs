@@ -15,7 +15,7 @@ const XMLNS: &str = r#"xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
 const ID: ArchiveId = ArchiveId(1_479_360_073_448_728_784);
 
 /// A bucket whose server gives these responses in order, with `URL` replaced by the request's target. The
-/// receiver gets the first line of each request.
+/// receiver gets the head of each request.
 fn scripted(responses: &[(u16, &str)]) -> (S3, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -35,7 +35,7 @@ fn scripted(responses: &[(u16, &str)]) -> (S3, mpsc::Receiver<String>) {
             let length = length.map_or(0, |length| length.parse().unwrap());
             io::copy(&mut stream.by_ref().take(length), &mut io::sink()).unwrap();
             let body = body.replace("URL", &head[0]);
-            let _ = sender.send(head[0].clone());
+            let _ = sender.send(head.join("\n") + "\n");
             let response = format!(
                 "HTTP/1.1 {status} X\r\nconnection: close\r\netag: \"e\"\r\ncontent-length: {}\r\n\r\n{body}",
                 body.len()
@@ -113,6 +113,42 @@ fn a_failed_multipart_upload_is_aborted() {
         let why = store(&s3, &vec![0; PART_BYTES as usize + 1]).unwrap_err();
         assert!(why.contains("(InvalidPart)"), "{why}");
         assert_eq!(methods(&requests), expected);
+    }
+}
+
+#[test]
+fn objects_and_parts_have_a_signed_content_md5() {
+    let created = format!(
+        "<InitiateMultipartUploadResult {XMLNS}><UploadId>u</UploadId></InitiateMultipartUploadResult>"
+    );
+    let (ok, large) = ((200, ""), "x".repeat(PART_BYTES as usize + 1));
+    let (s3, requests) = scripted(&[
+        ok,
+        (200, "archive"),
+        (200, &created),
+        ok,
+        ok,
+        ok,
+        (200, &large),
+    ]);
+    assert_eq!(store(&s3, b"archive"), Ok(()));
+    assert_eq!(store(&s3, large.as_bytes()), Ok(()));
+    let puts: Vec<String> = requests
+        .try_iter()
+        .filter(|head| head.starts_with("PUT"))
+        .collect();
+    let checksums = [
+        "iI0O42GvNgNzbzITHnsgog==",
+        "IFj7U/ZD/NWKjYOgVUI5Kw==",
+        "ndTkYSaMgDT1yFZOFVxnpg==",
+    ];
+    assert_eq!(puts.len(), checksums.len());
+    for (head, checksum) in puts.iter().zip(checksums) {
+        assert!(
+            head.contains(&format!("\ncontent-md5: {checksum}\n")),
+            "{head}"
+        );
+        assert!(head.contains("SignedHeaders=content-md5"), "{head}");
     }
 }
 
