@@ -7,6 +7,7 @@ use std::{
 
 use curia_cli::process::signals::SignalFd;
 use curia_config::{AgentConfig, changes::Source};
+use curia_runtime::inherited;
 use curia_server::{Signals, run_agent};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
@@ -39,6 +40,10 @@ fn restore_huge_pages() {
 }
 
 fn main() -> ExitCode {
+    if let Some(failed) = inherited::exec(std::env::args_os()) {
+        return failed;
+    }
+    inherited::record(HAD_HUGE_PAGES.load(Ordering::Relaxed));
     // Child processes inherit the setting, such as the program that `curia lock` runs.
     if std::env::args_os().nth(1).is_none_or(|it| it != "agent") {
         restore_huge_pages();

@@ -10,7 +10,7 @@ use std::{
 };
 
 use curia_registry::local::{Status, go_duration};
-use curia_runtime::{affinity, worker_thread::WorkerThread};
+use curia_runtime::{affinity, inherited, worker_thread::WorkerThread};
 use rustix::{
     io::retry_on_intr,
     process::{
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &[String], output_bytes_max: usize, timeout_ns: u6
 fn run_blocking(args: &[String], bytes_max: usize, timeout: Duration) -> io::Result<CheckResult> {
     unpin();
     let (pipe, writer) = io::pipe()?;
-    let child = spawn(args, writer.into())?;
+    let child = spawn(&inherited::command_line(args), writer.into())?;
     let mut output = Tail::new(bytes_max);
     let exited = collect(child, pipe, &mut output, timeout);
     if !matches!(exited, Ok(true)) {

@@ -9,6 +9,7 @@ pub mod clock;
 pub mod cpu_usage;
 pub mod dial;
 pub mod fd_limit;
+pub mod inherited;
 pub mod latch;
 pub mod log_throttle;
 pub mod monitor;

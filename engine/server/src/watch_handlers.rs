@@ -30,6 +30,7 @@ use std::{
 };
 
 use curia_config::{AgentConfig, options::WatchDefinition};
+use curia_runtime::inherited;
 use log::Level;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
@@ -239,9 +240,10 @@ impl Launch {
                 "watch plans require an HTTP endpoint, which this server has from its next start on",
             ));
         }
-        // This very program, also where its file has been replaced since.
-        let mut process = Command::new("/proc/self/exe")
+        let line = inherited::command_line(&[inherited::OWN_EXECUTABLE.to_owned()]);
+        let mut process = Command::new(&line[0])
             .arg0("curia")
+            .args(&line[1..])
             .arg("watch")
             .arg(format!("-http-addr={}", self.address))
             .arg(format!("-agent={}", process::id()))

@@ -14,6 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_runtime::inherited;
 use rustix::{
     io::Errno,
     process::{
@@ -127,12 +128,27 @@ impl Child {
         unsafe {
             command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?));
         }
-        let child = Self::start_to_outlive(command, events)?;
+        let child = Self::spawn(command, events)?;
         Ok(Self { group, ..child })
     }
 
-    /// Starts `command`, which runs on should this process end before it; its end becomes an event.
+    /// Starts `command`, which runs on should this process end before it; its end becomes an event. No signal is
+    /// forwarded to it, so it ignores and blocks those that this process did at its start.
     pub(crate) fn start_to_outlive<T: Send + 'static>(
+        mut command: Command,
+        events: Sender<Event<T>>,
+    ) -> io::Result<Self> {
+        // SAFETY: between fork and exec, system calls that allocate nothing and take no lock.
+        unsafe {
+            command.pre_exec(|| {
+                inherited::restore_signals();
+                Ok(())
+            });
+        }
+        Self::spawn(command, events)
+    }
+
+    fn spawn<T: Send + 'static>(
         mut command: Command,
         events: Sender<Event<T>>,
     ) -> io::Result<Self> {
