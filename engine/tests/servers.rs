@@ -2,7 +2,9 @@
 //!
 //! They are one program to save link time; `scripts/tests` runs its modules in parallel.
 
+mod after_restore;
 mod agent_starts;
+mod child_processes;
 mod cli_acl;
 mod cli_lock;
 mod cli_recover;
@@ -59,3 +61,4 @@ mod released_client;
 mod released_data;
 mod snapshot_agent;
 mod tls_support;
+mod unusual_input;
