@@ -46,7 +46,7 @@ pub enum IdentityError {
     },
     /// Not what was written.
     #[error(
-        "{path} is damaged: {why}; restore it from a backup of this same directory, or start this server with an empty -data-dir"
+        "{path} is damaged: {why}; restore it from a backup of this same directory, or keep this directory and start the server with another, empty -data-dir"
     )]
     Damaged {
         /// The file.

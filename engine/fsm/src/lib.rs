@@ -88,7 +88,7 @@ pub enum FsmError {
     /// This server's state differs from the majority's at the same index.
     #[error(
         "the state of this server differs from that of most others at index {index}: digest {ours:016x} here, \
-         {theirs:016x} there. Check its memory and disk, then remove the images of this shard from its data \
+         {theirs:016x} there. Check its memory and disk, then move the images of this shard out of its data \
          directory, so that it takes one from its peers, and start it again"
     )]
     Divergence {

@@ -70,7 +70,7 @@ pub enum LogError {
     },
     /// `recover` where there are no segments at all.
     #[error(
-        "log: no segment files, although this data directory has held a log; they were removed or the wrong directory is mounted. Refusing to start as an empty server: restore the files, or wipe the whole data directory and join as a new server"
+        "log: no segment files, although this data directory has held a log; they were removed or the wrong directory is mounted. Refusing to start as an empty server: restore the files, or move the whole data directory aside and join as a new server"
     )]
     Empty,
     /// Segments of another log.
