@@ -254,6 +254,12 @@ impl EntryStore {
         self.cache.iter().filter(move |it| it.index > applied.0)
     }
 
+    /// The entry at `index`, if it is in memory.
+    pub(crate) fn cached_entry(&self, index: u64) -> Option<&Entry> {
+        self.cache
+            .get(index.checked_sub(self.cache_first)? as usize)
+    }
+
     /// The last entry of the newest snapshot; zeros where there is none.
     pub fn image_entry(&self) -> (Index, Term) {
         let image = self.image.as_ref();

@@ -1,5 +1,6 @@
 //! Tests of one replica, driven by scripted messages.
 
+mod fork;
 mod peers;
 
 use bytes::Bytes;

@@ -181,6 +181,7 @@ fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, String
         _ if !server.member.voter => "it is not a voter",
         _ if !server.alive => "it does not respond",
         _ if server.disk.full => "its disk is full",
+        _ if server.stalled => "it takes no new entries",
         _ if server.stopping => "it is shutting down",
         _ => return Ok(Decision::Last(Step::Transfer(server.id()))),
     };

@@ -49,6 +49,15 @@ struct Peer {
     healthy_since_ns: Option<u64>,
     /// On the leader: since when it has been unhealthy.
     unhealthy_since_ns: Option<u64>,
+    /// On the leader, while it lacks entries: the last one that it has, and since when.
+    behind: Option<(u64, u64)>,
+}
+
+impl Peer {
+    /// Whether its silence means anything: followers of release 0.1 send nothing to each other.
+    fn is_expected(&self, level: u32) -> bool {
+        level >= MEMBERSHIP_LEVEL || self.report.is_some()
+    }
 }
 
 /// The members as one replica knows them.
@@ -191,9 +200,7 @@ impl Roster {
             peer.listed_ns += passed_ns;
             peer.silent_ns += passed_ns;
             peer.report_age_ns += passed_ns;
-            // Followers of release 0.1 send nothing to each other.
-            let is_expected = level >= MEMBERSHIP_LEVEL || peer.report.is_some();
-            let failed = is_expected && peer.silent_ns >= self.settings.failed_after_ns;
+            let failed = peer.is_expected(level) && peer.silent_ns >= self.settings.failed_after_ns;
             if std::mem::replace(&mut peer.logged_failed, failed) != failed {
                 let event = if failed { "failed" } else { "returned" };
                 lines.push(event_line(event, member));
@@ -202,11 +209,24 @@ impl Roster {
         lines
     }
 
+    /// The members that this server's own contact shows to be alive (true) or failed. A leader keeps their health in
+    /// the catalog, so that only a long silence adds to it. Without a leader the catalog is out of date.
+    pub fn contacts(&self, has_leader: bool, level: u32) -> impl Iterator<Item = (ServerId, bool)> {
+        self.peers.iter().filter_map(move |(id, peer)| {
+            let is_alive = match peer.silent_ns < 2 * self.patience_ns {
+                _ if has_leader => peer.logged_failed.then_some(false),
+                true => peer.report.is_some().then_some(true),
+                false => peer.is_expected(level).then_some(false),
+            };
+            Some((*id, is_alive?))
+        })
+    }
+
     /// Starts the health history anew, for a new leader whose log ends at `last_index`.
     pub fn elected(&mut self, now_ns: u64, last_index: u64) {
         (self.elected_ns, self.checked_indexes) = (now_ns, [last_index; 2]);
         for peer in self.peers.values_mut() {
-            (peer.healthy_since_ns, peer.unhealthy_since_ns) = (None, None);
+            (peer.healthy_since_ns, peer.unhealthy_since_ns, peer.behind) = (None, None, None);
         }
     }
 
@@ -217,6 +237,9 @@ impl Roster {
             let Some(peer) = self.peers.get_mut(&server.id()) else {
                 continue;
             };
+            let unchanged = peer.behind.filter(|(held, _)| *held == server.last_index);
+            let is_behind = server.last_index < last_index;
+            peer.behind = is_behind.then(|| unchanged.unwrap_or((server.last_index, now_ns)));
             if server.healthy {
                 peer.unhealthy_since_ns = None;
                 peer.healthy_since_ns.get_or_insert(now_ns);
@@ -285,7 +308,11 @@ impl Roster {
             && peer.listed_ns < self.settings.failed_after_ns;
         let silent = !starting && unanswered_ns >= self.patience_ns;
         let responded_within = |limit_ns| progress.silent_ns.is_some_and(|ns| ns <= limit_ns);
+        let stalled = peer.behind.is_some_and(|(held, since_ns)| {
+            held == progress.matched && now_ns >= since_ns + self.patience_ns
+        });
         let healthy = responded_within(config.last_contact_threshold)
+            && !stalled
             && progress.matched != 0
             && progress.matched.saturating_add(config.max_trailing_logs) >= self.checked_indexes[0];
         let since_ns = match healthy {
@@ -306,6 +333,7 @@ impl Roster {
             silent,
             failed,
             expired: failed && peer.silent_ns >= self.settings.reconnect_timeout_ns,
+            stalled,
             healthy,
             stable: healthy && stable_ns >= config.server_stabilization_time,
             stable_ns,

@@ -26,7 +26,9 @@ pub struct Server {
     pub failed: bool,
     /// Whether it has been silent for `reconnect_timeout`.
     pub expired: bool,
-    /// Whether it is within `last_contact_threshold` and `max_trailing_logs`.
+    /// Whether it lacks entries, and has taken none for two election timeouts.
+    pub stalled: bool,
+    /// Whether it is within `last_contact_threshold` and `max_trailing_logs`, and is not stalled.
     pub healthy: bool,
     /// Whether it has been healthy for `server_stabilization_time`.
     pub stable: bool,
@@ -50,7 +52,7 @@ impl Server {
 
     /// Whether it can acknowledge entries now.
     pub(crate) fn can_append(&self) -> bool {
-        self.alive && !self.disk.full && (!self.stopping || self.member.leader)
+        self.alive && !self.stalled && !self.disk.full && (!self.stopping || self.member.leader)
     }
 
     pub(crate) fn is_read_replica(&self) -> bool {

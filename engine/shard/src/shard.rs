@@ -4,6 +4,7 @@ mod admission;
 mod compaction;
 mod membership;
 mod operations;
+mod progress;
 mod transfer;
 
 use admission::Admission;
@@ -20,6 +21,9 @@ use curia_wal::{Log, LogError};
 pub(crate) use membership::Membership;
 #[cfg(test)]
 pub(crate) use operations::OPERATIONS_QUEUED_MAX;
+#[cfg(test)]
+pub(crate) use progress::COMMIT_WAIT_NS_MAX;
+use progress::CommitWait;
 use raft::eraftpb::{Entry, EntryType, MessageType};
 use wire::{
     Command, EntriesFetch, Failure, FailureKind, Index, PeerSet, PeerSetChange, Query, QueryBody,
@@ -65,6 +69,7 @@ pub struct Shard {
     reconciler: Reconciler,
     membership: Membership,
     admission: Admission,
+    commit_wait: CommitWait,
     /// Reads of old entries under way for lagging followers, by log token.
     fetching: Vec<(u64, WantedEntries)>,
 }
@@ -105,6 +110,7 @@ impl Shard {
             reconciler: Reconciler::default(),
             membership,
             admission: Admission::default(),
+            commit_wait: CommitWait::default(),
             fetching: Vec::new(),
         }
     }
@@ -383,6 +389,9 @@ impl Shard {
 
     /// Applies what is committed, and answers what may be answered.
     pub fn advance(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
+        if let Some(fork) = self.replica.fork() {
+            effects.fatal = Some(self.describe_fork(fork));
+        }
         loop {
             if !self.output.committed.is_empty() {
                 let mut committed = std::mem::take(&mut self.output.committed);

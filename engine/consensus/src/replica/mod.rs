@@ -4,6 +4,7 @@
 //! go into the log batch and which messages wait for them, seeded election timeouts, the lease, and the
 //! period after a start in which the server grants no vote.
 
+mod fork;
 mod peers;
 mod ready;
 mod transfer;
@@ -13,6 +14,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use curia_fault::{buggify, mutant};
 use curia_wal::HardState;
+pub use fork::Fork;
 use raft::{
     Config, RawNode, StateRole,
     eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, MessageType},
@@ -146,6 +148,7 @@ pub struct Replica {
     /// On the leader: the latest time at which a quorum confirmed its leadership, ns.
     confirmed_ns: u64,
     last_leader: ServerId,
+    fork: Option<Fork>,
 }
 
 impl Replica {
@@ -259,6 +262,7 @@ impl Replica {
             missed: Index(u64::MAX),
             confirmed_ns: 0,
             last_leader: ServerId::default(),
+            fork: None,
         };
         replica.seen_term = replica.node.raft.term;
         replica.promised = (replica.node.raft.term, replica.node.raft.vote);
@@ -380,7 +384,7 @@ impl Replica {
             let metadata = message.mut_snapshot().mut_metadata();
             metadata.set_conf_state(self.configuration.conf_state());
         }
-        if !self.is_plausible(&message) {
+        if !self.is_plausible(&message) || !self.fits_history(&message) {
             return;
         }
         // In the same `Ready` as the snapshot, the entries would be written before the log is reset to it.

@@ -108,6 +108,7 @@ impl Replica {
             if !self.set_append_right(&mut message) {
                 continue;
             }
+            self.name_term_start(&mut message);
             for message in split_append(message) {
                 let outgoing = self.outgoing(now_ns, message, echo, self.hard_state_lsn);
                 // A sole voter leads before its new term is durable.

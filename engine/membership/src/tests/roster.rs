@@ -164,3 +164,39 @@ fn a_new_member_is_starting_until_it_responds_or_has_failed() {
     a.count_silence(1, &set, 2);
     assert_eq!(flags(&a, None), [false, true, true]);
 }
+
+#[test]
+fn a_follower_that_lacks_entries_is_healthy_only_while_it_takes_some() {
+    let mut a = roster("a", &peers("a; b"), 10);
+    let mut is_healthy = |now_ms: u64, matched: u64, last_index: u64| {
+        let view = look(&a, now_ms * MS, Some(0), matched);
+        a.record_health(now_ms * MS, &view, last_index);
+        assert_eq!(view.servers[1].can_append(), view.servers[1].healthy);
+        view.servers[1].healthy
+    };
+    assert!(is_healthy(0, 5, 5) && is_healthy(9000, 5, 6) && is_healthy(9999, 5, 7));
+    assert!(!is_healthy(10_000, 5, 7) && !is_healthy(20_000, 5, 7));
+    assert!(is_healthy(20_001, 6, 8) && is_healthy(22_000, 7, 9));
+}
+
+#[test]
+fn without_a_leader_this_servers_own_contact_tells_who_is_alive() {
+    let set = peers("a; b; c");
+    let mut a = roster("a", &set, 10);
+    let contacts = |a: &Roster, has_leader, level| -> Vec<_> {
+        let contacts = a.contacts(has_leader, level);
+        contacts
+            .map(|(id, it)| format!("{} {it}", label(id)))
+            .collect()
+    };
+    a.take(id("b"), Report::default());
+    a.count_silence(2 * SECOND - 1, &set, 2);
+    assert_eq!(contacts(&a, false, 2), ["b true"]);
+    a.count_silence(1, &set, 2);
+    assert_eq!(contacts(&a, false, 2), ["b false", "c false"]);
+    assert_eq!(contacts(&a, false, 1), ["b false"]);
+    assert!(contacts(&a, true, 2).is_empty());
+    a.heard(id("b"));
+    a.count_silence(8 * SECOND, &set, 2);
+    assert_eq!(contacts(&a, true, 2), ["c false"]);
+}

@@ -89,6 +89,12 @@ impl Shard {
         self.membership.health
     }
 
+    /// The members that this server's own contact shows to be alive (true) or failed.
+    pub fn contacts(&self) -> impl Iterator<Item = (ServerId, bool)> {
+        let has_leader = self.replica.leader().is_some();
+        (self.membership.roster).contacts(has_leader, self.fsm.feature_level())
+    }
+
     /// Whether the next turn sends a report, which should then know of the disk.
     pub(crate) fn report_is_due(&self) -> bool {
         self.membership.ticks >= REPORT_TICKS
@@ -223,8 +229,9 @@ impl Shard {
         let ticks = std::mem::take(&mut self.membership.ticks);
         self.learn_known();
         self.report_to_all(effects);
-        let (peers, membership) = (self.replica.peer_set(), &mut self.membership);
         let passed_ns = ticks * self.replica.tick_ns();
+        self.limit_commit_wait(passed_ns, effects);
+        let (peers, membership) = (self.replica.peer_set(), &mut self.membership);
         let mut lines =
             (membership.roster).count_silence(passed_ns, peers, self.fsm.feature_level());
         if peers.is_recovering() {

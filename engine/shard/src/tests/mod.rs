@@ -9,6 +9,7 @@
 mod blocking;
 mod full;
 mod operations;
+mod progress;
 mod reads;
 mod repairing;
 mod storage;
