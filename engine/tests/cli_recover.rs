@@ -26,7 +26,7 @@ fn the_last_of_three_servers_recovers_with_its_data() {
     let dry = recover(&["-dry-run", path]);
     assert_eq!(dry.code, Some(0), "{dry:?}");
     assert!(dry.out.contains("must stay down"), "{dry:?}");
-    assert!(!dir.join("raft").exists());
+    assert!(!file.exists());
     let done = recover(&["-data-dir", path, "s1"]);
     assert_eq!(done.code, Some(0), "{done:?}");
     assert!(file.exists());

@@ -327,6 +327,9 @@ fn bootstrap_expect_on_one_server_forms_a_cluster_that_others_leave_and_rejoin()
 
     let id = group[2].node_id();
     group[2].stop();
+    let said = group[2].log_text();
+    assert!(said.contains("has left the cluster; its next start joins again"));
+    assert!(!said.contains("to add it again"), "{said}");
     group.wait_for_peers(&[0, 1], &[]);
     group.wait_for_catalog(&[0, 1]);
     group[0].wait_for_members(&[("s1", ALIVE), ("s2", ALIVE), ("s3", LEFT)]);
@@ -441,7 +444,6 @@ fn peers_json_recovers_two_survivors_of_five_with_the_longer_log() {
 }
 
 fn write_peers_file(server: &Server, peers: &serde_json::Value) -> std::path::PathBuf {
-    fs::create_dir_all(server.data.join("raft")).unwrap();
     let file = server.data.join("raft/peers.json");
     fs::write(&file, peers.to_string()).unwrap();
     file

@@ -119,6 +119,15 @@ impl Seen {
         known
     }
 
+    /// The servers that have answered within [`SEEN_NS_MAX`].
+    #[doc(hidden)]
+    pub fn in_contact(&self, now_ns: u64) -> Vec<Member> {
+        let hellos = self.hellos.values();
+        let recent = hellos.filter(|(_, seen_ns)| now_ns < seen_ns + SEEN_NS_MAX);
+        let members = recent.map(|(hello, _)| listed(hello));
+        members.take(MEMBERS_MAX).collect()
+    }
+
     /// Addresses of those whom others have heard from.
     pub fn heard_of(&self, now_ns: u64) -> Vec<String> {
         let mut addresses = Vec::new();
@@ -229,7 +238,7 @@ fn existing(own: &Own, fresh: &[&Hello]) -> Option<Step> {
             // The others look for it there.
             if listed.address != own.member.address {
                 return Some(Step::Conflict(format!(
-                    "cluster {} has member {}, but {} was started with that member's data directory or a copy of it: start it at the member's address, or remove the copy",
+                    "cluster {} has member {}, but {} was started with that member's data directory or a copy of it: start it at the member's address, or give it another, empty -data-dir",
                     hello.cluster_id,
                     named(listed),
                     named(&own.member)
@@ -289,7 +298,7 @@ fn alike(one: &Member, two: &Member) -> Option<String> {
     let what = if one.address == two.address {
         "address: unless one has just replaced the other, give each its own -advertise"
     } else if one.raft_id == two.raft_id || one.node_id == two.node_id {
-        "node id: if a data directory was copied, stop one of them, remove its directory and start it again"
+        "node id: if a data directory was copied, start the server that runs on the copy with another, empty -data-dir"
     } else if one.name == two.name {
         "name: give each its own -node"
     } else {

@@ -1,10 +1,12 @@
 //! Data directory identity and cluster bootstrap rules.
 //!
 //! [`identity`] records which server and cluster a data directory belongs to. [`bootstrap`] decides when
-//! empty servers form one cluster. [`departure`] records that a server has left its cluster.
+//! empty servers form one cluster. [`departure`] records that a server has left its cluster, and
+//! [`fork`] that its log has forked.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod bootstrap;
 pub mod departure;
+pub mod fork;
 pub mod identity;

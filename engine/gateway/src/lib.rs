@@ -169,6 +169,17 @@ pub enum JoinError {
     Refused(String),
 }
 
+/// What a server knows of other agents at first hand, for the list of members.
+#[derive(Clone, Debug, Default)]
+pub struct Contacts {
+    /// The members of its peer set for which its own contact overrides the catalog's health.
+    pub is_alive: BTreeMap<wire::ServerId, bool>,
+    /// While it has no cluster: the servers that it has found.
+    pub discovered: Vec<wire::Member>,
+    /// Whether [`Gateway::client_nodes`] is about to follow a change of the catalog's nodes.
+    pub is_scan_pending: bool,
+}
+
 /// The way from a request handler into the cluster. One per executor, cheap to clone.
 pub trait Gateway: Clone + 'static {
     /// Rows of a read.
@@ -271,6 +282,11 @@ pub trait Gateway: Clone + 'static {
     /// The state of this client agent, at once; `None` on a server.
     fn client_state(&self) -> Option<AccessState> {
         None
+    }
+
+    /// What this server knows of other agents at first hand, at once.
+    fn contacts(&self) -> Contacts {
+        Contacts::default()
     }
 
     /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.

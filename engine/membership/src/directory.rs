@@ -12,7 +12,10 @@ use std::collections::BTreeMap;
 
 use wire::{Hello, Member, PeerSet, ServerId, ShardId};
 
-use crate::{Details, Greeting};
+use crate::{
+    Details, Greeting,
+    recovery::{Side, explain_epochs},
+};
 
 /// The known peer set of each shard, by shard number.
 pub type PeerSets = Vec<Option<PeerSet>>;
@@ -165,23 +168,26 @@ impl Directory {
         }
         let sets = greeting.details.as_ref().map(Details::peer_sets);
         let sets = sets.unwrap_or_default();
-        let epoch = sets.iter().flatten().next().map_or(0, |set| set.epoch);
-        if epoch != system.epoch {
-            return Admission::Refuse(format!(
-                "{who} is in recovery epoch {epoch:x}, its peer in {:x}: only one of them was recovered with \
-                 this raft/peers.json; stop the server that was left out, delete its data directory and let \
-                 it join again",
-                system.epoch
-            ));
-        }
-        for (shard, set) in (0..).map(ShardId).zip(&sets) {
-            set.iter().for_each(|set| self.learn(shard, set));
-        }
+        // Before anything is learned from it: a copy may have changed its own peer set.
         if hello.raft_id == self.own {
             return Admission::Refuse(format!(
                 "{who} has this server's own raft id {}; was its data directory copied?",
                 self.own
             ));
+        }
+        let never_recovered = PeerSet::default();
+        let theirs = sets.iter().flatten().next().unwrap_or(&never_recovered);
+        if theirs.epoch != system.epoch {
+            let own = system.member(self.own);
+            let own = own.map_or_else(|| self.own.to_string(), |it| it.name.clone());
+            let side = |name, id, peers| Side { name, id, peers };
+            return Admission::Refuse(explain_epochs([
+                side(&own, self.own, system),
+                side(&hello.name, hello.raft_id, theirs),
+            ]));
+        }
+        for (shard, set) in (0..).map(ShardId).zip(&sets) {
+            set.iter().for_each(|set| self.learn(shard, set));
         }
         match self.address_of(hello.raft_id) {
             None => Admission::Refuse(format!(
@@ -196,13 +202,10 @@ impl Directory {
     /// Completes an [`Admission::Verify`]. `found` is the greeting of the server at the old address, if any.
     pub fn verified(&mut self, moved: &Greeting, found: Option<&Greeting>) -> Result<(), String> {
         let hello = &moved.hello;
-        if let Some(found) = found
-            && found.hello.raft_id == hello.raft_id
-            && found.process() != moved.process()
-        {
+        if let Some(found) = found.filter(|found| found.is_twin_of(moved)) {
             return Err(format!(
-                "server {} at {} has the raft id of server {} at {}, which is running: its data directory \
-                 is a copy; stop it and delete the copy",
+                "server {} at {} has the raft id of server {} at {}, which is running: one data directory \
+                 is a copy of the other; stop the server that runs on the copy, and give it another, empty -data-dir",
                 hello.name, hello.address, found.hello.name, found.hello.address
             ));
         }

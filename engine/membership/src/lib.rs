@@ -3,8 +3,8 @@
 //! Servers send each other [`Report`]s. A [`Roster`] keeps them, and gives the leader a [`View`] of the
 //! cluster. Pure functions turn a view into the next single [`Step`]: [`autopilot`] by itself,
 //! [`operations`] for an operator, [`handover`] when the leader should give way. The [`Directory`] decides
-//! which connections are those of peers, and [`recovery`] forces a peer set after an outage. [`clients`]
-//! decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
+//! which connections are those of peers, and [`recovery`] forces the peer set of a [`peers_file`] after an
+//! outage. [`clients`] decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
 //!
 //! Invariant: a change adds or removes at most one voter, and leaves a quorum of live voters.
 //!
@@ -18,6 +18,7 @@ pub mod handover;
 mod messages;
 pub mod operations;
 pub mod operator;
+pub mod peers_file;
 pub mod recovery;
 mod roster;
 #[cfg(test)]

@@ -136,6 +136,25 @@ pub struct Greeting {
 }
 
 impl Greeting {
+    /// A probe that asks who answers, and tells nothing of its sender.
+    pub fn anonymous() -> Self {
+        let hello = Hello {
+            protocol: wire::limits::PROTOCOL_VERSION,
+            role: wire::Role::Probe,
+            ..Hello::default()
+        };
+        Self {
+            hello,
+            details: None,
+        }
+    }
+
+    /// Whether `other` is from another process with the same raft id: one of the two runs on a copy of the other's
+    /// data directory.
+    pub fn is_twin_of(&self, other: &Self) -> bool {
+        self.hello.raft_id == other.hello.raft_id && self.process() != other.process()
+    }
+
     /// Decodes a Hello frame.
     pub fn decode(frame: &Frame) -> Result<Self, WireError> {
         let hello = Hello::decode(&frame.payload)?;

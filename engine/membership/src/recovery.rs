@@ -5,38 +5,14 @@
 //! servers that were given different files never mistake each other for peers.
 
 use curia_wal::Recovered;
-use serde::{Deserialize, Serialize};
 use wire::{Index, Member, PeerSet, ServerId, ShardId, Uuid, limits};
 use xxhash_rust::xxh64::xxh64;
 
-use crate::{Roster, change::depart};
-
-/// Path of the file below the data directory.
-pub const PEERS_FILE: &str = "raft/peers.json";
-
-/// One entry of the file, in Consul's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Listed {
-    /// The server's node id.
-    #[serde(alias = "ID")]
-    pub id: String,
-    /// Its server address, `ip:port`.
-    #[serde(alias = "Address")]
-    pub address: String,
-    /// Whether it has no vote.
-    #[serde(default)]
-    pub non_voter: bool,
-}
-
-/// Parses the file.
-pub fn parse(json: &[u8]) -> Result<Vec<Listed>, String> {
-    serde_json::from_slice(json).map_err(|error| {
-        format!(
-            r#"{error}; expected [{{"id": "NODE-ID", "address": "IP:PORT", "non_voter": false}}, …]"#
-        )
-    })
-}
+use crate::{
+    Roster,
+    change::depart,
+    peers_file::{Listed, PEERS_FILE},
+};
 
 /// The peer set that `listed` forces on the server `own`, whose newest peer set is `current`.
 pub fn recovered(current: &PeerSet, own: ServerId, listed: &[Listed]) -> Result<PeerSet, String> {
@@ -120,6 +96,53 @@ fn next_epoch(current: &PeerSet, members: &[Member]) -> u64 {
     count << 32 | xxh64(&listed, 0) >> 32
 }
 
+/// A server and its peer set, of which [`explain_epochs`] speaks.
+pub(crate) struct Side<'s> {
+    /// The server's name for a message.
+    pub(crate) name: &'s str,
+    pub(crate) id: ServerId,
+    pub(crate) peers: &'s PeerSet,
+}
+
+/// Why two servers of different epochs refuse each other, and the remedy. Both log the same text. Either may hold
+/// the only copy of some writes, so the remedy never deletes anything.
+pub(crate) fn explain_epochs(mut sides: [Side<'_>; 2]) -> String {
+    sides.sort_by_key(|side| side.peers.epoch);
+    let [old, new] = &sides;
+    let (name, recovered) = (old.name, new.name);
+    let list: Vec<&str> = new.peers.members.iter().map(|it| &*it.name).collect();
+    let list = list.join(" ");
+    let is_same_count = old.peers.epoch >> 32 == new.peers.epoch >> 32;
+    let explanation = match (is_same_count, new.peers.is_recovering()) {
+        (true, true) if old.peers.is_recovering() => {
+            "they were recovered with different lists. Stop both, run `curia operator raft recover` on each \
+             with the same list, and start them again"
+                .to_owned()
+        }
+        (true, _) => "they were recovered with different lists, and each may hold writes that the other lacks. \
+             Choose the one to continue with; stop the other, move its data directory aside, and start it with an \
+             empty one"
+            .to_owned(),
+        (false, true) if new.peers.member(old.id).is_some() => format!(
+            "the recovery of {recovered} lists {name}, which was not recovered. Keep the data of {name}: stop it, \
+             run `curia operator raft recover -data-dir=DIR {list}` on it, and start it again"
+        ),
+        (false, true) => format!(
+            "the recovery of {recovered} leaves out {name}, and has elected no leader yet. Keep {name} stopped, or \
+             run `curia operator raft recover` on all survivors with a list that includes it"
+        ),
+        (false, false) => format!(
+            "the cluster of {recovered} was recovered without the data of {name}, which may hold writes that the \
+             cluster lacks. To let {name} join again, stop it, move its data directory aside, and start it with an \
+             empty one"
+        ),
+    };
+    format!(
+        "server {name} is in recovery epoch {:x}, and {recovered} in recovery epoch {:x}: {explanation}",
+        old.peers.epoch, new.peers.epoch
+    )
+}
+
 /// Whether `own` may campaign in a recovered set that no leader has confirmed. A quorum of the listed servers may
 /// lack committed entries that another listed server has, so only the most complete log of all may win. `last` is
 /// the term and index of the last entry. The error says what the server waits for.
@@ -133,7 +156,7 @@ pub fn may_campaign(
     let reported = others.map(|member| (roster.last_entry(member.raft_id), member));
     if let Some((_, member)) = reported.clone().find(|(theirs, _)| theirs.is_none()) {
         return Err(format!(
-            "waiting for server {} at {}, which {PEERS_FILE} lists; start it with the same file",
+            "waiting for server {} at {}, which {PEERS_FILE} lists; recover it with the same list and start it",
             member.name, member.address
         ));
     }

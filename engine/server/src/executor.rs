@@ -153,6 +153,7 @@ impl Executor {
         // A server that rejoins after it has left must not become a founder of another cluster.
         let may_inherit = !config.raft.membership.read_replica && !Departure::exists(&place.path);
         let bootstrap_state = BootstrapState::new(own(&config, &place), may_inherit);
+        bootstrap_state.publish_to(status_cache.clone());
         let event_loop = EventLoop::new(ring, links, status_cache.clone());
         let info = server_info(&config, &place);
         let calls = AgentRpc::new(Rc::clone(&core_channels));
@@ -348,7 +349,7 @@ impl Executor {
         let opened = Opened::recover(&self.config, &self.place, 0, &joined)?;
         let system = opened.peers.clone();
         (self.place.directory).with(|directory| directory.learn(ShardId(0), &system));
-        discovery::refuse_copy(&self.greeter, &system)
+        discovery::refuse_copy(&self.config, &self.greeter, &system)
             .await
             .map_err(|why| format!("-data-dir: {}: {why}", self.place.path.display()))?;
         self.core_channels
@@ -417,6 +418,7 @@ impl Executor {
             core,
             devices,
             tick(&self.config),
+            &self.place.path,
         )
         .await?;
         self.waiters_answered().await;

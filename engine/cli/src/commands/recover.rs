@@ -3,12 +3,13 @@
 //! The server applies the file at its next start. This command runs the same checks beforehand, and shows what
 //! the recovery may lose while the operator can still choose other servers.
 
+mod left_out;
+
 use std::{
     fs,
     fs::File,
     io,
     io::Write,
-    net::SocketAddr,
     os::unix::fs::{MetadataExt, fchown},
     path::{Path, PathBuf},
 };
@@ -16,8 +17,11 @@ use std::{
 use clap::Args;
 use curia_cluster::identity::Identity;
 use curia_io::{Dir, private};
-use curia_membership::recovery::newest_peer_set;
-use curia_membership::recovery::{Listed, PEERS_FILE, parse, recovered};
+use curia_membership::{
+    peers_file::{Listed, PEERS_FILE, complete, parse},
+    recovery::{newest_peer_set, recovered},
+};
+use curia_runtime::dial::resolve_blocking;
 use curia_wal::{Log, Recovered};
 use rustix::{
     fs::{AtFlags, Mode, OFlags, mkdirat, openat, renameat, unlinkat},
@@ -25,6 +29,7 @@ use rustix::{
 };
 use wire::{Member, PeerSet, ServerId};
 
+use self::left_out::Running;
 use super::log_tools::{Stopped, in_path};
 use crate::{
     error::CliError,
@@ -35,7 +40,8 @@ use crate::{
 ///
 /// Stop all surviving servers, run this command on each with the same list, and start them again.
 /// Acknowledged writes may be lost; -dry-run shows which. The command only writes raft/peers.json in
-/// the data directory. The server applies that file at its next start, and deletes it.
+/// the data directory. The server applies that file at its next start, and deletes it. The command
+/// refuses while a majority of the servers that it leaves out is running.
 ///
 /// Show what this server has, and continue with it alone:
 ///
@@ -54,13 +60,21 @@ pub(crate) struct Recover {
     /// Shows what would happen, and writes nothing
     #[arg(long)]
     dry_run: bool,
+    /// Recovers even if the left-out servers are running, which makes a second cluster
+    #[arg(long)]
+    force: bool,
     /// The surviving servers by node name or node ID, each with an optional new address. All become
     /// voters [default: this server alone]
-    #[arg(value_name = "NAME[=IP:PORT]")]
+    #[arg(value_name = "NAME[=HOST:PORT]")]
     servers: Vec<String>,
 }
 
 pub(crate) fn run(flags: &Recover) -> Result<(), CliError> {
+    recover(flags, left_out::answers)
+}
+
+/// `answers` tells whether a left-out server is running.
+fn recover(flags: &Recover, answers: fn(&Member) -> bool) -> Result<(), CliError> {
     let (dir, servers) = arguments(flags)?;
     let stopped = Stopped::hold(dir)?;
     let refused = |why: String| in_path(&stopped.data_dir)(&why);
@@ -79,9 +93,27 @@ pub(crate) fn run(flags: &Recover) -> Result<(), CliError> {
         ));
     }
     let own = stopped.identity.server_id();
-    let listed = list(&current, own, servers).map_err(refused)?;
+    let mut listed = list(&current, own, servers).map_err(refused)?;
+    complete(&mut listed, &current, resolve_blocking).map_err(refused)?;
     let forced = recovered(&current, own, &listed).map_err(refused)?;
     say(describe_recovery(&current, &forced, own, &logs))?;
+    if let Some(Running { names, is_majority }) = left_out::running(&current, &forced, answers) {
+        let needs_force = is_majority && !flags.force;
+        let remedy = "If a majority of the voters can run, start them instead of a recovery. Otherwise stop these \
+                      servers and list them";
+        if needs_force && !flags.dry_run {
+            return Err(refused(format!(
+                "left-out servers are running: {names}. A recovery without them would make a second cluster. \
+                 {remedy}, or use -force"
+            )));
+        }
+        say(format!(
+            "Warning: left-out servers are running: {names}. {remedy}."
+        ))?;
+        if needs_force {
+            say("Without -force, this recovery would be refused.")?;
+        }
+    }
     say(store(&stopped.data_dir, &listed, flags.dry_run)?)
 }
 
@@ -123,7 +155,7 @@ fn is_damaged(log: &Recovered) -> bool {
 /// The file's entries. All are voters: survivors may disagree on a server's suffrage, but need the same file.
 fn list(current: &PeerSet, own: ServerId, servers: &[String]) -> Result<Vec<Listed>, String> {
     let this = current.member(own).ok_or(
-        "this server is not a member of its cluster; recover the members, then delete this directory and let it join",
+        "this server is not a member of its cluster; recover the members, then move this directory aside and let it join",
     )?;
     let listed = |member: &Member, address: Option<String>| Listed {
         id: member.node_id.to_string(),
@@ -137,10 +169,8 @@ fn list(current: &PeerSet, own: ServerId, servers: &[String]) -> Result<Vec<List
         let Some((name, address)) = server.split_once('=') else {
             return Ok(listed(look_up(current, own, server)?, None));
         };
-        let address: SocketAddr = (address.parse())
-            .map_err(|_| format!("address {address:?} of server {name:?} is not IP:PORT"))?;
         let member = look_up(current, own, name)?;
-        Ok(listed(member, Some(address.to_string())))
+        Ok(listed(member, Some(address.to_owned())))
     };
     servers.iter().map(entry).collect()
 }
@@ -262,8 +292,9 @@ fn describe_recovery(
     }
     if !left_out.is_empty() {
         out += &format!(
-            "Warning: left out: {left_out}. These servers must stay down until their data directories are \
-             deleted, or they may form a second cluster.\n"
+            "Warning: left out: {left_out}. These servers must stay down, or they may form a second cluster. \
+             Keep their data directories until you have checked the recovered data; they can join again with empty \
+             ones.\n"
         );
     }
     if !others.is_empty() {

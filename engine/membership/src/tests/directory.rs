@@ -139,3 +139,42 @@ fn addresses_are_kept_only_for_members() {
     a.learn(ShardId(0), &peers("a; b; c; set index=7"));
     assert_eq!(a.address_of(id("c")), Some("c:8300"));
 }
+
+#[test]
+fn nothing_is_learned_from_a_copy_of_this_server() {
+    let set = peers("a; set index=5");
+    let mut a = directory("a", 1, &set);
+    let copy = greeting("a address=new:1", 2, &peers("a; b; set index=9"));
+    assert!(matches!(a.hear(&copy), Admission::Refuse(_)));
+    assert_eq!(a.system(), Some(&set));
+}
+
+#[test]
+fn servers_of_different_epochs_get_the_same_advice_and_none_that_deletes_data() {
+    let (first, other_first) = ((1u64 << 32) + 1, (1u64 << 32) + 2);
+    let unrecovered = peers("a; b; c; set index=5");
+    let recovered = |text: &str| peers(&text.replace("set", &format!("set epoch={first}")));
+    let differently = peers(&format!("a; b; c; set epoch={other_first}"));
+    for (of_a, of_b, advice) in [
+        (
+            recovered("a; b; set"),
+            &unrecovered,
+            "recover -data-dir=DIR a b` on it",
+        ),
+        (recovered("a; c; set"), &unrecovered, "Keep b stopped"),
+        (
+            recovered("a; set index=9"),
+            &unrecovered,
+            "move its data directory aside",
+        ),
+        (recovered("a; b; set"), &differently, "with the same list"),
+        (recovered("a; set index=9"), &differently, "Choose the one"),
+    ] {
+        let at_a = directory("a", 1, &of_a).hear(&greeting("b", 2, of_b));
+        assert_eq!(directory("b", 2, of_b).hear(&greeting("a", 1, &of_a)), at_a);
+        assert!(
+            matches!(&at_a, Admission::Refuse(why) if why.contains(advice) && !why.contains("delete")),
+            "{at_a:?}"
+        );
+    }
+}

@@ -8,6 +8,7 @@ mod autopilot;
 mod directory;
 mod handover;
 mod operations;
+mod peers_file;
 mod recovery;
 mod roster;
 mod wan;

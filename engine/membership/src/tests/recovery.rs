@@ -5,7 +5,8 @@ use wire::limits::VOTERS_MAX;
 use super::{roster::roster, *};
 use crate::{
     Report,
-    recovery::{Listed, may_campaign, parse, recovered},
+    peers_file::Listed,
+    recovery::{may_campaign, recovered},
 };
 
 /// A file that lists these servers, each at an address of its own.
@@ -21,20 +22,6 @@ fn file(text: &str) -> Vec<Listed> {
 
 fn recover(current: &PeerSet, text: &str) -> Result<PeerSet, String> {
     recovered(current, id("a"), &file(text))
-}
-
-#[test]
-fn the_file_has_consuls_format() {
-    let json = br#"[{"id": "x", "address": "y"}, {"ID": "x", "Address": "y", "non_voter": true}]"#;
-    let listed = parse(json).unwrap();
-    assert_eq!((listed[0].non_voter, listed[1].non_voter), (false, true));
-    for json in [
-        "",
-        r#"["127.0.0.1:8300"]"#,
-        r#"[{"id": "x", "address": "y", "voter": true}]"#,
-    ] {
-        assert!(parse(json.as_bytes()).unwrap_err().contains("NODE-ID"));
-    }
 }
 
 #[test]

@@ -29,10 +29,7 @@ use wire::{Failure, FailureKind, RaftEnvelope, ServerId, ShardId, encode_raft_fr
 use super::{leader_changes::LeaderChanges, mailbox::Mailbox, status::StatusCache};
 use crate::{
     reply::native::NativeResponder,
-    transport::{
-        greeter::{REMOVED, SharedDirectory},
-        peers::PeerPool,
-    },
+    transport::{greeter::SharedDirectory, peers::PeerPool},
 };
 
 /// Who waits for an answer.
@@ -209,7 +206,7 @@ impl EventLoop {
     /// Why this server serves nothing.
     pub fn refusal(&self) -> Option<String> {
         match self.directory().is_removed() {
-            true => Some(REMOVED.to_owned()),
+            true => Some(self.directory().removal().to_owned()),
             false => self.refusal.borrow().clone(),
         }
     }
@@ -260,6 +257,7 @@ pub async fn run(
     mut core: Core,
     mut devices: impl Devices,
     tick: Duration,
+    data_dir: &std::path::Path,
 ) -> Result<(), String> {
     let ticker = glommio::spawn_local(tick_forever(Rc::clone(&event_loop), tick));
     let teller = glommio::spawn_local(tell_at_rest(Rc::clone(&event_loop)));
@@ -290,6 +288,10 @@ pub async fn run(
             devices.submit(&mut effects.log, &mut effects.files);
         });
         if let Some(why) = effects.fatal.take() {
+            let has_forked = core.members().any(|(_, it)| it.replica().fork().is_some());
+            if has_forked && let Err(error) = curia_cluster::fork::record(data_dir, &why) {
+                log::error!(target: "agent.server", "{error}; do not start this server again as it is");
+            }
             break Err(why);
         }
         event_loop.note(&core, &mut effects);

@@ -17,10 +17,13 @@ use curia_fsm::{
     sessions, usage,
     usage::{BILLABLE_INSTANCES, CONFIG_KINDS, CONNECT_KINDS, SERVICE_NAMES},
 };
-use curia_gateway::metrics::{Meter, Meters};
+use curia_gateway::{
+    Contacts,
+    metrics::{Meter, Meters},
+};
 use curia_membership::clients::ClientNodes;
 use curia_shard::{Core, Shard, status};
-use wire::{ClusterStatus, ShardId};
+use wire::{ClusterStatus, Member, ShardId};
 
 use super::raft_metrics::RaftMetrics;
 
@@ -37,12 +40,17 @@ pub struct StatusCache {
     meter: Meter,
     executor: u16,
     updated_ns: Cell<u64>,
+    /// The digest of the catalog's nodes after the last turn.
+    nodes_digest: Cell<u64>,
     pulses: RefCell<BTreeMap<ShardId, RaftMetrics>>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
     client_nodes: Arc<ClientNodes>,
+    /// When the catalog's nodes changed first after the scan for `client_nodes`, ns.
+    unscanned_since_ns: Option<u64>,
+    contacts: Contacts,
     status: BTreeMap<ShardId, ClusterStatus>,
     /// By executor.
     metrics: BTreeMap<u16, BTreeMap<&'static str, f64>>,
@@ -50,6 +58,8 @@ struct Shared {
 
 /// Counters are copied at most this often, ns.
 const UPDATE_NS_MIN: u64 = 20_000_000;
+/// How long after a change of the catalog's nodes a scan counts as pending, ns. Only a large catalog takes longer.
+const SCAN_PENDING_NS_MAX: u64 = 1_000_000_000;
 
 impl StatusCache {
     /// The same status cache, for another executor to write to.
@@ -62,6 +72,7 @@ impl StatusCache {
             meter: self.meter.meters().of(executor),
             executor,
             updated_ns: Cell::new(0),
+            nodes_digest: Cell::new(0),
             pulses: RefCell::default(),
         }
     }
@@ -113,6 +124,24 @@ impl StatusCache {
     pub fn set_client_nodes(&self, nodes: ClientNodes) {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         shared.client_nodes = Arc::new(nodes);
+        shared.unscanned_since_ns = None;
+    }
+
+    /// What this server knows of other agents at first hand.
+    pub fn contacts(&self) -> Contacts {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let now_ns = curia_runtime::clock::boottime_ns();
+        let is_recent = |since_ns| now_ns < since_ns + SCAN_PENDING_NS_MAX;
+        Contacts {
+            is_scan_pending: shared.unscanned_since_ns.is_some_and(is_recent),
+            ..shared.contacts.clone()
+        }
+    }
+
+    /// Publishes the servers that this one has found while it has no cluster.
+    pub fn set_discovered(&self, servers: Vec<Member>) {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        shared.contacts.discovered = servers;
     }
 
     /// Copies what changed; `at_once` for a change of leader or peer set.
@@ -129,6 +158,11 @@ impl StatusCache {
                 self.is_behind.store(is_behind, Ordering::Release);
                 self.feature_level
                     .store(member.fsm().feature_level(), Ordering::Release);
+                let digest = member.fsm().store().tables().nodes.digest();
+                if self.nodes_digest.replace(digest) != digest {
+                    let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+                    shared.unscanned_since_ns.get_or_insert(now_ns);
+                }
             }
         }
         if !at_once && now_ns < self.updated_ns.get() + UPDATE_NS_MIN {
@@ -187,6 +221,9 @@ impl StatusCache {
                 let committed = pulses.get(shard).map_or(0, RaftMetrics::committed);
                 metrics.insert("consul.raft.commitNumLogs", committed as f64);
                 Self::note_health(member, metrics);
+                let clients = shared.client_nodes.iter().len();
+                metrics.insert("consul.members.clients", clients as f64);
+                shared.contacts.is_alive = member.contacts().collect();
             }
             shared.status.insert(*shard, status);
         }
@@ -276,7 +313,7 @@ impl StatusCache {
 
 /// What dashboards made for Consul look for, as far as it is counted here: under its names, and in
 /// its units.
-fn consul_gauges(member: &Shard) -> [(&'static str, f64); 8] {
+fn consul_gauges(member: &Shard) -> [(&'static str, f64); 7] {
     let replica = member.replica();
     let tables = member.fsm().store().tables();
     let servers = replica.configuration().members.len();
@@ -291,8 +328,6 @@ fn consul_gauges(member: &Shard) -> [(&'static str, f64); 8] {
         ),
         ("consul.raft.last_index", replica.last_index().0 as f64),
         ("consul.members.servers", servers as f64),
-        // Agents that are no servers are not spoken to.
-        ("consul.members.clients", 0.0),
         (
             "consul.state.kv_entries",
             member.fsm().store().kv_len() as f64,

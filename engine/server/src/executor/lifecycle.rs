@@ -8,10 +8,13 @@ use std::{
 
 use curia_cluster::{departure::Departure, identity::DataDir};
 use curia_gateway::{Gateway, JoinError};
-use curia_membership::operator::{Operation, Selector};
+use curia_membership::{
+    Greeting,
+    operator::{Operation, Selector},
+};
 use futures_lite::FutureExt;
 use glommio::{io::BufferedFile, timer::sleep};
-use wire::{Failure, FailureKind, PeerSet, ShardId};
+use wire::{Failure, FailureKind, PeerSet, Role, ShardId};
 
 use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK};
 use crate::{
@@ -22,10 +25,7 @@ use crate::{
         recover::create_logs,
         systemd,
     },
-    transport::{
-        cross_core::CoreMessage,
-        greeter::{Greeted, REMOVED},
-    },
+    transport::{cross_core::CoreMessage, greeter::Greeted},
 };
 
 /// How long a stopping server waits for its shards to hand over leadership, at most.
@@ -35,8 +35,20 @@ const HANDOVER_PATIENCE: Duration = Duration::from_secs(2);
 const DRAIN: Duration = Duration::from_millis(250);
 /// How long a leaving server waits until all shards have removed it, at most.
 const LEAVE_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a successful `curia join` waits until both sides list each other, at most.
+const LISTING_PATIENCE: Duration = Duration::from_secs(3);
 
 const STOPPING: &str = "this server is stopping";
+
+/// Polls `is_listed` for up to [`LISTING_PATIENCE`]. The join has succeeded either way.
+async fn until_listed(is_listed: impl AsyncFn() -> bool) {
+    let listed = async {
+        while !is_listed().await {
+            sleep(STOP_LOOK).await;
+        }
+    };
+    listed.or(sleep(LISTING_PATIENCE)).await;
+}
 
 /// The router's handle on its executor.
 pub(super) struct WeakExecutor(pub(super) Weak<Executor>);
@@ -119,16 +131,44 @@ impl Executor {
     /// Carries out `curia join`.
     async fn join_server(self: &Rc<Self>, address: &str) -> Result<(), JoinError> {
         if let Some(connector) = self.connector.get() {
-            return self.join_as_client(connector, address).await;
+            self.join_as_client(connector, address).await?;
+            until_listed(async || self.router.upstream().is_some_and(|it| it.is_admitted())).await;
+            return Ok(());
         }
         if self.place.directory.is_removed() {
-            return Err(JoinError::Refused(REMOVED.to_owned()));
+            return Err(JoinError::Refused(
+                self.place.directory.removal().to_owned(),
+            ));
         }
         let name = with_port(address);
         let greeted = contact(&self.config, &self.greeter, &name).await;
         let greeted = greeted.map_err(JoinError::Unreachable)?;
-        let joined = self.join_greeted(name, greeted).await;
-        joined.map_err(JoinError::Refused)
+        let had_cluster = self.place.directory.with(|it| it.system().is_some());
+        let is_news = !(had_cluster && greeted.theirs.hello.has_state);
+        let joined = self.join_greeted(name.clone(), greeted).await;
+        joined.map_err(JoinError::Refused)?;
+        if is_news {
+            until_listed(async || {
+                let greeted = contact(&self.config, &self.greeter, &name).await;
+                greeted.is_ok_and(|it| self.is_listed_with(&it.theirs))
+            })
+            .await;
+        }
+        Ok(())
+    }
+
+    /// Whether this server and the sender of `theirs` show each other as members.
+    fn is_listed_with(&self, theirs: &Greeting) -> bool {
+        let (hello, own) = (&theirs.hello, self.place.identity.server_id());
+        let lists = |members: &[wire::Member], id| members.iter().any(|it| it.raft_id == id);
+        let has_cluster = self.place.directory.with(|it| it.system().is_some());
+        let listed_here = match has_cluster || hello.has_state {
+            // A new member shows its peer set once its shards are open, as they are when it knows a leader.
+            true if hello.leader.is_empty() => Vec::new(),
+            true => self.router.status().members,
+            false => self.router.contacts().discovered,
+        };
+        hello.raft_id == own || lists(&listed_here, hello.raft_id) && lists(&hello.members, own)
     }
 
     /// Joins with the server that has answered at `name`.
@@ -143,10 +183,17 @@ impl Executor {
         }
         let has_cluster = self.place.directory.with(|it| it.system().is_some());
         match (has_cluster, hello.has_state) {
+            _ if theirs.is_twin_of(&self.greeter.greeting(Role::Probe)) => Err(format!(
+                "server {} at {} has this server's raft id: one data directory is a copy of the other, and they \
+                 cannot be merged; save the data of the copy (`curia snapshot save`), stop it, and start it with \
+                 another, empty -data-dir",
+                hello.name, hello.address
+            )),
             _ if hello.raft_id == self.place.identity.server_id() => Ok(()),
             (true, true) if hello.cluster_id != self.router.peer_set().cluster_id => Err(format!(
-                "server {} belongs to another cluster, and two clusters cannot be merged; stop one of the two \
-                 servers, delete its data directory and start it without -bootstrap",
+                "server {} belongs to another cluster, and two clusters cannot be merged; to give up one of them, \
+                 save its data (`curia snapshot save`), stop its servers, move their data directories aside and \
+                 start them without -bootstrap",
                 hello.name
             )),
             (true, true) => self.greeter.admit(theirs).await,
@@ -190,11 +237,13 @@ impl Executor {
         }
         let deadline = Instant::now() + LEAVE_PATIENCE;
         let remove = Operation::Remove(Selector::RaftId(own.0));
+        directory.set_leaving(true);
         while let Err(failure) = self.router.operate(remove.clone()).await {
             if directory.is_removed() {
                 break;
             }
             if failure.kind != FailureKind::OutcomeUnknown || Instant::now() > deadline {
+                directory.set_leaving(false);
                 return Err(failure);
             }
         }
@@ -208,10 +257,17 @@ impl Executor {
             rejoin,
             peers: others.map(|member| member.address).collect(),
         };
-        if let Err(why) = departure.write(&self.place.path) {
-            log::warn!(target: "agent.server", "{why}; this server cannot rejoin by itself");
-        }
-        log::info!(target: "agent.server", "this server has left the cluster");
+        let next_start = match departure.write(&self.place.path) {
+            Ok(()) if rejoin || self.config.raft.membership.rejoin_after_leave => {
+                "its next start joins again as a new member"
+            }
+            Ok(()) => "to let it join again, start it with -rejoin",
+            Err(why) => {
+                log::warn!(target: "agent.server", "{why}; this server cannot rejoin by itself");
+                "to let it join again, move its data directory aside and start it with -retry-join"
+            }
+        };
+        log::info!(target: "agent.server", "this server has left the cluster; {next_start}");
         Ok(())
     }
 

@@ -617,6 +617,10 @@ impl Gateway for Router {
         self.0.event_loop.status_cache.client_nodes()
     }
 
+    fn contacts(&self) -> curia_gateway::Contacts {
+        self.0.event_loop.status_cache.contacts()
+    }
+
     fn acl_index(&self) -> u64 {
         match self.upstream() {
             Some(upstream) => upstream.cluster(|cluster| cluster.acl_index),

@@ -5,7 +5,7 @@
 //! name one. [`curia_cluster::bootstrap`] decides what follows from the servers seen.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::VecDeque,
     net::SocketAddr,
     rc::Rc,
@@ -32,6 +32,7 @@ use super::{
     retry_join::{Seed, look_up, seed, seeds},
 };
 use crate::{
+    driver::status::StatusCache,
     rpc::listener::BootstrapHandler,
     transport::greeter::{Greeted, Greeter},
 };
@@ -66,6 +67,7 @@ pub struct BootstrapState {
     promise: RefCell<Promise>,
     decided: RefCell<Option<Bootstrap>>,
     refusals: LogThrottle,
+    status_cache: OnceCell<StatusCache>,
 }
 
 impl BootstrapState {
@@ -83,7 +85,19 @@ impl BootstrapState {
             promise: RefCell::default(),
             decided: RefCell::default(),
             refusals: LogThrottle::new(REFUSALS_PAUSE),
+            status_cache: OnceCell::new(),
         })
+    }
+
+    /// Lets the list of members show the servers that this one is in contact with.
+    pub fn publish_to(&self, status_cache: StatusCache) {
+        self.status_cache.get_or_init(|| status_cache);
+    }
+
+    fn publish(&self) {
+        if let Some(status_cache) = self.status_cache.get() {
+            status_cache.set_discovered(self.seen.borrow().in_contact(boottime_ns()));
+        }
     }
 
     /// Probes this `host:port` too from now on. Its problems are logged once in `interval`.
@@ -142,6 +156,7 @@ impl BootstrapHandler for BootstrapState {
     fn seen(&self, theirs: &Greeting) {
         let (hello, now_ns) = (&theirs.hello, boottime_ns());
         self.seen.borrow_mut().note(&self.own, hello, now_ns);
+        self.publish();
         if hello.datacenter != self.own.datacenter {
             return;
         }
@@ -255,6 +270,7 @@ pub async fn find_cluster(
         let added = added.filter(|seed| !config.retry_join.contains(&seed.name));
         let seeds: Vec<_> = configured.iter().cloned().chain(added).collect();
         let (asked, unknown) = probe_all(config, bootstrap_state, greeter, &seeds).await;
+        bootstrap_state.publish();
         if unknown.is_none() {
             bootstrap_state.asked_all.set(true);
         }

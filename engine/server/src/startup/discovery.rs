@@ -7,7 +7,7 @@ use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
 use curia_membership::Greeting;
 use curia_membership::operator::Operation;
 use curia_runtime::dial::{DIAL_TIMEOUT, DialError, frame, next_frame};
-use futures_lite::AsyncWriteExt;
+use futures_lite::{AsyncWriteExt, FutureExt, StreamExt};
 use glommio::timer::sleep;
 use wire::{FLAG_OPERATION, Frame, FrameKind, PeerSet, Reply, ReplyBody, Role};
 
@@ -19,6 +19,8 @@ pub const ONLY_SERVERS: &str = "only servers can be joined, not client agents";
 
 /// Between two searches for the other members while there is no leader.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+/// How long the only member of a cluster asks its `-retry-join` addresses for a copy of itself before it serves.
+const SEEDS_PATIENCE: Duration = Duration::from_secs(1);
 /// Searches without a leader after which the log names outage recovery, and after which it does so again.
 const SEARCHES_UNTIL_ADVICE: u32 = 20;
 const SEARCHES_BETWEEN_ADVICE: u32 = 120;
@@ -116,28 +118,60 @@ pub async fn ask_to_join(greeter: &Greeter, mut member: Greeted) -> Result<(), S
     }
 }
 
-/// Refuses to run on a copy of the data directory of a member that is running at its listed address.
-pub async fn refuse_copy(greeter: &Greeter, peers: &PeerSet) -> Result<(), String> {
+/// Refuses to run on a copy of the data directory of a server that is running.
+pub async fn refuse_copy(
+    config: &AgentConfig,
+    greeter: &Greeter,
+    peers: &PeerSet,
+) -> Result<(), String> {
     let own = greeter.greeting(Role::Probe);
     let listed = peers.member(own.hello.raft_id);
-    // A copy of the only member is a cluster of its own.
-    let Some(listed) =
-        listed.filter(|it| it.address != own.hello.address && peers.members.len() > 1)
-    else {
-        return Ok(());
+    let listed = listed.filter(|it| it.address != own.hello.address);
+    let mut found = match listed {
+        Some(listed) => greeter.identify(&listed.address).await,
+        None => None,
     };
-    match greeter.identify(&listed.address).await {
-        Some(found)
-            if found.hello.raft_id == listed.raft_id && found.process() != own.process() =>
-        {
-            Err(format!(
-                "it belongs to server {} at {}, which is running, and this one is {} at {}; stop that server first, \
-             or choose another -data-dir",
-                listed.name, listed.address, own.hello.name, own.hello.address
-            ))
-        }
-        _ => Ok(()),
+    found.take_if(|it| !it.is_twin_of(&own));
+    // Other members would refuse a copy. The only member has none, and its copy may already list the new address.
+    if found.is_none() && peers.members.len() == 1 {
+        let late = async {
+            sleep(SEEDS_PATIENCE).await;
+            None
+        };
+        found = twin_among_seeds(config, greeter, &own).or(late).await;
     }
+    found.map_or(Ok(()), |Greeting { hello, .. }| {
+        Err(format!(
+            "it belongs to server {} at {}, which is running, and this one is {} at {}; stop that server first, \
+             or choose another -data-dir",
+            hello.name, hello.address, own.hello.name, own.hello.address
+        ))
+    })
+}
+
+/// The greeting of a server at a `-retry-join` address that has the raft id of `own`.
+async fn twin_among_seeds(
+    config: &AgentConfig,
+    greeter: &Greeter,
+    own: &Greeting,
+) -> Option<Greeting> {
+    let (seeds, own_port) = (seeds(config), config.server_bind.port());
+    look_up(&seeds, SEEDS_PATIENCE / 2).await;
+    let addresses = seeds.iter().filter_map(|seed| seed.addresses()).flatten();
+    // In the order of the answers, so that a silent address hides no other.
+    let (answer, mut answers) = futures_channel::mpsc::unbounded();
+    for address in addresses.filter(|address| *address != config.server_advertise) {
+        let (greeter, answer) = (greeter.clone(), answer.clone());
+        let ask = async move {
+            let greeted = probe(&greeter, address, own_port, &Greeting::anonymous()).await;
+            answer.unbounded_send(greeted.ok()?.theirs).ok()
+        };
+        glommio::spawn_local(ask).detach();
+    }
+    drop(answer);
+    answers
+        .find(|theirs: &Greeting| theirs.is_twin_of(own))
+        .await
 }
 
 /// While there is no leader, greets the `-retry-join` addresses and the members that they name. Servers that all

@@ -5,27 +5,36 @@
 
 use std::{fs, io};
 
-use curia_cluster::identity::log_path;
+use curia_cluster::{fork, identity::log_path};
 use curia_config::AgentConfig;
-use curia_io::Dir;
-use curia_membership::recovery::newest_peer_set;
-use curia_membership::recovery::{PEERS_FILE, parse, recovered};
-use curia_runtime::clock::boottime_ns;
+use curia_io::{Dir, private};
+use curia_membership::{
+    peers_file::{PEERS_FILE, complete, parse},
+    recovery::{newest_peer_set, recovered},
+};
+use curia_runtime::{clock::boottime_ns, dial::resolve_blocking};
 use curia_shard::startup::force_peer_set;
 use curia_wal::Log;
 
 use super::recover::{ExecutorSpec, in_dir, log_config, log_identity};
 
-/// Forces the peer set in the file on all shards, if there is such a file.
+/// Forces the peer set in the file on all shards. Without such a file, a server whose log has forked stays down.
 pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<(), String> {
     let path = place.path.join(PEERS_FILE);
+    let folder = path.parent().expect("the file is in a folder");
+    // Consul's outage procedure writes into this folder without creating it.
+    if let Err(error) = private::create_dir(folder) {
+        log::warn!(target: "agent.server", "{}: {error}; create it before an outage recovery", folder.display());
+    }
     let failed = |why: String| format!("recovery failed: {}: {why}", path.display());
     let json = match fs::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return fork::refuse_start(&place.path);
+        }
         read => read.map_err(|error| failed(error.to_string()))?,
     };
     log::info!(target: "agent.server", "found peers.json file, recovering Raft configuration...");
-    let listed = parse(&json).map_err(|why| {
+    let mut listed = parse(&json).map_err(|why| {
         format!(
             "recovery failed to parse peers.json: {}: {why}",
             path.display()
@@ -48,6 +57,7 @@ pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<()
         logs.push((dir, disk, found));
     }
     let current = newest_peer_set(&logs[0].2.1, &joined);
+    complete(&mut listed, &current, resolve_blocking).map_err(failed)?;
     let peers = recovered(&current, place.identity.server_id(), &listed).map_err(failed)?;
     // The system shard first: a repetition reads the epoch there.
     for (dir, disk, (mut log, found)) in logs {
@@ -55,14 +65,14 @@ pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<()
         log.flush_blocking(&disk, boottime_ns())
             .map_err(in_dir(&dir))?;
     }
-    let folder = path.parent().expect("the file is in a folder");
+    fork::clear(&place.path)?;
     let removed = fs::remove_file(&path).and_then(|()| fs::File::open(folder)?.sync_all());
     removed.map_err(|error| failed(format!("{error}; delete the file")))?;
     let names: Vec<&str> = peers.members.iter().map(|it| &*it.name).collect();
     log::warn!(
         target: "agent.server",
-        "deleted peers.json file after successful recovery: servers={}; all other servers must stay down until \
-         their data directories are deleted",
+        "deleted peers.json file after successful recovery: servers={}; each of them needs the same file, and \
+         the servers that it leaves out must not start with their present data directories",
         names.join(",")
     );
     Ok(())

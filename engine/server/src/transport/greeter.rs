@@ -14,11 +14,13 @@ use curia_membership::{Admission, Directory, Greeting};
 use curia_runtime::{dial::DialError, security::Security, stream::Stream};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
-use wire::{FrameDecoder, Hello, Role, limits};
+use wire::{FrameDecoder, Hello, Role};
 
 /// The error for the clients of a removed server.
-pub const REMOVED: &str = "this server was removed from the cluster and serves nothing; to add it again, stop it, \
-     delete its data directory and start it with -retry-join";
+const REMOVED: &str = "this server was removed from the cluster and serves nothing; to add it again, stop it, \
+     move its data directory aside and start it with -retry-join";
+/// The same while it stops after it has left by its own request.
+const LEFT: &str = "this server was removed from the cluster at its own request, and is stopping";
 
 /// How long a member's old address has to answer before its new one is accepted. The member itself waits twice
 /// as long for the answer to its greeting.
@@ -33,6 +35,7 @@ struct Shared {
     directory: Mutex<Directory>,
     generation: AtomicU64,
     is_removed: AtomicBool,
+    is_leaving: AtomicBool,
 }
 
 impl SharedDirectory {
@@ -41,6 +44,7 @@ impl SharedDirectory {
         Self(Arc::new(Shared {
             generation: AtomicU64::new(directory.generation()),
             is_removed: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
             directory: Mutex::new(directory),
         }))
     }
@@ -56,10 +60,26 @@ impl SharedDirectory {
         shared
             .generation
             .store(directory.generation(), Ordering::Release);
-        if directory.is_removed() && !shared.is_removed.swap(true, Ordering::AcqRel) {
+        if directory.is_removed()
+            && !shared.is_removed.swap(true, Ordering::AcqRel)
+            && !shared.is_leaving.load(Ordering::Acquire)
+        {
             log::warn!(target: "agent.server", "{REMOVED}");
         }
         result
+    }
+
+    /// Records whether this server has asked for its own removal.
+    pub fn set_leaving(&self, is_leaving: bool) {
+        self.0.is_leaving.store(is_leaving, Ordering::Release);
+    }
+
+    /// The error for clients once this server is removed.
+    pub fn removal(&self) -> &'static str {
+        match self.0.is_leaving.load(Ordering::Acquire) {
+            true => LEFT,
+            false => REMOVED,
+        }
     }
 
     /// [`Directory::generation`], without the lock.
@@ -139,14 +159,7 @@ impl Greeter {
     /// The greeting of the server at `address`, if one answers. This server stays anonymous: two servers that have
     /// both moved would otherwise verify each other in circles.
     pub async fn identify(&self, address: &str) -> Option<Greeting> {
-        let anonymous = Greeting {
-            hello: Hello {
-                protocol: limits::PROTOCOL_VERSION,
-                role: Role::Probe,
-                ..Hello::default()
-            },
-            details: None,
-        };
+        let anonymous = Greeting::anonymous();
         let greeted = self.greet(address.parse().ok()?, &anonymous).await;
         Some(greeted.ok()?.theirs)
     }

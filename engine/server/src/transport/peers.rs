@@ -415,7 +415,8 @@ async fn connect(
     let complaint = match (admitted, refusal) {
         _ if theirs.hello.cluster_id != own.hello.cluster_id => format!(
             "server {} at {address}, the address of a member, belongs to another cluster ({}); if it was wiped and \
-             started with -bootstrap, stop it, wipe it again and start it with -retry-join",
+             started with -bootstrap, save what was written to it since (`curia snapshot save`), stop it, move its data \
+             directory aside and start it with -retry-join",
             theirs.hello.name, theirs.hello.cluster_id
         ),
         // Members have swapped addresses, or one has taken over that of a wiped server.

@@ -65,10 +65,10 @@ fn data_dir() -> TempDir {
 fn recover(dir: &Path, servers: &[&str]) -> Result<Vec<Listed>, String> {
     let flags = Recover {
         data_dir: Some(dir.to_owned()),
-        dry_run: false,
         servers: servers.iter().map(|it| (*it).to_owned()).collect(),
+        ..Recover::default()
     };
-    run(&flags).map_err(|CliError(why)| why)?;
+    super::recover(&flags, |_| false).map_err(|CliError(why)| why)?;
     parse(&fs::read(dir.join(PEERS_FILE)).unwrap())
 }
 
@@ -109,10 +109,36 @@ fn an_invalid_list_is_refused() {
         (&["s2"], "this server is not listed"),
         (&["s1", "s1"], "listed twice"),
         (&["s1", "s2=10.0.0.1:8300"], "listed twice"),
-        (&["s1=host"], "is not IP:PORT"),
+        (&["s1=host:port"], "is not HOST:PORT"),
+        (&["s1=no..such..name"], "cannot be resolved"),
         (&["s1", "-dry-run"], "put all flags first"),
     ] {
         is_refused(place.path(), servers, why);
+    }
+}
+
+#[test]
+fn a_running_majority_of_the_left_out_servers_needs_force() {
+    let all: fn(&Member) -> bool = |_| true;
+    let one: fn(&Member) -> bool = |it| it.name == "s2";
+    // Each row: who answers, -force, -dry-run, whether the command succeeds, whether it writes.
+    for (answers, force, dry_run, succeeds, writes) in [
+        (all, false, false, false, false),
+        (all, false, true, true, false),
+        (all, true, false, true, true),
+        (one, false, false, true, true),
+    ] {
+        let place = data_dir();
+        let flags = Recover {
+            data_dir: Some(place.path().to_owned()),
+            dry_run,
+            force,
+            servers: Vec::new(),
+        };
+        let refusal = super::recover(&flags, answers).err();
+        assert_eq!(refusal.is_none(), succeeds);
+        assert!(refusal.is_none_or(|CliError(why)| why.contains("are running: s2, s3.")));
+        assert_eq!(place.path().join(PEERS_FILE).exists(), writes);
     }
 }
 

@@ -1,6 +1,6 @@
 //! `/v1/agent/members`: the servers and client agents, in the shape of Consul's gossip members.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use curia_config::BootstrapMode;
@@ -31,6 +31,8 @@ const FAILED: u8 = 4;
 
 /// How long the list waits for the leader to name the read replicas. It must also work during an outage.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
+/// Between two looks at whether the scan for client agents has caught up with the catalog.
+const SCAN_LOOK: Duration = Duration::from_millis(10);
 
 /// An agent as Consul's gossip would show it.
 #[derive(Debug, Serialize)]
@@ -138,8 +140,8 @@ impl MemberRow {
     }
 }
 
-/// One row per node: the members with their health in the catalog, the servers that have left, and the clients.
-/// With `wan`, the servers of all datacenters.
+/// One row per node: the members, the servers that have left, and the clients. A member's health is that in the
+/// catalog, unless this server's own contact overrides it. With `wan`, the servers of all datacenters.
 pub(super) async fn list<G: Gateway>(
     context: &Context<G>,
     wan: bool,
@@ -147,6 +149,10 @@ pub(super) async fn list<G: Gateway>(
     style: Style,
 ) -> Bytes {
     let info = &context.info;
+    if !wan {
+        await_pending_scan(&context.gateway).await;
+    }
+    let contacts = context.gateway.contacts();
     let (status, peer_set) = (context.gateway.status(), context.gateway.peer_set());
     let healths = healths(context, &status).await;
     let read_replicas = read_replicas(context, &status).await;
@@ -160,6 +166,9 @@ pub(super) async fn list<G: Gateway>(
         if let Some(Some(health)) = healths.get(at) {
             row.name.clone_from(&health.node);
             row.status = if health.failed { FAILED } else { ALIVE };
+        }
+        if let Some(is_alive) = contacts.is_alive.get(&member.raft_id) {
+            row.status = if *is_alive { ALIVE } else { FAILED };
         }
         if read_replicas.contains(&member.raft_id.0) {
             row.tags.insert("read_replica", "1".to_owned());
@@ -175,6 +184,8 @@ pub(super) async fn list<G: Gateway>(
     }
     if rows.is_empty() {
         rows.push(MemberRow::own(info, &status, &peer_set));
+        let discovered = contacts.discovered.iter();
+        rows.extend(discovered.map(|server| MemberRow::of(info, server, ALIVE)));
     }
     for (id, node) in context.gateway.client_nodes().iter() {
         let (id, status) = (id.to_string(), if node.is_alive { ALIVE } else { FAILED });
@@ -193,6 +204,14 @@ pub(super) async fn list<G: Gateway>(
         filter.is_empty() || serde_json::to_value(row).is_ok_and(|row| filter.matches(&row))
     });
     document(&rows, style)
+}
+
+/// Waits for one scan if the catalog's nodes have just changed, so that a client is listed when its join returns.
+async fn await_pending_scan<G: Gateway>(gateway: &G) {
+    let scanned = gateway.client_nodes();
+    while gateway.contacts().is_scan_pending && Arc::ptr_eq(&scanned, &gateway.client_nodes()) {
+        glommio::timer::sleep(SCAN_LOOK).await;
+    }
 }
 
 /// Gives this datacenter's servers their WAN names and addresses, and adds those of other datacenters.
