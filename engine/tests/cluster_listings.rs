@@ -67,7 +67,7 @@ fn resident(server: &Server) -> usize {
 }
 
 /// Waits until a server's memory stands still; how much it is.
-fn settled(server: &Server) -> usize {
+pub fn settled(server: &Server) -> usize {
     let mut before = (0, 0);
     wait_for("memory that stands still", || {
         std::thread::sleep(Duration::from_millis(100));
@@ -152,7 +152,7 @@ fn checks_of_any_number_are_listed(servers: [&Server; 2]) {
 }
 
 /// A connection that passes for that of another server.
-fn peer(server: &Server) -> Raw {
+pub fn peer(server: &Server) -> Raw {
     let mut probe = Raw::connect(server.server_address());
     let mut hello = Hello {
         protocol: limits::PROTOCOL_VERSION,

@@ -134,24 +134,25 @@ impl<K: Eq + Hash> Window<K> {
     }
 
     /// Waits until one more piece may be sent. False when nobody takes it any more.
-    pub async fn take(&self) -> bool {
+    pub async fn ready(&self) -> bool {
         let account = &self.account;
         poll_fn(|cx| {
-            if account.ended.get() {
-                return Poll::Ready(false);
+            if account.ended.get() || account.left.get() > 0 {
+                return Poll::Ready(!account.ended.get());
             }
-            match account.left.get() {
-                0 => {
-                    *account.waker.borrow_mut() = Some(cx.waker().clone());
-                    Poll::Pending
-                }
-                left => {
-                    account.left.set(left - 1);
-                    Poll::Ready(true)
-                }
-            }
+            *account.waker.borrow_mut() = Some(cx.waker().clone());
+            Poll::Pending
         })
         .await
+    }
+
+    /// As [`Self::ready`], and counts the piece as sent.
+    pub async fn take(&self) -> bool {
+        let is_wanted = self.ready().await;
+        if is_wanted {
+            self.account.left.set(self.account.left.get() - 1);
+        }
+        is_wanted
     }
 }
 

@@ -85,6 +85,11 @@ impl JsonStream {
         matches!(self.rest, Source::Over)
     }
 
+    /// Bytes that are there and were not taken.
+    pub fn buffered(&self) -> usize {
+        self.ready.len()
+    }
+
     /// What comes next, never nothing; `None` at the end. An error is final: the text is incomplete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Failure>> {
         if !self.ready.is_empty() {
@@ -151,10 +156,10 @@ impl JsonStream {
         }
     }
 
-    /// What fits one reply, and whether more follows.
-    pub async fn piece(&mut self) -> Result<(Bytes, bool), Failure> {
-        let is_all = self.gather(limits::REPLY_BYTES_MAX).await?;
-        let length = self.ready.len().min(limits::REPLY_BYTES_MAX);
+    /// The next `bytes_max` bytes or all that are left, and whether more follows.
+    pub async fn piece(&mut self, bytes_max: usize) -> Result<(Bytes, bool), Failure> {
+        let is_all = self.gather(bytes_max).await?;
+        let length = self.ready.len().min(bytes_max);
         let piece = self.ready.split_to(length);
         Ok((piece, !is_all || !self.ready.is_empty()))
     }
@@ -381,7 +386,7 @@ mod tests {
             // As it travels.
             let (mut text, mut all) = (list(), Vec::new());
             loop {
-                let (piece, more) = text.piece().await.unwrap();
+                let (piece, more) = text.piece(limits::REPLY_BYTES_MAX).await.unwrap();
                 assert!(piece.len() <= limits::REPLY_BYTES_MAX);
                 all.extend_from_slice(&piece);
                 if !more {

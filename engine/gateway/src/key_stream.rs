@@ -1,27 +1,41 @@
 //! Streams the key names of a listing.
 //!
-//! The names come from a cursor over this server's state, or all at once from the leader. There may be
+//! The names come from a cursor over this server's state, or in pieces from the leader. There may be
 //! millions, so they are returned one slice at a time and other tasks run between slices. Producing them in
 //! one step would delay the executor's heartbeats.
 
-use std::vec;
+use std::{fmt, vec};
 
 use bytes::Bytes;
 use curia_runtime::reactor::let_others_run;
 use curia_state::KvKeys;
+use wire::{Failure, FailureKind, ReplyBody};
+
+use crate::flow_control::ReplyStream;
 
 /// Names given at a time: bounds a slice's time well under half a millisecond, and of the longest
 /// keys so many fit a frame.
 const NAMES_PER_SLICE: usize = 512;
 
 /// Key names of an answer, at one point in time.
-#[derive(Debug)]
 pub struct KeyStream {
     /// Those that were read already.
     ready: vec::IntoIter<Bytes>,
-    /// A cursor over those that follow.
-    rest: Option<Box<KvKeys>>,
+    /// Where those that follow come from.
+    rest: Option<Source>,
     has_begun: bool,
+}
+
+enum Source {
+    Local(Box<KvKeys>),
+    Remote(ReplyStream),
+}
+
+impl fmt::Debug for KeyStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("KeyStream");
+        fields.field("ready", &self.ready).finish_non_exhaustive()
+    }
 }
 
 impl From<Vec<Bytes>> for KeyStream {
@@ -38,29 +52,57 @@ impl From<KvKeys> for KeyStream {
     fn from(keys: KvKeys) -> Self {
         Self {
             ready: Vec::new().into_iter(),
-            rest: Some(Box::new(keys)),
+            rest: Some(Source::Local(Box::new(keys))),
             has_begun: false,
         }
     }
 }
 
 impl KeyStream {
-    /// The next names; `None` at the end.
-    pub async fn next(&mut self) -> Option<Vec<Bytes>> {
+    /// Names that go on behind `ready`.
+    pub fn remote(ready: Vec<Bytes>, rest: ReplyStream) -> Self {
+        Self {
+            rest: Some(Source::Remote(rest)),
+            ..ready.into()
+        }
+    }
+
+    /// The next names; `None` at the end. An error is final: the listing is incomplete.
+    pub async fn next(&mut self) -> Result<Option<Vec<Bytes>>, Failure> {
         if self.ready.as_slice().is_empty() && self.rest.is_none() {
-            return None;
+            return Ok(None);
         }
         if std::mem::replace(&mut self.has_begun, true) {
             let_others_run().await;
         }
         let mut names: Vec<Bytes> = self.ready.by_ref().take(NAMES_PER_SLICE).collect();
-        if names.is_empty()
-            && let Some(keys) = &mut self.rest
-            && !keys.next_keys(NAMES_PER_SLICE, &mut names)
+        while names.is_empty()
+            && let Some(rest) = &mut self.rest
         {
-            self.rest = None;
+            let more = match rest {
+                Source::Local(keys) => keys.next_keys(NAMES_PER_SLICE, &mut names),
+                Source::Remote(pieces) => read_piece(pieces, &mut names).await?,
+            };
+            if !more {
+                self.rest = None;
+            }
         }
-        (!names.is_empty()).then_some(names)
+        Ok((!names.is_empty()).then_some(names))
+    }
+}
+
+/// Appends the names of the next piece; whether more follow.
+pub async fn read_piece(pieces: &mut ReplyStream, out: &mut Vec<Bytes>) -> Result<bool, Failure> {
+    match pieces.next().await.map(|reply| (reply.body, reply.more)) {
+        Some((ReplyBody::Keys(names), more)) => {
+            out.extend(names);
+            Ok(more)
+        }
+        Some((ReplyBody::Failed(failure), _)) => Err(failure),
+        _ => {
+            let why = "the connection to the leader broke while it was listing";
+            Err(Failure::new(FailureKind::Internal, why))
+        }
     }
 }
 
@@ -112,7 +154,7 @@ mod tests {
             let count = SLICES * NAMES_PER_SLICE;
             let mut read = Vec::new();
             let mut names = KeyStream::from(keys(count));
-            while let Some(some) = names.next().await {
+            while let Some(some) = names.next().await.unwrap() {
                 assert!(some.len() <= NAMES_PER_SLICE);
                 read.extend(some);
             }
@@ -121,7 +163,7 @@ mod tests {
             assert!(before >= SLICES / 2, "{before} turns");
             let mut names = KeyStream::from(read);
             let mut again = 0;
-            while let Some(some) = names.next().await {
+            while let Some(some) = names.next().await.unwrap() {
                 again += some.len();
             }
             assert_eq!(again, count);

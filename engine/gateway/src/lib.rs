@@ -13,6 +13,7 @@ pub mod key_stream;
 pub mod metrics;
 pub mod rate_limit;
 pub mod route_table;
+pub mod txn_answer;
 
 use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
 
@@ -33,9 +34,8 @@ use json_stream::JsonStream;
 use key_stream::KeyStream;
 use metrics::Meter;
 use rate_limit::Buckets;
-use wire::{
-    ClusterStatus, Failure, Index, KvChanges, KvRow, KvRowRef, PeerSet, Query, ShardId, TxnResult,
-};
+use txn_answer::TxnAnswer;
+use wire::{ClusterStatus, Failure, Index, KvChanges, KvRow, KvRowRef, PeerSet, Query, ShardId};
 
 /// A write that is durable on a quorum and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub enum AnswerBody<S> {
     /// The cluster.
     Status(ClusterStatus),
     /// A transaction that only reads.
-    Txn(TxnResult),
+    Txn(TxnAnswer),
     /// The JSON answer to a question about records, possibly very long.
     Document(JsonStream),
     /// What a watch is told.
@@ -94,6 +94,10 @@ pub trait RowBatch {
     }
     /// The row at `at < len()`.
     fn row(&self, at: usize) -> KvRowRef<'_>;
+    /// About the bytes of its rows in a reply.
+    fn bytes(&self) -> usize {
+        (0..self.len()).map(|at| self.row(at).wire_bytes()).sum()
+    }
 }
 
 impl RowBatch for Vec<KvRow> {
@@ -214,7 +218,7 @@ pub trait Gateway: Clone + 'static {
 
     /// As [`write`](Self::write), for an encoded transaction; one that failed was applied too, and
     /// changed nothing.
-    fn txn(&self, command: Bytes) -> impl Future<Output = Result<(Index, TxnResult), Failure>>;
+    fn txn(&self, command: Bytes) -> impl Future<Output = Result<(Index, TxnAnswer), Failure>>;
 
     /// Answers a query in its mode; a blocking query when its index is greater than the one it
     /// waits with, or its time is over. One whose future is dropped is forgotten. `SpansShards` for

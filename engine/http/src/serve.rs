@@ -12,7 +12,7 @@ use std::{
     rc::Rc,
     sync::Arc,
     task::Poll,
-    time::Instant,
+    time::{Instant, SystemTime},
 };
 
 use curia_config::{
@@ -95,6 +95,7 @@ impl<G: Gateway> HttpService<G> {
             load,
             stopping: Rc::default(),
             gzip: Gzip::default(),
+            date: Default::default(),
             acl_memo: Default::default(),
             upstream: Default::default(),
             wan: Default::default(),
@@ -256,6 +257,7 @@ async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Opti
         });
         let mut served = http1::Builder::new()
             .title_case_headers(true)
+            .auto_date_header(false)
             // A client that has sent its request may close its sending side and still get its answer.
             .half_close(true)
             .max_buf_size(BUFFER_BYTES_MAX)
@@ -368,8 +370,12 @@ pub(crate) async fn respond<G: Gateway>(
         let policy = HeaderValue::from_static(acl_resolver.default_policy());
         reply = reply.header(X_CONSUL_DEFAULT_ACL_POLICY, policy);
     }
-    for (name, value) in &rules.response_headers {
-        reply.headers.insert(name.clone(), value.clone());
+    // Over a link, the agent that received the request adds its own.
+    if link.origin().is_none() {
+        reply = reply.header(header::DATE, context.date.at(SystemTime::now()));
+        for (name, value) in &rules.response_headers {
+            reply.headers.insert(name.clone(), value.clone());
+        }
     }
     if gzip::is_wanted(&reply, &parts.headers) {
         Box::pin(context.gzip.press(&mut reply)).await;

@@ -68,14 +68,13 @@ async fn answer<G: Gateway>(
         return not_acted_on();
     }
     let token = ensure_token(&mut parts);
-    let rules = context.rules.borrow().clone();
     if let Some(name) = parts.uri.path().strip_prefix(ROUTES_PREFIX) {
         let call = LinkCall {
             name: name.to_owned(),
             token,
             body: LinkBody::of(body),
             peer,
-            rules,
+            rules: context.rules.borrow().clone(),
             body_timeout: context.limits().body_timeout,
         };
         return internal_response(routes.answer(call).await);
@@ -101,16 +100,12 @@ async fn answer<G: Gateway>(
         true => Some(responding.await),
         false => glommio::spawn_local(responding).detach().await,
     };
-    let Some(Ok(mut response)) = responded else {
+    let Some(Ok(response)) = responded else {
         let why = "the server stopped during the request";
         return internal_response(Err(Failure::new(wire::FailureKind::OutcomeUnknown, why)));
     };
     if is_read && response.status().is_server_error() && context.stopping.has_begun() {
         return not_acted_on();
-    }
-    // The agent that received the request adds its own.
-    for (name, _) in &rules.response_headers {
-        response.headers_mut().remove(name);
     }
     response.map(LinkBody::of)
 }

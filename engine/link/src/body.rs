@@ -5,7 +5,7 @@
 use std::{
     fmt::Display,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::{Bytes, BytesMut};
@@ -51,9 +51,8 @@ impl LinkBody {
     /// The next piece, which is not empty; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Broken> {
         while let Some(frame) = self.frame().await {
-            match frame?.into_data() {
-                Ok(piece) if !piece.is_empty() => return Ok(Some(piece)),
-                _ => {}
+            if let Ok(piece) = frame?.into_data() {
+                return Ok(Some(piece));
             }
         }
         Ok(None)
@@ -61,6 +60,9 @@ impl LinkBody {
 
     /// Reads into memory until the body ends or exceeds `bytes_max`. The body still yields all its bytes.
     pub async fn buffer(&mut self, bytes_max: usize) -> Result<(), Broken> {
+        if self.rest.is_none() || self.size_hint().lower() > bytes_max as u64 {
+            return Ok(());
+        }
         let mut buffered = BytesMut::new();
         while buffered.len() <= bytes_max {
             match self.next().await? {
@@ -99,9 +101,15 @@ impl Body for LinkBody {
         if !self.buffered.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.buffered)))));
         }
-        match &mut self.rest {
-            Some(rest) => rest.as_mut().poll_frame(cx),
-            None => Poll::Ready(None),
+        let Some(rest) = &mut self.rest else {
+            return Poll::Ready(None);
+        };
+        loop {
+            match ready!(rest.as_mut().poll_frame(cx)) {
+                // The receiver closes the whole link after a hundred empty DATA frames.
+                Some(Ok(frame)) if frame.data_ref().is_some_and(Bytes::is_empty) => {}
+                frame => return Poll::Ready(frame),
+            }
         }
     }
 
@@ -114,5 +122,30 @@ impl Body for LinkBody {
         rest.map_or_else(SizeHint::default, |rest| {
             SizeHint::with_exact(self.buffered.len() as u64 + rest)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::{future::block_on, stream};
+    use http_body_util::Full;
+
+    use super::*;
+
+    #[test]
+    fn no_frame_is_empty() {
+        let pieces = ["", "a", "", ""].map(|piece| Ok(Bytes::from(piece)));
+        let mut body = LinkBody::streamed(stream::iter(pieces));
+        let frame = block_on(body.frame()).unwrap().unwrap();
+        assert_eq!(frame.data_ref().unwrap(), "a");
+        assert!(block_on(body.frame()).is_none());
+    }
+
+    #[test]
+    fn a_body_that_is_known_to_be_too_long_is_not_buffered() {
+        let mut body = LinkBody::of(Full::new(Bytes::from("four")));
+        block_on(body.buffer(3)).unwrap();
+        assert!(body.buffered.is_empty());
+        assert_eq!(block_on(body.whole(4)).unwrap(), "four");
     }
 }

@@ -18,7 +18,7 @@ use hyper::rt::{Executor, Read, ReadBufCursor, Write};
 /// Requests in flight on one link. A client agent cannot reach it: it has one request per HTTP connection.
 pub const STREAMS_MAX: u32 = 2 * CONNECTIONS_MAX as u32;
 /// Bytes of one body that may be unread at the receiver, and again unsent at the sender.
-const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
+pub(super) const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// The largest window that HTTP/2 allows, so that slow readers of some bodies do not block the others.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 /// Size of a header list as HTTP/2 counts it, which adds 32 bytes per header.

@@ -7,7 +7,7 @@
 //! - [`Link::send`] sends one request on one link.
 //! - [`exchange`] sends it on the current one of a set of [`Links`], and again on the next where that is safe.
 //! - [`call`] does that for an internal route, which exists only on links ([`LinkRoutes`]).
-//! - `forward::relay` does it for a request that this process has received.
+//! - [`relay`] does it for a request that this process has received, whose client may be slow to read.
 //!
 //! Invariant: a write is sent again only after [`LinkError::NotActedOn`].
 //!
@@ -23,7 +23,7 @@ pub mod wan;
 pub use body::{Broken, LinkBody};
 pub use io::STREAMS_MAX;
 pub use io::{LinkIo, server};
-pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange};
+pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange, relay};
 pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON};
 pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, explain_refusal, open};
 pub use routes::{ROUTES_PREFIX, internal_response};

@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header
 
 use super::{
     body::LinkBody,
+    io::STREAM_WINDOW_BYTES,
     sender::{Link, LinkError},
 };
 
@@ -119,6 +120,24 @@ pub async fn exchange(
     request: &LinkRequest,
     hold: Duration,
 ) -> Result<Response<LinkBody>, LinkError> {
+    exchange_buffering(links, request, hold, BUFFERED_BYTES_MAX).await
+}
+
+/// As [`exchange`], but reads no more of the response than the stream's window would hold anyway.
+pub fn relay(
+    links: &dyn Links,
+    request: &LinkRequest,
+    hold: Duration,
+) -> impl Future<Output = Result<Response<LinkBody>, LinkError>> {
+    exchange_buffering(links, request, hold, STREAM_WINDOW_BYTES as usize)
+}
+
+async fn exchange_buffering(
+    links: &dyn Links,
+    request: &LinkRequest,
+    hold: Duration,
+    bytes_max: usize,
+) -> Result<Response<LinkBody>, LinkError> {
     let deadline = request.wait_until.unwrap_or_else(Instant::now) + hold;
     loop {
         let link = links.link(deadline.min(Instant::now() + hold)).await;
@@ -130,7 +149,7 @@ pub async fn exchange(
             link.unusable().await;
             Err(link.lost(&"the link was given up"))
         };
-        let error = match attempt(&link, request).or(moved).await {
+        let error = match attempt(&link, request, bytes_max).or(moved).await {
             Ok(response) => return Ok(response),
             Err(error @ LinkError::OutcomeUnknown(_)) if !request.is_read => return Err(error),
             Err(error) => error,
@@ -142,10 +161,14 @@ pub async fn exchange(
     }
 }
 
-async fn attempt(link: &Link, request: &LinkRequest) -> Result<Response<LinkBody>, LinkError> {
+async fn attempt(
+    link: &Link,
+    request: &LinkRequest,
+    bytes_max: usize,
+) -> Result<Response<LinkBody>, LinkError> {
     let mut response = link.send(request).await?;
     if request.wait_until.is_some() || response.headers().contains_key(header::CONTENT_LENGTH) {
-        let buffered = response.body_mut().buffer(BUFFERED_BYTES_MAX).await;
+        let buffered = response.body_mut().buffer(bytes_max).await;
         buffered.map_err(|broken| link.lost(&broken))?;
     }
     Ok(response)

@@ -17,6 +17,7 @@ pub mod notify;
 mod raw_stream;
 pub mod reactor;
 pub mod security;
+mod send_queue;
 pub mod startup_watchdog;
 pub mod stream;
 pub mod worker_thread;

@@ -21,6 +21,9 @@ use socket2::Socket;
 
 use crate::raw_stream::{NoWait, Polled, RawStream};
 
+/// Bytes that the kernel may hold without sending them, on a connection that [limits](Stream::limit_unsent) them.
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
+
 /// The TLS session of a connection's read and write halves.
 pub(crate) type SharedSession = Rc<RefCell<Box<Session>>>;
 
@@ -87,6 +90,13 @@ impl Stream {
     /// The socket itself.
     pub fn socket(&self) -> &Socket {
         self.raw.socket()
+    }
+
+    /// Makes writes wait for the reader. The kernel would otherwise take megabytes for one that never reads.
+    /// Bytes in transit do not count, so a distant reader is no slower.
+    pub fn limit_unsent(&self) {
+        // A Unix socket has no such option, and a small buffer.
+        let _ = self.socket().set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     }
 
     pub(crate) fn session(&self) -> Option<&SharedSession> {

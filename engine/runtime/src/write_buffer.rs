@@ -1,14 +1,19 @@
 //! The buffered write half of a connection, which sends the output of a turn in one system call.
 //!
 //! A turn's output gathers in one buffer and is sent with one non-blocking `send`. Only when the kernel's
-//! buffer is full does a task take over and wait. The buffer is bounded: further output for a peer that
-//! does not read is refused. With TLS the whole buffer is encrypted at the flush, not frame by frame.
+//! buffer is full does a task take over and wait. With TLS the whole buffer is encrypted at the flush,
+//! not frame by frame.
+//!
+//! A full buffer slows its writers, and never ends the connection: they wait for [room](Outbox::room) before
+//! they encode a frame. Short frames have more room than long ones, and so pass those that wait.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
+    future::poll_fn,
     io,
     io::{ErrorKind, IoSlice},
     rc::Rc,
+    task::Poll,
     time::Duration,
 };
 
@@ -20,12 +25,16 @@ use socket2::Socket;
 use crate::{
     raw_stream::NoWait,
     reactor::let_others_run,
+    send_queue::{Position, SendQueue},
     stream::{SharedSession, Stream},
 };
 
-/// A refusal to buffer more for a peer that does not read.
-#[derive(Debug, PartialEq, Eq)]
-pub struct BufferFull;
+/// Unsent bytes below which a long frame is taken.
+const ROOM_BYTES: usize = 128 * 1024;
+/// Longest frame that counts as short, bytes.
+const SHORT_FRAME_BYTES_MAX: usize = 16 * 1024;
+/// Unsent bytes below which a short frame is taken: the answers of a turn fit.
+const SHORT_ROOM_BYTES: usize = 2 << 20;
 
 /// Write half of a connection.
 #[derive(Debug)]
@@ -39,12 +48,24 @@ pub struct Outbox {
     /// A task will flush after the others have run.
     flush_scheduled: Cell<bool>,
     closed: Cell<bool>,
-    bytes_max: usize,
+    /// Bytes that the waiting task has taken out of the buffer and not yet sent.
+    sending: Cell<usize>,
+    queue: RefCell<SendQueue>,
+}
+
+/// A task that waits for room; dropping it passes the turn on.
+struct Queued<'o>(&'o Outbox, Position);
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.queue.borrow_mut().leave(self.1);
+        self.0.wake_next();
+    }
 }
 
 impl Outbox {
-    /// The write half of `stream`, holding at most `bytes_max` bytes that the kernel did not take yet.
-    pub fn new(stream: &Stream, bytes_max: usize) -> io::Result<Rc<Self>> {
+    /// The write half of `stream`.
+    pub fn new(stream: &Stream) -> io::Result<Rc<Self>> {
         let outbox = Rc::new(Self {
             socket: stream.socket().try_clone()?,
             tls: OnceCell::new(),
@@ -52,7 +73,8 @@ impl Outbox {
             waiting: Cell::new(false),
             flush_scheduled: Cell::new(false),
             closed: Cell::new(false),
-            bytes_max,
+            sending: Cell::new(0),
+            queue: RefCell::default(),
         });
         outbox.share_session(stream);
         Ok(outbox)
@@ -65,19 +87,58 @@ impl Outbox {
         }
     }
 
-    /// Lets `write` append whole frames. They leave at the next [`Self::flush`].
-    pub fn push(&self, write: impl FnOnce(&mut BytesMut)) -> Result<(), BufferFull> {
-        let mut buffer = self.buffer.borrow_mut();
-        if self.closed.get() || buffer.len() > self.bytes_max {
-            return Err(BufferFull);
+    /// Lets `write` append whole frames, with or without room. They leave at the next [`Self::flush`].
+    pub fn push(&self, write: impl FnOnce(&mut BytesMut)) {
+        if !self.closed.get() {
+            write(&mut self.buffer.borrow_mut());
         }
-        write(&mut buffer);
-        Ok(())
     }
 
     /// Bytes not yet taken by the kernel.
     pub fn pending(&self) -> usize {
-        self.buffer.borrow().len()
+        self.buffer.borrow().len() + self.sending.get()
+    }
+
+    /// The pending bytes, and those of the frames that wait for room.
+    pub fn backlog(&self) -> usize {
+        self.pending() + self.queue.borrow().bytes()
+    }
+
+    /// Whether a frame of about `bytes` need not wait.
+    pub fn has_room(&self, bytes: usize) -> bool {
+        match bytes <= SHORT_FRAME_BYTES_MAX {
+            true => self.pending() < SHORT_ROOM_BYTES,
+            false => self.pending() < ROOM_BYTES && self.queue.borrow().first().is_none(),
+        }
+    }
+
+    /// Waits until a frame of about `bytes` may be pushed, or the connection is gone. One waiting task goes on
+    /// at a time, so other tasks run between their frames.
+    pub async fn room(&self, bytes: usize) {
+        if self.has_room(bytes) {
+            return;
+        }
+        let queued = Queued(self, self.queue.borrow_mut().join(bytes));
+        poll_fn(|cx| {
+            let mut queue = self.queue.borrow_mut();
+            if queue.first() == Some(queued.1) && self.takes_next() {
+                return Poll::Ready(());
+            }
+            queue.park(queued.1, cx.waker());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    fn takes_next(&self) -> bool {
+        self.closed.get() || self.pending() < ROOM_BYTES
+    }
+
+    fn wake_next(&self) {
+        if self.takes_next() {
+            let waker = self.queue.borrow_mut().take_first_waker();
+            waker.into_iter().for_each(std::task::Waker::wake);
+        }
     }
 
     /// Whether the connection is gone.
@@ -95,18 +156,20 @@ impl Outbox {
             None => send(&self.socket, &mut buffer),
             Some(session) => send_encrypted(&self.socket, &mut buffer, session),
         };
+        if sent.is_ok() && buffer.capacity() > BUFFER_KEPT_BYTES_MAX {
+            *buffer = BytesMut::new();
+        }
+        // glommio runs a new task at once up to its first wait, and it must not find the buffer borrowed.
+        drop(buffer);
         match sent {
-            Ok(()) if buffer.capacity() > BUFFER_KEPT_BYTES_MAX => *buffer = BytesMut::new(),
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 self.waiting.set(true);
-                // glommio runs a new task at once up to its first wait, so it may not find
-                // the buffer borrowed.
-                drop(buffer);
                 glommio::spawn_local(Rc::clone(self).wait()).detach();
             }
             Err(_) => self.close(),
         }
+        self.wake_next();
     }
 
     /// Flushes after the tasks that are ready have run, so that their frames share one system call.
@@ -133,14 +196,19 @@ impl Outbox {
         if stream.flush().await.is_err() {
             self.close();
         }
-        loop {
-            let piece = self.buffer.borrow_mut().split();
-            if piece.is_empty() || self.closed.get() {
+        let mut piece = BytesMut::new();
+        while !self.closed.get() {
+            if piece.is_empty() {
+                piece = self.buffer.take();
+            }
+            self.sending.set(piece.len());
+            self.wake_next();
+            if piece.is_empty() {
                 break;
             }
-            if stream.write_all(&piece).await.is_err() {
-                self.close();
-                break;
+            match stream.write(&piece).await {
+                Ok(sent @ 1..) => piece.advance(sent),
+                _ => self.close(),
             }
         }
         self.waiting.set(false);
@@ -161,6 +229,7 @@ impl Outbox {
     pub fn close(&self) {
         if !self.closed.replace(true) {
             let _ = self.socket.shutdown(std::net::Shutdown::Both);
+            self.wake_next();
         }
     }
 }
@@ -194,3 +263,63 @@ fn send_encrypted(
 const DRAIN_LOOK: Duration = Duration::from_millis(10);
 /// An empty buffer larger than this is given back, bytes.
 const BUFFER_KEPT_BYTES_MAX: usize = 4 << 20;
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::{AsyncReadExt, future::poll_once};
+    use glommio::LocalExecutor;
+    use socket2::{Domain, Type};
+
+    use super::*;
+
+    const FRAME_BYTES: usize = 1 << 20;
+
+    fn connection() -> (Rc<Outbox>, Stream) {
+        let (near, far) = Socket::pair(Domain::UNIX, Type::STREAM, None).unwrap();
+        let outbox = Outbox::new(&Stream::new(near).unwrap()).unwrap();
+        (outbox, Stream::new(far).unwrap())
+    }
+
+    #[test]
+    fn long_frames_are_written_as_fast_as_they_are_read_and_short_ones_pass() {
+        LocalExecutor::default().run(async {
+            let (outbox, mut far) = connection();
+            for number in 1..=40 {
+                let outbox = Rc::clone(&outbox);
+                let write = async move {
+                    outbox.room(FRAME_BYTES).await;
+                    assert!(outbox.pending() < ROOM_BYTES);
+                    outbox.push(|out| out.resize(out.len() + FRAME_BYTES, number));
+                    outbox.flush();
+                };
+                glommio::spawn_local(write).detach();
+            }
+            let_others_run().await;
+            assert!(outbox.pending() <= FRAME_BYTES && outbox.backlog() > 39 * FRAME_BYTES);
+            assert!(outbox.has_room(SHORT_FRAME_BYTES_MAX));
+            assert!(!outbox.has_room(SHORT_FRAME_BYTES_MAX + 1));
+            let mut frame = vec![0; FRAME_BYTES];
+            for number in 1..=40 {
+                far.read_exact(&mut frame).await.unwrap();
+                assert_eq!((frame[0], frame[FRAME_BYTES - 1]), (number, number));
+            }
+        });
+    }
+
+    #[test]
+    fn short_frames_wait_too_and_closing_ends_all_waits() {
+        LocalExecutor::default().run(async {
+            let (outbox, _far) = connection();
+            outbox.push(|out| out.resize(SHORT_ROOM_BYTES, 0));
+            let mut waits = [1, 1, FRAME_BYTES].map(|bytes| Box::pin(outbox.room(bytes)));
+            for wait in &mut waits {
+                assert!(poll_once(wait).await.is_none());
+            }
+            let [first, cancelled, last] = waits;
+            drop(cancelled);
+            outbox.close();
+            futures_lite::future::zip(last, first).await;
+            assert_eq!(outbox.backlog(), SHORT_ROOM_BYTES);
+        });
+    }
+}

@@ -507,13 +507,16 @@ impl Gateway for Fake {
         }
     }
 
-    async fn txn(&self, command: Bytes) -> Result<(Index, TxnResult), Failure> {
+    async fn txn(
+        &self,
+        command: Bytes,
+    ) -> Result<(Index, curia_gateway::txn_answer::TxnAnswer), Failure> {
         let mut state = self.0.lock().unwrap();
         if let Some(failure) = &state.failure {
             return Err(failure.clone());
         }
         state.note_txn(&command);
-        Ok((Index(state.index), state.txn.clone()))
+        Ok((Index(state.index), state.txn.clone().into()))
     }
 
     async fn read(&self, query: Query) -> Result<Answer<FakeRows>, Failure> {
@@ -557,7 +560,7 @@ impl Gateway for Fake {
                 }),
                 Found::Keys(keys) => AnswerBody::Keys(keys.into()),
                 Found::Status => AnswerBody::Status(state.status.clone()),
-                Found::Txn => AnswerBody::Txn(state.txn.clone()),
+                Found::Txn => AnswerBody::Txn(state.txn.clone().into()),
                 // It keeps no records.
                 Found::Document => AnswerBody::Document(Bytes::from_static(b"[]").into()),
                 Found::Changes(changes) => AnswerBody::Changes(changes),

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_state::name_end;
-use wire::{ChangeOp, Failure, KvChange, KvVerb, QueryBody, TxnError, TxnOps, TxnResult, TxnVerb};
+use wire::{ChangeOp, Failure, KvChange, KvVerb, QueryBody, TxnError, TxnOps, TxnVerb};
 
 use super::resolver::{AclResolver, Principal, forbidden, internal};
-use crate::{Answer, AnswerBody};
+use crate::{Answer, AnswerBody, RowBatch, txn_answer::TxnAnswer};
 
 /// Refuses a read as a whole; `many` for all that begin with `key`.
 pub fn must_read(
@@ -98,7 +98,7 @@ impl Folders {
                 return Err(internal("internal error: no keys of a folder"));
             };
             let mut last = None;
-            while let Some(some) = keys.next().await {
+            while let Some(some) = keys.next().await? {
                 if some.iter().any(may) {
                     return Ok(Sees::Part);
                 }
@@ -147,14 +147,13 @@ pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
 }
 
 /// Leaves out the rows of a transaction that may not be seen; returns whether there were any.
-pub fn see_rows(principal: &Principal, result: &mut TxnResult) -> bool {
+pub fn see_rows(principal: &Principal, result: &mut TxnAnswer) -> bool {
     if principal.is_anyone() {
         return false;
     }
-    let all = result.rows.len();
-    let may = |row: &wire::KvRow| principal.may(Resource::Key, &row.key, Access::Read);
-    result.rows.retain(may);
-    result.rows.len() < all
+    let all = result.len();
+    result.retain(|key| principal.may(Resource::Key, key, Access::Read));
+    result.len() < all
 }
 
 /// Whether a change may be told. A recursive delete is, if any key under its prefix may be seen.

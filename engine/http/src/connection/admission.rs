@@ -3,6 +3,8 @@
 //! Each executor counts the requests in flight and the bytes of their bodies. A request is admitted before
 //! its body is read. Whatever its outcome, it releases its share when its response has been handed to the
 //! socket.
+//!
+//! A short body is admitted whatever the others hold, so that a few slow uploads cannot refuse all writes.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -66,11 +68,13 @@ impl Admitted {
         body_bytes: usize,
     ) -> Result<Self, HttpError> {
         load.requests_total.set(load.requests_total.get() + 1);
+        // All requests together stay within the limit a second time if each has so much.
+        let short_bytes_max = limits.body_bytes_in_flight_max / limits.requests_max.max(1);
         let full = if load.requests.get() >= limits.requests_max {
             Some(
                 "Too many requests in flight on this server, try again later or against a different server",
             )
-        } else if body_bytes > 0
+        } else if body_bytes > short_bytes_max
             && load.body_bytes.get() + body_bytes > limits.body_bytes_in_flight_max
         {
             Some(
@@ -154,9 +158,9 @@ mod tests {
             ..HttpLimits::default()
         };
         let first = Admitted::new(&load, &limits, 60).unwrap();
-        let bytes = Admitted::new(&load, &limits, 41).unwrap_err();
+        let bytes = Admitted::new(&load, &limits, 51).unwrap_err();
         assert!(bytes.text.contains("bytes in flight"), "{}", bytes.text);
-        let second = Admitted::new(&load, &limits, 40).unwrap();
+        let second = Admitted::new(&load, &limits, 50).unwrap();
         let requests = Admitted::new(&load, &limits, 0).unwrap_err();
         assert!(
             requests.text.contains("requests in flight"),

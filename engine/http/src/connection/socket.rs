@@ -81,6 +81,7 @@ impl Connection {
     pub(crate) fn new(stream: Stream, clock: Rc<Cell<Tick>>) -> Self {
         // Answers are small and whole; Nagle's delay would only hold them back.
         let _ = stream.socket().set_tcp_nodelay(true);
+        stream.limit_unsent();
         Self::on(Transport::Socket(RefCell::new(stream)), clock)
     }
 

@@ -22,7 +22,7 @@ use crate::{
         path::Endpoint,
         reads,
     },
-    response::{gzip::Gzip, json::Style, streams::Stopping},
+    response::{date::Date, gzip::Gzip, json::Style, streams::Stopping},
 };
 
 /// What the handlers of one executor share.
@@ -40,6 +40,7 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) acl_resolver: Option<Rc<AclResolver>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
+    pub(crate) date: Date,
     pub(crate) acl_memo: AclMemo,
     /// On a client agent: the servers that answer all requests except local ones.
     pub(crate) upstream: OnceCell<Destination>,

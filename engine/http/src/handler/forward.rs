@@ -16,7 +16,7 @@ use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
-use curia_link::{Broken, LinkBody, LinkError, LinkRequest, Links, exchange};
+use curia_link::{Broken, LinkBody, LinkError, LinkRequest, Links};
 use curia_membership::clients::Standing;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
@@ -177,7 +177,7 @@ impl Relay<'_> {
         } else {
             *admitted = Some(Admitted::new(load, limits, 0)?);
         }
-        Ok(exchange(&*self.destination.links, &request, self.info.hold).await?)
+        Ok(curia_link::relay(&*self.destination.links, &request, self.info.hold).await?)
     }
 
     fn request(&self, parts: &Parts, params: &Params<'_>, route: &Route<'_>) -> LinkRequest {
@@ -232,7 +232,7 @@ impl Relay<'_> {
             (params.freshness()).is_ok_and(|it| it.mode == wire::ReadMode::Consistent);
         let answered = async {
             Some(match is_consistent {
-                true => exchange(&**links, &request, hold).await,
+                true => curia_link::relay(&**links, &request, hold).await,
                 false => shared.exchange(links, &request, hold).await,
             })
         };
@@ -245,7 +245,7 @@ impl Relay<'_> {
         }
         // The client may have closed only its sending side, and then gets the current result.
         request.wait_until = Some(Instant::now());
-        exchange(&**links, &request, hold).await
+        curia_link::relay(&**links, &request, hold).await
     }
 
     /// Sends a request whose body is too long to be kept, and which therefore cannot be sent again.

@@ -2,16 +2,17 @@
 //!
 //! Queries are equal if path, parameters and forwarded headers are, which includes token and index. The shared
 //! request ends with the wait of its first query, or when the last query is cancelled. Later queries cannot join
-//! once it has its response.
+//! once it has its response. A response that several queries wait for is held in memory once, up to
+//! [`BUFFERED_BYTES_MAX`].
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     rc::{Rc, Weak},
     time::{Duration, Instant},
 };
 
 use ahash::AHashMap;
-use curia_link::{LinkBody, LinkError, LinkRequest, Links, exchange};
+use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, relay};
 use curia_runtime::latch::Latch;
 use glommio::Task;
 use http::Response;
@@ -27,13 +28,17 @@ pub(crate) struct SharedQueries(Rc<Flights>);
 struct Flight {
     key: Vec<u8>,
     flights: Rc<Flights>,
+    /// Whether a second query has joined.
+    is_shared: Rc<Cell<bool>>,
+    /// Whether the response has arrived, as far as it is read for one query.
+    is_closed: Rc<Cell<bool>>,
     done: Latch,
     outcome: Rc<RefCell<Option<Outcome>>>,
     _request: Task<()>,
 }
 
 impl SharedQueries {
-    /// As [`exchange`], for a blocking query.
+    /// As [`relay`], for a blocking query.
     pub(crate) async fn exchange(
         &self,
         links: &Rc<dyn Links>,
@@ -42,8 +47,11 @@ impl SharedQueries {
     ) -> Outcome {
         let key = key(request);
         let joined = self.0.borrow().get(&key).and_then(Weak::upgrade);
-        let flight = match joined.filter(|flight| !flight.done.is_set()) {
-            Some(flight) => flight,
+        let flight = match joined.filter(|flight| !flight.is_closed.get()) {
+            Some(flight) => {
+                flight.is_shared.set(true);
+                flight
+            }
             None => self.start(key, Rc::clone(links), request.clone(), hold),
         };
         flight.done.wait().await;
@@ -52,7 +60,7 @@ impl SharedQueries {
         }
         let mut alone = request.clone();
         alone.wait_until = Some(Instant::now());
-        exchange(&**links, &alone, hold).await
+        relay(&**links, &alone, hold).await
     }
 
     fn start(
@@ -63,13 +71,25 @@ impl SharedQueries {
         hold: Duration,
     ) -> Rc<Flight> {
         let (done, outcome) = (Latch::default(), Rc::<RefCell<_>>::default());
+        let (is_shared, is_closed) = (Rc::<Cell<bool>>::default(), Rc::<Cell<bool>>::default());
         let flight = Rc::new(Flight {
             key: key.clone(),
             flights: Rc::clone(&self.0),
+            is_shared: Rc::clone(&is_shared),
+            is_closed: Rc::clone(&is_closed),
             done: done.clone(),
             outcome: Rc::clone(&outcome),
             _request: glommio::spawn_local(async move {
-                outcome.replace(Some(exchange(&*links, &request, hold).await));
+                let mut answered = relay(&*links, &request, hold).await;
+                is_closed.set(true);
+                let is_broken = match &mut answered {
+                    Ok(response) if is_shared.get() => {
+                        (response.body_mut().buffer(BUFFERED_BYTES_MAX).await).is_err()
+                    }
+                    _ => false,
+                };
+                // Without an outcome, each query asks again.
+                outcome.replace((!is_broken).then_some(answered));
                 done.set();
             }),
         });

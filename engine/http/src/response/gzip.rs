@@ -1,8 +1,8 @@
 //! Compresses responses with gzip.
 //!
 //! As in Consul, this applies to clients that accept gzip and to bodies of at least [`GZIP_BYTES_MIN`]. Only
-//! complete bodies are compressed: a streamed listing, a watch or the log would need its own compressor for
-//! as long as its client reads, and there may be thousands of them.
+//! bodies of known length are compressed: a streamed listing, a watch or the log would need its own compressor
+//! for as long as its client reads, and there may be thousands of them.
 //!
 //! Each executor has one compressor (about 300 KiB, allocated on first use). It compresses one slice at a
 //! time and yields in between. A response is sent uncompressed if the compressor is busy with a long one, or
@@ -51,7 +51,10 @@ impl Drop for Borrowed<'_> {
 
 /// Whether an answer is to be compressed, if there is a compressor for it.
 pub(crate) fn is_wanted<R: RowStream>(reply: &Reply<R>, asked: &HeaderMap) -> bool {
-    let is_long = matches!(&reply.content, Content::Whole(body) if body.len() >= GZIP_BYTES_MIN);
+    let is_long = match &reply.content {
+        Content::Whole(body) => body.len() >= GZIP_BYTES_MIN,
+        content => matches!(content, Content::Deferred(_)),
+    };
     is_long && is_accepted(asked)
 }
 
@@ -75,10 +78,13 @@ fn is_accepted(asked: &HeaderMap) -> bool {
 impl Gzip {
     /// Compresses an answer, unless the compressor is busy or it does not get shorter.
     pub(crate) async fn press<R: RowStream>(&self, reply: &mut Reply<R>) {
-        let Content::Whole(body) = &reply.content else {
-            return;
+        let body = match &reply.content {
+            Content::Whole(body) => body.clone(),
+            // The copy lasts only as long as the compressor works on it.
+            Content::Deferred(text) => text.clone().whole(),
+            _ => return,
         };
-        let Some(pressed) = self.compressed(body).await else {
+        let Some(pressed) = self.compressed(&body).await else {
             return;
         };
         reply.content = Content::Whole(pressed);

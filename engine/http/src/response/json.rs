@@ -88,8 +88,29 @@ pub(crate) fn row(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>, first: bo
     style.end_object(out);
 }
 
+/// Writes what [`row`] does up to the Base64 of a value that is not empty.
+pub(crate) fn row_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>, first: bool) {
+    style.element(out, first);
+    out.push(b'{');
+    members_before_value(out, style, row);
+    out.push(b'"');
+}
+
+/// Writes what [`row`] does behind that Base64.
+pub(crate) fn row_after_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
+    out.push(b'"');
+    members_after_value(out, style, row);
+    style.end_object(out);
+}
+
 /// Writes what stands between the braces of a row.
 pub(crate) fn row_members(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
+    members_before_value(out, style, row);
+    value(out, row.value);
+    members_after_value(out, style, row);
+}
+
+fn members_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     style.member(out, b"LockIndex", true);
     number(out, row.lock_index);
     style.member(out, b"Key", false);
@@ -97,7 +118,9 @@ pub(crate) fn row_members(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     style.member(out, b"Flags", false);
     number(out, row.flags);
     style.member(out, b"Value", false);
-    value(out, row.value);
+}
+
+fn members_after_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     if !row.session.is_empty() {
         style.member(out, b"Session", false);
         string(out, row.session);
@@ -121,13 +144,18 @@ fn value(out: &mut Vec<u8>, value: &[u8]) {
         return;
     }
     out.push(b'"');
+    base64(out, value);
+    out.push(b'"');
+}
+
+/// Writes bytes as Base64, which has padding unless their number is a multiple of three.
+pub(crate) fn base64(out: &mut Vec<u8>, value: &[u8]) {
     let start = out.len();
     out.resize(start + value.len().div_ceil(3) * 4, 0);
     let written = base64::engine::general_purpose::STANDARD
         .encode_slice(value, &mut out[start..])
         .expect("four characters for every three bytes begun");
     out.truncate(start + written);
-    out.push(b'"');
 }
 
 /// Writes a string in quotes, escaped as Go does. Bytes that are not UTF-8 become U+FFFD each.

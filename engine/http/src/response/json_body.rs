@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::json_stream::JsonStream;
 use wire::Failure;
 
@@ -26,6 +27,8 @@ pub(crate) struct JsonBody {
     taking: Option<Taking>,
     /// Not there for a compact one.
     indenter: Option<Indenter>,
+    /// What came and is not indented yet.
+    compact: Bytes,
 }
 
 impl JsonBody {
@@ -33,6 +36,7 @@ impl JsonBody {
         Self {
             taking: Some(take(text)),
             indenter: (style == Style::Pretty).then(Indenter::default),
+            compact: Bytes::new(),
         }
     }
 
@@ -41,6 +45,10 @@ impl JsonBody {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Incomplete>>> {
+        if !self.compact.is_empty() {
+            let compact = std::mem::take(&mut self.compact);
+            return Poll::Ready(Some(Ok(self.styled(compact))));
+        }
         let Some(taking) = &mut self.taking else {
             return Poll::Ready(None);
         };
@@ -62,10 +70,11 @@ impl JsonBody {
         })
     }
 
-    fn styled(&mut self, piece: Bytes) -> Bytes {
+    fn styled(&mut self, mut piece: Bytes) -> Bytes {
         let Some(indenter) = &mut self.indenter else {
             return piece;
         };
+        self.compact = piece.split_off(piece.len().min(ANSWER_PIECE_BYTES));
         let mut out = Vec::with_capacity(piece.len() * 2);
         indenter.write(&piece, &mut out);
         out.into()

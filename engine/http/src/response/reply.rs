@@ -21,6 +21,7 @@ use wire::ReadMode;
 use super::{
     json::Style,
     json_body::JsonBody,
+    row_text::RowText,
     rows::{Incomplete, RowsBody},
     sse::EventsBody,
 };
@@ -39,6 +40,9 @@ pub(crate) const X_CONSUL_DEFAULT_ACL_POLICY: HeaderName =
     HeaderName::from_static("x-consul-default-acl-policy");
 
 const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+
+/// Bytes of key names, or of a transaction's rows, beyond which the response is streamed.
+pub(crate) const WHOLE_BYTES_MAX: usize = 256 * 1024;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -71,10 +75,21 @@ pub(crate) struct Reply<R: RowStream> {
 pub(crate) enum Content<R: RowStream> {
     Empty,
     Whole(Bytes),
+    /// Of known length, and rendered as it is read.
+    Deferred(Box<RowText>),
     Rows(RowsBody<R>),
     Text(JsonBody),
     Events(EventsBody),
     Forwarded(Box<LinkBody>),
+}
+
+impl<R: RowStream> From<RowText> for Content<R> {
+    fn from(text: RowText) -> Self {
+        match text.is_rendered() {
+            true => Self::Whole(text.whole()),
+            false => Self::Deferred(Box::new(text)),
+        }
+    }
 }
 
 impl<R: RowStream> Reply<R> {
@@ -115,8 +130,8 @@ impl<R: RowStream> Reply<R> {
     }
 
     /// A value as it is, which a browser must neither guess about nor run.
-    pub(crate) fn raw(value: Bytes) -> Self {
-        let mut reply = Self::new(StatusCode::OK, Content::Whole(value));
+    pub(crate) fn raw(value: Content<R>) -> Self {
+        let mut reply = Self::new(StatusCode::OK, value);
         let headers = &mut reply.headers;
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         headers.insert(
@@ -227,6 +242,9 @@ impl<R: RowStream> Body for ReplyBody<R> {
     ) -> Poll<Option<Result<Frame<Bytes>, Incomplete>>> {
         match &mut self.content {
             Content::Empty => Poll::Ready(None),
+            Content::Deferred(text) => text
+                .poll_piece(cx)
+                .map(|piece| piece.map(|piece| Ok(Frame::data(piece)))),
             Content::Rows(rows) => rows
                 .poll_piece(cx)
                 .map(|piece| piece.map(|piece| piece.map(Frame::data))),
@@ -248,13 +266,17 @@ impl<R: RowStream> Body for ReplyBody<R> {
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self.content, Content::Empty)
+        match &self.content {
+            Content::Deferred(text) => text.len() == 0,
+            content => matches!(content, Content::Empty),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.content {
             Content::Empty => SizeHint::with_exact(0),
             Content::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Content::Deferred(text) => SizeHint::with_exact(text.len() as u64),
             Content::Forwarded(body) => body.size_hint(),
             Content::Rows(_) | Content::Text(_) | Content::Events(_) => SizeHint::default(),
         }

@@ -19,7 +19,7 @@ use curia_gateway::{RowBatch, RowStream};
 use curia_runtime::reactor::let_others_run;
 use wire::Failure;
 
-use super::{json, json::Style};
+use super::{json::Style, row_text::RowText};
 use crate::auth::Principal;
 
 /// A listing or a watch that failed after its answer had begun. hyper cuts the connection.
@@ -30,9 +30,9 @@ pub(crate) struct Incomplete(pub(crate) String);
 /// Rows on their way into a JSON array.
 pub(crate) struct Listing<R: RowStream> {
     stream: R,
-    batch: Option<(R::Batch, usize)>,
+    batch: Option<(Rc<R::Batch>, usize)>,
     style: Style,
-    out: Vec<u8>,
+    out: RowText,
     empty: bool,
     seen: Seen,
 }
@@ -91,10 +91,10 @@ impl Seen {
 impl<R: RowStream> Listing<R> {
     /// A listing that starts with the batch that has already been read.
     pub(crate) fn new(stream: R, first: R::Batch, style: Style, seen: Seen) -> Self {
-        let out = Vec::from(*b"[");
+        let out = RowText::from(&b"["[..]);
         Self {
             stream,
-            batch: Some((first, 0)),
+            batch: Some((Rc::new(first), 0)),
             style,
             out,
             empty: true,
@@ -109,9 +109,9 @@ impl<R: RowStream> Listing<R> {
                 return Ok(false);
             }
             match self.stream.next_batch().await {
-                Some(batch) => self.batch = Some((batch?, 0)),
+                Some(batch) => self.batch = Some((Rc::new(batch?), 0)),
                 None => {
-                    self.style.end_array(&mut self.out, self.empty);
+                    self.style.end_array(&mut self.out.tail, self.empty);
                     return Ok(true);
                 }
             }
@@ -123,11 +123,11 @@ impl<R: RowStream> Listing<R> {
         let Some((batch, at)) = &mut self.batch else {
             return false;
         };
-        while let Some(next) = self.seen.next(batch, *at) {
+        while let Some(next) = self.seen.next(&**batch, *at) {
             if self.out.len() >= ANSWER_PIECE_BYTES {
                 return true;
             }
-            json::row(&mut self.out, self.style, &batch.row(next), self.empty);
+            self.out.push_row(self.style, batch, next, self.empty);
             self.empty = false;
             *at = next + 1;
         }
@@ -135,16 +135,16 @@ impl<R: RowStream> Listing<R> {
         false
     }
 
-    /// What has been written since the last piece.
-    pub(crate) fn take_piece(&mut self) -> Bytes {
-        std::mem::take(&mut self.out).into()
+    /// What has been written.
+    pub(crate) fn into_text(self) -> RowText {
+        self.out
     }
 }
 
 type Gathering<R> = Pin<Box<dyn Future<Output = (Listing<R>, Result<bool, Failure>)>>>;
 
 enum State<R: RowStream> {
-    /// A piece is written and waits to be taken; whether it is the last.
+    /// Text is written and waits to be taken; whether it is the last.
     Written(Listing<R>, bool),
     /// The next piece is being written.
     Gathering(Gathering<R>),
@@ -177,12 +177,16 @@ impl<R: RowStream> RowsBody<R> {
         }
         match std::mem::replace(&mut self.0, State::Ended) {
             State::Written(mut listing, last) => {
-                let piece = listing.take_piece();
-                if !last {
+                let piece = listing.out.take_piece();
+                if !last || listing.out.len() > 0 {
                     self.0 = State::Gathering(Box::pin(async move {
                         // Others get their turn between two pieces.
                         let_others_run().await;
-                        let ended = listing.gather().await;
+                        let ended = if last {
+                            Ok(true)
+                        } else {
+                            listing.gather().await
+                        };
                         (listing, ended)
                     }));
                 }

@@ -9,10 +9,12 @@
 
 use std::collections::VecDeque;
 
-use curia_shard::Event;
+use curia_shard::{Event, Request};
 
 /// Most requests and cancellations in one turn.
 pub const REQUESTS_MAX: usize = 2048;
+/// Bytes of a command that count as one further request, so that a turn takes at most 8 MiB.
+const BYTES_PER_REQUEST: usize = 4096;
 
 /// What waits for the next turns.
 #[derive(Debug, Default)]
@@ -24,9 +26,13 @@ pub struct Mailbox {
     later: VecDeque<Event>,
 }
 
-/// How many requests an event is about; `None` for what no client caused.
+/// How many requests an event counts as; `None` for what no client caused.
 fn dispatcher(event: &Event) -> Option<usize> {
     match event {
+        Event::Request {
+            request: Request::Write(command),
+            ..
+        } => Some(1 + command.len() / BYTES_PER_REQUEST),
         Event::Request { .. } => Some(1),
         Event::Cancel { tickets, .. } => Some(tickets.len()),
         _ => None,
@@ -66,7 +72,7 @@ impl Mailbox {
 
 #[cfg(test)]
 mod tests {
-    use curia_shard::{Request, Ticket};
+    use curia_shard::Ticket;
     use wire::ShardId;
 
     use super::*;
@@ -84,6 +90,22 @@ mod tests {
             shard: ShardId(0),
             tickets: vec![Ticket(number as u64)],
         }
+    }
+
+    #[test]
+    fn large_commands_are_spread_over_turns() {
+        let mut mailbox = Mailbox::default();
+        let command = bytes::Bytes::from(vec![0; 127 * BYTES_PER_REQUEST]);
+        for number in 0..100 {
+            mailbox.put(Event::Request {
+                ticket: Ticket(number),
+                shard: ShardId(0),
+                request: Request::Write(command.clone()),
+            });
+        }
+        let mut events = Vec::new();
+        assert!(mailbox.take(&mut events));
+        assert_eq!(events.len(), REQUESTS_MAX / 128);
     }
 
     /// A burst of requests is spread over turns. One turn for 100,000 blocking queries would last so long

@@ -4,6 +4,8 @@
 //! beyond the limits is refused at once, before it costs anything, so everything after admission is
 //! bounded too. Blocking queries only wait and are counted separately: however many wait, other requests
 //! are admitted.
+//!
+//! Each connection also counts its own requests ([`Share`]), so that it cannot use up what all have together.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -173,9 +175,95 @@ impl Drop for Permit {
     }
 }
 
+/// Requests, waiting or not, that a client may have whatever other clients have.
+const RESERVED_REQUESTS_MAX: usize = 4;
+/// Longest such request, bytes.
+const RESERVED_REQUEST_BYTES_MAX: usize = 4096;
+
+/// The requests of one connection.
+#[derive(Debug)]
+pub struct Share(Admission);
+
+/// A request's permits, of its connection and of all clients together.
+#[derive(Debug)]
+pub struct Permits {
+    own: Permit,
+    shared: Option<Permit>,
+}
+
+impl Share {
+    /// A connection without requests.
+    pub fn new(limits: AdmissionLimits) -> Self {
+        Self(Admission::new(limits))
+    }
+
+    /// As [`Admission::enter`]. `clients` is absent for a peer, which has admitted its requests itself.
+    pub fn enter(
+        &self,
+        clients: Option<&Admission>,
+        bytes: usize,
+    ) -> Result<Permits, &'static str> {
+        let own = self.0.enter(bytes)?;
+        Permits::new(own, clients.map(|clients| clients.enter(bytes)))
+    }
+
+    /// Whether the connection has half of the requests or bytes in flight that the limits allow.
+    pub fn is_used_up(&self) -> bool {
+        let count = &self.0.0.passing;
+        count.requests.get() >= count.requests_max / 2 || count.bytes.get() >= count.bytes_max / 2
+    }
+}
+
+impl Permits {
+    fn new(
+        own: Permit,
+        shared: Option<Result<Permit, &'static str>>,
+    ) -> Result<Self, &'static str> {
+        let requests = own.counts.passing.requests.get() + own.counts.waiting.requests.get();
+        let is_reserved =
+            requests <= RESERVED_REQUESTS_MAX && own.bytes <= RESERVED_REQUEST_BYTES_MAX;
+        let shared = match shared {
+            Some(Err(_)) if is_reserved => None,
+            shared => shared.transpose()?,
+        };
+        Ok(Self { own, shared })
+    }
+
+    /// As [`Permit::waits`].
+    pub fn waits(self) -> Result<Self, &'static str> {
+        Self::new(self.own.waits()?, self.shared.map(Permit::waits))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connection_has_half_of_the_limits_and_leaves_others_a_reserve() {
+        let limits = AdmissionLimits {
+            requests_max: 16,
+            ..AdmissionLimits::default()
+        };
+        let clients = Admission::new(limits);
+        let [first, second, modest, peer] = [(); 4].map(|()| Share::new(limits));
+        let mut held = Vec::new();
+        for greedy in [&first, &second] {
+            while !greedy.is_used_up() {
+                held.push(greedy.enter(Some(&clients), 1).unwrap());
+            }
+        }
+        assert_eq!(held.len(), limits.requests_max);
+        assert_eq!(first.enter(Some(&clients), 1).unwrap_err(), "requests");
+        let enter = |bytes| modest.enter(Some(&clients), bytes);
+        assert!(enter(RESERVED_REQUEST_BYTES_MAX + 1).is_err());
+        held.extend((0..RESERVED_REQUESTS_MAX).map(|_| enter(RESERVED_REQUEST_BYTES_MAX).unwrap()));
+        assert!(enter(1).is_err());
+        held.push(peer.enter(None, limits.bytes_max / 2).unwrap());
+        assert!(peer.is_used_up());
+        drop(held);
+        assert!(clients.requests() == 0 && !first.is_used_up());
+    }
 
     #[test]
     fn both_bounds_refuse_and_make_room_again() {

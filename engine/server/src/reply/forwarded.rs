@@ -7,23 +7,39 @@ use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use curia_gateway::{
-    Answer, AnswerBody, RowStream, Written, flow_control::ReplyStream, json_stream::JsonStream,
+    Answer, AnswerBody, RowBatch, RowStream, Written,
+    flow_control::ReplyStream,
+    json_stream::JsonStream,
+    key_stream::{self, KeyStream},
+    txn_answer::TxnAnswer,
 };
 use curia_shard::{ReadAnswer, ReadBody};
 use glommio::timer::sleep;
-use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, TxnResult};
+use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
 
-use super::rows::Rows;
+use super::rows::{PIECE_BYTES, Rows};
 
 /// Between two looks at whether anybody wants an answer that is made elsewhere.
 const WANTED_LOOK: Duration = Duration::from_millis(100);
+
+/// Why a result is dropped for an [overloaded](ReplySink::is_overloaded) requester.
+const UNREAD: &str =
+    "this connection has too many unread replies; read them, or ask for less at a time";
 
 /// Where the pieces of an answer go.
 pub trait ReplySink {
     /// Whether anybody may still take one.
     fn is_wanted(&self) -> bool;
 
-    /// Takes a piece, waiting until there is room. False when nobody wants more.
+    /// Whether the requester has left so much unread that no further copy of a result is kept for it.
+    fn is_overloaded(&self) -> bool {
+        false
+    }
+
+    /// Waits until a piece of about `bytes` may be rendered. False when nobody wants it.
+    fn ready(&self, bytes: usize) -> impl Future<Output = bool>;
+
+    /// Takes a piece; a long one follows [`Self::ready`]. False when nobody wants more.
     fn reply(&self, reply: WireReply) -> impl Future<Output = bool>;
 }
 
@@ -38,15 +54,40 @@ pub(crate) enum Attempt<T> {
 /// What a command came to.
 pub(crate) enum WriteResult {
     Written(Written),
-    Txn(Index, TxnResult),
+    Txn(Index, TxnAnswer),
     Document(Index, Bytes),
 }
 
 impl WriteResult {
-    pub(crate) fn reply(self) -> WireReply {
+    /// About the bytes of its reply.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Written(_) => 0,
+            Self::Txn(_, result) => txn_bytes(result),
+            Self::Document(_, json) => json.len(),
+        }
+    }
+
+    /// Its reply, once `sink` has room for it.
+    pub(crate) async fn reply(self, sink: &impl ReplySink) -> WireReply {
+        let is_copy = match &self {
+            Self::Written(_) => return self.into_wire(),
+            Self::Txn(_, result) => result.is_copy(),
+            Self::Document(..) => true,
+        };
+        if is_copy && self.bytes() > PIECE_BYTES && sink.is_overloaded() {
+            let why = format!("the command was committed, but its result was dropped: {UNREAD}");
+            let failure = Failure::new(FailureKind::OutcomeUnknown, why);
+            return plain(Index(0), ReplyBody::Failed(failure));
+        }
+        sink.ready(self.bytes()).await;
+        self.into_wire()
+    }
+
+    pub(crate) fn into_wire(self) -> WireReply {
         match self {
             Self::Written(Written { ok, index }) => plain(index, ReplyBody::Written { ok, index }),
-            Self::Txn(index, result) => plain(index, ReplyBody::Txn(result)),
+            Self::Txn(index, result) => plain(index, ReplyBody::Txn(result.into_wire())),
             Self::Document(index, json) => plain(index, ReplyBody::Document(json)),
         }
     }
@@ -80,7 +121,7 @@ pub(crate) fn local_answer(read: ReadAnswer) -> Answer<Rows> {
         ReadBody::List(list) => AnswerBody::Rows(Rows::List(list)),
         ReadBody::Keys(keys) => AnswerBody::Keys(keys.into()),
         ReadBody::Status(status) => AnswerBody::Status(status),
-        ReadBody::Txn(outcome) => AnswerBody::Txn(outcome.to_wire()),
+        ReadBody::Txn(outcome) => AnswerBody::Txn(outcome.into()),
         ReadBody::Document(document) => AnswerBody::Document(document.into()),
         ReadBody::Changes(changes) => AnswerBody::Changes(changes.to_wire()),
     };
@@ -104,24 +145,23 @@ async fn remote_answer(first: WireReply, mut pieces: ReplyStream) -> Attempt<Ans
             })
         }
         ReplyBody::Keys(mut keys) => {
-            let mut more = first.more;
-            while more {
-                match pieces.next().await {
-                    Some(WireReply {
-                        body: ReplyBody::Keys(next),
-                        more: further,
-                        ..
-                    }) => {
-                        keys.extend(next);
-                        more = further;
-                    }
-                    _ => return Attempt::Again,
+            // A short listing is read whole, so that it can be asked for again.
+            let (mut more, mut bytes) = (first.more, names_bytes(&keys));
+            while more && bytes < PIECE_BYTES {
+                let known = keys.len();
+                match key_stream::read_piece(&mut pieces, &mut keys).await {
+                    Ok(further) => more = further,
+                    Err(_) => return Attempt::Again,
                 }
+                bytes += names_bytes(&keys[known..]);
             }
-            AnswerBody::Keys(keys.into())
+            AnswerBody::Keys(match more {
+                true => KeyStream::remote(keys, pieces),
+                false => keys.into(),
+            })
         }
         ReplyBody::Status(status) => AnswerBody::Status(*status),
-        ReplyBody::Txn(result) => AnswerBody::Txn(result),
+        ReplyBody::Txn(result) => AnswerBody::Txn(result.into()),
         ReplyBody::Document(json) => AnswerBody::Document(match first.more {
             true => JsonStream::remote(json, pieces),
             false => json.into(),
@@ -147,7 +187,9 @@ pub(crate) async fn written(mut pieces: ReplyStream) -> Attempt<WriteResult> {
         Some(ReplyBody::Written { ok, index }) => {
             Attempt::Settled(Ok(WriteResult::Written(Written { ok, index })))
         }
-        Some(ReplyBody::Txn(result)) => Attempt::Settled(Ok(WriteResult::Txn(index, result))),
+        Some(ReplyBody::Txn(result)) => {
+            Attempt::Settled(Ok(WriteResult::Txn(index, result.into())))
+        }
         Some(ReplyBody::Document(json)) => Attempt::Settled(Ok(WriteResult::Document(index, json))),
         Some(ReplyBody::Failed(failure)) => settle(failure),
         Some(_) => Attempt::Settled(Err(garbled())),
@@ -196,70 +238,115 @@ pub(crate) async fn while_wanted<T>(
     .await
 }
 
-/// Sends an answer in pieces, for as long as somebody wants them.
+fn names_bytes(names: &[Bytes]) -> usize {
+    names.iter().map(Bytes::len).sum()
+}
+
+fn txn_bytes(result: &TxnAnswer) -> usize {
+    let errors = result.errors.iter().map(|error| error.what.len());
+    result.bytes() + errors.sum::<usize>()
+}
+
+/// Whether a result may hold memory of its own, and does not only refer to this executor's state.
+fn is_copy(body: &AnswerBody<Rows>) -> bool {
+    match body {
+        AnswerBody::Rows(rows) => matches!(rows, Rows::Remote { .. }),
+        AnswerBody::Txn(result) => result.is_copy(),
+        AnswerBody::Status(_) => false,
+        AnswerBody::Keys(_) | AnswerBody::Document(_) | AnswerBody::Changes(_) => true,
+    }
+}
+
+/// Sends an answer in pieces, no faster than they are taken and for as long as somebody wants them.
 pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
-    let reply = |more, body| WireReply {
-        index: answer.index,
-        known_leader: answer.known_leader,
-        last_contact_ms: answer.last_contact_ms,
-        more,
-        filtered: false,
-        body,
+    let send = |more, body| {
+        sink.reply(WireReply {
+            index: answer.index,
+            known_leader: answer.known_leader,
+            last_contact_ms: answer.last_contact_ms,
+            more,
+            filtered: false,
+            body,
+        })
     };
-    match answer.body {
-        AnswerBody::Status(status) => {
-            sink.reply(reply(false, ReplyBody::Status(status.into())))
-                .await;
-        }
-        AnswerBody::Txn(result) => {
-            sink.reply(reply(false, ReplyBody::Txn(result))).await;
-        }
-        AnswerBody::Document(mut text) => loop {
-            let Some(piece) = while_wanted(sink, text.piece()).await else {
-                return;
-            };
-            let (body, more) = match piece {
-                Ok((piece, more)) => (ReplyBody::Document(piece), more),
-                Err(failure) => (ReplyBody::Failed(failure), false),
-            };
-            if !sink.reply(reply(more, body)).await || !more {
-                return;
-            }
+    if sink.is_overloaded() && is_copy(&answer.body) {
+        send(false, ReplyBody::Failed(busy(UNREAD.to_owned()))).await;
+        return;
+    }
+    let last = match answer.body {
+        AnswerBody::Status(status) => ReplyBody::Status(status.into()),
+        AnswerBody::Txn(result) => match sink.ready(txn_bytes(&result)).await {
+            true => ReplyBody::Txn(result.into_wire()),
+            false => return,
         },
         AnswerBody::Changes(changes) => {
-            sink.reply(reply(false, ReplyBody::Changes(changes))).await;
-        }
-        AnswerBody::Keys(mut names) => {
-            let mut piece = names.next().await.unwrap_or_default();
-            loop {
-                let next = names.next().await;
-                let body = ReplyBody::Keys(piece);
-                let wanted = sink.reply(reply(next.is_some(), body)).await;
-                match next {
-                    Some(next) if wanted => piece = next,
-                    _ => return,
-                }
+            let rows = changes
+                .changes
+                .iter()
+                .map(|it| it.row.borrow().wire_bytes());
+            match sink.ready(rows.sum()).await {
+                true => ReplyBody::Changes(changes),
+                false => return,
             }
         }
-        AnswerBody::Rows(mut rows) => {
-            while let Some(batch) = rows.next_batch().await {
-                let wanted = match batch {
-                    Ok(batch) => {
-                        sink.reply(reply(true, ReplyBody::Rows(batch.into_wire())))
-                            .await
-                    }
-                    Err(failure) => {
-                        sink.reply(reply(false, ReplyBody::Failed(failure))).await;
-                        false
-                    }
+        AnswerBody::Document(mut text) => {
+            // What HTTP sends whole travels in one piece, and so can be asked for again.
+            let mut bytes_max = limits::REPLY_BYTES_MAX;
+            loop {
+                let bytes = match text.is_whole() {
+                    true => text.buffered().min(bytes_max),
+                    false => bytes_max,
                 };
-                if !wanted {
+                if !sink.ready(bytes).await {
+                    return;
+                }
+                match while_wanted(sink, text.piece(bytes_max)).await {
+                    Some(Ok((piece, true))) => {
+                        if !send(true, ReplyBody::Document(piece)).await {
+                            return;
+                        }
+                    }
+                    Some(Ok((piece, false))) => break ReplyBody::Document(piece),
+                    Some(Err(failure)) => break ReplyBody::Failed(failure),
+                    None => return,
+                }
+                bytes_max = PIECE_BYTES;
+            }
+        }
+        AnswerBody::Keys(mut names) => {
+            // Each piece waits for the next, which tells whether it is the last.
+            let mut piece = Vec::new();
+            loop {
+                let next = match names.next().await {
+                    Ok(next) => next,
+                    Err(failure) => break ReplyBody::Failed(failure),
+                };
+                if !piece.is_empty() && !sink.ready(names_bytes(&piece)).await {
+                    return;
+                }
+                let Some(next) = next else {
+                    break ReplyBody::Keys(piece);
+                };
+                let piece = std::mem::replace(&mut piece, next);
+                if !piece.is_empty() && !send(true, ReplyBody::Keys(piece)).await {
                     return;
                 }
             }
-            sink.reply(reply(false, ReplyBody::Rows(Vec::new()))).await;
         }
-    }
+        AnswerBody::Rows(mut rows) => loop {
+            let batch = match rows.next_batch().await {
+                Some(Ok(batch)) => batch,
+                Some(Err(failure)) => break ReplyBody::Failed(failure),
+                None => break ReplyBody::Rows(Vec::new()),
+            };
+            if !sink.ready(batch.bytes()).await
+                || !send(true, ReplyBody::Rows(batch.into_wire())).await
+            {
+                return;
+            }
+        },
+    };
+    send(false, last).await;
 }
 
 /// A reply that is no read.
@@ -276,10 +363,13 @@ pub fn plain(index: Index, body: ReplyBody) -> WireReply {
 
 /// The refusal of a request over the bounds of admission.
 pub fn over_bounds(what: &str) -> Failure {
-    let mut failure = Failure::new(
-        FailureKind::Busy,
-        format!("too many {what} on this server; try again later, or at another one"),
-    );
+    busy(format!(
+        "too many {what} on this server; try again later, or at another one"
+    ))
+}
+
+fn busy(why: String) -> Failure {
+    let mut failure = Failure::new(FailureKind::Busy, why);
     failure.retry_after_ms = 100;
     failure
 }
@@ -329,6 +419,10 @@ mod tests {
     impl ReplySink for Asker {
         fn is_wanted(&self) -> bool {
             self.0.is_wanted()
+        }
+
+        async fn ready(&self, _: usize) -> bool {
+            self.0.ready().await
         }
 
         async fn reply(&self, _: wire::Reply) -> bool {

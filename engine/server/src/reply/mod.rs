@@ -2,5 +2,5 @@
 
 pub mod admission;
 pub(crate) mod forwarded;
-pub(crate) mod native;
+pub mod native;
 pub(crate) mod rows;

@@ -1,197 +1,81 @@
-//! Writes answers to a native connection.
+//! Writes answers to a native connection, no faster than it takes them.
 //!
-//! Short answers are encoded straight into the connection's buffer and sent with the turn. Long listings
-//! are streamed in pieces by a task of their own, no faster than the client reads them; to another
-//! server, no faster than that server's client reads (see [`curia_gateway::flow_control`]).
+//! An answer that finds room in the connection's buffer is encoded straight into it and sent with the turn. Any
+//! other waits in a task of its own, unencoded, so that its rows stay shared with the state. Listings are streamed
+//! in pieces; to another server, no faster than that server's client reads (see [`curia_gateway::flow_control`]).
+//!
+//! Invariant: no answer closes a connection.
 
-use std::{rc::Rc, time::Duration};
+use std::{cell::Cell, rc::Rc};
 
 use curia_gateway::flow_control::Window;
 use curia_query::Document;
 use curia_runtime::{cancellation::Entered, reactor::let_others_run, write_buffer::Outbox};
 use curia_shard::{ReadAnswer, ReadBody, Reply, event::Outcome};
-use curia_state::KvRow;
-use glommio::timer::sleep;
+use curia_state::{KvList, KvRow};
 use wire::{
-    Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId, encode_rows_reply, limits,
+    Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId, encode_rows_reply,
 };
 
 use super::{
-    admission::Permit,
-    forwarded::{ReplySink, local_answer, relay_answer},
+    admission::Permits,
+    forwarded::{ReplySink, WriteResult, local_answer, plain, relay_answer},
+    rows::{PIECE_BYTES, ROWS_PER_SLICE},
 };
-use crate::reply::{forwarded::plain, rows::ROWS_PER_SLICE};
+
+/// Unread answers of a client beyond which its further requests are not read, bytes.
+pub const BACKLOG_PAUSE_BYTES: usize = 16 << 20;
+/// Unread answers of a client beyond which further results are dropped if they hold memory of their own, bytes.
+/// Requests that were read before the pause can get there.
+pub const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// A request of a native connection.
 pub struct NativeResponder {
     /// Where the answer goes.
-    pub outbox: Rc<Outbox>,
-    /// Its name there.
-    pub request: RequestId,
-    /// Its shard.
-    pub shard: ShardId,
-    /// How far a long answer to another server may be ahead.
-    pub window: Option<Window<RequestId>>,
-    /// Its place among the requests in flight, given back when the answer is out.
-    pub _permit: Permit,
+    pub sink: OutboxSink,
     /// Its place among the connection's blocking queries, if it is one.
     pub _waiting: Option<Entered<RequestId>>,
 }
 
 impl NativeResponder {
-    /// Encodes the answer, or starts streaming it. `dirty` collects connections to be flushed.
+    /// Encodes the answer, or leaves it to a task. `dirty` collects connections to be flushed.
     pub fn answer(self, outcome: Outcome, dirty: &mut Vec<Rc<Outbox>>) {
-        match outcome {
-            Ok(Reply::Written { ok, index }) => {
-                self.push(&plain(index, ReplyBody::Written { ok, index }));
-            }
-            Ok(Reply::Txn { index, outcome }) => {
-                self.push(&plain(index, ReplyBody::Txn(outcome.to_wire())));
-            }
-            Ok(Reply::Document { index, json }) => {
-                self.push(&plain(index, ReplyBody::Document(json)));
-            }
-            Ok(Reply::Read(read)) => {
-                if let Some(rest) = self.short(read) {
-                    glommio::spawn_local(self.stream(rest)).detach();
-                    return;
-                }
-            }
-            Err(failure) => self.push(&plain(Index(0), ReplyBody::Failed(failure))),
-        }
-        if !dirty.iter().any(|other| Rc::ptr_eq(other, &self.outbox)) {
-            dirty.push(Rc::clone(&self.outbox));
+        let outbox = &self.sink.outbox;
+        if let Err(later) = self.sink.push_now(outcome) {
+            glommio::spawn_local(self.stream(*later)).detach();
+        } else if !dirty.iter().any(|other| Rc::ptr_eq(other, outbox)) {
+            dirty.push(Rc::clone(outbox));
         }
     }
 
-    fn push(&self, reply: &WireReply) {
-        // A clogged peer is cut off: it did not read what it asked for.
-        if self
-            .outbox
-            .push(|out| reply.encode_frame(self.shard, self.request, out))
-            .is_err()
-        {
-            self.outbox.close();
-        }
-    }
-
-    /// Answers what fits one frame; gives back what does not.
-    fn short(&self, read: ReadAnswer) -> Option<ReadAnswer> {
-        let meta = meta(&read, false);
-        match &read.body {
-            ReadBody::Row(row) => {
-                let rows = row.as_ref().map(KvRow::as_ref);
-                let pushed = self
-                    .outbox
-                    .push(|out| encode_rows_reply(self.shard, self.request, &meta, rows, out));
-                if pushed.is_err() {
-                    self.outbox.close();
-                }
-                None
+    async fn stream(self, later: Later) {
+        let sink = &self.sink;
+        match later {
+            Later::Write(result) => {
+                sink.reply(result.reply(sink).await).await;
             }
-            ReadBody::Status(status) => {
-                self.push(&with_meta(
-                    meta,
-                    ReplyBody::Status(Box::new(status.clone())),
-                ));
-                None
-            }
-            ReadBody::Txn(outcome) => {
-                self.push(&with_meta(meta, ReplyBody::Txn(outcome.to_wire())));
-                None
-            }
-            ReadBody::Document(Document { text, rest: None })
-                if text.len() <= limits::REPLY_BYTES_MAX =>
-            {
-                self.push(&with_meta(meta, ReplyBody::Document(text.clone())));
-                None
-            }
-            ReadBody::Changes(changes) => {
-                self.push(&with_meta(meta, ReplyBody::Changes(changes.to_wire())));
-                None
-            }
-            ReadBody::List(_) | ReadBody::Keys(_) | ReadBody::Document(_) => Some(read),
-        }
-    }
-
-    async fn stream(self, read: ReadAnswer) {
-        if let ReadBody::Document(_) = read.body {
-            // As one that comes from elsewhere. What this request holds it holds until then.
-            let Self {
-                outbox,
-                shard,
-                request,
-                window,
-                _permit,
-                _waiting,
-            } = self;
-            let sink = OutboxSink {
-                outbox,
-                shard,
-                request,
-                window,
-            };
-            return relay_answer(local_answer(read), &sink).await;
-        }
-        let (last, more) = (meta(&read, false), meta(&read, true));
-        let mut rows = Vec::new();
-        let mut body = read.body;
-        let mut unfinished = true;
-        while unfinished && self.may_send().await {
-            match &mut body {
-                ReadBody::List(list) => {
-                    rows.clear();
-                    unfinished = list.next_rows(ROWS_PER_SLICE, limits::REPLY_BYTES_MAX, &mut rows);
-                    let meta = if unfinished { &more } else { &last };
-                    let rows = rows.iter().map(KvRow::as_ref);
-                    let pushed = self
-                        .outbox
-                        .push(|out| encode_rows_reply(self.shard, self.request, meta, rows, out));
-                    if pushed.is_err() {
-                        self.outbox.close();
+            Later::Read(read) => {
+                let meta = meta(&read);
+                match read.body {
+                    ReadBody::List(list) => sink.list(meta, list).await,
+                    ReadBody::Row(row) => {
+                        sink.rows(&meta, row.as_slice()).await;
                     }
+                    body => relay_answer(local_answer(ReadAnswer { body, ..read }), sink).await,
                 }
-                ReadBody::Keys(keys) => {
-                    let mut names = Vec::new();
-                    unfinished = keys.next_keys(ROWS_PER_SLICE, &mut names);
-                    let meta = if unfinished { more } else { last };
-                    self.push(&with_meta(meta, ReplyBody::Keys(names)));
-                }
-                ReadBody::Row(_)
-                | ReadBody::Status(_)
-                | ReadBody::Txn(_)
-                | ReadBody::Document(_)
-                | ReadBody::Changes(_) => {
-                    unreachable!("answered in one frame, or above")
-                }
-            }
-            self.outbox.flush();
-            if unfinished {
-                let_others_run().await;
             }
         }
-    }
-
-    async fn may_send(&self) -> bool {
-        may_send(self.window.as_ref(), &self.outbox).await
+        drop(self);
     }
 }
 
-/// Waits until the next piece may be sent: until whoever takes the answer has given credit for it,
-/// if it does, and the connection has taken most of what was sent. False when either is gone.
-async fn may_send(window: Option<&Window<RequestId>>, outbox: &Outbox) -> bool {
-    if let Some(window) = window
-        && !window.take().await
-    {
-        return false;
-    }
-    while outbox.pending() > limits::REPLY_BYTES_MAX && !outbox.is_closed() {
-        sleep(Duration::from_millis(1)).await;
-    }
-    !outbox.is_closed()
+/// An answer that has several pieces, or has found no room.
+enum Later {
+    Write(WriteResult),
+    Read(ReadAnswer),
 }
 
-/// A native connection that a relayed answer goes to.
+/// A native connection that an answer goes to.
 pub struct OutboxSink {
     /// The connection.
     pub outbox: Rc<Outbox>,
@@ -201,6 +85,93 @@ pub struct OutboxSink {
     pub request: RequestId,
     /// How far a long answer to another server may be ahead.
     pub window: Option<Window<RequestId>>,
+    /// Whether the connection is one client's, and not shared by those of another server.
+    pub is_client: bool,
+    /// The request's place among those in flight. It is given back when the answer begins, so that a client
+    /// that does not read keeps no place from others.
+    pub permits: Cell<Option<Permits>>,
+}
+
+impl OutboxSink {
+    fn push(&self, reply: &WireReply) {
+        (self.outbox).push(|out| reply.encode_frame(self.shard, self.request, out));
+    }
+
+    fn push_rows(&self, meta: &ReplyMeta, rows: &[KvRow]) {
+        let rows = rows.iter().map(KvRow::as_ref);
+        (self.outbox).push(|out| encode_rows_reply(self.shard, self.request, meta, rows, out));
+    }
+
+    /// Encodes an answer of one frame for which there is room; gives back any other.
+    fn push_now(&self, outcome: Outcome) -> Result<(), Box<Later>> {
+        let written = match outcome {
+            Err(failure) => {
+                self.push(&plain(Index(0), ReplyBody::Failed(failure)));
+                return Ok(());
+            }
+            Ok(Reply::Read(read)) => return self.push_read_now(read),
+            Ok(Reply::Written { ok, index }) => {
+                self.push(&plain(index, ReplyBody::Written { ok, index }));
+                return Ok(());
+            }
+            Ok(Reply::Txn { index, outcome }) => WriteResult::Txn(index, (*outcome).into()),
+            Ok(Reply::Document { index, json }) => WriteResult::Document(index, json),
+        };
+        if !self.outbox.has_room(written.bytes()) {
+            return Err(Box::new(Later::Write(written)));
+        }
+        self.push(&written.into_wire());
+        Ok(())
+    }
+
+    fn push_read_now(&self, read: ReadAnswer) -> Result<(), Box<Later>> {
+        let has_room = |bytes| self.outbox.has_room(bytes);
+        match &read.body {
+            ReadBody::Row(row) if has_room(rows_bytes(row.as_slice())) => {
+                self.push_rows(&meta(&read), row.as_slice());
+            }
+            ReadBody::Document(Document { text, rest: None })
+                if text.len() <= PIECE_BYTES && has_room(text.len()) =>
+            {
+                self.push(&with_meta(meta(&read), ReplyBody::Document(text.clone())));
+            }
+            ReadBody::Status(status) => {
+                let status = ReplyBody::Status(Box::new(status.clone()));
+                self.push(&with_meta(meta(&read), status));
+            }
+            _ => return Err(Box::new(Later::Read(read))),
+        }
+        Ok(())
+    }
+
+    /// Sends rows of this executor's state as one piece. False when no more are wanted.
+    async fn rows(&self, meta: &ReplyMeta, rows: &[KvRow]) -> bool {
+        if !(self.ready(rows_bytes(rows)).await && self.take_credit().await) {
+            return false;
+        }
+        self.push_rows(meta, rows);
+        self.outbox.flush();
+        true
+    }
+
+    async fn list(&self, mut meta: ReplyMeta, mut list: KvList) {
+        let mut rows = Vec::new();
+        loop {
+            rows.clear();
+            meta.more = list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows);
+            if !self.rows(&meta, &rows).await || !meta.more {
+                return;
+            }
+            let_others_run().await;
+        }
+    }
+
+    async fn take_credit(&self) -> bool {
+        match &self.window {
+            Some(window) => window.take().await,
+            None => true,
+        }
+    }
 }
 
 impl ReplySink for OutboxSink {
@@ -209,32 +180,47 @@ impl ReplySink for OutboxSink {
         !self.outbox.is_closed() && window.is_none_or(Window::is_wanted)
     }
 
+    fn is_overloaded(&self) -> bool {
+        self.is_client && self.outbox.backlog() > BACKLOG_BYTES_MAX
+    }
+
+    async fn ready(&self, bytes: usize) -> bool {
+        self.permits.take();
+        // Credit first: a piece that waits for one client must not hold the connection's turn.
+        if let Some(window) = &self.window {
+            window.ready().await;
+        }
+        if self.is_wanted() {
+            self.outbox.room(bytes).await;
+        }
+        self.is_wanted()
+    }
+
     async fn reply(&self, reply: WireReply) -> bool {
-        let long = reply.more || self.window.is_some();
-        if long && !may_send(self.window.as_ref(), &self.outbox).await {
+        if !self.take_credit().await {
             return false;
         }
-        if self
-            .outbox
-            .push(|out| reply.encode_frame(self.shard, self.request, out))
-            .is_err()
-        {
-            self.outbox.close();
-        }
+        self.push(&reply);
         self.outbox.flush_soon();
-        if reply.more {
+        let more = reply.more;
+        drop(reply);
+        if more {
             let_others_run().await;
         }
         !self.outbox.is_closed()
     }
 }
 
-fn meta(read: &ReadAnswer, more: bool) -> ReplyMeta {
+fn rows_bytes(rows: &[KvRow]) -> usize {
+    rows.iter().map(|row| row.as_ref().wire_bytes()).sum()
+}
+
+fn meta(read: &ReadAnswer) -> ReplyMeta {
     ReplyMeta {
         index: read.index,
         known_leader: read.known_leader,
         last_contact_ms: read.last_contact_ms,
-        more,
+        more: false,
         filtered: false,
     }
 }

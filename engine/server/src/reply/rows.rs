@@ -4,9 +4,7 @@
 
 use curia_gateway::{RowBatch, RowStream, flow_control::ReplyStream};
 use curia_state::{KvList, KvRow};
-use wire::{
-    Failure, FailureKind, KvRow as WireRow, KvRowRef, Reply as WireReply, ReplyBody, limits,
-};
+use wire::{Failure, FailureKind, KvRow as WireRow, KvRowRef, Reply as WireReply, ReplyBody};
 
 /// Rows of an answer, wherever they come from.
 pub enum Rows {
@@ -49,7 +47,7 @@ impl RowStream for Rows {
             Self::Few(rows) => Some(Ok(Batch::Local(std::mem::take(rows)))),
             Self::List(list) => {
                 let mut rows = Vec::new();
-                list.next_rows(ROWS_PER_SLICE, limits::REPLY_BYTES_MAX, &mut rows);
+                list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows);
                 (!rows.is_empty()).then_some(Ok(Batch::Local(rows)))
             }
             Self::Remote { first, rest } => {
@@ -108,3 +106,5 @@ impl RowBatch for Batch {
 
 /// Rows evaluated at a time: bounds a slice's time well under half a millisecond.
 pub const ROWS_PER_SLICE: usize = 512;
+/// Bytes after which a piece of a long answer ends. A client that does not read costs a few pieces.
+pub const PIECE_BYTES: usize = 128 * 1024;

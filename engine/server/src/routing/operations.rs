@@ -48,7 +48,10 @@ impl Router {
         let leader = event_loop.leader(shard);
         let is_local = *operation == Operation::StepDown;
         let sent = if !self.is_here(shard) {
-            match self.across(FrameKind::Event, shard, operation.encode(), false) {
+            match self
+                .across(FrameKind::Event, shard, operation.encode(), false)
+                .await
+            {
                 Ok(pieces) => pieces,
                 Err(failure) => return Attempt::Settled(Err(failure)),
             }
@@ -74,7 +77,10 @@ impl Router {
                 return Attempt::Settled(Err(Failure::new(FailureKind::Invalid, why)));
             }
             let links = &event_loop.links;
-            match links.forward(server, FrameKind::Event, shard, operation.encode(), false) {
+            match links
+                .forward(server, FrameKind::Event, shard, operation.encode(), false)
+                .await
+            {
                 Ok(pieces) => pieces,
                 Err(_) => return Attempt::Again,
             }

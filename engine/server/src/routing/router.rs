@@ -21,6 +21,7 @@ use curia_gateway::{
     auth::AccessState,
     flow_control::{ReplyStream, Window, may_be_long},
     metrics::{Counted, Meter},
+    txn_answer::TxnAnswer,
 };
 use curia_link::wan::Wan;
 use curia_membership::{
@@ -37,7 +38,7 @@ use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
     ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, ReadMode,
-    Reply as WireReply, ReplyBody, ShardId, TxnResult, shard_of,
+    Reply as WireReply, ReplyBody, ShardId, shard_of,
 };
 
 use super::{agent_rpc::AgentRpc, operations::operation, placement::Placement, upstream::Upstream};
@@ -45,8 +46,8 @@ use crate::{
     driver::{client_agents::ClientAgents, event_loop::EventLoop},
     reply::{
         forwarded::{
-            Attempt, ReplySink, WriteResult, ends_wait, garbled, local_answer, over_bounds, plain,
-            relay_answer, rows_read, settle, written,
+            Attempt, ReplySink, WriteResult, ends_wait, garbled, local_answer, plain, relay_answer,
+            rows_read, settle, written,
         },
         rows::Rows,
     },
@@ -110,6 +111,13 @@ struct LaneSink {
 impl ReplySink for LaneSink {
     fn is_wanted(&self) -> bool {
         self.window.as_ref().is_none_or(Window::is_wanted)
+    }
+
+    async fn ready(&self, _: usize) -> bool {
+        match &self.window {
+            Some(window) => window.ready().await,
+            None => true,
+        }
     }
 
     async fn reply(&self, reply: WireReply) -> bool {
@@ -256,16 +264,12 @@ impl Router {
         if self.is_here(shard) {
             self.0.event_loop.post(event);
         } else {
-            // A full channel drops it, as a network does: raft and transfers send again.
-            let _ = self
-                .0
-                .core_channels
-                .try_send(self.lane_of(shard), CoreMessage::Event(Box::new(event)));
+            self.0.core_channels.post(self.lane_of(shard), event);
         }
     }
 
     /// Asks the executor that a shard lives on. It holds for a leader there.
-    pub(super) fn across(
+    pub(super) async fn across(
         &self,
         kind: FrameKind,
         shard: ShardId,
@@ -274,7 +278,8 @@ impl Router {
     ) -> Result<ReplyStream, Failure> {
         let to = self.lane_of(shard);
         let asked = self.0.core_channels.ask(to, kind, shard, payload, waits);
-        asked.ok_or_else(|| over_bounds("requests in flight"))
+        let stopped = || Failure::new(FailureKind::ShuttingDown, "this server is shutting down");
+        asked.await.ok_or_else(stopped)
     }
 
     /// Answers request `id` of another executor. Its window is open when this returns, so that the
@@ -386,7 +391,7 @@ impl Router {
     async fn try_write(&self, shard: ShardId, command: Bytes) -> Attempt<WriteResult> {
         let event_loop = &self.0.event_loop;
         if !self.is_here(shard) {
-            return match self.across(FrameKind::Propose, shard, command, false) {
+            return match self.across(FrameKind::Propose, shard, command, false).await {
                 Ok(pieces) => written(pieces).await,
                 Err(failure) => Attempt::Settled(Err(failure)),
             };
@@ -398,7 +403,7 @@ impl Router {
                     Attempt::Settled(Ok(WriteResult::Written(Written { ok, index })))
                 }
                 Ok(Reply::Txn { index, outcome }) => {
-                    Attempt::Settled(Ok(WriteResult::Txn(index, outcome.to_wire())))
+                    Attempt::Settled(Ok(WriteResult::Txn(index, (*outcome).into())))
                 }
                 Ok(Reply::Document { index, json }) => {
                     Attempt::Settled(Ok(WriteResult::Document(index, json)))
@@ -413,6 +418,7 @@ impl Router {
         match event_loop
             .links
             .forward(server, FrameKind::Propose, shard, command, false)
+            .await
         {
             Ok(pieces) => written(pieces).await,
             Err(_) => Attempt::Again,
@@ -423,7 +429,10 @@ impl Router {
         let event_loop = &self.0.event_loop;
         if !self.is_here(shard) {
             let waits = query.waits();
-            return match self.across(FrameKind::Query, shard, query.encode(), waits) {
+            return match self
+                .across(FrameKind::Query, shard, query.encode(), waits)
+                .await
+            {
                 // This process is stopping, whichever of its executors says so.
                 Ok(pieces) => rows_read(pieces, waits).await,
                 Err(failure) => Attempt::Settled(Err(failure)),
@@ -449,13 +458,17 @@ impl Router {
         let Some(server) = leader.server.filter(|_| !leader.here) else {
             return Attempt::Again;
         };
-        match event_loop.links.forward(
-            server,
-            FrameKind::Query,
-            shard,
-            query.encode(),
-            query.waits(),
-        ) {
+        match event_loop
+            .links
+            .forward(
+                server,
+                FrameKind::Query,
+                shard,
+                query.encode(),
+                query.waits(),
+            )
+            .await
+        {
             Ok(pieces) => rows_read(pieces, false).await,
             Err(_) => Attempt::Again,
         }
@@ -482,7 +495,7 @@ impl Router {
         match request {
             Request::Write(command) => {
                 sink.reply(match self.carry_out(shard, command).await {
-                    Ok(carried) => carried.reply(),
+                    Ok(carried) => carried.reply(sink).await,
                     Err(failure) => plain(Index(0), ReplyBody::Failed(failure)),
                 })
                 .await;
@@ -535,7 +548,7 @@ impl Gateway for Router {
         }
     }
 
-    async fn txn(&self, command: Bytes) -> Result<(Index, TxnResult), Failure> {
+    async fn txn(&self, command: Bytes) -> Result<(Index, TxnAnswer), Failure> {
         self.placed().await?;
         let shard = self.placement().of_command(&command)?;
         match self.carry_out(shard, command).await? {

@@ -30,7 +30,7 @@ use wire::{
 
 use crate::{
     reply::{
-        forwarded::{ReplySink, plain, relay_answer, while_wanted},
+        forwarded::{ReplySink, WriteResult, plain, relay_answer, while_wanted},
         rows::Rows,
     },
     routing::router::Router,
@@ -85,7 +85,7 @@ impl NativeAuthorizer {
     pub async fn answer(&self, shard: ShardId, request: Request, sink: &impl ReplySink) {
         let answered = match request {
             Request::Operator(_) => unreachable!("only servers send operations"),
-            Request::Write(command) => self.write(shard, command).await,
+            Request::Write(command) => self.write(shard, command, sink).await,
             Request::Read(query) => self.read(shard, query, sink).await,
         };
         let reply = match answered {
@@ -103,7 +103,12 @@ impl NativeAuthorizer {
             .await
     }
 
-    async fn write(&self, shard: ShardId, command: Bytes) -> Result<Option<WireReply>, Failure> {
+    async fn write(
+        &self,
+        shard: ShardId,
+        command: Bytes,
+        sink: &impl ReplySink,
+    ) -> Result<Option<WireReply>, Failure> {
         let principal = self.principal().await?;
         match Command::decode(&command).map_err(invalid)? {
             Command::Kv(kv) => auth::must_change(&principal, kv.verb, kv.key)?,
@@ -126,16 +131,17 @@ impl NativeAuthorizer {
                 principal.must(Resource::Operator, b"", Access::Write)?;
             }
         }
-        let mut reply = self.router.carry_out(shard, command).await?.reply();
-        let hidden = match &mut reply.body {
-            ReplyBody::Txn(result) => auth::see_rows(&principal, result),
-            ReplyBody::Document(json) => {
+        let mut written = self.router.carry_out(shard, command).await?;
+        let hidden = match &mut written {
+            WriteResult::Txn(_, result) => auth::see_rows(&principal, result),
+            WriteResult::Document(_, json) => {
                 let seen = AclFilter::Results.apply_acls(&principal, std::mem::take(json))?;
                 *json = seen.json;
                 seen.filtered
             }
             _ => false,
         };
+        let mut reply = written.reply(sink).await;
         reply.filtered = hidden && principal.is_told_of_filters();
         Ok(Some(reply))
     }
@@ -284,7 +290,7 @@ where
     F: Future<Output = Result<Answer<Rows>, Failure>>,
 {
     let (mut seen, mut hidden) = (Vec::new(), false);
-    while let Some(some) = names.next().await {
+    while let Some(some) = names.next().await? {
         for name in some {
             if seen.len() as u64 == limit {
                 return Ok((seen, hidden));
@@ -311,6 +317,14 @@ struct Seen<'s, S> {
 impl<S: ReplySink> ReplySink for Seen<'_, S> {
     fn is_wanted(&self) -> bool {
         self.sink.is_wanted()
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.sink.is_overloaded()
+    }
+
+    async fn ready(&self, bytes: usize) -> bool {
+        self.sink.ready(bytes).await
     }
 
     async fn reply(&self, mut reply: WireReply) -> bool {

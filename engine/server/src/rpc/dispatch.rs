@@ -5,7 +5,7 @@
 //! here ([`authorize`](super::authorize)). A forwarded request is not, because the forwarding server has
 //! authorized it already. A connection's Hello decides permanently which of the two kinds it is.
 
-use std::rc::Rc;
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use curia_fsm::{records, records::RecordOp};
 use curia_gateway::{
@@ -19,18 +19,19 @@ use curia_runtime::{
     write_buffer::Outbox,
 };
 use curia_shard::Request;
+use glommio::timer::sleep;
 use wire::{
     Command, FLAG_NO_FORWARD, Failure, FailureKind, Frame, FrameKind, Index, Query, QueryBody,
-    ReplyBody, RequestId, Token,
+    ReplyBody, RequestId, Token, limits,
 };
 
 use super::authorize::{NativeAuthorizer, at_once};
 use crate::{
     driver::event_loop::{EventLoop, Responder},
     reply::{
-        admission::{Admission, Permit},
+        admission::{Admission, AdmissionLimits, Share},
         forwarded::{over_bounds, plain},
-        native::{NativeResponder, OutboxSink},
+        native::{BACKLOG_PAUSE_BYTES, NativeResponder, OutboxSink},
     },
     routing::{
         operations::{is_for_router, operation},
@@ -38,6 +39,9 @@ use crate::{
     },
     wan::probes::Prober,
 };
+
+/// Between two checks whether a client's requests in flight have become fewer.
+const SHARE_POLL: Duration = Duration::from_millis(1);
 
 /// Who sends a connection's requests.
 pub enum Sender {
@@ -55,9 +59,33 @@ pub struct Dispatcher {
     pub waiting: Cancels<RequestId>,
     /// Who asks.
     pub sender: Sender,
+    share: Share,
 }
 
 impl Dispatcher {
+    /// The dispatcher of a new connection.
+    pub fn new(outbox: Rc<Outbox>, sender: Sender) -> Self {
+        Self {
+            outbox,
+            waiting: Cancels::default(),
+            sender,
+            share: Share::new(AdmissionLimits::default()),
+        }
+    }
+
+    /// Waits while a client has too many requests in flight or too many answers unread. A peer is never paused,
+    /// because many clients share its connection.
+    pub async fn pause_if_behind(&self) {
+        if self.outbox.backlog() > BACKLOG_PAUSE_BYTES {
+            while self.outbox.backlog() > BACKLOG_PAUSE_BYTES / 2 && !self.outbox.is_closed() {
+                self.outbox.room(limits::FRAME_BYTES_MAX).await;
+            }
+        }
+        while self.share.is_used_up() && !self.outbox.is_closed() {
+            sleep(SHARE_POLL).await;
+        }
+    }
+
     /// The requester took pieces of an answer, or with 0 wants no more of it.
     pub fn credit(&self, id: RequestId, pieces: usize) {
         if let Sender::Peer(windows) = &self.sender {
@@ -164,12 +192,12 @@ impl Dispatcher {
 
     fn admit(&self, serving: &Serving, frame: &Frame) -> Result<(), Failure> {
         let router = &serving.router;
-        if let Sender::Client(_) = self.sender {
+        let is_client = matches!(self.sender, Sender::Client(_));
+        if is_client {
             router.accepts_clients()?;
         }
-        let mut permit = serving
-            .admission
-            .enter(frame.payload.len())
+        let mut permits = (self.share)
+            .enter(is_client.then_some(&serving.admission), frame.payload.len())
             .map_err(|what| over_bounds(&format!("{what} in flight")))?;
         let request = self.parse(serving, frame)?;
         let (shard, id) = (frame.shard, frame.request);
@@ -181,13 +209,15 @@ impl Dispatcher {
         let window = self.window(&request, frame);
         let waiting = self.enter(&request, id)?;
         if waiting.is_some() {
-            permit = permit.waits().map_err(over_bounds)?;
+            permits = permits.waits().map_err(over_bounds)?;
         }
         let sink = OutboxSink {
             outbox: Rc::clone(&self.outbox),
             shard,
             request: id,
             window,
+            is_client,
+            permits: Cell::new(Some(permits)),
         };
         if let (Some(acl_resolver), Sender::Client(token)) = (&serving.acl_resolver, &self.sender) {
             let secret = secret_of(acl_resolver, token, frame)?;
@@ -199,7 +229,6 @@ impl Dispatcher {
                         native_authorizer
                             .answer(shard, detached(request), &sink)
                             .await;
-                        drop(permit);
                     };
                     spawn(waiting, answer);
                     return Ok(());
@@ -214,11 +243,7 @@ impl Dispatcher {
         {
             let waits = waiting.is_some();
             let responder = NativeResponder {
-                outbox: sink.outbox,
-                request: id,
-                shard,
-                window: sink.window,
-                _permit: permit,
+                sink,
                 _waiting: waiting,
             };
             let ticket = serving
@@ -231,7 +256,7 @@ impl Dispatcher {
             }
             return Ok(());
         }
-        spawn(waiting, forward(router.clone(), request, sink, permit));
+        spawn(waiting, forward(router.clone(), request, sink));
         Ok(())
     }
 }
@@ -244,9 +269,8 @@ fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> +
     };
 }
 
-async fn forward(router: Router, request: Request, sink: OutboxSink, permit: Permit) {
+async fn forward(router: Router, request: Request, sink: OutboxSink) {
     router.relay(sink.shard, detached(request), &sink).await;
-    drop(permit);
 }
 
 /// One that may wait for minutes must not keep its frame alive that long.
@@ -273,12 +297,7 @@ fn invalid(error: wire::WireError) -> Failure {
 /// Answers a request with why it is not carried out, at the next flush.
 pub fn refuse(outbox: &Rc<Outbox>, frame: &Frame, why: Failure) {
     let reply = plain(Index(0), ReplyBody::Failed(why));
-    if outbox
-        .push(|out| reply.encode_frame(frame.shard, frame.request, out))
-        .is_err()
-    {
-        outbox.close();
-    }
+    outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
 }
 
 /// What a serving executor's connections use.
@@ -288,7 +307,7 @@ pub struct Serving {
     pub event_loop: Rc<EventLoop>,
     /// The way into the cluster.
     pub router: Router,
-    /// Admission control.
+    /// Admission control of all native clients together.
     pub admission: Admission,
     /// Authorizes the requests of native clients; absent with ACLs off.
     pub acl_resolver: Option<Rc<AclResolver>>,

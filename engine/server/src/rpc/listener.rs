@@ -20,7 +20,6 @@ use curia_membership::{
     clients::{FLAG_PRESENCE, PresenceMessage},
 };
 use curia_runtime::{
-    cancellation::Cancels,
     dial::DialError,
     fd_limit,
     log_throttle::{LogThrottle, left_out},
@@ -54,11 +53,11 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a promise is kept for a machine that does not answer, and how soon it is asked whether it is there.
 const PROPOSER_SILENCE_MAX: Duration = Duration::from_secs(10);
 const PROPOSER_ASKED_AFTER: Duration = Duration::from_secs(5);
-/// Answers that a client does not read, beyond which its connection is closed, bytes.
-const CLIENT_OUTBOX_BYTES_MAX: usize = 16 << 20;
 /// Frames that one client has read before others get a turn: a hundred that ask for a thousand things each
 /// would keep the shard from its heartbeats.
 const FRAMES_AT_ONCE: usize = 64;
+/// Bytes of a request that count as one further frame there.
+const BYTES_PER_FRAME: usize = 16 * 1024;
 /// Between two lines of log about connections that were refused.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(1);
 /// Handles on a client's write half that the connection itself holds: in its task, its [`Dispatcher`] and
@@ -204,7 +203,8 @@ impl RpcListener {
     async fn converse(&self, socket: Socket) -> Result<(), End> {
         socket.set_tcp_nodelay(true)?;
         let mut stream = Stream::new(socket)?;
-        let outbox = Outbox::new(&stream, CLIENT_OUTBOX_BYTES_MAX)?;
+        stream.limit_unsent();
+        let outbox = Outbox::new(&stream)?;
         // A client has a client's frame size limit; a peer's connection is recognised by its Hello.
         let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
         let mut place = self.admit(&outbox);
@@ -228,8 +228,7 @@ impl RpcListener {
         let link = (theirs.link()).map(|_| self.admit_link(&stream, &mut place, &mut answer));
         let is_authenticated =
             (theirs.link()).is_some_and(|link| security.is_agent(&caller, &link.datacenter));
-        // The buffer is still empty, and a closed connection ends the next read.
-        let _ = outbox.push(|out| caller.answer(&answer.frame(), out));
+        outbox.push(|out| caller.answer(&answer.frame(), out));
         drop(caller);
         outbox.flush();
         if hello.protocol != limits::PROTOCOL_VERSION {
@@ -254,14 +253,11 @@ impl RpcListener {
             };
             return Ok(link::serve(admitted?, stream, peer).await?);
         }
-        let dispatcher = Dispatcher {
-            outbox: Rc::clone(&outbox),
-            waiting: Cancels::default(),
-            sender: match hello.role {
-                Role::Peer => Sender::Peer(Windows::new()),
-                Role::Client | Role::Probe => Sender::Client(hello.token.clone()),
-            },
+        let sender = match hello.role {
+            Role::Peer => Sender::Peer(Windows::new()),
+            Role::Client | Role::Probe => Sender::Client(hello.token.clone()),
         };
+        let dispatcher = Dispatcher::new(Rc::clone(&outbox), sender);
         let result = match hello.role {
             Role::Probe => {
                 self.probe(&mut stream, &mut decoder, &outbox, &mut place)
@@ -396,6 +392,9 @@ impl RpcListener {
         promised: &mut Option<(Rc<dyn BootstrapHandler>, Bootstrap)>,
     ) -> Result<(), End> {
         loop {
+            if !outbox.has_room(0) {
+                return Err(End::Refused("a probe does not read its answers".to_owned()));
+            }
             // A proposer has as long as it takes to make its cluster durable, if its machine is there;
             // others have seen all that there is to see.
             let frame = match promised {
@@ -455,8 +454,7 @@ impl RpcListener {
                 (FrameKind::BootstrapCommit, _) => {}
                 (FrameKind::Event, phase) if frame.flags & FLAG_OPERATION != 0 => {
                     let reply = plain(Index(0), join(&phase, &frame).await);
-                    // A full buffer ends the connection, and the server asks again.
-                    let _ = outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
+                    outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
                     outbox.flush();
                 }
                 (other, _) => return Err(unexpected(other, "probe")),
@@ -480,6 +478,7 @@ impl RpcListener {
         }
         let directory = &self.greeter.directory;
         let (mut generation, mut dismissed) = (0, None::<Instant>);
+        let mut taken = 0;
         while let Some(frame) = next(stream, decoder).await? {
             if generation != directory.generation() {
                 generation = directory.generation();
@@ -498,6 +497,9 @@ impl RpcListener {
             }
             let is_request = matches!(frame.kind, FrameKind::Propose | FrameKind::Query)
                 || frame.kind == FrameKind::Event && frame.flags & FLAG_OPERATION != 0;
+            if is_request {
+                take_turns(&mut taken, &frame).await;
+            }
             match self.phase() {
                 Phase::Serving(serving) if is_request => {
                     dispatcher.take(&serving, &frame).map_err(End::Refused)?;
@@ -541,10 +543,8 @@ impl RpcListener {
         }
         let mut taken = 0;
         while let Some(frame) = next_limited(stream, decoder).await? {
-            taken += 1;
-            if taken % FRAMES_AT_ONCE == 0 {
-                yield_now().await;
-            }
+            take_turns(&mut taken, &frame).await;
+            dispatcher.pause_if_behind().await;
             if frame.kind == FrameKind::Cancel {
                 dispatcher.waiting.cancel(&frame.request);
                 continue;
@@ -646,8 +646,15 @@ fn end_with_machine(socket: &Socket) -> std::io::Result<()> {
 }
 
 fn push(outbox: &Rc<Outbox>, frame: &Frame) {
-    if outbox.push(|out| frame.encode(out)).is_err() {
-        outbox.close();
+    outbox.push(|out| frame.encode(out));
+}
+
+/// Counts a request, and lets other connections be read after [`FRAMES_AT_ONCE`].
+async fn take_turns(taken: &mut usize, frame: &Frame) {
+    *taken += 1 + frame.payload.len() / BYTES_PER_FRAME;
+    if *taken >= FRAMES_AT_ONCE {
+        *taken = 0;
+        yield_now().await;
     }
 }
 
@@ -690,6 +697,7 @@ async fn turn_away(
     let why = over_bounds("native clients");
     let answer = async {
         while let Some(frame) = next_limited(stream, decoder).await? {
+            outbox.room(0).await;
             refuse(outbox, &frame, why.clone());
             outbox.flush();
         }

@@ -20,7 +20,8 @@ pub const STRANGERS_MAX: usize = 1024;
 pub const CLIENTS_MAX: usize = 4096;
 /// Links of client agents and of servers in other datacenters.
 pub const LINKS_MAX: usize = 16_384;
-/// Connections of one other server: twice the greatest number of its executors.
+/// Connections of one other server: twice the greatest number of its executors. Only an executor with a shard
+/// dials, once for Raft and once for forwarded requests.
 pub const PEER_CONNECTIONS_MAX: usize = 2 * curia_config::EXECUTORS_MAX as usize;
 
 /// Whether something goes on that is said once when it begins.

@@ -3,7 +3,10 @@
 //! Each pair of executors has a bounded channel in each direction, and an executor learns about another's
 //! shards only through messages. A request for a shard on another executor is sent in the encoding that
 //! it would have between servers, and is answered in the same form, so that the code above handles other
-//! cores and other machines alike.
+//! cores and other machines alike. A request waits while its channel is full.
+//!
+//! What peers send for a shard goes from the first executor to the shard's on a channel of its own, so that it is
+//! neither delayed nor dropped for requests and results.
 
 use std::{
     cell::{Cell, RefCell},
@@ -25,7 +28,7 @@ use glommio::{
         ConnectedReceiver, ConnectedSender, SharedReceiver, SharedSender, new_bounded,
     },
 };
-use wire::{FrameKind, PeerSet, Reply, ShardId};
+use wire::{FrameKind, PeerSet, Reply, ShardId, limits};
 
 use super::connection_limit::ClientTicket;
 
@@ -92,6 +95,8 @@ pub enum CoreMessage {
 pub struct ChannelEnds {
     index: u16,
     senders: Vec<Option<SharedSender<CoreMessage>>>,
+    /// Only the first executor has any.
+    event_senders: Vec<Option<SharedSender<CoreMessage>>>,
     receivers: Vec<Option<SharedReceiver<CoreMessage>>>,
     bells: Vec<Arc<Bell>>,
 }
@@ -121,6 +126,7 @@ pub fn mesh(executors: u16) -> io::Result<Vec<ChannelEnds>> {
         .map(|index| ChannelEnds {
             index,
             senders: (0..count).map(|_| None).collect(),
+            event_senders: (0..count).map(|_| None).collect(),
             receivers: (0..count).map(|_| None).collect(),
             bells: bells.clone(),
         })
@@ -132,6 +138,11 @@ pub fn mesh(executors: u16) -> io::Result<Vec<ChannelEnds>> {
             ends[to].receivers[from] = Some(receiver);
         }
     }
+    for to in 1..count.min(limits::SHARDS_MAX) {
+        let (sender, receiver) = new_bounded(PARCELS_IN_FLIGHT_MAX);
+        ends[0].event_senders[to] = Some(sender);
+        ends[to].receivers.push(Some(receiver));
+    }
     Ok(ends)
 }
 
@@ -139,6 +150,7 @@ pub fn mesh(executors: u16) -> io::Result<Vec<ChannelEnds>> {
 pub struct CoreChannels {
     index: u16,
     senders: Vec<Option<ConnectedSender<CoreMessage>>>,
+    event_senders: Vec<Option<ConnectedSender<CoreMessage>>>,
     bells: Vec<Arc<Bell>>,
     /// Whom this one asked what, and where the answer goes.
     asked: RefCell<AHashMap<u64, (u16, FrameKind, Arrivals)>>,
@@ -147,7 +159,7 @@ pub struct CoreChannels {
     pub windows: Windows<(u16, u64)>,
 }
 
-/// What arrives from one other executor.
+/// What arrives on one channel from another executor.
 pub type Inbound = ConnectedReceiver<CoreMessage>;
 
 impl CoreChannels {
@@ -157,6 +169,7 @@ impl CoreChannels {
         let sending: Vec<_> = ends
             .senders
             .into_iter()
+            .chain(ends.event_senders)
             .map(|sender| sender.map(|sender| glommio::spawn_local(sender.connect())))
             .collect();
         let receiving: Vec<_> = ends
@@ -172,6 +185,7 @@ impl CoreChannels {
                 None => None,
             });
         }
+        let event_senders = senders.split_off(ends.bells.len());
         let mut receivers = Vec::new();
         for receiver in receiving {
             receivers.push(receiver.await);
@@ -181,6 +195,7 @@ impl CoreChannels {
             Rc::new(Self {
                 index: ends.index,
                 senders,
+                event_senders,
                 bells: ends.bells,
                 asked,
                 next,
@@ -214,6 +229,16 @@ impl CoreChannels {
         Ok(())
     }
 
+    /// Passes a peer's message from the first executor to the one with its shard. If that one has stopped taking
+    /// them, the message is dropped as in a network: Raft and transfers send again.
+    pub fn post(&self, to: u16, event: Event) {
+        let sender = self.event_senders[usize::from(to)].as_ref();
+        let sender = sender.expect("only the first executor accepts peers");
+        if sender.try_send(CoreMessage::Event(Box::new(event))).is_ok() {
+            self.bells[usize::from(to)].ring();
+        }
+    }
+
     /// Sends, waiting while the channel is full. False when that executor has ended.
     pub async fn send(&self, to: u16, core_message: CoreMessage) -> bool {
         match self.senders.get(usize::from(to)).and_then(Option::as_ref) {
@@ -233,8 +258,8 @@ impl CoreChannels {
         }
     }
 
-    /// Asks an executor; `None` when its channel is full.
-    pub fn ask(
+    /// Asks an executor, waiting while its channel is full; `None` when it has ended.
+    pub async fn ask(
         self: &Rc<Self>,
         to: u16,
         kind: FrameKind,
@@ -252,7 +277,10 @@ impl CoreChannels {
             payload,
             waits,
         };
-        self.try_send(to, call).ok()?;
+        if let Err(call) = self.try_send(to, call) {
+            // In a box, so that other requests keep no room for the wait.
+            Box::pin(self.send(to, call)).await.then_some(())?;
+        }
         let (arrivals, pieces) = ReplyStream::expect(Rc::<Self>::clone(self), id);
         self.asked.borrow_mut().insert(id, (to, kind, arrivals));
         Some(pieces)
@@ -346,15 +374,16 @@ mod tests {
     };
 
     use curia_runtime::reactor::{LINGER, start};
+    use futures_lite::future::poll_once;
     use glommio::{LocalExecutorBuilder, Placement, timer::sleep};
-    use wire::{Index, ReplyBody, limits};
+    use wire::{Index, ReplyBody};
 
     use super::*;
 
     /// Executors connect all channel ends at once. If each connected its sending end first, it would wait
     /// for the other's receiving end for ever.
     #[test]
-    fn a_full_channel_gives_the_parcel_back_and_questions_are_answered() {
+    fn a_full_channel_holds_up_requests_and_no_message_of_a_peer() {
         let mut ends = mesh(2).unwrap();
         let (second, first) = (ends.pop().unwrap(), ends.pop().unwrap());
         let responder = LocalExecutorBuilder::new(Placement::Unbound)
@@ -368,28 +397,29 @@ mod tests {
                         "the channel is not bounded"
                     );
                 }
-                assert!(
-                    core_channels
-                        .ask(1, FrameKind::Query, ShardId(0), Bytes::new(), false)
-                        .is_none()
-                );
-                assert!(
-                    core_channels.asked.borrow().is_empty(),
-                    "a question that was not sent is forgotten"
-                );
+                let ask = core_channels.ask(1, FrameKind::Query, ShardId(0), Bytes::new(), false);
+                let mut ask = Box::pin(ask);
+                assert!(poll_once(&mut ask).await.is_none());
+                core_channels.post(1, Event::Wake);
+                assert!(ask.await.is_some());
                 sent
             })
             .unwrap();
-        let quiet = LocalExecutorBuilder::new(Placement::Unbound)
+        let taker = LocalExecutorBuilder::new(Placement::Unbound)
             .spawn(move || async move {
-                let (core_channels, _inbound) = CoreChannels::connect(second).await;
-                // Reads nothing until the other has filled the channel.
-                glommio::timer::sleep(std::time::Duration::from_millis(300)).await;
-                core_channels.index()
+                let (_core_channels, inbound) = CoreChannels::connect(second).await;
+                assert!(matches!(
+                    inbound[1].recv().await,
+                    Some(CoreMessage::Event(_))
+                ));
+                let mut before = 0;
+                while let CoreMessage::Refuse(_) = inbound[0].recv().await.unwrap() {
+                    before += 1;
+                }
+                before
             })
             .unwrap();
-        assert!(responder.join().unwrap() > 0);
-        assert_eq!(quiet.join().unwrap(), 1);
+        assert_eq!(responder.join().unwrap(), taker.join().unwrap());
     }
 
     fn piece(more: bool) -> Reply {
@@ -426,6 +456,7 @@ mod tests {
                 .detach();
                 let mut pieces = core_channels
                     .ask(1, FrameKind::Query, ShardId(0), Bytes::new(), false)
+                    .await
                     .unwrap();
                 settle(&counted, limits::REPLY_WINDOW_PIECES).await;
                 for _ in 0..10 {
@@ -441,7 +472,7 @@ mod tests {
         let maker = LocalExecutorBuilder::new(Placement::Unbound)
             .spawn(move || async move {
                 let (core_channels, mut inbound) = CoreChannels::connect(second).await;
-                let inbound = inbound.pop().unwrap();
+                let inbound = inbound.remove(0);
                 let Some(CoreMessage::Call { from, id, .. }) = inbound.recv().await else {
                     panic!("the question comes first");
                 };
@@ -487,6 +518,7 @@ mod tests {
         let core_channels = Rc::new(CoreChannels {
             index: 0,
             senders: vec![None],
+            event_senders: vec![None],
             bells: Vec::new(),
             asked: RefCell::default(),
             next: Cell::new(0),

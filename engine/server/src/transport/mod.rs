@@ -2,6 +2,7 @@
 
 pub(crate) mod connection_limit;
 pub mod cross_core;
+mod forwarder;
 pub mod greeter;
 pub(crate) mod lines;
 pub mod link;

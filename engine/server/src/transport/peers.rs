@@ -1,9 +1,9 @@
 //! Outgoing connections to the other servers.
 //!
-//! This server dials one connection to each server, and keeps it while that server is in the peer set.
-//! Raft messages, snapshots and forwarded requests go out on it; only answers to forwarded requests come
-//! back. What cannot be sent is dropped, which raft treats as message loss. A forwarded request is never
-//! sent twice: once its bytes may have left, a broken connection means "outcome unknown".
+//! An executor dials two connections to each server, and keeps them while that server is in the peer set. Raft
+//! messages and snapshots go out on one, and nothing comes back; what cannot be sent is dropped, which raft
+//! treats as message loss. The other carries the clients' traffic ([`Forwarder`]). Both begin with the same
+//! Hello, and the accepting server takes any frame on either.
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,95 +13,64 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ahash::AHashMap;
 use bytes::{Bytes, BytesMut};
-use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
+use curia_gateway::flow_control::ReplyStream;
 use curia_runtime::{
-    log_throttle::LogThrottle, notify::Signal, stream::Stream, write_buffer::Outbox,
+    log_throttle::LogThrottle, notify::Signal, reactor::let_others_run, stream::Stream,
+    write_buffer::Outbox,
 };
 use futures_lite::{AsyncReadExt, FutureExt};
 use glommio::timer::sleep;
-use wire::{
-    Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameDecoder, FrameKind, Reply, RequestId,
-    Role, ServerId, ShardId, limits,
+use socket2::TcpKeepalive;
+use wire::{Frame, FrameDecoder, FrameKind, Role, ServerId, ShardId};
+
+use super::{
+    forwarder::{Forwarder, NotSent},
+    greeter::{Greeted, Greeter},
 };
 
-use super::greeter::{Greeted, Greeter};
-
 /// Bytes waiting for a peer that does not read, beyond which messages to it are dropped.
-const LINK_BYTES_MAX: usize = 32 << 20;
+const LINK_BYTES_MAX: usize = 64 << 20;
+/// Bytes of answers that are read before other tasks get a turn.
+const READ_SLICE_BYTES: usize = 256 * 1024;
+/// Idle time of a forwarding connection before the kernel probes it, and between its probes. Without them, the
+/// next write would be the one to find that the connection is gone.
+const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Shortest and longest wait before dialling again.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_millis(1000);
-/// Forwarded requests in flight on one connection.
-const FORWARDS_IN_FLIGHT_MAX: usize = 16_384;
-/// Forwarded blocking queries that wait at the other end of one connection, in addition to these.
-const FORWARDS_WAITING_MAX: usize = 131_072;
 
 /// How long connections to a removed server stay open, so that requests under way are answered.
 pub const REMOVAL_GRACE: Duration = Duration::from_secs(1);
-/// How long a former leader has to answer the writes that were forwarded to it. After a transfer it refuses them
-/// at once, and they can be repeated.
-const FORMER_LEADER_GRACE: Duration = Duration::from_millis(250);
 /// Between two log lines about the same failing connection.
 const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
 
-/// There is no connection to that server, or it takes no more: nothing was sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotSent;
-
 /// A connection event that others must know of.
 pub enum LinkEvent {
-    /// The connection to a server broke.
+    /// Raft's connection to a server broke.
     Down(ServerId),
 }
 
 /// The receiver of connection events.
 type Notify = Rc<dyn Fn(LinkEvent)>;
 
-/// A forwarded request.
-struct Asked {
-    /// The shard that was asked.
-    shard: ShardId,
-    /// What it was asked.
-    kind: FrameKind,
-    /// Where its answer goes.
-    arrivals: Arrivals,
-    /// Its place among those that wait, if it is a blocking query.
-    _waiting: Option<Counted>,
-}
-
-/// One of a number; dropping it counts it off.
-struct Counted(Rc<Cell<usize>>);
-
-impl Counted {
-    fn among(count: &Rc<Cell<usize>>, max: usize) -> Option<Self> {
-        if count.get() >= max {
-            return None;
-        }
-        count.set(count.get() + 1);
-        Some(Self(Rc::clone(count)))
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
-    }
+/// What a connection carries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Raft,
+    Forwarding,
 }
 
 struct Link {
     address: RefCell<String>,
+    /// Of Raft's connection.
     outbox: RefCell<Option<Rc<Outbox>>>,
-    asked: RefCell<AHashMap<u64, Asked>>,
-    /// How many of `asked` are blocking queries.
-    waiting: Rc<Cell<usize>>,
-    next_request: Cell<u64>,
+    forwarder: Rc<Forwarder>,
     retired: Cell<bool>,
     /// Whether the connected server is of release 0.1, which takes no reports or operations.
     is_first_release: Cell<bool>,
-    /// Ends the wait before the next attempt to connect.
-    redial: Signal,
+    /// By [`Purpose`]: ends the wait before the next attempt to connect.
+    redial: [Signal; 2],
     complaints: LogThrottle,
 }
 
@@ -149,12 +118,15 @@ impl PeerPool {
                 Some(link) => {
                     link.address.replace(address);
                     link.disconnect();
-                    link.redial.ring();
+                    link.redial();
                 }
                 None => {
                     let link = Rc::new(Link::new(address));
                     links.insert(id, Rc::clone(&link));
-                    glommio::spawn_local(keep(Rc::clone(&self.0), id, link)).detach();
+                    for purpose in [Purpose::Raft, Purpose::Forwarding] {
+                        let (inner, link) = (Rc::clone(&self.0), Rc::clone(&link));
+                        glommio::spawn_local(keep(inner, id, link, purpose)).detach();
+                    }
                 }
             }
         }
@@ -162,10 +134,8 @@ impl PeerPool {
 
     /// Dials `server` at once if it is not connected: it has just shown that it is up.
     pub fn redial(&self, server: ServerId) {
-        if let Some(link) = self.0.links.borrow().get(&server)
-            && link.outbox.borrow().is_none()
-        {
-            link.redial.ring();
+        if let Some(link) = self.0.links.borrow().get(&server) {
+            link.redial();
         }
     }
 
@@ -180,18 +150,19 @@ impl PeerPool {
         let links = self.0.links.borrow();
         let Some(link) = links.get(&to) else { return };
         let outbox = link.outbox.borrow();
-        if let Some(outbox) = outbox.as_ref() {
-            // A full write buffer drops the frame, as a network does; raft sends again.
-            let _ = outbox.push(write);
+        // A full write buffer drops the frame, as a network does; raft sends again.
+        if let Some(outbox) = outbox.as_ref().filter(|it| it.pending() <= LINK_BYTES_MAX) {
+            outbox.push(write);
         }
     }
 
-    /// Sends a frame to all servers that can be reached now.
+    /// Sends a user event to all servers that can be reached now.
     pub fn tell_all(&self, frame: &Frame) {
         for link in self.0.links.borrow().values() {
-            if let Some(outbox) = link.outbox.borrow().as_ref()
-                && outbox.push(|out| frame.encode(out)).is_ok()
+            if let Some(outbox) = link.forwarder.outbox()
+                && outbox.pending() <= LINK_BYTES_MAX
             {
+                outbox.push(|out| frame.encode(out));
                 outbox.flush();
             }
         }
@@ -208,10 +179,10 @@ impl PeerPool {
         }
     }
 
-    /// Forwards a request; the answer comes in one or more pieces, and breaks off without a last
+    /// Forwards a request once there is room; the answer comes in one or more pieces, and breaks off without a last
     /// one when the connection does. `waits`: it is a blocking query, of which there is a bound.
     /// An operation on the peer set has the kind `Event`.
-    pub fn forward(
+    pub async fn forward(
         &self,
         to: ServerId,
         kind: FrameKind,
@@ -219,65 +190,21 @@ impl PeerPool {
         payload: Bytes,
         waits: bool,
     ) -> Result<ReplyStream, NotSent> {
-        let link = self.0.links.borrow().get(&to).cloned().ok_or(NotSent)?;
-        let outbox = link.outbox.borrow().clone().ok_or(NotSent)?;
-        let waiting = match waits {
-            true => Some(Counted::among(&link.waiting, FORWARDS_WAITING_MAX).ok_or(NotSent)?),
-            false if link.asked.borrow().len() - link.waiting.get() >= FORWARDS_IN_FLIGHT_MAX => {
-                return Err(NotSent);
-            }
-            false => None,
-        };
-        let request = link.next_request.get() + 1;
-        link.next_request.set(request);
-        let frame = Frame {
-            kind,
-            shard,
-            request: RequestId(request),
-            flags: match kind {
-                FrameKind::Event => FLAG_NO_FORWARD | FLAG_OPERATION,
-                _ => FLAG_NO_FORWARD,
-            },
-            payload,
-            blob: Bytes::new(),
-        };
-        outbox.push(|out| frame.encode(out)).map_err(|_| NotSent)?;
-        let (arrivals, pieces) = ReplyStream::expect(Rc::<Link>::clone(&link), request);
-        let asked = Asked {
-            shard,
-            kind,
-            arrivals,
-            _waiting: waiting,
-        };
-        link.asked.borrow_mut().insert(request, asked);
-        outbox.flush_soon();
-        Ok(pieces)
+        let forwarder = self.forwarder(to).ok_or(NotSent)?;
+        forwarder.forward(kind, shard, payload, waits).await
     }
 
     /// A shard's leader is no longer that server: what was forwarded to it is answered by nobody
     /// here, as when the connection breaks. It may be asleep, with the connection standing.
     pub fn abandon(&self, server: ServerId, shard: ShardId) {
-        let Some(link) = self.0.links.borrow().get(&server).cloned() else {
-            return;
-        };
-        let asked = link.asked.borrow();
-        let of_shard = asked.iter().filter(|(_, asked)| asked.shard == shard);
-        let (reads, writes): (Vec<_>, Vec<_>) = of_shard
-            .map(|(request, asked)| (*request, asked.kind))
-            .partition(|(_, kind)| *kind == FrameKind::Query);
-        drop(asked);
-        let abandon = move |requests: Vec<(u64, FrameKind)>| {
-            for (request, _) in requests {
-                // It may be making a long answer, and wait for credit.
-                Rc::clone(&link).credit(request, 0);
-            }
-        };
-        abandon(reads);
-        let later = async move {
-            sleep(FORMER_LEADER_GRACE).await;
-            abandon(writes);
-        };
-        glommio::spawn_local(later).detach();
+        if let Some(forwarder) = self.forwarder(server) {
+            forwarder.abandon(shard);
+        }
+    }
+
+    fn forwarder(&self, server: ServerId) -> Option<Rc<Forwarder>> {
+        let links = self.0.links.borrow();
+        links.get(&server).map(|link| Rc::clone(&link.forwarder))
     }
 }
 
@@ -286,106 +213,75 @@ impl Link {
         Self {
             address: RefCell::new(address),
             outbox: RefCell::default(),
-            asked: RefCell::default(),
-            waiting: Rc::default(),
-            next_request: Cell::new(0),
+            forwarder: Rc::default(),
             retired: Cell::new(false),
             is_first_release: Cell::new(false),
-            redial: Signal::default(),
+            redial: Default::default(),
             complaints: LogThrottle::new(COMPLAINTS_PAUSE),
         }
     }
 
+    /// Dials at once what is not connected.
+    fn redial(&self) {
+        if self.outbox.borrow().is_none() {
+            self.redial[Purpose::Raft as usize].ring();
+        }
+        if self.forwarder.outbox().is_none() {
+            self.redial[Purpose::Forwarding as usize].ring();
+        }
+    }
+
     fn disconnect(&self) {
-        if let Some(outbox) = self.outbox.borrow_mut().take() {
+        if let Some(outbox) = self.outbox.take() {
             outbox.close();
         }
-        // Dropping the senders tells the waiting that no answer comes.
-        self.asked.borrow_mut().clear();
-    }
-
-    fn reply(&self, frame: &Frame) -> Result<(), wire::WireError> {
-        let reply = Reply::decode(&frame.payload)?;
-        let more = reply.more;
-        let mut asked = self.asked.borrow_mut();
-        // The requester may have gone; its pieces are dropped.
-        if let Some(of) = asked.get_mut(&frame.request.0) {
-            let beyond = of
-                .arrivals
-                .try_send(reply)
-                .is_err_and(|error| error.is_full());
-            if beyond {
-                return Err(wire::WireError::TooLarge {
-                    what: "pieces of an answer",
-                    found: limits::REPLY_WINDOW_PIECES as u64 + 1,
-                    max: limits::REPLY_WINDOW_PIECES as u64,
-                });
-            }
-            if !more {
-                asked.remove(&frame.request.0);
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Producer for Link {
-    fn credit(self: Rc<Self>, question: u64, pieces: usize) {
-        let mut asked = self.asked.borrow_mut();
-        let Some(Asked { shard, kind, .. }) = asked.get(&question) else {
-            return;
-        };
-        let (shard, kind) = (*shard, *kind);
-        if pieces == 0 {
-            // Dropping the sender tells whoever waits that no answer comes.
-            asked.remove(&question);
-            if kind != FrameKind::Query {
-                return;
-            }
-        }
-        drop(asked);
-        let credit = Credit {
-            pieces: pieces as u32,
-        };
-        let frame = Frame {
-            kind: FrameKind::Credit,
-            shard,
-            request: RequestId(question),
-            flags: 0,
-            payload: credit.encode(),
-            blob: Bytes::new(),
-        };
-        let Some(outbox) = self.outbox.borrow().clone() else {
-            return;
-        };
-        match outbox.push(|out| frame.encode(out)) {
-            Ok(()) => outbox.flush(),
-            // Without its credit the answer would stand still for ever.
-            Err(_) => outbox.close(),
-        }
+        self.forwarder.disconnect();
     }
 }
 
 /// Keeps one connection up until its server leaves the peer set.
-async fn keep(inner: Rc<Inner>, server: ServerId, link: Rc<Link>) {
+async fn keep(inner: Rc<Inner>, server: ServerId, link: Rc<Link>, purpose: Purpose) {
     let mut wait = REDIAL_MIN;
     while !link.retired.get() {
-        if let Ok(stream) = connect(&inner, server, &link).await {
+        if let Ok((stream, decoder)) = connect(&inner, server, &link).await
+            && let Ok(outbox) = Outbox::new(&stream)
+        {
             wait = REDIAL_MIN;
-            // The reason does not matter: the connection is dialled again either way.
-            let _ = read_replies(&link, stream).await;
-            link.disconnect();
-            let notify = inner.notify.borrow().clone();
-            if let Some(notify) = notify {
-                notify(LinkEvent::Down(server));
+            match purpose {
+                Purpose::Raft => carry_raft(&inner, server, &link, stream, outbox).await,
+                Purpose::Forwarding => {
+                    link.forwarder.connect(outbox);
+                    // The reason does not matter: the connection is dialled again either way.
+                    let _ = read_replies(&link.forwarder, stream, decoder).await;
+                    link.forwarder.disconnect();
+                }
             }
         }
-        sleep(wait).or(link.redial.rung()).await;
+        sleep(wait).or(link.redial[purpose as usize].rung()).await;
         wait = (wait * 2).min(REDIAL_MAX);
     }
 }
 
-/// Closes the connection to a removed server after [`REMOVAL_GRACE`].
+/// Offers a connection to Raft until it breaks, and reports that.
+async fn carry_raft(
+    inner: &Inner,
+    server: ServerId,
+    link: &Link,
+    mut stream: Stream,
+    outbox: Rc<Outbox>,
+) {
+    link.outbox.replace(Some(Rc::clone(&outbox)));
+    link.redial();
+    while let Ok(1..) = stream.read(&mut [0; 64]).await {}
+    link.outbox.take();
+    outbox.close();
+    let notify = inner.notify.borrow().clone();
+    if let Some(notify) = notify {
+        notify(LinkEvent::Down(server));
+    }
+}
+
+/// Closes the connections to a removed server after [`REMOVAL_GRACE`].
 async fn retire(inner: Rc<Inner>, server: ServerId, link: Rc<Link>) {
     sleep(REMOVAL_GRACE).await;
     link.disconnect();
@@ -422,8 +318,6 @@ async fn connect(
         // Members have swapped addresses, or one has taken over that of a wiped server.
         (Ok(()), _) if theirs.hello.raft_id != server => return Err(()),
         (Ok(()), None) => {
-            let outbox = Outbox::new(&stream, LINK_BYTES_MAX).map_err(|_| ())?;
-            *link.outbox.borrow_mut() = Some(outbox);
             link.is_first_release.set(theirs.details.is_none());
             return Ok((stream, decoder));
         }
@@ -440,9 +334,16 @@ async fn connect(
 }
 
 async fn read_replies(
-    link: &Link,
-    (mut stream, mut decoder): (Stream, FrameDecoder),
+    forwarder: &Forwarder,
+    mut stream: Stream,
+    mut decoder: FrameDecoder,
 ) -> Result<(), ()> {
+    stream.limit_unsent();
+    let probes = TcpKeepalive::new()
+        .with_time(KEEPALIVE)
+        .with_interval(KEEPALIVE);
+    stream.socket().set_tcp_keepalive(&probes).map_err(|_| ())?;
+    let mut slice = 0;
     loop {
         let read = stream.read(decoder.space()).await.map_err(|_| ())?;
         if read == 0 {
@@ -451,27 +352,13 @@ async fn read_replies(
         decoder.received(read);
         while let Some(frame) = decoder.next_frame().map_err(|_| ())? {
             if frame.kind == FrameKind::Reply {
-                link.reply(&frame).map_err(|_| ())?;
+                forwarder.reply(&frame).map_err(|_| ())?;
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn forwards_waiting_max_is_reached_and_given_back() {
-        let count = Rc::default();
-        let one = || Counted::among(&count, FORWARDS_WAITING_MAX);
-        let mut all: Vec<Counted> = (0..FORWARDS_WAITING_MAX).filter_map(|_| one()).collect();
-        assert_eq!(all.len(), FORWARDS_WAITING_MAX);
-        assert!(one().is_none());
-        all.pop();
-        let last = one();
-        assert!(last.is_some() && one().is_none());
-        drop((all, last));
-        assert_eq!(count.get(), 0);
+        slice += read;
+        if slice >= READ_SLICE_BYTES {
+            slice = 0;
+            let_others_run().await;
+        }
     }
 }

@@ -32,7 +32,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use wire::{
     ClusterStatus, Failure, FailureKind, Index, KvRow, Query, QueryBody, ReadMode, ShardId, Term,
-    TxnResult, TxnVerb,
+    TxnVerb,
 };
 
 use super::{resolver::unix_time_ns, *};
@@ -140,7 +140,7 @@ impl Gateway for Fake {
     async fn record_with_answer(&self, _: Bytes) -> Result<(Index, Bytes), Failure> {
         unimplemented!("nothing is written")
     }
-    async fn txn(&self, _: Bytes) -> Result<(Index, TxnResult), Failure> {
+    async fn txn(&self, _: Bytes) -> Result<(Index, crate::txn_answer::TxnAnswer), Failure> {
         unimplemented!("nothing is written")
     }
     async fn read(&self, query: Query) -> Result<Answer<NoRows>, Failure> {

@@ -3,27 +3,27 @@
 //! The parameters become one wire query or command, and its result becomes Consul's JSON. What depends on the
 //! state (whether the key exists, whether the index matches) is not decided here.
 
+mod names;
 pub(crate) mod pages;
 pub(crate) mod watch;
 
 use std::{borrow::Cow, rc::Rc};
 
 use bytes::Bytes;
-use curia_gateway::{
-    Answer, AnswerBody, Gateway, RowBatch, RowStream, key_stream::KeyStream, metrics::Timed,
-};
+use curia_config::http_limits::ANSWER_PIECE_BYTES;
+use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream, metrics::Timed};
 use curia_syntax::go_compat::{parse_uint, quote};
 use http::{Method, StatusCode, request::Parts};
 use pages::Page;
 use watch::Begin;
 use wire::{
-    Command, Index, KvCommand, KvVerb, Query, QueryBody, ReadMode, Wait,
+    Command, Index, KvCommand, KvVerb, QueryBody,
     limits::{KEY_BYTES_MAX, SESSION_BYTES_MAX},
 };
 
 use crate::{
     auth,
-    auth::{Folders, Principal, Sees},
+    auth::Principal,
     connection::{
         admission::Admitted,
         socket::{Connection, Phase},
@@ -34,6 +34,7 @@ use crate::{
     response::{
         json,
         reply::{Content, Meta, Reply},
+        row_text::RowText,
         rows::{Listing, RowsBody, Seen},
     },
 };
@@ -166,7 +167,7 @@ async fn get<G: Gateway>(
     let reply = match answer.body {
         AnswerBody::Keys(found) => {
             let hides_from = hides.then_some(&principal);
-            Box::pin(names(
+            Box::pin(names::answer(
                 context,
                 params,
                 &page,
@@ -185,66 +186,6 @@ async fn get<G: Gateway>(
         }
     };
     Ok(reply.meta(meta))
-}
-
-/// Key names, without those that may not be seen by whom some may be hidden from.
-async fn names<G: Gateway>(
-    context: &Context<G>,
-    params: &Params<'_>,
-    page: &Page,
-    mut found: KeyStream,
-    hides_from: Option<&Principal>,
-    prefix_length: usize,
-) -> Outcome<G> {
-    let separator = params.separator.as_deref().unwrap_or_default();
-    let folders = Folders::new(prefix_length, separator.as_bytes());
-    let freshness = params.freshness()?;
-    let read = |body| {
-        context.gateway.read(Query {
-            // What was too old for `max_stale` was read from the leader.
-            mode: match freshness.max_stale_ms {
-                None => freshness.mode,
-                Some(_) => ReadMode::Default,
-            },
-            min_index: Index(0),
-            wait: Wait::default(),
-            body,
-        })
-    };
-    let style = context.style(params.pretty);
-    let mut out = Vec::from(*b"[");
-    let (mut count, mut last) = (0, Bytes::new());
-    let (mut more, mut hidden) = (false, false);
-    'page: while let Some(some) = found.next().await {
-        for name in some {
-            if let Some(principal) = hides_from {
-                let sees = folders.sees(principal, &name, &read).await?;
-                hidden |= sees != Sees::All;
-                if sees == Sees::Nothing {
-                    continue;
-                }
-            }
-            if page.is_full(count) {
-                more = true;
-                break 'page;
-            }
-            json::string_element(&mut out, style, &name, count == 0);
-            count += 1;
-            if page.is_full(count) {
-                last = name;
-            }
-        }
-    }
-    style.end_array(&mut out, count == 0);
-    let reply = match count == 0 && prefix_length > 0 && !page.goes_on() {
-        true => Reply::new(StatusCode::NOT_FOUND, Content::Empty),
-        false => Reply::json(Content::Whole(out.into())),
-    };
-    let reply = reply.filtered(hidden && hides_from.is_some_and(Principal::is_told_of_filters));
-    Ok(match more {
-        true => pages::with_next(reply, &last),
-        false => reply,
-    })
 }
 
 /// Rows, without those that may not be seen. `hides`: there may be such.
@@ -275,9 +216,16 @@ async fn rows<G: Gateway>(
     }
     if !params.recurse {
         let row = first.row(at);
-        return Ok(match params.raw {
-            true => Reply::raw(Bytes::copy_from_slice(row.value)),
-            false => {
+        return Ok(match (params.raw, row.value.len() > ANSWER_PIECE_BYTES) {
+            (true, true) => Reply::raw(RowText::raw(Rc::new(first), at).into()),
+            (true, false) => Reply::raw(Content::Whole(Bytes::copy_from_slice(row.value))),
+            (false, true) => {
+                let mut text = RowText::from(&b"["[..]);
+                text.push_row(style, &Rc::new(first), at, true);
+                style.end_array(&mut text.tail, false);
+                Reply::json(text.into())
+            }
+            (false, false) => {
                 let mut out = Vec::with_capacity(json::row_size_hint(&row));
                 out.push(b'[');
                 json::row(&mut out, style, &row, true);
@@ -288,7 +236,7 @@ async fn rows<G: Gateway>(
     }
     let mut listing = Listing::new(stream, first, style, seen.clone());
     let content = match listing.gather().await? {
-        true => Content::Whole(listing.take_piece()),
+        true => listing.into_text().into(),
         // What follows is not known yet: that something may be left out is said in advance.
         false => {
             seen.say_in_advance();

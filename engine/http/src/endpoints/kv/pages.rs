@@ -1,13 +1,13 @@
 //! Pagination of KV listings.
 //!
 //! `?limit=N&start-after=KEY` works with `?recurse` or `?keys`. Consul has neither parameter, and its clients
-//! send neither. A page is built completely before it is sent, because the header [`NEXT`] says where the
+//! send neither. The rows of a page are chosen before it is sent, because the header [`NEXT`] says where the
 //! next page starts; the last page has no such header. A page ends at `limit` entries or when its text
 //! reaches [`PAGE_BYTES_MAX`], which bounds its cost for any limit. Each page is read at its own point in
 //! time. Its `X-Consul-Index` is that of the whole listing, so a blocking query on a page wakes for every
 //! change under the prefix.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, rc::Rc};
 
 use bytes::Bytes;
 use curia_gateway::{RowBatch, RowStream};
@@ -19,12 +19,7 @@ use wire::limits::KEY_BYTES_MAX;
 use crate::{
     error::HttpError,
     request::params::Params,
-    response::{
-        json,
-        json::Style,
-        reply::{Content, Reply},
-        rows::Seen,
-    },
+    response::{json::Style, reply::Reply, row_text::RowText, rows::Seen},
 };
 
 /// The last entry of a page that is not the last one, as `start-after` takes it.
@@ -118,30 +113,29 @@ impl Page {
         seen: &Seen,
     ) -> Result<Reply<R>, HttpError> {
         let limit = self.limit.unwrap_or(u64::MAX);
-        let mut out = Vec::from(*b"[");
+        let mut out = RowText::from(&b"["[..]);
         let mut last = Bytes::new();
         let (mut rows, mut next) = (0, Some(first));
         let more = 'page: loop {
-            let Some(batch) = next.take() else {
+            let Some(batch) = next.take().map(Rc::new) else {
                 break false;
             };
             let mut from = 0;
-            while let Some(at) = seen.next(&batch, from) {
+            while let Some(at) = seen.next(&*batch, from) {
                 from = at + 1;
                 if rows == limit || out.len() >= PAGE_BYTES_MAX {
                     break 'page true;
                 }
-                let row = batch.row(at);
-                json::row(&mut out, style, &row, rows == 0);
+                out.push_row(style, &batch, at, rows == 0);
                 rows += 1;
                 if rows == limit || out.len() >= PAGE_BYTES_MAX {
-                    last = Bytes::copy_from_slice(row.key);
+                    last = Bytes::copy_from_slice(batch.row(at).key);
                 }
             }
             next = stream.next_batch().await.transpose()?;
         };
-        style.end_array(&mut out, rows == 0);
-        let reply = Reply::json(Content::Whole(out.into()));
+        style.end_array(&mut out.tail, rows == 0);
+        let reply = Reply::json(out.into());
         Ok(match more {
             true => with_next(reply, &last),
             false => reply,

@@ -4,6 +4,7 @@
 //! of them, and nothing is changed. A read-only transaction does not enter the log; it honours `stale` and
 //! `consistent` and reports how fresh its result is, also when it fails.
 
+mod results;
 mod txn_catalog;
 mod value;
 
@@ -17,7 +18,7 @@ use serde_json::value::RawValue;
 pub(crate) use txn_catalog::check_service;
 use value::KvValue;
 use wire::{
-    Command, KvVerb, QueryBody, ReadMode, TxnError, TxnOp, TxnOps, TxnResult, TxnVerb,
+    Command, KvVerb, QueryBody, ReadMode, TxnError, TxnOp, TxnOps, TxnVerb,
     limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, SESSION_BYTES_MAX},
 };
 
@@ -33,7 +34,6 @@ use crate::{
     handler::{context::Context, rate_limit},
     request::{body::Upload, json_text, lenient_json, params::Params, reads, tenant},
     response::{
-        json,
         json::Style,
         reply::{Content, Meta, Reply, level},
     },
@@ -177,7 +177,7 @@ async fn put<G: Gateway>(
     drop(doing);
     auth::see_rows(principal, &mut result);
     Ok(match result.errors.is_empty() {
-        true => Reply::json(Content::Whole(whole(&result, None, style))).index(index.0),
+        true => Reply::json(results::content(result, None, style)).index(index.0),
         false => failed(&result.errors, None, style),
     })
 }
@@ -212,7 +212,7 @@ async fn read<G: Gateway>(
     let filtered = auth::see_rows(principal, &mut result);
     let level = Some(Level::new(&meta, freshness.mode));
     let reply = match result.errors.is_empty() {
-        true => Reply::json(Content::Whole(whole(&result, level, style))),
+        true => Reply::json(results::content(result, level, style)),
         false => failed(&result.errors, level, style),
     };
     Ok(reply
@@ -458,40 +458,6 @@ fn failed<R: curia_gateway::RowStream>(
     let mut reply = Reply::json(Content::Whole(document(&failed, style)));
     reply.status = StatusCode::CONFLICT;
     reply
-}
-
-/// A successful result; one that was only read also says how fresh it is.
-fn whole(result: &TxnResult, read: Option<Level>, style: Style) -> Bytes {
-    let mut rows = Vec::new();
-    for row in &result.rows {
-        let mut out = Vec::with_capacity(json::row_size_hint(&row.borrow()));
-        json::row(&mut out, Style::Compact, &row.borrow(), true);
-        let row = String::from_utf8(out).expect("JSON is text");
-        let row = RawValue::from_string(row).expect("a row is JSON");
-        rows.push(Row { kv: row });
-    }
-    let answer = Whole {
-        results: rows,
-        errors: None,
-        read,
-    };
-    // The rows are text already, which a serializer does not indent.
-    json::styled(document(&answer, Style::Compact), style)
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Whole {
-    results: Vec<Row>,
-    errors: Option<()>,
-    #[serde(flatten)]
-    read: Option<Level>,
-}
-
-#[derive(Serialize)]
-struct Row {
-    #[serde(rename = "KV")]
-    kv: Box<RawValue>,
 }
 
 /// Consul's `QueryMeta`, as far as it is shown.

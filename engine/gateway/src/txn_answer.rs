@@ -1,0 +1,93 @@
+//! The result of a KV transaction, on its way to the client.
+//!
+//! A result from this executor's state refers to the rows there. It is copied only when the client reads it.
+
+use curia_fsm::{TxnOutcome, TxnRow};
+use curia_state::KvRow;
+use wire::{KvRowRef, TxnError, TxnResult};
+
+use crate::RowBatch;
+
+/// The rows of a transaction, or its errors.
+#[derive(Debug)]
+pub struct TxnAnswer {
+    rows: Rows,
+    /// Every operation that failed. If there are any, there are no rows.
+    pub errors: Vec<TxnError>,
+}
+
+#[derive(Debug)]
+enum Rows {
+    /// Each with whether its value is returned.
+    Local(Vec<(KvRow, bool)>),
+    Remote(Vec<wire::KvRow>),
+}
+
+impl From<TxnOutcome> for TxnAnswer {
+    fn from(outcome: TxnOutcome) -> Self {
+        let rows = outcome.rows().iter().map(|row| match row {
+            TxnRow::Kv { row, with_value } => (row.clone(), *with_value),
+            _ => unreachable!("a transaction on keys answers with keys"),
+        });
+        Self {
+            rows: Rows::Local(rows.collect()),
+            errors: outcome.errors,
+        }
+    }
+}
+
+impl From<TxnResult> for TxnAnswer {
+    fn from(result: TxnResult) -> Self {
+        Self {
+            rows: Rows::Remote(result.rows),
+            errors: result.errors,
+        }
+    }
+}
+
+impl TxnAnswer {
+    /// Whether it holds copies of its rows.
+    pub fn is_copy(&self) -> bool {
+        matches!(self.rows, Rows::Remote(_))
+    }
+
+    /// Keeps only the rows whose keys `keep` accepts.
+    pub fn retain(&mut self, keep: impl Fn(&[u8]) -> bool) {
+        match &mut self.rows {
+            Rows::Local(rows) => rows.retain(|(row, _)| keep(row.key())),
+            Rows::Remote(rows) => rows.retain(|row| keep(&row.key)),
+        }
+    }
+
+    /// The result in its wire form.
+    pub fn into_wire(self) -> TxnResult {
+        let rows = match self.rows {
+            Rows::Local(_) => (0..self.len()).map(|at| self.row(at).to_row()).collect(),
+            Rows::Remote(rows) => rows,
+        };
+        let errors = self.errors;
+        TxnResult { rows, errors }
+    }
+}
+
+impl RowBatch for TxnAnswer {
+    fn len(&self) -> usize {
+        match &self.rows {
+            Rows::Local(rows) => rows.len(),
+            Rows::Remote(rows) => rows.len(),
+        }
+    }
+
+    fn row(&self, at: usize) -> KvRowRef<'_> {
+        match &self.rows {
+            Rows::Local(rows) => match &rows[at] {
+                (row, true) => row.as_ref(),
+                (row, false) => KvRowRef {
+                    value: b"",
+                    ..row.as_ref()
+                },
+            },
+            Rows::Remote(rows) => rows[at].borrow(),
+        }
+    }
+}

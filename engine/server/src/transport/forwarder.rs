@@ -1,0 +1,281 @@
+//! The connection on which one executor forwards its clients' requests to another server.
+//!
+//! It is apart from Raft's, so that no request or result delays a heartbeat, and its end means nothing to Raft.
+//! A long request waits for room in the write buffer, and short ones pass it. A request is never sent twice: once
+//! its bytes may have left, a broken connection means "outcome unknown".
+
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    time::Duration,
+};
+
+use ahash::AHashMap;
+use bytes::Bytes;
+use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
+use curia_runtime::{latch::Latch, write_buffer::Outbox};
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use wire::{
+    Credit, FLAG_NO_FORWARD, FLAG_OPERATION, Frame, FrameKind, Reply, RequestId, ShardId, limits,
+};
+
+/// Forwarded requests on one connection whose answers have not begun.
+const FORWARDS_IN_FLIGHT_MAX: usize = 16_384;
+/// Forwarded blocking queries that wait at the other end of one connection, in addition to these.
+const FORWARDS_WAITING_MAX: usize = 131_072;
+/// How long a former leader has to answer the writes that were forwarded to it. After a transfer it refuses them
+/// at once, and they can be repeated.
+const FORMER_LEADER_GRACE: Duration = Duration::from_millis(250);
+
+/// There is no connection to that server, or it takes no more: nothing was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotSent;
+
+/// A forwarded request.
+struct Asked {
+    shard: ShardId,
+    kind: FrameKind,
+    /// Where its answer goes.
+    arrivals: Arrivals,
+    /// Its place under the limits, until its answer begins: a client that does not read keeps none.
+    place: Option<Counted>,
+}
+
+/// One of a number; dropping it counts it off.
+struct Counted(Rc<Cell<usize>>);
+
+impl Counted {
+    fn among(count: &Rc<Cell<usize>>, max: usize) -> Option<Self> {
+        if count.get() >= max {
+            return None;
+        }
+        count.set(count.get() + 1);
+        Some(Self(Rc::clone(count)))
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
+/// The requests that are forwarded to one server.
+#[derive(Default)]
+pub(super) struct Forwarder {
+    outbox: RefCell<Option<Rc<Outbox>>>,
+    asked: RefCell<AHashMap<u64, Asked>>,
+    in_flight: Rc<Cell<usize>>,
+    waiting: Rc<Cell<usize>>,
+    next_request: Cell<u64>,
+    /// Set and replaced when the server stops leading a shard.
+    deposed: RefCell<Latch>,
+}
+
+impl Forwarder {
+    /// The write half of the connection, if there is one.
+    pub(super) fn outbox(&self) -> Option<Rc<Outbox>> {
+        self.outbox.borrow().clone()
+    }
+
+    /// Forwards on this connection from now on.
+    pub(super) fn connect(&self, outbox: Rc<Outbox>) {
+        self.outbox.replace(Some(outbox));
+    }
+
+    /// Closes the connection, which breaks off all answers.
+    pub(super) fn disconnect(&self) {
+        if let Some(outbox) = self.outbox.take() {
+            outbox.close();
+        }
+        self.asked.borrow_mut().clear();
+    }
+
+    /// See [`PeerPool::forward`](super::peers::PeerPool::forward).
+    pub(super) async fn forward(
+        self: Rc<Self>,
+        kind: FrameKind,
+        shard: ShardId,
+        payload: Bytes,
+        waits: bool,
+    ) -> Result<ReplyStream, NotSent> {
+        let outbox = self.outbox().ok_or(NotSent)?;
+        let place = match waits {
+            true => Counted::among(&self.waiting, FORWARDS_WAITING_MAX),
+            false => Counted::among(&self.in_flight, FORWARDS_IN_FLIGHT_MAX),
+        };
+        let place = place.ok_or(NotSent)?;
+        if !outbox.has_room(payload.len()) {
+            // In a box, so that other requests keep no room for the wait.
+            Box::pin(self.room(&outbox, payload.len())).await?;
+        }
+        if outbox.is_closed() {
+            return Err(NotSent);
+        }
+        let request = self.next_request.get() + 1;
+        self.next_request.set(request);
+        let frame = Frame {
+            kind,
+            shard,
+            request: RequestId(request),
+            flags: match kind {
+                FrameKind::Event => FLAG_NO_FORWARD | FLAG_OPERATION,
+                _ => FLAG_NO_FORWARD,
+            },
+            payload,
+            blob: Bytes::new(),
+        };
+        outbox.push(|out| frame.encode(out));
+        let (arrivals, pieces) = ReplyStream::expect(Rc::<Self>::clone(&self), request);
+        let asked = Asked {
+            shard,
+            kind,
+            arrivals,
+            place: Some(place),
+        };
+        self.asked.borrow_mut().insert(request, asked);
+        outbox.flush_soon();
+        Ok(pieces)
+    }
+
+    /// Waits for room, unless the server loses its leadership first.
+    async fn room(&self, outbox: &Outbox, bytes: usize) -> Result<(), NotSent> {
+        let deposed = self.deposed.borrow().wait();
+        let deposed = async {
+            deposed.await;
+            Err(NotSent)
+        };
+        let room = async {
+            outbox.room(bytes).await;
+            Ok(())
+        };
+        deposed.or(room).await
+    }
+
+    /// See [`PeerPool::abandon`](super::peers::PeerPool::abandon).
+    pub(super) fn abandon(self: Rc<Self>, shard: ShardId) {
+        self.deposed.take().set();
+        let asked = self.asked.borrow();
+        let of_shard = asked.iter().filter(|(_, asked)| asked.shard == shard);
+        let (reads, writes): (Vec<_>, Vec<_>) = of_shard
+            .map(|(request, asked)| (*request, asked.kind))
+            .partition(|(_, kind)| *kind == FrameKind::Query);
+        drop(asked);
+        let abandon = move |requests: Vec<(u64, FrameKind)>| {
+            for (request, _) in requests {
+                // It may be making a long answer, and wait for credit.
+                Rc::clone(&self).credit(request, 0);
+            }
+        };
+        abandon(reads);
+        let later = async move {
+            sleep(FORMER_LEADER_GRACE).await;
+            abandon(writes);
+        };
+        glommio::spawn_local(later).detach();
+    }
+
+    /// Passes a piece of an answer to its requester.
+    pub(super) fn reply(&self, frame: &Frame) -> Result<(), wire::WireError> {
+        let reply = Reply::decode(&frame.payload)?;
+        let more = reply.more;
+        let mut asked = self.asked.borrow_mut();
+        // The requester may have gone; its pieces are dropped.
+        if let Some(of) = asked.get_mut(&frame.request.0) {
+            of.place.take();
+            let beyond = of
+                .arrivals
+                .try_send(reply)
+                .is_err_and(|error| error.is_full());
+            if beyond {
+                return Err(wire::WireError::TooLarge {
+                    what: "pieces of an answer",
+                    found: limits::REPLY_WINDOW_PIECES as u64 + 1,
+                    max: limits::REPLY_WINDOW_PIECES as u64,
+                });
+            }
+            if !more {
+                asked.remove(&frame.request.0);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Producer for Forwarder {
+    fn credit(self: Rc<Self>, question: u64, pieces: usize) {
+        let mut asked = self.asked.borrow_mut();
+        let Some(Asked { shard, kind, .. }) = asked.get(&question) else {
+            return;
+        };
+        let (shard, kind) = (*shard, *kind);
+        if pieces == 0 {
+            // Dropping the sender tells the requester that no answer comes.
+            asked.remove(&question);
+            if kind != FrameKind::Query {
+                return;
+            }
+        }
+        drop(asked);
+        let credit = Credit {
+            pieces: pieces as u32,
+        };
+        let frame = Frame {
+            kind: FrameKind::Credit,
+            shard,
+            request: RequestId(question),
+            flags: 0,
+            payload: credit.encode(),
+            blob: Bytes::new(),
+        };
+        // Credit waits for no room: the answer would stand still meanwhile.
+        if let Some(outbox) = self.outbox() {
+            outbox.push(|out| frame.encode(out));
+            outbox.flush();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_runtime::stream::Stream;
+    use futures_lite::future::poll_once;
+    use glommio::LocalExecutor;
+    use socket2::{Domain, Socket, Type};
+
+    use super::*;
+
+    #[test]
+    fn forwards_waiting_max_is_reached_and_given_back() {
+        let count = Rc::default();
+        let one = || Counted::among(&count, FORWARDS_WAITING_MAX);
+        let mut all: Vec<Counted> = (0..FORWARDS_WAITING_MAX).filter_map(|_| one()).collect();
+        assert_eq!(all.len(), FORWARDS_WAITING_MAX);
+        assert!(one().is_none());
+        all.pop();
+        let last = one();
+        assert!(last.is_some() && one().is_none());
+        drop((all, last));
+        assert_eq!(count.get(), 0);
+    }
+
+    #[test]
+    fn a_long_write_waits_for_a_leader_that_does_not_read_until_it_is_deposed() {
+        LocalExecutor::default().run(async {
+            let (near, _far) = Socket::pair(Domain::UNIX, Type::STREAM, None).unwrap();
+            let forwarder = Rc::new(Forwarder::default());
+            forwarder.connect(Outbox::new(&Stream::new(near).unwrap()).unwrap());
+            let write = |bytes| {
+                let (forwarder, payload) = (Rc::clone(&forwarder), vec![0; bytes].into());
+                Box::pin(forwarder.forward(FrameKind::Propose, ShardId(0), payload, false))
+            };
+            let _first = write(700_000).await.unwrap();
+            let mut second = write(700_000);
+            assert!(poll_once(&mut second).await.is_none());
+            assert!(poll_once(write(100)).await.is_some_and(|sent| sent.is_ok()));
+            Rc::clone(&forwarder).abandon(ShardId(0));
+            assert_eq!(second.await.err(), Some(NotSent));
+        });
+    }
+}
