@@ -10,7 +10,7 @@ use std::{fmt, mem, pin::Pin};
 
 use bytes::Bytes;
 use curia_query::{Document, Rest, TooLong};
-use curia_runtime::reactor::let_others_run;
+use curia_runtime::{pacing::slice_turn, reactor::let_others_run};
 use futures_lite::{Stream, StreamExt};
 use wire::{Failure, FailureKind, Reply as WireReply, ReplyBody, limits};
 
@@ -30,8 +30,8 @@ pub struct JsonStream {
 enum Source {
     /// All of it is there.
     Over,
-    /// This server's state.
-    Here(Box<Rest>),
+    /// This server's state, and whether a piece was taken from it.
+    Here(Box<Rest>, bool),
     /// Where the question was sent.
     There(ReplyStream),
     /// Another text.
@@ -60,7 +60,9 @@ impl From<Document> for JsonStream {
     fn from(document: Document) -> Self {
         Self {
             ready: document.text,
-            rest: document.rest.map_or(Source::Over, Source::Here),
+            rest: document
+                .rest
+                .map_or(Source::Over, |rest| Source::Here(rest, false)),
         }
     }
 }
@@ -98,8 +100,12 @@ impl JsonStream {
         loop {
             let (piece, goes_on) = match &mut self.rest {
                 Source::Over => return None,
-                Source::Here(rest) => {
-                    let_others_run().await;
+                Source::Here(rest, has_begun) => {
+                    // Most readers of a shared rendering need only one piece, and do not queue for it.
+                    match mem::replace(has_begun, true) {
+                        true => slice_turn().await,
+                        false => let_others_run().await,
+                    }
                     let (piece, goes_on) = rest.next_piece();
                     (Ok(piece), goes_on)
                 }
@@ -242,7 +248,7 @@ impl Parts {
                 None => return (Ok(Bytes::new()), false),
             }
         } else {
-            let_others_run().await;
+            slice_turn().await;
         }
         let slice = self.came.split_to(self.came.len().min(SLICE_BYTES));
         let changed = self.take(&slice);

@@ -7,7 +7,7 @@
 use std::{fmt, vec};
 
 use bytes::Bytes;
-use curia_runtime::reactor::let_others_run;
+use curia_runtime::pacing::slice_turn;
 use curia_state::KvKeys;
 use wire::{Failure, FailureKind, ReplyBody};
 
@@ -73,7 +73,7 @@ impl KeyStream {
             return Ok(None);
         }
         if std::mem::replace(&mut self.has_begun, true) {
-            let_others_run().await;
+            slice_turn().await;
         }
         let mut names: Vec<Bytes> = self.ready.by_ref().take(NAMES_PER_SLICE).collect();
         while names.is_empty()
@@ -110,6 +110,7 @@ pub async fn read_piece(pieces: &mut ReplyStream, out: &mut Vec<Bytes>) -> Resul
 mod tests {
     use std::{cell::Cell, rc::Rc};
 
+    use curia_runtime::reactor::let_others_run;
     use curia_state::{KvRow, Store, schema::Kvs};
     use glommio::{LocalExecutorBuilder, Placement};
     use wire::{Index, KvRowRef};

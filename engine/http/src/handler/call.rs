@@ -15,7 +15,7 @@ use curia_query::RecordQuery;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use http::{Method, request::Parts};
-use wire::{Failure, FailureKind, QueryBody, limits};
+use wire::{Failure, FailureKind, QueryBody};
 
 use super::context::Context;
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
     response::{
         json,
         json_body::JsonBody,
-        reply::{Content, Meta, Reply, not_allowed},
+        reply::{Content, Meta, Reply, WHOLE_BYTES_MAX, not_allowed},
         streams::Lifeline,
     },
 };
@@ -259,7 +259,7 @@ impl<G: Gateway> Call<'_, G> {
         written.map_err(|failure| refused(failure, said))
     }
 
-    /// A document of any length in the style that was asked for. One that one reply holds leaves
+    /// A document of any length in the style that was asked for. A short or cached one leaves
     /// whole; a longer one piece by piece.
     pub(crate) async fn content(
         &self,
@@ -271,14 +271,14 @@ impl<G: Gateway> Call<'_, G> {
         })
     }
 
-    /// Waits until there is as much of a document as one reply holds, or all; whether it is all. Of a list that
+    /// Waits until there are [`WHOLE_BYTES_MAX`] of a document, or all; whether it is all. Of a list that
     /// leaves nothing this makes every slice, so it ends when the client has gone.
     async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
         if text.is_whole() {
             return Ok(true);
         }
         let gathered = async {
-            let all = text.gather(limits::REPLY_BYTES_MAX).await;
+            let all = text.gather(WHOLE_BYTES_MAX).await;
             all.map_err(HttpError::from)
         };
         let gone = async {

@@ -41,7 +41,7 @@ pub(crate) const X_CONSUL_DEFAULT_ACL_POLICY: HeaderName =
 
 const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 
-/// Bytes of key names, or of a transaction's rows, beyond which the response is streamed.
+/// Bytes of a result that are rendered before its response starts. The rest is streamed.
 pub(crate) const WHOLE_BYTES_MAX: usize = 256 * 1024;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");

@@ -1,0 +1,82 @@
+//! Lets an executor render one slice of a long result in each round of its tasks.
+//!
+//! A request takes about ten rounds. If each of fifty long results only yielded between its slices, the request
+//! would wait for five hundred slices.
+
+use std::{
+    cell::RefCell,
+    collections::VecDeque,
+    rc::{Rc, Weak},
+};
+
+use futures_channel::oneshot;
+
+use crate::reactor::let_others_run;
+
+type Waiting = RefCell<VecDeque<oneshot::Sender<()>>>;
+
+thread_local! {
+    /// Owned by the task that serves it, which ends when it is empty.
+    static WAITING: RefCell<Weak<Waiting>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Waits until the caller may render its next slice. Callers take turns, and other tasks run between them.
+pub async fn slice_turn() {
+    let (sender, turn) = oneshot::channel();
+    match WAITING.with_borrow(Weak::upgrade) {
+        Some(waiting) => waiting.borrow_mut().push_back(sender),
+        None => {
+            let waiting = Rc::new(RefCell::new(VecDeque::from([sender])));
+            WAITING.set(Rc::downgrade(&waiting));
+            // A task of its own, so that a caller that is no longer polled holds up no other.
+            glommio::spawn_local(serve(waiting)).detach();
+        }
+    }
+    // The sender is dropped only with the executor.
+    let _ = turn.await;
+}
+
+async fn serve(waiting: Rc<Waiting>) {
+    loop {
+        let_others_run().await;
+        let Some(next) = waiting.borrow_mut().pop_front() else {
+            return;
+        };
+        // The caller may have gone.
+        let _ = next.send(());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_lite::future::poll_once;
+    use glommio::LocalExecutor;
+
+    use super::*;
+
+    #[test]
+    fn other_tasks_run_after_each_slice_however_many_results_are_rendered() {
+        LocalExecutor::default().run(async {
+            let mut forgotten = Box::pin(slice_turn());
+            assert!(poll_once(&mut forgotten).await.is_none());
+            let slices = Rc::new(Cell::new(0));
+            for _ in 0..50 {
+                let slices = Rc::clone(&slices);
+                let render = async move {
+                    for _ in 0..4 {
+                        slice_turn().await;
+                        slices.set(slices.get() + 1);
+                    }
+                };
+                glommio::spawn_local(render).detach();
+            }
+            while slices.get() < 200 {
+                let before = slices.get();
+                let_others_run().await;
+                assert!(slices.get() - before <= 2);
+            }
+        });
+    }
+}
