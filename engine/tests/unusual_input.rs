@@ -1,10 +1,11 @@
-//! Tests of names that no ordinary path can hold, and of files in the data directory that an editor has saved.
+//! Tests of names that no ordinary path can hold, and of files that an editor has saved.
 
 use std::fs;
 
 use serde_json::{Value, json};
 
 use crate::{
+    cli_support::{curia, finish},
     cluster::{acl, check, group::Group, server::Server, wait_for},
     cluster_clients::client,
 };
@@ -115,5 +116,35 @@ fn the_node_id_file_may_be_saved_on_windows() {
         group.start_all();
         let own = wait_for("the agent", || group[0].document("/v1/agent/self"));
         assert_eq!(own["Config"]["NodeID"], ID);
+    }
+}
+
+#[test]
+fn certificates_and_keys_may_be_saved_on_windows() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |args: &[&str]| {
+        let mut command = curia(args);
+        command.current_dir(&folder);
+        let outcome = finish(command, "");
+        assert_eq!(outcome.code, Some(0), "{args:?}: {}", outcome.err);
+    };
+    run(&["tls", "ca", "create"]);
+    run(&["tls", "cert", "create", "-server"]);
+    let path = |name: &str| folder.path().join(name);
+    let config = json!({
+        "data_dir": "data", "bind_addr": "127.0.0.1", "ca_file": "ca", "cert_file": "cert", "key_file": "key",
+    });
+    fs::write(path("agent.json"), config.to_string()).unwrap();
+    for encoding in 0..2 {
+        for (from, to) in [
+            ("consul-agent-ca.pem", "ca"),
+            ("dc1-server-consul-0.pem", "cert"),
+            ("dc1-server-consul-0-key.pem", "key"),
+        ] {
+            let text = fs::read_to_string(path(from)).unwrap();
+            let saved = saved_on_windows(&text.replace('\n', "\r\n"));
+            fs::write(path(to), &saved[encoding]).unwrap();
+        }
+        run(&["validate", "agent.json"]);
     }
 }

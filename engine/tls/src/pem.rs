@@ -45,12 +45,11 @@ fn wrong(path: &Path, why: impl fmt::Display) -> FileError {
     }
 }
 
+/// The text of a PEM file. PEM is ASCII, so byte-order marks and the zero bytes of UTF-16 are dropped.
 fn read(file: &Path) -> Result<Vec<u8>, FileError> {
-    let text = fs::read(file).map_err(|error| wrong(file, error))?;
-    Ok(text
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&text)
-        .to_vec())
+    let mut text = fs::read(file).map_err(|error| wrong(file, error))?;
+    text.retain(|byte| matches!(byte, 1..=0x7f));
+    Ok(text)
 }
 
 fn pem_fault(error: &pem::Error) -> &'static str {
