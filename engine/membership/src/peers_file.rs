@@ -5,7 +5,7 @@
 
 use core::net::{IpAddr, SocketAddr};
 
-use curia_syntax::hints::json_error;
+use curia_syntax::{encoding::decode, hints::json_error};
 use serde::Serialize;
 use serde_json::Value;
 use wire::{Member, PeerSet, Uuid};
@@ -34,7 +34,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Listed>, String> {
 }
 
 fn entries(bytes: &[u8]) -> Result<Vec<Listed>, String> {
-    let text = text(bytes).ok_or("the file is not UTF-8: save it in that encoding")?;
+    let text = decode(bytes)?;
     let document: Value = serde_json::from_str(&text).map_err(|it| json_error(&text, &it))?;
     let mut fields = document.as_object().into_iter().flatten();
     let servers = fields.find(|(key, _)| key.eq_ignore_ascii_case("servers"));
@@ -43,20 +43,6 @@ fn entries(bytes: &[u8]) -> Result<Vec<Listed>, String> {
     numbered
         .map(|(no, value)| entry(value).map_err(|why| format!("entry {no}: {why}")))
         .collect()
-}
-
-/// The text in the encoding that its byte-order mark names.
-fn text(bytes: &[u8]) -> Option<String> {
-    let utf16 = |rest: &[u8], order: fn([u8; 2]) -> u16| {
-        let units = rest.as_chunks().0.iter().map(|pair| order(*pair));
-        char::decode_utf16(units).map(Result::ok).collect()
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ if bytes.contains(&0) => None,
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest).ok().map(str::to_owned),
-    }
 }
 
 fn entry(value: &Value) -> Result<Listed, String> {
