@@ -136,20 +136,21 @@ pub mod log {
 #[doc(hidden)]
 pub mod server {
     pub use curia_config as config;
+    pub use curia_datapath::{
+        reply::admission,
+        rpc::slots::{CLIENTS_MAX, PEER_CONNECTIONS_MAX, STRANGERS_MAX},
+    };
     pub use curia_definitions::config_entry as entries;
     pub use curia_gateway as gateway;
     pub use curia_gateway::metrics as meters;
     pub use curia_runtime::{accept::Acceptor, affinity as processors, monitor, stream::Stream};
-    pub use curia_server::{
-        CLIENTS_MAX, PEER_CONNECTIONS_MAX, STRANGERS_MAX, Signals, StopSignal, reply::admission,
-        run_agent,
-    };
+    pub use curia_server::{Signals, StopSignal, run_agent};
     pub use curia_syntax::suggest as nearest;
     pub mod agent {
         pub use curia_agent::{service, sync};
         pub use curia_registry::{configured, events, local, request, tokens};
         pub mod calls {
-            pub use curia_server::{
+            pub use curia_datapath::{
                 routing::agent_rpc::AgentRpc as Calls,
                 transport::cross_core::AgentMessage as AgentParcel,
             };

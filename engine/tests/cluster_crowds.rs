@@ -5,7 +5,7 @@ use std::{
     net::{Shutdown, TcpListener, TcpStream},
 };
 
-use curia_server::{CLIENTS_MAX, STRANGERS_MAX};
+use curia_datapath::rpc::slots::{CLIENTS_MAX, STRANGERS_MAX};
 use wire::{FailureKind, FrameKind, Index, Query, QueryBody, ReadMode, Reply, ReplyBody, Role};
 
 use crate::cluster::{

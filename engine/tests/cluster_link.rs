@@ -6,15 +6,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_datapath::transport::{
+    greeter::{Greeter, SharedDirectory},
+    link::dial,
+};
 use curia_fsm::{catalog::RegisterRequest, records::RecordOp};
 use curia_link::{Link, LinkError, LinkRequest, STREAMS_MAX, open};
 use curia_membership::{Details, Directory, Greeting, LinkDetails, clients::CatalogWrite};
 use curia_query::{AgentQuery, RecordQuery};
 use curia_runtime::security::Security;
-use curia_server::transport::{
-    greeter::{Greeter, SharedDirectory},
-    link::dial,
-};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use http::Method;
 use serde_json::json;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use curia_server::reply::native::{BACKLOG_BYTES_MAX, BACKLOG_PAUSE_BYTES};
+use curia_datapath::reply::native::{BACKLOG_BYTES_MAX, BACKLOG_PAUSE_BYTES};
 use serde_json::{Value, json};
 use wire::{
     Command, FailureKind, Frame, FrameKind, Index, KvCommand, KvVerb, Query, QueryBody, ReadMode,

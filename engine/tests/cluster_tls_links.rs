@@ -3,13 +3,13 @@
 use std::{net::Ipv4Addr, rc::Rc};
 
 use bytes::Bytes;
-use curia_link::{LinkRequest, open};
-use curia_membership::{Directory, LinkDetails};
-use curia_runtime::security::Security;
-use curia_server::transport::{
+use curia_datapath::transport::{
     greeter::{Greeter, SharedDirectory},
     link::dial,
 };
+use curia_link::{LinkRequest, open};
+use curia_membership::{Directory, LinkDetails};
+use curia_runtime::security::Security;
 use serde_json::{Value, json};
 use wire::Hello;
 

@@ -9,10 +9,11 @@ use std::{
 
 /// The top-level modules of the crates that are grouped into folders, from bottom to top. A module
 /// imports only from those before it. Between crates, Cargo enforces the order.
-const MODULE_ORDER: [(&str, &str); 3] = [
+const MODULE_ORDER: [(&str, &str); 4] = [
+    ("datapath", "reply transport driver routing rpc"),
     (
         "server",
-        "reply transport driver routing wan rpc startup leader watch_handlers reload signals executor start",
+        "wan link_routes startup leader watch_handlers reload signals executor start",
     ),
     (
         "http",

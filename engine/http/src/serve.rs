@@ -26,7 +26,7 @@ use curia_gateway::{
     metrics::Counted,
     route_table::{ROUTES, TIMED_ROUTES},
 };
-use curia_link::{Links, explain_refusal, wan::Wan};
+use curia_link::{Links, LocalFuture, explain_refusal, wan::Wan};
 use curia_runtime::stream::{Detached, Stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -97,6 +97,7 @@ impl<G: Gateway> HttpService<G> {
             gzip: Gzip::default(),
             date: Default::default(),
             acl_memo: Default::default(),
+            other_routes: other_routes::<G>,
             upstream: Default::default(),
             wan: Default::default(),
         }))
@@ -255,6 +256,8 @@ async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Opti
             let (parts, body) = request.into_parts();
             respond(context.clone(), link.clone(), parts, body)
         });
+        // hyper's own limit is the same. Setting it would move two arrays to the heap for each request.
+        const _: () = assert!(HEADERS_MAX == 100);
         let mut served = http1::Builder::new()
             .title_case_headers(true)
             .auto_date_header(false)
@@ -262,7 +265,6 @@ async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Opti
             .half_close(true)
             .max_buf_size(BUFFER_BYTES_MAX)
             .max_header_size(HEADER_BYTES_MAX)
-            .max_headers(HEADERS_MAX)
             .header_read_timeout(None)
             .serve_connection(HyperIo(link.clone()), service);
         let ended = poll_fn(|cx| match Pin::new(&mut served).poll(cx) {
@@ -432,24 +434,44 @@ pub(crate) async fn answer<G: Gateway>(
         let relay = forward::relay(context, servers, link, parts, body, admitted);
         return Box::pin(relay).await;
     }
-    // A connection keeps room for the largest of these as long as it lives: the rare and the large
-    // are in boxes.
     match route {
         Route::Kv(key) => kv::answer(context, link, parts, body, admitted, key).await,
-        Route::Txn => Box::pin(txn::answer(context, link, parts, body, admitted)).await,
-        Route::Family(family, rest) => {
-            let route = (family, &*rest, served);
-            Box::pin(dispatch::answer(
-                context, link, parts, body, admitted, route,
-            ))
+        route => {
+            (context.other_routes)(context, link, parts, body, admitted, (route, served)).await
+        }
+    }
+}
+
+/// Answers every route but those of keys. Each future is boxed, so that none keeps room for another.
+fn other_routes<'a, G: Gateway>(
+    context: &'a Context<G>,
+    link: &'a Rc<Connection>,
+    parts: &'a Parts,
+    body: &'a mut Upload,
+    admitted: &'a mut Option<Admitted>,
+    (route, served): (Route<'a>, Option<usize>),
+) -> LocalFuture<'a, Result<Reply<G::Rows>, HttpError>> {
+    match route {
+        Route::Txn => Box::pin(txn::answer(context, link, parts, body, admitted)),
+        Route::Family(family, rest) => Box::pin(async move {
+            dispatch::answer(
+                context,
+                link,
+                parts,
+                body,
+                admitted,
+                (family, &rest, served),
+            )
             .await
-        }
-        Route::Fixed(endpoint) => Box::pin(fixed(context, parts, admitted, endpoint)).await,
-        Route::Ui(rest) => ui::answer(context.rules.borrow().ui, &rest, &parts.headers),
-        Route::Root if context.rules.borrow().ui && ui::is_from_browser(&parts.headers) => {
-            Ok(ui::redirect())
-        }
-        route => other(method, route, &parts.uri),
+        }),
+        Route::Fixed(endpoint) => Box::pin(fixed(context, parts, admitted, endpoint)),
+        route => Box::pin(std::future::ready(match route {
+            Route::Ui(rest) => ui::answer(context.rules.borrow().ui, &rest, &parts.headers),
+            Route::Root if context.rules.borrow().ui && ui::is_from_browser(&parts.headers) => {
+                Ok(ui::redirect())
+            }
+            route => other(&parts.method, route, &parts.uri),
+        })),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! HTTP/2 multiplexes, streams, flow-controls and cancels the requests, and the server answers them with its
 //! ordinary endpoints. So a request is authorized and filtered where it is answered, and its sender needs no
-//! trust. `curia_server::transport::link::dial` opens a link, and `HttpService::serve_link` is its other end.
+//! trust. `curia_datapath::transport::link::dial` opens a link, and `HttpService::serve_link` is its other end.
 //!
 //! - [`Link::send`] sends one request on one link.
 //! - [`exchange`] sends it on the current one of a set of [`Links`], and again on the next where that is safe.

@@ -60,7 +60,7 @@ impl WorkerThread {
             let lane = self.start()?;
             *self.thread.borrow_mut() = Some(lane);
         }
-        let (give, taken) = channel();
+        let (give, mut taken) = oneshot::channel();
         let (tell, told) = oneshot::channel();
         let job: Job = Box::new(move || {
             // The caller may be gone.
@@ -71,7 +71,7 @@ impl WorkerThread {
         }
         self.waiting.borrow_mut().push_back(tell);
         told.await.map_err(|_| ended())?;
-        taken.recv().map_err(|_| ended())
+        taken.try_recv().ok().flatten().ok_or_else(ended)
     }
 
     fn start(self: &Rc<Self>) -> io::Result<Lane> {

@@ -22,6 +22,21 @@ use curia_agent::{anti_entropy::AntiEntropy, service::Agent, sync::OwnNode};
 use curia_cluster::{bootstrap::Own, departure::Departure, identity::DataDir};
 use curia_config::{AgentConfig, BootstrapMode, changes::InForce};
 use curia_consensus::Configuration;
+use curia_datapath::{
+    driver::{event_loop, event_loop::EventLoop, status::StatusCache},
+    reply::admission::{Admission, AdmissionLimits},
+    routing::{agent_rpc::AgentRpc, router::Router},
+    rpc::{
+        dispatch::Serving,
+        listener::{Phase, RpcListener},
+    },
+    transport::{
+        connection_limit::Clients,
+        cross_core::{ChannelEnds, CoreChannels, CoreMessage, Inbound},
+        greeter::Greeter,
+        peers::{LinkEvent, PeerPool},
+    },
+};
 use curia_gateway::{ServerInfo, metrics::Counted};
 use curia_http::HttpService;
 use curia_io::{Interest, Readiness};
@@ -31,7 +46,6 @@ use curia_registry::{configured::Configured, events::UserEvent};
 use curia_runtime::latch::Latch;
 use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
-    cancellation::Cancels,
     dial, reactor,
     security::Security,
 };
@@ -43,15 +57,9 @@ use socket2::Socket;
 use wire::{FrameKind, Hello, Member, PeerSet, ShardId, limits};
 
 use crate::{
-    driver::{event_loop, event_loop::EventLoop, status::StatusCache},
     leader::{acl, config_entries},
+    link_routes::InternalRoutes,
     reload::Reload,
-    reply::admission::{Admission, AdmissionLimits},
-    routing::{agent_rpc::AgentRpc, router::Router},
-    rpc::{
-        dispatch::Serving,
-        listener::{Phase, RpcListener},
-    },
     signals::Signals,
     startup::{
         bootstrap::BootstrapState,
@@ -59,12 +67,6 @@ use crate::{
         discovery, host,
         recover::{ExecutorSpec, Opened, RepairTransport, image_config, profile, tick},
         systemd,
-    },
-    transport::{
-        connection_limit::Clients,
-        cross_core::{ChannelEnds, CoreChannels, CoreMessage, Inbound},
-        greeter::Greeter,
-        peers::{LinkEvent, PeerPool},
     },
     wan::{probes::Prober, replication},
 };
@@ -127,8 +129,6 @@ pub struct Executor {
     cluster: RefCell<Option<PeerSet>>,
     /// The config entries that the configuration in force names.
     entries: Rc<RefCell<Vec<ConfigEntry>>>,
-    /// Blocking queries of other executors, by requester and request id.
-    waiting: Cancels<(u16, u64)>,
     stopping: Latch,
     /// Only on a client agent.
     connector: OnceCell<Connector>,
@@ -192,7 +192,6 @@ impl Executor {
             prober,
             bootstrap_state,
             cluster: RefCell::default(),
-            waiting: Cancels::default(),
             stopping: Latch::default(),
             connector: OnceCell::new(),
             failure: RefCell::default(),
@@ -399,7 +398,12 @@ impl Executor {
                 admission: Admission::new(AdmissionLimits::default()),
                 acl_resolver: self.service.acl_resolver(),
                 service: self.service.clone(),
-                prober: Rc::clone(&self.prober),
+                link_routes: Rc::new(InternalRoutes {
+                    router: self.router.clone(),
+                    service: self.service.clone(),
+                    acl_resolver: self.service.acl_resolver(),
+                    prober: Rc::clone(&self.prober),
+                }),
             }));
             if self.config.acl.enabled {
                 self.keep_acl();
@@ -416,7 +420,7 @@ impl Executor {
         event_loop::run(
             Rc::clone(&self.event_loop),
             core,
-            devices,
+            Box::new(devices),
             tick(&self.config),
             &self.place.path,
         )
@@ -602,21 +606,11 @@ impl Executor {
                 shard,
                 payload,
                 waits,
-            } => {
-                let answer = self.router.serve_call(from, id, kind, shard, payload);
-                // A requester's request ids are distinct.
-                match waits.then(|| self.waiting.enter((from, id))).flatten() {
-                    Some(entered) => glommio::spawn_local(entered.or_cancelled(answer)).detach(),
-                    None => glommio::spawn_local(answer).detach(),
-                };
-            }
+            } => self
+                .router
+                .serve_call(from, id, kind, shard, payload, waits),
             CoreMessage::Reply { id, reply } => self.core_channels.answered(id, reply),
-            CoreMessage::Credit { from, id, pieces } => {
-                self.core_channels.windows.credit((from, id), pieces);
-                if pieces == 0 {
-                    self.waiting.cancel(&(from, id));
-                }
-            }
+            CoreMessage::Credit { from, id, pieces } => self.router.credit(from, id, pieces),
             CoreMessage::Event(event) => self.event_loop.post(*event),
             CoreMessage::Serve(system) => {
                 self.router.set_shards(system.shards);

@@ -26,6 +26,13 @@ use curia_cluster::{
 use curia_config::{
     AgentConfig, BootstrapMode, DataDir as WhereData, HttpAddress, changes::Source,
 };
+use curia_datapath::{
+    driver::status::StatusCache,
+    transport::{
+        cross_core::{ChannelEnds, mesh},
+        greeter::SharedDirectory,
+    },
+};
 use curia_http::{
     UnixSocketFile, bind_after_others, bind_after_predecessor, listen_after_predecessor,
 };
@@ -37,7 +44,6 @@ use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
 use rustix::process::{Resource, getrlimit};
 
 use crate::{
-    driver::status::StatusCache,
     executor::{Executor, Listeners, dns::listen_for_dns},
     reload::Reload,
     signals::Signals,
@@ -45,10 +51,6 @@ use crate::{
         cluster_key, host, https,
         outage::apply_peers_file,
         recover::{ExecutorSpec, in_dir},
-    },
-    transport::{
-        cross_core::{ChannelEnds, mesh},
-        greeter::SharedDirectory,
     },
     wan::pool_file,
     watch_handlers::Watches,

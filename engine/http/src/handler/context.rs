@@ -7,7 +7,7 @@ use std::{
 
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{AnswerBody, Gateway, ServerInfo, metrics::Meter};
-use curia_link::wan::Wan;
+use curia_link::{LocalFuture, wan::Wan};
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
@@ -15,15 +15,31 @@ use super::{acl_memo::AclMemo, forward::Destination};
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
-    connection::{admission::Load, timeouts::Connections},
+    connection::{
+        admission::{Admitted, Load},
+        socket::Connection,
+        timeouts::Connections,
+    },
     error::HttpError,
     request::{
+        body::Upload,
         params::{Freshness, Params},
-        path::Endpoint,
+        path::{Endpoint, Route},
         reads,
     },
-    response::{date::Date, gzip::Gzip, json::Style, streams::Stopping},
+    response::{date::Date, gzip::Gzip, json::Style, reply::Reply, streams::Stopping},
 };
+
+/// The handler of a request with its route and that route's place in the route table.
+pub(crate) type RouteHandler<G> =
+    for<'a> fn(
+        &'a Context<G>,
+        &'a Rc<Connection>,
+        &'a Parts,
+        &'a mut Upload,
+        &'a mut Option<Admitted>,
+        (Route<'a>, Option<usize>),
+    ) -> LocalFuture<'a, Result<Reply<<G as Gateway>::Rows>, HttpError>>;
 
 /// What the handlers of one executor share.
 pub(crate) struct Context<G: Gateway> {
@@ -42,6 +58,9 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) gzip: Gzip,
     pub(crate) date: Date,
     pub(crate) acl_memo: AclMemo,
+    /// Answers every route but those of keys. Behind a pointer, these endpoints are compiled in the crate that
+    /// creates the service, which is optimised for size, and not in the one that serves connections.
+    pub(crate) other_routes: RouteHandler<G>,
     /// On a client agent: the servers that answer all requests except local ones.
     pub(crate) upstream: OnceCell<Destination>,
     /// On a server: the other datacenters.

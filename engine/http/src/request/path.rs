@@ -205,8 +205,10 @@ fn printable(path: &[u8]) -> bool {
 /// Go's `cleanPath`: `None` when the path is clean, otherwise what it should have been.
 fn clean(path: &str) -> Option<String> {
     let bytes = path.as_bytes();
-    let dirty =
-        bytes.first() != Some(&b'/') || bytes.windows(2).any(|pair| pair == b"//" || pair == b"/.");
+    let dirty = bytes.first() != Some(&b'/')
+        || bytes
+            .windows(2)
+            .any(|pair| matches!(pair, [b'/', b'/' | b'.']));
     if !dirty {
         return None;
     }

@@ -10,6 +10,10 @@ use std::{
 
 use curia_agent::service::Agent;
 use curia_config::{GOSSIP_PORT, SERVER_PORT};
+use curia_datapath::routing::{
+    token_refresh,
+    upstream::{Upstream, acl_mode},
+};
 use curia_gateway::JoinError;
 use curia_io::{Dir, replace_file};
 use curia_link::LocalFuture;
@@ -24,17 +28,11 @@ use futures_lite::FutureExt;
 use glommio::timer::sleep;
 
 use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK, STOP_PATIENCE};
-use crate::{
-    routing::{
-        token_refresh,
-        upstream::{Upstream, acl_mode},
-    },
-    startup::{
-        connector::{Connector, LocalAgent},
-        discovery::with_port,
-        retry_join::{seed, seeds},
-        server_search::ServerSearch,
-    },
+use crate::startup::{
+    connector::{Connector, LocalAgent},
+    discovery::with_port,
+    retry_join::{seed, seeds},
+    server_search::ServerSearch,
 };
 
 /// How long a leaving client waits for its deregistration.

@@ -7,6 +7,13 @@
 use std::{rc::Rc, time::Duration};
 
 use curia_config::{AgentConfig, http_limits::HttpLimits};
+use curia_datapath::{
+    routing::http::serve_connection,
+    transport::{
+        connection_limit::{ClientTicket, TooMany},
+        cross_core::CoreMessage,
+    },
+};
 use curia_runtime::{
     cpu_usage::{Sample, Usage},
     stream::{Detached, Stream},
@@ -15,10 +22,6 @@ use glommio::timer::sleep;
 use socket2::Socket;
 
 use super::Executor;
-use crate::transport::{
-    connection_limit::{ClientTicket, TooMany},
-    cross_core::CoreMessage,
-};
 
 /// Connections that the first executor keeps regardless of load. Further ones are distributed, because the
 /// limits on waiting requests are per executor.
@@ -101,7 +104,7 @@ impl Executor {
     pub(super) fn serve_http(self: &Rc<Self>, connection: Detached, ticket: Option<ClientTicket>) {
         match connection.attach() {
             Ok(stream) => {
-                let (executor, served) = (Rc::clone(self), self.service.serve_connection(stream));
+                let (executor, served) = (Rc::clone(self), serve_connection(&self.service, stream));
                 glommio::spawn_local(async move {
                     if let Some(shed) = served.await {
                         executor.pass_on(1, shed, ticket);

@@ -7,6 +7,10 @@ use std::{
 };
 
 use curia_cluster::{departure::Departure, identity::DataDir};
+use curia_datapath::{
+    routing::router::{Control, Pending},
+    transport::{cross_core::CoreMessage, greeter::Greeted},
+};
 use curia_gateway::{Gateway, JoinError};
 use curia_membership::{
     Greeting,
@@ -17,15 +21,11 @@ use glommio::{io::BufferedFile, timer::sleep};
 use wire::{Failure, FailureKind, PeerSet, Role, ShardId};
 
 use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK};
-use crate::{
-    routing::router::{Control, Pending},
-    startup::{
-        bootstrap::find_cluster,
-        discovery::{ask_to_join, contact, with_port},
-        recover::create_logs,
-        systemd,
-    },
-    transport::{cross_core::CoreMessage, greeter::Greeted},
+use crate::startup::{
+    bootstrap::find_cluster,
+    discovery::{ask_to_join, contact, with_port},
+    recover::create_logs,
+    systemd,
 };
 
 /// How long a stopping server waits for its shards to hand over leadership, at most.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, builtin_policy};
 use curia_config::acl::AclOptions;
+use curia_datapath::routing::router::Router;
 use curia_fsm::{
     acl::{Bootstrap, PolicySet, TokenDelete, TokenSet},
     records::RecordOp,
@@ -23,8 +24,6 @@ use curia_query::{AclQuery, RecordQuery, acl::Duties};
 use curia_state::records::{AclPolicy, AclToken};
 use glommio::timer::sleep;
 use wire::ReadMode;
-
-use crate::routing::router::Router;
 
 /// Between two looks until everything is there: a server serves within a second of its start.
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);

@@ -6,6 +6,7 @@
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
+use curia_datapath::routing::router::Router;
 use curia_fsm::{
     config::{ConfigRequest, ConfigVerb},
     records::RecordOp,
@@ -17,8 +18,6 @@ use curia_state::records::ConfigEntry;
 use glommio::timer::sleep;
 use serde_json::Value;
 use wire::{Failure, FailureKind, ReadMode};
-
-use crate::routing::router::Router;
 
 /// Between two looks while this server does not lead or some are missing.
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);

@@ -17,6 +17,11 @@ use curia_cluster::{
     identity::random_uuid,
 };
 use curia_config::AgentConfig;
+use curia_datapath::{
+    driver::status::StatusCache,
+    rpc::listener::BootstrapHandler,
+    transport::greeter::{Greeted, Greeter},
+};
 use curia_membership::Greeting;
 use curia_runtime::{
     clock::boottime_ns,
@@ -30,11 +35,6 @@ use wire::{Bootstrap, BootstrapAnswer, FrameKind, Hello, Member, PeerSet, Role};
 use super::{
     discovery::{ask_to_join, probe},
     retry_join::{Seed, look_up, seed, seeds},
-};
-use crate::{
-    driver::status::StatusCache,
-    rpc::listener::BootstrapHandler,
-    transport::greeter::{Greeted, Greeter},
 };
 
 /// Between two rounds of probing.

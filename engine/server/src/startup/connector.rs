@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_datapath::{routing::upstream::Upstream, transport::lines::Lines};
 use curia_io::random::random_u64;
 use curia_link::{Link, LinkBody, LinkRequest, LocalFuture, open};
 use curia_membership::clients::{
@@ -31,7 +32,6 @@ use super::{
     retry_join::Seed,
     server_search::{Dialled, ServerSearch},
 };
-use crate::{routing::upstream::Upstream, transport::lines::Lines};
 
 /// First and longest pause between two searches for a server.
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -4,6 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use bytes::BytesMut;
 use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
+use curia_datapath::transport::greeter::{Greeted, Greeter};
 use curia_membership::Greeting;
 use curia_membership::operator::Operation;
 use curia_runtime::dial::{DIAL_TIMEOUT, DialError, frame, next_frame};
@@ -12,7 +13,6 @@ use glommio::timer::sleep;
 use wire::{FLAG_OPERATION, Frame, FrameKind, PeerSet, Reply, ReplyBody, Role};
 
 use super::retry_join::{look_up, seed, seeds};
-use crate::transport::greeter::{Greeted, Greeter};
 
 /// Added to the error for an address to join at which nothing listens.
 pub const ONLY_SERVERS: &str = "only servers can be joined, not client agents";

@@ -11,6 +11,10 @@ use std::{
 use curia_cluster::identity::{Identity, log_path};
 use curia_config::{AgentConfig, options::MaintenanceOptions};
 use curia_consensus::LEASE_TICK_NS_MAX;
+use curia_datapath::{
+    driver::{devices::RealDevices, disk_space::DiskSpace, event_loop::EventLoop},
+    transport::greeter::SharedDirectory,
+};
 use curia_gateway::rate_limit::Buckets;
 use curia_io::{BackgroundLane, Dir, Disk, LogRing, RingOptions, private, random::random_u64};
 use curia_link::wan::WanState;
@@ -29,11 +33,6 @@ use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{PeerSet, ServerId, ShardId};
-
-use crate::{
-    driver::{devices::RealDevices, disk_space::DiskSpace, event_loop::EventLoop},
-    transport::greeter::SharedDirectory,
-};
 
 /// Length of a raft tick with multiplier 1, the longest that a lease is counted in.
 const TICK: Duration = Duration::from_nanos(LEASE_TICK_NS_MAX);

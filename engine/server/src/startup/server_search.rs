@@ -7,6 +7,7 @@
 use std::{cell::RefCell, net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use curia_datapath::transport::{greeter::Greeter, link::dial};
 use curia_io::random::random_u64;
 use curia_link::{Link, LinkRequest, open};
 use curia_membership::{
@@ -22,7 +23,6 @@ use super::{
     discovery::ONLY_SERVERS,
     retry_join::{Seed, look_up},
 };
-use crate::transport::{greeter::Greeter, link::dial};
 
 /// Between the dials of two candidates.
 const DIAL_DELAY: Duration = Duration::from_millis(200);

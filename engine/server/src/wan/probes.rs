@@ -14,6 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_config::{SERVER_PORT, wan::WAN_GOSSIP_PORT};
+use curia_datapath::transport::{greeter::Greeter, link::dial};
 use curia_link::{
     Link, LinkRequest, LocalFuture,
     wan::{PROBE_INTERVAL, PROBE_TIMEOUT, WanControl, WanState, parse, within},
@@ -27,7 +28,6 @@ use glommio::timer::sleep;
 use wire::{Failure, FailureKind, Hello, limits};
 
 use super::pool_file;
-use crate::transport::{greeter::Greeter, link::dial};
 
 /// The internal route that takes a [`WanReport`] and returns one.
 pub(super) const PROBE_ROUTE: &str = "wan/probe";

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use curia_datapath::routing::router::Router;
 use curia_fsm::replication::{Kind, Replication, Source, plan};
 use curia_gateway::{Gateway, auth::AccessState};
 use curia_link::wan::{ReplicationStatus, Wan};
@@ -18,8 +19,6 @@ use curia_runtime::log_throttle::LogThrottle;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{Failure, FailureKind, ReadMode};
-
-use crate::routing::router::Router;
 
 /// Between two checks of leadership and of the source, and the least time between two rounds of a kind.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -7,6 +7,7 @@ use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
+use curia_datapath::routing::router::Router;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
     Gateway,
@@ -34,7 +35,6 @@ use serde_json::{Value, value::RawValue};
 use wire::{Failure, FailureKind, Index, ReadMode, Wait, limits};
 
 use super::probes::{PROBE_ROUTE, Prober};
-use crate::routing::router::Router;
 
 /// How long a request for objects waits for a change.
 const OBJECTS_WAIT: Duration = Duration::from_secs(60);

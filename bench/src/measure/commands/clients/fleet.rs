@@ -14,20 +14,20 @@ use std::{
     time::Duration,
 };
 
+use curia_datapath::{
+    routing::upstream::Upstream,
+    transport::greeter::{Greeter, SharedDirectory},
+};
 use curia_membership::{
     Directory, LinkDetails,
     clients::{KnownServers, advice::AclMode},
 };
 use curia_registry::tokens::Tokens;
 use curia_runtime::{security::Security, startup_watchdog::StartupWatchdog};
-use curia_server::{
-    routing::upstream::Upstream,
-    startup::{
-        connector::{Connector, LocalAgent},
-        retry_join::seed,
-        server_search::ServerSearch,
-    },
-    transport::greeter::{Greeter, SharedDirectory},
+use curia_server::startup::{
+    connector::{Connector, LocalAgent},
+    retry_join::seed,
+    server_search::ServerSearch,
 };
 use curia_state::records::Node;
 use glommio::{LocalExecutorBuilder, timer::sleep};

@@ -13,6 +13,7 @@ use curia_gateway::{
     flow_control::{Window, Windows, may_be_long},
 };
 use curia_http::HttpService;
+use curia_link::LinkRoutes;
 use curia_query::RecordQuery;
 use curia_runtime::{
     cancellation::{Cancels, Entered},
@@ -37,7 +38,6 @@ use crate::{
         operations::{is_for_router, operation},
         router::Router,
     },
-    wan::probes::Prober,
 };
 
 /// Between two checks whether a client's requests in flight have become fewer.
@@ -313,6 +313,6 @@ pub struct Serving {
     pub acl_resolver: Option<Rc<AclResolver>>,
     /// The HTTP service, whose limits hold for native clients too.
     pub service: HttpService<Router>,
-    /// Answers the probes of other datacenters.
-    pub(crate) prober: Rc<Prober>,
+    /// Answers the internal routes of links.
+    pub link_routes: Rc<dyn LinkRoutes>,
 }

@@ -1,6 +1,6 @@
 //! A client agent's way to the servers: its current link, and what it knows of the cluster.
 //!
-//! [`Connector`](crate::startup::connector::Connector) keeps the link. Requests wait for one during a move, and
+//! `curia_server`'s `Connector` keeps the link. Requests wait for one during a move, and
 //! fail at once when there has been none for the hold time.
 
 use std::{
@@ -29,7 +29,7 @@ use crate::reply::rows::Rows;
 const NO_SERVERS: &str = "No known Consul servers";
 
 /// The mode of an agent with these options.
-pub(crate) fn acl_mode(options: &AclOptions) -> AclMode {
+pub fn acl_mode(options: &AclOptions) -> AclMode {
     match options.default_policy {
         _ if !options.enabled => AclMode::Disabled,
         DefaultPolicy::Allow => AclMode::Allow,
@@ -80,7 +80,7 @@ impl Upstream {
     }
 
     /// Whether this agent has a server, has lost it, or has had none yet.
-    pub(crate) fn state(&self) -> AccessState {
+    pub fn state(&self) -> AccessState {
         match &*self.link.borrow() {
             Some(_) => AccessState::ClientAttached,
             None if self.cluster(|it| it.servers.is_empty()) => AccessState::ClientRestarted,
@@ -99,36 +99,36 @@ impl Upstream {
     }
 
     /// Replaces the link, and returns the previous one, retired.
-    pub(crate) fn set_link(&self, link: Option<Link>) -> Option<Link> {
+    pub fn set_link(&self, link: Option<Link>) -> Option<Link> {
         let lost_at = self.lost_at.get().unwrap_or_else(Instant::now);
         self.lost_at.set(link.is_none().then_some(lost_at));
         self.set_standing(Standing::Pending);
         self.link.replace(link).inspect(Link::retire)
     }
 
-    pub(crate) fn set_problem(&self, problem: String) {
+    pub fn set_problem(&self, problem: String) {
         self.problem.replace(problem);
     }
 
-    pub(crate) fn set_cluster(&self, cluster: ClusterNews) {
+    pub fn set_cluster(&self, cluster: ClusterNews) {
         self.cluster.replace(cluster);
         self.changed.take().set();
     }
 
-    pub(crate) fn set_standing(&self, standing: Standing) {
+    pub fn set_standing(&self, standing: Standing) {
         self.standing.replace(standing);
         self.changed.take().set();
     }
 
     /// Ends all reads and refuses further requests. Writes in flight still get their responses.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.set_link(None);
         self.set_problem("this agent is shutting down".to_owned());
         self.lost_at.set(Instant::now().checked_sub(self.hold));
     }
 
     /// Waits for the next change.
-    pub(crate) async fn changed(&self) {
+    pub async fn changed(&self) {
         let changed = self.changed.borrow().wait();
         changed.await;
     }
@@ -169,7 +169,7 @@ impl Upstream {
     }
 
     /// Answers one of the agent's own queries: the rules of a token, or the rows of its node.
-    pub(crate) async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
+    pub async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
         if let QueryBody::Record(question) = &query.body
             && matches!(RecordQuery::decode(question), Ok(RecordQuery::Agent(_)))
         {
@@ -186,11 +186,7 @@ impl Upstream {
     }
 
     /// Writes a registration or deregistration. `tokens` are those of the registrations in it.
-    pub(crate) async fn sync(
-        &self,
-        command: Bytes,
-        mut tokens: Vec<String>,
-    ) -> Result<Written, Failure> {
+    pub async fn sync(&self, command: Bytes, mut tokens: Vec<String>) -> Result<Written, Failure> {
         self.admitted().await?;
         tokens.retain(|token| !self.tokens.must_stay_local(token));
         let own = self.tokens.now();
@@ -207,7 +203,7 @@ impl Upstream {
     }
 
     /// Removes this agent's node from the catalog, which ends its sessions.
-    pub(crate) async fn deregister(&self, node: &str) -> Result<(), Failure> {
+    pub async fn deregister(&self, node: &str) -> Result<(), Failure> {
         let op = RecordOp::Deregister(DeregisterRequest {
             node: node.to_owned(),
             ..DeregisterRequest::default()

@@ -33,6 +33,7 @@ use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},
 };
+use curia_runtime::cancellation::Cancels;
 use curia_shard::{Event, Reply, Request};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
@@ -69,6 +70,8 @@ pub(super) struct Inner {
     pub(super) event_loop: Rc<EventLoop>,
     core_channels: Rc<CoreChannels>,
     calls: Rc<AgentRpc>,
+    /// Blocking queries of other executors, by requester and request id.
+    waiting: Cancels<(u16, u64)>,
     /// 0 until the cluster is known. Where a key belongs is a guess until then, and nothing is
     /// asked of a guessed shard.
     shards: Cell<u16>,
@@ -151,6 +154,7 @@ impl Router {
             event_loop,
             core_channels,
             calls,
+            waiting: Cancels::default(),
             shards: Cell::new(0),
             logs,
             hold,
@@ -166,7 +170,7 @@ impl Router {
     }
 
     /// This server's client agents. Only the first executor has any.
-    pub(crate) fn client_agents(&self) -> &ClientAgents {
+    pub fn client_agents(&self) -> &ClientAgents {
         &self.0.client_agents
     }
 
@@ -194,7 +198,7 @@ impl Router {
     }
 
     /// The connections to the other servers.
-    pub(crate) fn links(&self) -> &PeerPool {
+    pub fn links(&self) -> &PeerPool {
         &self.0.event_loop.links
     }
 
@@ -291,7 +295,8 @@ impl Router {
         kind: FrameKind,
         shard: ShardId,
         payload: Bytes,
-    ) -> impl Future<Output = ()> + use<> {
+        waits: bool,
+    ) {
         let request = match kind {
             FrameKind::Propose => Ok(Request::Write(payload)),
             FrameKind::Event => operation(&payload),
@@ -313,7 +318,7 @@ impl Router {
             window,
         };
         let router = self.clone();
-        async move {
+        let answer = async move {
             match request {
                 Ok(request) => router.relay(shard, request, &sink).await,
                 Err(failure) => {
@@ -321,6 +326,19 @@ impl Router {
                         .await;
                 }
             }
+        };
+        // A requester's request ids are distinct.
+        match waits.then(|| self.0.waiting.enter((from, id))).flatten() {
+            Some(entered) => glommio::spawn_local(entered.or_cancelled(answer)).detach(),
+            None => glommio::spawn_local(answer).detach(),
+        };
+    }
+
+    /// Another executor has taken `pieces` of the answer to its request `id`; with 0 it cancels the request.
+    pub fn credit(&self, from: u16, id: u64, pieces: usize) {
+        self.0.core_channels.windows.credit((from, id), pieces);
+        if pieces == 0 {
+            self.0.waiting.cancel(&(from, id));
         }
     }
 

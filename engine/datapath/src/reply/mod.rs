@@ -1,6 +1,6 @@
 //! Replies to native clients, other executors and other servers, and admission of their requests.
 
 pub mod admission;
-pub(crate) mod forwarded;
+pub mod forwarded;
 pub mod native;
-pub(crate) mod rows;
+pub mod rows;

@@ -1,50 +1,46 @@
-//! Serves a link on the server port, and its internal routes.
+//! The internal routes, which only links serve.
 //!
 //! The caller is never trusted as a peer: each route authorizes it by its token, or by an id that it must know.
 
-use std::{io, rc::Rc};
+mod heartbeat;
+
+use std::rc::Rc;
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
+use curia_datapath::routing::router::Router;
 use curia_fsm::{catalog::RegisterRequest, records, records::RecordOp};
 use curia_gateway::{
     AnswerBody, Gateway,
-    auth::{Principal, check_command},
+    auth::{AclResolver, Principal, check_command},
 };
-use curia_link::{LinkBody, LinkCall, LinkPeer, LinkRoutes, LocalFuture};
+use curia_http::HttpService;
+use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
 use curia_membership::clients::CatalogWrite;
 use curia_query::{AclQuery, AgentQuery, RecordQuery};
-use curia_runtime::{dial::DIAL_TIMEOUT, stream::Stream};
-use futures_lite::{AsyncReadExt, FutureExt};
-use glommio::timer::sleep;
 use http::Method;
 use wire::{Failure, FailureKind, Query, QueryBody, ReadMode, Uuid, Wait, limits};
 
-use super::{dispatch::Serving, heartbeat};
-use crate::{transport::link::START, wan::routes::WanRoutes};
+use crate::wan::{probes::Prober, routes::WanRoutes};
 
 /// Tokens with one write of a client agent: those of a service and of its checks, and the agent's own.
 const SYNC_TOKENS_MAX: usize = 256;
 /// The length of a node id as text.
 const NODE_ID_BYTES: usize = 36;
 
-/// Serves a link whose Hello was accepted, until it closes.
-pub(super) async fn serve(serving: Serving, mut stream: Stream, peer: LinkPeer) -> io::Result<()> {
-    let mut start = [0];
-    let late = async {
-        sleep(DIAL_TIMEOUT).await;
-        Err(io::ErrorKind::TimedOut.into())
-    };
-    stream.read_exact(&mut start).or(late).await?;
-    if start != [START] {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let service = serving.service.clone();
-    service.serve_link(stream, peer, Rc::new(serving)).await;
-    Ok(())
+/// The internal routes of one executor.
+pub struct InternalRoutes {
+    /// The way into the cluster.
+    pub router: Router,
+    /// Validates commands.
+    pub service: HttpService<Router>,
+    /// Absent with ACLs off.
+    pub acl_resolver: Option<Rc<AclResolver>>,
+    /// Answers the probes of other datacenters.
+    pub prober: Rc<Prober>,
 }
 
-impl LinkRoutes for Serving {
+impl LinkRoutes for InternalRoutes {
     fn answer(self: Rc<Self>, call: LinkCall) -> LocalFuture<'static, Result<LinkBody, Failure>> {
         Box::pin(async move {
             // The table of internal routes. Each is boxed, so that none keeps room for another.
@@ -71,18 +67,18 @@ impl LinkRoutes for Serving {
 
 /// Answers whether a restore has created the client's node whose id is the body. It takes no token, because a
 /// client must not show its own to a cluster that it has not accepted.
-async fn restored(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failure> {
+async fn restored(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, Failure> {
     call.admit_as(&Method::GET, "/v1/catalog/nodes")?;
     let id = call.payload(NODE_ID_BYTES).await?;
     let id = Uuid::parse(&String::from_utf8_lossy(&id));
     let id = id.ok_or_else(|| invalid("the body is not a node id"))?;
-    let catalog = serving.router.client_agents().catalog();
+    let catalog = routes.router.client_agents().catalog();
     let is_restored = catalog.get(id).is_some_and(|node| node.is_restored);
     Ok(Bytes::from(is_restored.to_string()).into())
 }
 
 /// Answers one of the queries that an agent needs for itself. The body is an encoded [`Query`].
-async fn query(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failure> {
+async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, Failure> {
     let payload = call.payload(limits::QUESTION_BYTES_MAX).await?;
     let mut query = Query::decode(&payload).map_err(invalid)?;
     query.wait = Wait::default();
@@ -99,23 +95,23 @@ async fn query(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failur
         RecordQuery::Agent(AgentQuery::Node { node }) => {
             call.admit_as(&Method::GET, &format!("/v1/catalog/node/{node}"))?;
             call.admit_as(&Method::GET, &format!("/v1/health/node/{node}"))?;
-            let principal = serving.principal(&call.token).await?;
+            let principal = routes.principal(&call.token).await?;
             principal.must(Resource::Node, node.as_bytes(), Access::Write)?;
         }
         _ => return Err(invalid("a link does not take this query")),
     }
-    let AnswerBody::Document(text) = serving.router.read(query).await?.body else {
+    let AnswerBody::Document(text) = routes.router.read(query).await?.body else {
         return Err(invalid("the query has no JSON result"));
     };
     let mut json = text.whole().await?;
     if let Some(secret) = token.filter(|_| json == "null") {
-        json = curia_query::json(&serving.router.resolve_in_primary(&secret).await).into();
+        json = curia_query::json(&routes.router.resolve_in_primary(&secret).await).into();
     }
     Ok(json.into())
 }
 
 /// Carries out a client agent's registration or deregistration, and answers with its index.
-async fn sync(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failure> {
+async fn sync(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, Failure> {
     let payload = call.payload(limits::CLIENT_FRAME_BYTES_MAX).await?;
     let write = CatalogWrite::decode(&payload).map_err(invalid)?;
     // As on a server, an invalid registration must not hold up the agent's others.
@@ -126,21 +122,21 @@ async fn sync(serving: &Serving, mut call: LinkCall) -> Result<LinkBody, Failure
         )));
     }
     let command = Bytes::from(write.command.into_vec());
-    let op = serving.check_sent(&command);
+    let op = routes.check_sent(&command);
     match op.map_err(|failure| refused(failure.message))? {
         Some(RecordOp::Register(request)) => {
             call.admit_as(&Method::PUT, "/v1/catalog/register")?;
             for part in parts(request) {
-                authorize(serving, &write.tokens, &part).await?;
+                authorize(routes, &write.tokens, &part).await?;
             }
         }
         Some(op @ RecordOp::Deregister(_)) => {
             call.admit_as(&Method::PUT, "/v1/catalog/deregister")?;
-            authorize(serving, &write.tokens, &op).await?;
+            authorize(routes, &write.tokens, &op).await?;
         }
         _ => return Err(invalid("a link does not take this command")),
     }
-    let written = serving.router.record(command).await?;
+    let written = routes.router.record(command).await?;
     Ok(Bytes::copy_from_slice(&written.index.0.to_be_bytes()).into())
 }
 
@@ -159,11 +155,15 @@ fn parts(mut request: RegisterRequest) -> impl Iterator<Item = RecordOp> {
 }
 
 /// Refuses a command that none of the tokens allows, with the reason of the first.
-async fn authorize(serving: &Serving, tokens: &[String], op: &RecordOp) -> Result<(), Failure> {
+async fn authorize(
+    routes: &InternalRoutes,
+    tokens: &[String],
+    op: &RecordOp,
+) -> Result<(), Failure> {
     let mut refusal = None;
     for token in tokens {
-        let allowed = match serving.principal(token).await {
-            Ok(principal) => check_command(&serving.router, &principal, op).await,
+        let allowed = match routes.principal(token).await {
+            Ok(principal) => check_command(&routes.router, &principal, op).await,
             Err(failure) => Err(failure),
         };
         match allowed {
@@ -176,9 +176,9 @@ async fn authorize(serving: &Serving, tokens: &[String], op: &RecordOp) -> Resul
     Err(refusal.unwrap_or_else(|| invalid("the write has no token")))
 }
 
-impl Serving {
+impl InternalRoutes {
     /// The rights of a link's caller.
-    pub(crate) async fn principal(&self, token: &str) -> Result<Principal, Failure> {
+    async fn principal(&self, token: &str) -> Result<Principal, Failure> {
         match &self.acl_resolver {
             Some(acl_resolver) => acl_resolver.bearer_of(&self.router, token).await,
             None => Ok(Principal::ANYONE),
@@ -186,7 +186,7 @@ impl Serving {
     }
 
     /// Validates a command that comes from outside, and decodes it if it is about records.
-    pub(super) fn check_sent(&self, command: &[u8]) -> Result<Option<RecordOp>, Failure> {
+    fn check_sent(&self, command: &[u8]) -> Result<Option<RecordOp>, Failure> {
         let (command, op) = records::check_sent(command).map_err(invalid)?;
         self.service.check_sent(&command, op.as_ref())?;
         Ok(op)

@@ -9,6 +9,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     future::poll_fn,
+    path::Path,
     rc::Rc,
     task::{Poll, Waker},
     time::Duration,
@@ -16,6 +17,7 @@ use std::{
 
 use ahash::AHashMap;
 use curia_io::Ring;
+use curia_link::LocalFuture;
 use curia_runtime::clock::boottime_ns;
 use curia_shard::{
     Answered, Core, Effects, Event, Notice, Request, Ticket, Transfer, event::Outcome,
@@ -252,12 +254,22 @@ pub trait Devices {
 const DUTY_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Runs one executor's core until it has shut down. Returns why it must stop at once, if it must.
-pub async fn run(
+pub fn run(
+    event_loop: Rc<EventLoop>,
+    core: Core,
+    devices: Box<dyn Devices>,
+    tick: Duration,
+    data_dir: &Path,
+) -> LocalFuture<'_, Result<(), String>> {
+    Box::pin(turns(event_loop, core, devices, tick, data_dir))
+}
+
+async fn turns(
     event_loop: Rc<EventLoop>,
     mut core: Core,
-    mut devices: impl Devices,
+    mut devices: Box<dyn Devices>,
     tick: Duration,
-    data_dir: &std::path::Path,
+    data_dir: &Path,
 ) -> Result<(), String> {
     let ticker = glommio::spawn_local(tick_forever(Rc::clone(&event_loop), tick));
     let teller = glommio::spawn_local(tell_at_rest(Rc::clone(&event_loop)));
@@ -296,7 +308,7 @@ pub async fn run(
         }
         event_loop.note(&core, &mut effects);
         event_loop.untold.set(core.has_commit_to_tell());
-        performer.perform(&event_loop, &mut effects, &mut devices);
+        performer.perform(&event_loop, &mut effects, &mut *devices);
         if stopping && core.is_shut_down() {
             break Ok(());
         }
@@ -360,7 +372,7 @@ impl EventLoop {
     }
 
     /// Logs the notices of a turn, and passes its peer sets to the directory.
-    pub(crate) fn take_notices(&self, effects: &mut Effects) {
+    pub fn take_notices(&self, effects: &mut Effects) {
         for notice in effects.notices.drain(..) {
             match notice {
                 Notice::Leader { shard, leads: true } => {
@@ -383,7 +395,7 @@ impl EventLoop {
     }
 
     /// Sends the messages other than Raft's, and everything that has gathered.
-    pub(crate) fn send_transfers(&self, effects: &mut Effects) {
+    pub fn send_transfers(&self, effects: &mut Effects) {
         for (to, shard, transfer) in effects.transfers.drain(..) {
             if !matches!(transfer, Transfer::Report(_)) || !self.links.is_first_release(to) {
                 self.links
@@ -406,7 +418,7 @@ impl Performer {
         &mut self,
         event_loop: &Rc<EventLoop>,
         effects: &mut Effects,
-        devices: &mut impl Devices,
+        devices: &mut dyn Devices,
     ) {
         self.send_raft(event_loop, effects);
         event_loop.send_transfers(effects);

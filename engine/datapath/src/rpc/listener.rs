@@ -13,7 +13,7 @@ use std::{
 };
 
 use curia_gateway::{Gateway, flow_control::Windows};
-use curia_link::LinkPeer;
+use curia_link::{LinkPeer, LocalFuture};
 use curia_membership::operator::Operation;
 use curia_membership::{
     Greeting, LinkDetails,
@@ -159,7 +159,11 @@ impl RpcListener {
     }
 
     /// Serves one accepted connection until it ends.
-    pub async fn serve(self: Rc<Self>, socket: Socket) {
+    pub fn serve(self: Rc<Self>, socket: Socket) -> LocalFuture<'static, ()> {
+        Box::pin(self.serve_and_log(socket))
+    }
+
+    async fn serve_and_log(self: Rc<Self>, socket: Socket) {
         let peer = socket.peer_addr().ok().and_then(|a| a.as_socket());
         let Err(end) = self.converse(socket).await else {
             return;

@@ -24,7 +24,7 @@ pub(crate) fn is_for_router(request: &Request) -> bool {
 
 impl Router {
     /// Has the shard's leader carry out an operation, or for `StepDown` this server's own replica.
-    pub(crate) async fn carry_operation(
+    pub async fn carry_operation(
         &self,
         shard: ShardId,
         operation: &Operation,

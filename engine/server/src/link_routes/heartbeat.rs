@@ -7,6 +7,9 @@
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use curia_acl::{Access, Resource};
+use curia_datapath::{
+    driver::client_agents::Attachment, routing::upstream::acl_mode, transport::lines::Lines,
+};
 use curia_gateway::{
     Gateway,
     auth::{Principal, ask, check_command},
@@ -24,10 +27,7 @@ use glommio::timer::sleep;
 use http::Method;
 use wire::{Failure, FailureKind, NodeId, ReadMode, Uuid};
 
-use super::{dispatch::Serving, link::invalid};
-use crate::{
-    driver::client_agents::Attachment, routing::upstream::acl_mode, transport::lines::Lines,
-};
+use super::{InternalRoutes, invalid};
 
 /// Lines that may wait for a client to read them.
 const LINES_QUEUED_MAX: usize = 4096;
@@ -36,7 +36,7 @@ const MOVE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// One client's claim to a node.
 struct Claim {
-    serving: Rc<Serving>,
+    routes: Rc<InternalRoutes>,
     call: LinkCall,
     id: NodeId,
     node: Node,
@@ -45,27 +45,30 @@ struct Claim {
 }
 
 /// Starts the heartbeat stream of a client, and returns its news.
-pub(super) async fn answer(serving: Rc<Serving>, mut call: LinkCall) -> Result<LinkBody, Failure> {
-    if serving.router.feature_level() < CLIENTS_LEVEL {
-        let why = below_level(!serving.router.status().leader.is_empty());
+pub(super) async fn answer(
+    routes: Rc<InternalRoutes>,
+    mut call: LinkCall,
+) -> Result<LinkBody, Failure> {
+    if routes.router.feature_level() < CLIENTS_LEVEL {
+        let why = below_level(!routes.router.status().leader.is_empty());
         return Err(Failure::new(FailureKind::NotMember, why));
     }
     let mut heartbeats = Lines::new(std::mem::take(&mut call.body));
     let first = heartbeats.next().or(call.late()).await.map_err(invalid)?;
     let node: Node = serde_json::from_slice(&first).map_err(invalid)?;
     let id = Uuid::parse(&node.id).ok_or_else(|| invalid("the node has no id"))?;
-    if node.datacenter != serving.router.info().datacenter {
+    if node.datacenter != routes.router.info().datacenter {
         return Err(invalid("the node belongs to another datacenter"));
     }
     let claim = Claim {
-        serving,
+        routes,
         call,
         id,
         node,
         counts: Cell::new(false),
     };
     // A client must not forward anything under the name of another node.
-    let clients = claim.serving.router.client_agents();
+    let clients = claim.routes.router.client_agents();
     if let Some(conflict) = Box::pin(claim.conflict()).await {
         clients.log_refusal(&conflict);
         return Err(Failure::new(FailureKind::Refused, conflict));
@@ -73,7 +76,7 @@ pub(super) async fn answer(serving: Rc<Serving>, mut call: LinkCall) -> Result<L
     let (lines, queued) = mpsc::channel(LINES_QUEUED_MAX);
     let (address, closed) = (claim.node.address.clone(), claim.call.peer.closed.clone());
     let attachment = clients.attach(id, address, lines, closed);
-    attachment.send(News::Acls(acl_mode(&claim.serving.router.info().acl)).line());
+    attachment.send(News::Acls(acl_mode(&claim.routes.router.info().acl)).line());
     let attend = async move {
         let listening = claim.listen(&attachment, heartbeats);
         listening.or(Box::pin(claim.review(&attachment))).await;
@@ -105,7 +108,7 @@ impl Claim {
 
     fn count(&self) {
         if self.counts.get() {
-            self.serving.router.client_agents().heard(self.id);
+            self.routes.router.client_agents().heard(self.id);
         }
     }
 
@@ -119,7 +122,7 @@ impl Claim {
                 Err(failure) => match failure.kind {
                     FailureKind::Forbidden => Standing::Forbidden(failure.message),
                     FailureKind::Refused | FailureKind::Invalid => {
-                        (self.serving.router.client_agents()).log_refusal(&failure.message);
+                        (self.routes.router.client_agents()).log_refusal(&failure.message);
                         Standing::Conflict(failure.message)
                     }
                     _ => Standing::Pending,
@@ -137,9 +140,9 @@ impl Claim {
 
     /// Authorizes the claim, and compares it with the catalog.
     async fn examine(&self) -> Result<(Principal, Need), Failure> {
-        let router = &self.serving.router;
+        let router = &self.routes.router;
         self.call.admit_as(&Method::PUT, "/v1/catalog/register")?;
-        let principal = self.serving.principal(&self.call.token).await?;
+        let principal = self.routes.principal(&self.call.token).await?;
         principal.must(Resource::Node, self.node.node.as_bytes(), Access::Write)?;
         let (catalog, servers) = (router.client_agents().catalog(), router.peer_set().members);
         match need(self.id, &self.node, &catalog, &servers) {
@@ -166,7 +169,7 @@ impl Claim {
 
     /// The leader's decision on the node's address. The scan of the catalog may be too old for it.
     async fn ask_leader(&self) -> Result<Result<(), String>, Failure> {
-        let (router, node) = (&self.serving.router, self.node.node.clone());
+        let (router, node) = (&self.routes.router, self.node.node.clone());
         let query = RecordQuery::Agent(AgentQuery::Node { node });
         let rows: NodeRows = ask(router, ReadMode::Default, &query).await?;
         let claim = AddressClaim {
@@ -189,9 +192,9 @@ impl Claim {
         if need == Need::Nothing {
             return Ok(false);
         }
-        let (router, op) = (&self.serving.router, registration(&self.node));
+        let (router, op) = (&self.routes.router, registration(&self.node));
         let command = op.encode();
-        self.serving.check_sent(&command)?;
+        self.routes.check_sent(&command)?;
         check_command(router, &principal, &op).await?;
         if let Err(holder) = self.ask_leader().await? {
             let why = clone_refusal(&self.node, &holder);

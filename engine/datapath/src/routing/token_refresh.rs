@@ -24,7 +24,7 @@ const LOOKUPS_AT_ONCE_MAX: u32 = 64;
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs for ever.
-pub(crate) async fn keep(router: Router, upstream: Rc<Upstream>, resolver: Rc<AclResolver>) {
+pub async fn keep(router: Router, upstream: Rc<Upstream>, resolver: Rc<AclResolver>) {
     let (started, mut pace) = (Instant::now(), Pace::default());
     loop {
         let outdated = match upstream.state() {

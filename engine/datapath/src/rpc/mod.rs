@@ -1,8 +1,7 @@
 //! The server port: connections of peers and native clients, and dispatch of their frames.
 
 mod authorize;
-pub(crate) mod dispatch;
-mod heartbeat;
-pub(crate) mod link;
-pub(crate) mod listener;
-pub(crate) mod slots;
+pub mod dispatch;
+mod link;
+pub mod listener;
+pub mod slots;

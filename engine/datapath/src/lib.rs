@@ -1,0 +1,12 @@
+//! The code that an executor runs for each request: event loop, peer transport, routing and the server port.
+//!
+//! A future is compiled in the crate that polls it. The tasks of the request path are therefore boxed here, so
+//! that this crate alone must be optimised for speed, and `curia-server`, which starts them, need not.
+//!
+//! Internal to curia: this API may change in any release. Programs use the `engine` package.
+
+pub mod driver;
+pub mod reply;
+pub mod routing;
+pub mod rpc;
+pub mod transport;
