@@ -159,7 +159,7 @@ impl ClientAgents {
     pub async fn claim(&self, claim: AddressClaim) -> Option<Result<(), String>> {
         // The leader may not know the message, so a client that has moved waits until its node has failed.
         if self.event_loop.status_cache.feature_level() < CLAIMS_LEVEL {
-            let holder = claim.listed_at.filter(|listed| *listed != claim.address);
+            let holder = (claim.listed_at).filter(|it| *it != claim.address && !claim.was_admitted);
             return Some(holder.map_or(Ok(()), Err));
         }
         let (leader, number) = (self.leader()?, random_u64());

@@ -124,6 +124,8 @@ impl Liveness {
             (_, Some(listed)) if is_silent || *listed == claim.address => None,
             // A restore or a registration by others may have put another address into the catalog.
             (Some(grant), Some(_)) => Some(&grant.address),
+            // Grants do not outlast a change of leader.
+            (None, Some(_)) if claim.was_admitted => None,
             (None, Some(listed)) => Some(listed),
         };
         if let Some(holder) = holder.filter(|holder| **holder != claim.address) {

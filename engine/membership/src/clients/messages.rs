@@ -120,6 +120,8 @@ pub struct AddressClaim {
     pub address: String,
     /// The address at which the leader's catalog has just shown the node as alive.
     pub listed_at: Option<String>,
+    /// Whether this link had the node until the catalog showed another address.
+    pub was_admitted: bool,
 }
 
 /// A message between a server and the leader.

@@ -85,6 +85,7 @@ impl World {
             id: id.0,
             address: address.to_owned(),
             listed_at: listed.map(|node| node.address.clone()),
+            was_admitted: false,
         })?;
         self.apply(&admission::registration(&Node {
             address: address.to_owned(),
@@ -402,7 +403,7 @@ fn of_two_clones_that_start_together_one_is_granted_the_node() {
     let claim = |address: &str| AddressClaim {
         id: [3; 16],
         address: address.to_owned(),
-        listed_at: None,
+        ..AddressClaim::default()
     };
     assert_eq!(world.liveness.claim(&claim("a")), Ok(()));
     world.run(RESERVED_FOR - TICK);
@@ -419,4 +420,21 @@ fn a_live_client_takes_its_node_back_from_another_address_in_the_catalog() {
     world.run(10 * SECOND);
     world.register(3);
     assert_eq!(world.claim(3, "new"), Ok(()));
+}
+
+#[test]
+fn a_new_leader_gives_an_admitted_client_its_node_back_and_refuses_a_clone() {
+    let claim = |address: &str, was_admitted| AddressClaim {
+        id: [3; 16],
+        address: address.to_owned(),
+        listed_at: Some("restored".to_owned()),
+        was_admitted,
+    };
+    let mut liveness = Liveness::default();
+    assert_eq!(
+        liveness.claim(&claim("clone", false)),
+        Err("restored".to_owned())
+    );
+    assert_eq!(liveness.claim(&claim("own", true)), Ok(()));
+    assert_eq!(liveness.claim(&claim("clone", true)), Err("own".to_owned()));
 }

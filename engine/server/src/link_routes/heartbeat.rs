@@ -162,13 +162,13 @@ impl Claim {
             sleep(MOVE_PATIENCE).await;
             None
         };
-        let decision = async { self.ask_leader().await.ok() }.or(late).await;
+        let decision = async { self.ask_leader(false).await.ok() }.or(late).await;
         let holder = decision.unwrap_or(Err(holder)).err()?;
         Some(clone_refusal(&self.node, &holder))
     }
 
     /// The leader's decision on the node's address. The scan of the catalog may be too old for it.
-    async fn ask_leader(&self) -> Result<Result<(), String>, Failure> {
+    async fn ask_leader(&self, was_admitted: bool) -> Result<Result<(), String>, Failure> {
         let (router, node) = (&self.routes.router, self.node.node.clone());
         let query = RecordQuery::Agent(AgentQuery::Node { node });
         let rows: NodeRows = ask(router, ReadMode::Default, &query).await?;
@@ -176,6 +176,7 @@ impl Claim {
             id: self.id.0,
             address: self.node.address.clone(),
             listed_at: listed_at(self.id, rows.node, &rows.checks),
+            was_admitted,
         };
         let decision = router.client_agents().claim(claim).await;
         decision.ok_or_else(|| Failure::new(FailureKind::NoLeader, "No cluster leader"))
@@ -196,7 +197,8 @@ impl Claim {
         let command = op.encode();
         self.routes.check_sent(&command)?;
         check_command(router, &principal, &op).await?;
-        if let Err(holder) = self.ask_leader().await? {
+        let was_admitted = matches!(need, Need::Move(_)) && self.counts.get();
+        if let Err(holder) = self.ask_leader(was_admitted).await? {
             let why = clone_refusal(&self.node, &holder);
             return Err(Failure::new(FailureKind::Refused, why));
         }

@@ -70,7 +70,8 @@ impl Shard {
              index {index}. A server has forgotten entries, as one does that is started from an old copy of its data \
              directory. This server stops and keeps its data, which may hold acknowledged writes that no other \
              server has. To read them, run `curia operator raft recover -force` on its data directory and start it \
-             alone. To let it join again, move that directory aside and start it with an empty one",
+             where no other agent reaches it: at its present address, client agents would move to it and stay. To \
+             let it join again, move that directory aside and start it with an empty one",
             self.shard
         )
     }
