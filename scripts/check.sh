@@ -66,10 +66,10 @@ fi
 mutants=AckBeforeFlush,RecoveryDoesNotFlush,ForgedBatchBelieved,CutForgotten,CutOnCorruption,LostWriteIsTheEnd
 mutants+=,VoteNotWritten,FollowerAcksBeforeFlush,CommitOfOlderTerm,LeaseFromReceipt,ReadWithoutRound
 mutants+=,ImageMissesRow,UnknownSaidRefused,ComingWakesNobody,ApplyOutOfOrder,CasIgnoresIndex,LockTakenTwice
-mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,ChangesOverlap,LeaseKeptInTransfer
+mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,RestoreFreesLocks,ChangesOverlap,LeaseKeptInTransfer
 
 stage format cargo fmt --all -- --check
-stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,tests,lint-rustc,quick,campaign} \
+stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,lint-rustc,quick,campaign} \
   scripts/{package,test-package,track,build-release,record-data} \
   scripts/{install-seaweedfs,test-ui} scripts/packaging/{postinst,prerm,postrm}
 stage install-seaweedfs scripts/install-seaweedfs

@@ -24,7 +24,7 @@ const SEEDS_FILE: &str = "perf-reports/mutant-seeds.txt";
 /// Options of the subcommand.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// Only these mutants, by name.
+    /// Only these mutants, by name. An open one is searched for only if it is named.
     #[arg(long, value_delimiter = ',', value_parser = Mutant::named)]
     only: Vec<Mutant>,
     /// Only this many mutants, chosen at random by `--seed`.
@@ -36,7 +36,7 @@ pub struct Options {
     /// Run each mutant only at the seed that is known to detect it, with no control run and no report.
     #[arg(long, conflicts_with = "update")]
     known: bool,
-    /// Store the seeds that are found. A known seed is tried first, and open mutants only if --only names them.
+    /// Store the seeds that are found. A known seed is tried first.
     #[arg(long)]
     update: bool,
     /// The file of known seeds.
@@ -73,13 +73,18 @@ pub struct Options {
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    let mut known = match options.known || options.update {
+    let uses_seeds = options.known || options.update;
+    // A search from the first seed needs the file only for its open mutants, and runs without it.
+    let mut known = match uses_seeds || options.seeds_file.exists() {
         true => KnownSeeds::read(&options.seeds_file)?,
         false => KnownSeeds::default(),
     };
-    let is_wanted = |it: &Mutant| options.update && options.only.contains(it);
+    let is_wanted = |it: &Mutant| !options.known && options.only.contains(it);
     let (open, mutants): (Vec<_>, Vec<_>) =
         (search::chosen(options).into_iter()).partition(|it| known.is_open(*it) && !is_wanted(it));
+    if !uses_seeds {
+        known = KnownSeeds::default();
+    }
     let mut control = search::Control::default();
     if !options.known {
         control = search::control(options)?;
@@ -101,7 +106,7 @@ pub fn run(options: &Options) -> Result<()> {
         }
         known.write(&options.seeds_file)?;
     }
-    if !options.no_report && !options.known && !options.update {
+    if !options.no_report && !uses_seeds {
         summary::write(options, &control, &hunts)?;
     }
     match verdict(&control, &hunts, options.survey) {
