@@ -1,5 +1,7 @@
 //! The `curia` binary.
 
+mod allocator;
+
 use std::{
     process::ExitCode,
     sync::atomic::{AtomicBool, Ordering},
@@ -11,9 +13,8 @@ use curia_runtime::inherited;
 use curia_server::{Signals, run_agent};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
-/// Places the state on transparent huge pages, so that a row costs a cache miss but no page walk.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Mimalloc = allocator::Mimalloc;
 
 /// Whether the process was started with transparent huge pages allowed.
 static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);

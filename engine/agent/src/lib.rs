@@ -20,7 +20,7 @@
 //! ```
 //!
 //! The sans-io state (registrations, user events, the server's own tokens) is in `curia_registry`. Other
-//! executors reach the agent through `curia_server::routing::agent_rpc`.
+//! executors reach the agent through `curia_datapath::routing::agent_rpc`.
 //!
 //! Invariant: a registration that was answered is on disk.
 //!

@@ -1,7 +1,7 @@
 //! The code that an executor runs for each request: event loop, peer transport, routing and the server port.
 //!
-//! A future is compiled in the crate that polls it. The tasks of the request path are therefore boxed here, so
-//! that this crate alone must be optimised for speed, and `curia-server`, which starts them, need not.
+//! A future is compiled in the crate that polls it. The tasks of the request path are therefore spawned or boxed
+//! here, so that `curia-server`, which starts them, need not be optimised for speed.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 

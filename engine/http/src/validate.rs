@@ -26,6 +26,7 @@ use crate::{
 };
 
 /// Refuses a command that no endpoint would have made. `op` is what one on records does.
+#[inline]
 pub(crate) fn check(
     command: &Command<'_>,
     op: Option<&RecordOp>,

@@ -231,7 +231,7 @@ impl Executor {
             let meter = self.event_loop.status_cache.meter().clone();
             glommio::spawn_local(accept(server, move |socket| {
                 meter.count(Counted::Connection);
-                glommio::spawn_local(Rc::clone(&server_port).serve(socket)).detach();
+                Rc::clone(&server_port).spawn(socket);
             }))
             .detach();
         }

@@ -1,15 +1,21 @@
 //! Serves HTTP connections through the router.
 
 use curia_http::HttpService;
-use curia_link::LocalFuture;
 use curia_runtime::stream::{Detached, Stream};
 
 use super::router::Router;
 
-/// [`HttpService::serve_connection`], compiled in this crate.
-pub fn serve_connection(
+/// Starts the task of one connection. `on_shed` gets the connection if the service gives it up.
+pub fn spawn_connection(
     service: &HttpService<Router>,
     stream: Stream,
-) -> LocalFuture<'static, Option<Detached>> {
-    Box::pin(service.serve_connection(stream))
+    on_shed: Box<dyn FnOnce(Detached)>,
+) {
+    let served = service.serve_connection(stream);
+    glommio::spawn_local(async move {
+        if let Some(connection) = served.await {
+            on_shed(connection);
+        }
+    })
+    .detach();
 }

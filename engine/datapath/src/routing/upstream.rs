@@ -106,15 +106,18 @@ impl Upstream {
         self.link.replace(link).inspect(Link::retire)
     }
 
+    /// Records why there is no link, for the errors of requests.
     pub fn set_problem(&self, problem: String) {
         self.problem.replace(problem);
     }
 
+    /// Records what the server has told of the cluster.
     pub fn set_cluster(&self, cluster: ClusterNews) {
         self.cluster.replace(cluster);
         self.changed.take().set();
     }
 
+    /// Records the server's decision on this agent's node.
     pub fn set_standing(&self, standing: Standing) {
         self.standing.replace(standing);
         self.changed.take().set();

@@ -13,7 +13,7 @@ use std::{
 };
 
 use curia_gateway::{Gateway, flow_control::Windows};
-use curia_link::{LinkPeer, LocalFuture};
+use curia_link::LinkPeer;
 use curia_membership::operator::Operation;
 use curia_membership::{
     Greeting, LinkDetails,
@@ -158,12 +158,12 @@ impl RpcListener {
         self.phase.borrow().clone()
     }
 
-    /// Serves one accepted connection until it ends.
-    pub fn serve(self: Rc<Self>, socket: Socket) -> LocalFuture<'static, ()> {
-        Box::pin(self.serve_and_log(socket))
+    /// Starts the task that serves one accepted connection.
+    pub fn spawn(self: Rc<Self>, socket: Socket) {
+        glommio::spawn_local(self.serve(socket)).detach();
     }
 
-    async fn serve_and_log(self: Rc<Self>, socket: Socket) {
+    async fn serve(self: Rc<Self>, socket: Socket) {
         let peer = socket.peer_addr().ok().and_then(|a| a.as_socket());
         let Err(end) = self.converse(socket).await else {
             return;

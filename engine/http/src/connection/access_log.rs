@@ -34,6 +34,7 @@ pub(crate) struct AccessLogLine {
 
 impl AccessLogLine {
     /// The line of a request that is answered with this status, if anybody reads it.
+    #[inline]
     pub(crate) fn new(
         parts: &Parts,
         link: &Connection,

@@ -50,6 +50,7 @@ enum Kind {
 }
 
 impl Load {
+    #[inline]
     fn of(&self, kind: Kind) -> &Cell<usize> {
         match kind {
             Kind::Request => &self.requests,
@@ -62,6 +63,7 @@ impl Load {
 
 impl Admitted {
     /// Admits a request whose body will not be larger than `body_bytes`.
+    #[inline]
     pub(crate) fn new(
         load: &Rc<Load>,
         limits: &HttpLimits,
@@ -136,6 +138,7 @@ impl Admitted {
 }
 
 impl Drop for Admitted {
+    #[inline]
     fn drop(&mut self) {
         let count = self.load.of(self.kind);
         count.set(count.get() - 1);

@@ -106,6 +106,7 @@ impl Connection {
         }
     }
 
+    #[inline]
     fn stream(&self) -> &RefCell<Stream> {
         match &self.transport {
             Transport::Socket(stream) => stream,
@@ -114,6 +115,7 @@ impl Connection {
     }
 
     /// Where the request comes from, if it arrived over a link.
+    #[inline]
     pub(crate) fn origin(&self) -> Option<&LinkOrigin> {
         match &self.transport {
             Transport::Socket(_) => None,
@@ -136,6 +138,7 @@ impl Connection {
     }
 
     /// Enters a phase now.
+    #[inline]
     pub(crate) fn enter(&self, phase: Phase) {
         if phase == Phase::Serving {
             self.answering.set(true);
@@ -213,12 +216,14 @@ impl Connection {
         }
     }
 
+    #[inline]
     fn between_requests(&self) -> bool {
         matches!(self.phase.get(), Phase::Idle | Phase::Header)
     }
 
     /// Takes an answer that nobody here gave, and notes its status: while no request is being
     /// answered, hyper writes only to refuse one that it cannot read.
+    #[inline]
     fn hold_back(&self, bufs: &[IoSlice<'_>]) -> Option<usize> {
         if self.answering.get() || !self.between_requests() {
             return None;
@@ -233,6 +238,7 @@ impl Connection {
     }
 
     /// All that hyper had to write has been written.
+    #[inline]
     fn flushed(&self) {
         if self.between_requests() {
             self.answering.set(false);
@@ -240,6 +246,7 @@ impl Connection {
     }
 
     /// Reads into the beginning of `buf`, which need not be initialised.
+    #[inline]
     fn poll_read(
         &self,
         cx: &mut Context<'_>,
@@ -265,6 +272,7 @@ impl Connection {
     }
 
     /// Gives as much as there is room for, and keeps the rest for the next read.
+    #[inline]
     fn hand_out(&self, bytes: &[u8], buf: &mut [MaybeUninit<u8>]) -> usize {
         let (now, later) = bytes.split_at(bytes.len().min(buf.len()));
         buf[..now.len()].write_copy_of_slice(now);
@@ -275,6 +283,7 @@ impl Connection {
         now.len()
     }
 
+    #[inline]
     fn poll_write(&self, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let sent = self.stream().borrow_mut().poll_write(cx, bufs);
         if sent.is_ready() {
@@ -325,6 +334,7 @@ impl Connection {
 pub(crate) struct HyperIo(pub(crate) Rc<Connection>);
 
 impl Read for HyperIo {
+    #[inline]
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -339,6 +349,7 @@ impl Read for HyperIo {
 }
 
 impl Write for HyperIo {
+    #[inline]
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -347,6 +358,7 @@ impl Write for HyperIo {
         self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
 
+    #[inline]
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.flushed();
         Poll::Ready(Ok(()))
@@ -361,6 +373,7 @@ impl Write for HyperIo {
         true
     }
 
+    #[inline]
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -377,6 +390,7 @@ impl Write for HyperIo {
 pub(crate) struct Serving(pub(crate) Rc<Connection>);
 
 impl Drop for Serving {
+    #[inline]
     fn drop(&mut self) {
         self.0.enter(Phase::Idle);
     }

@@ -17,6 +17,7 @@ const LATER: &str =
 
 /// What a request to `route` is counted as. `None` for what is not limited, as in Consul: what the agent answers alone,
 /// status and operator's endpoints; and for a transaction, which shows only later what it is.
+#[inline]
 pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
     match route {
         Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,

@@ -29,6 +29,7 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
+    #[inline]
     pub(crate) fn new(incoming: Incoming, headers: &HeaderMap) -> Self {
         let waits = headers.contains_key(header::EXPECT);
         Self {
@@ -45,6 +46,7 @@ impl Upload {
 
     /// How many bytes it may turn out to have, for admission. One that announces more than `max` is
     /// refused before a byte of it is read, and before `100 Continue` asks for it.
+    #[inline]
     pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
         let unread = self.unread.as_ref().map(|body| body.len() as u64);
         match unread.or_else(|| self.incoming.size_hint().exact()) {
@@ -91,6 +93,7 @@ impl Upload {
     }
 
     /// Whether nothing of it is left to be read.
+    #[inline]
     pub(crate) fn is_over(&self) -> bool {
         self.incoming.is_end_stream()
     }

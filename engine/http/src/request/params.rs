@@ -74,6 +74,7 @@ struct WaitBounds {
 }
 
 impl Default for WaitBounds {
+    #[inline]
     fn default() -> Self {
         Self {
             default_ms: limits::WAIT_MS_DEFAULT,
@@ -92,6 +93,7 @@ pub(crate) struct Freshness {
 
 impl<'q> Params<'q> {
     /// What a request asks for. `datacenter` is this server's, where the endpoint looks at it.
+    #[inline]
     pub(crate) fn of(
         parts: &'q Parts,
         datacenter: Option<&str>,
@@ -116,6 +118,7 @@ impl<'q> Params<'q> {
     }
 
     /// The same, with waits as they are configured.
+    #[inline]
     pub(crate) fn within(mut self, limits: &HttpLimits) -> Self {
         self.waits = WaitBounds {
             default_ms: limits.wait_ms_default,
@@ -125,6 +128,7 @@ impl<'q> Params<'q> {
     }
 
     /// Parses what follows the `?`.
+    #[inline]
     pub(crate) fn parse(query: Option<&'q str>) -> Result<Self, HttpError> {
         let mut params = Params::default();
         let Some(query) = query.filter(|query| !query.is_empty()) else {
@@ -222,6 +226,7 @@ impl<'q> Params<'q> {
 
     /// How long a read waits for a change. Bad values are refused; too long ones are cut, and an
     /// index of 0 waits for nothing.
+    #[inline]
     pub(crate) fn wait(&self) -> Result<Wait, HttpError> {
         let ms = self.wait_ms()?;
         let index = self.index()?;
@@ -241,6 +246,7 @@ impl<'q> Params<'q> {
     }
 
     /// The mode of a read.
+    #[inline]
     pub(crate) fn freshness(&self) -> Result<Freshness, HttpError> {
         let mut stale = self.stale;
         let mut max_stale_ms = None;
@@ -292,6 +298,7 @@ impl<'q> Params<'q> {
     }
 
     /// Refuses two of the things that a request can do at once.
+    #[inline]
     pub(crate) fn exclusive(&self, given: &[bool]) -> Result<(), HttpError> {
         if given.iter().filter(|given| **given).count() < 2 {
             return Ok(());

@@ -127,6 +127,7 @@ const REMOVALS: [&str; 4] = [
 ];
 
 /// Parses the path of a request line.
+#[inline]
 pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
     let decoded = match decode(path) {
         Ok(decoded) => decoded,
@@ -149,6 +150,7 @@ fn removes(method: &Method, path: &[u8]) -> bool {
     method == Method::DELETE || method == Method::PUT && REMOVALS.iter().any(is_removal)
 }
 
+#[inline]
 fn route(decoded: Cow<'_, [u8]>) -> Route<'_> {
     const KV: &[u8] = b"/v1/kv/";
     if decoded.starts_with(KV) {
@@ -180,6 +182,7 @@ fn route(decoded: Cow<'_, [u8]>) -> Route<'_> {
 }
 
 /// Undoes percent-encoding. `Err` is the offset of a `%` that two hexadecimal digits do not follow.
+#[inline]
 fn decode(path: &str) -> Result<Cow<'_, [u8]>, usize> {
     let bytes = path.as_bytes();
     let mut from = 0;
@@ -197,12 +200,14 @@ fn decode(path: &str) -> Result<Cow<'_, [u8]>, usize> {
     })
 }
 
+#[inline]
 fn printable(path: &[u8]) -> bool {
     path.iter().all(|b| (b' '..=b'~').contains(b))
         || String::from_utf8_lossy(path).chars().all(is_print)
 }
 
 /// Go's `cleanPath`: `None` when the path is clean, otherwise what it should have been.
+#[inline]
 fn clean(path: &str) -> Option<String> {
     let bytes = path.as_bytes();
     let dirty = bytes.first() != Some(&b'/')

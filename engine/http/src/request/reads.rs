@@ -21,6 +21,7 @@ pub(crate) struct ReadOptions {
 }
 
 impl ReadOptions {
+    #[inline]
     pub(crate) fn parse(params: &Params<'_>) -> Result<Self, HttpError> {
         Ok(Self {
             freshness: params.freshness()?,
@@ -64,6 +65,7 @@ impl ReadOptions {
     }
 
     /// Whether it may have to wait for a change.
+    #[inline]
     pub(crate) fn waits(&self) -> bool {
         self.wait.ms > 0
     }
@@ -125,6 +127,7 @@ async fn blocking<G: Gateway>(
     }
 }
 
+#[inline]
 fn query(mode: ReadMode, wait: Wait, body: QueryBody) -> Query {
     Query {
         mode,

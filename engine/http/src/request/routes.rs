@@ -8,6 +8,7 @@ use curia_gateway::route_table::{ROUTES, TIMED_ROUTES, at_pattern};
 use super::path::{Family, Route};
 
 /// The place in [`ROUTES`] of what a path leads to, if that is served.
+#[inline]
 pub(crate) fn place_of(route: &Route<'_>) -> Option<usize> {
     match route {
         Route::Kv(_) => Some(TIMED_ROUTES.keys),

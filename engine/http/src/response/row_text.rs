@@ -61,6 +61,7 @@ impl RowText {
     }
 
     /// Bytes that were not taken.
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.parts_bytes + self.tail.len()
     }
@@ -71,6 +72,7 @@ impl RowText {
     }
 
     /// Appends a row as [`json::row`] does.
+    #[inline]
     pub(crate) fn push_row(
         &mut self,
         style: Style,
@@ -112,6 +114,7 @@ impl RowText {
     }
 
     /// All of the text.
+    #[inline]
     pub(crate) fn whole(mut self) -> Bytes {
         self.take(self.len())
     }

@@ -8,7 +8,7 @@ use std::{rc::Rc, time::Duration};
 
 use curia_config::{AgentConfig, http_limits::HttpLimits};
 use curia_datapath::{
-    routing::http::serve_connection,
+    routing::http::spawn_connection,
     transport::{
         connection_limit::{ClientTicket, TooMany},
         cross_core::CoreMessage,
@@ -104,13 +104,9 @@ impl Executor {
     pub(super) fn serve_http(self: &Rc<Self>, connection: Detached, ticket: Option<ClientTicket>) {
         match connection.attach() {
             Ok(stream) => {
-                let (executor, served) = (Rc::clone(self), serve_connection(&self.service, stream));
-                glommio::spawn_local(async move {
-                    if let Some(shed) = served.await {
-                        executor.pass_on(1, shed, ticket);
-                    }
-                })
-                .detach();
+                let executor = Rc::clone(self);
+                let on_shed = move |shed| executor.pass_on(1, shed, ticket);
+                spawn_connection(&self.service, stream, Box::new(on_shed));
             }
             Err(error) => log::warn!(target: "agent.http", "connection dropped: {error}"),
         }

@@ -517,6 +517,10 @@ async fn collect_promises(
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
+    use curia_datapath::{
+        rpc::listener::{Phase, RpcListener},
+        transport::greeter::SharedDirectory,
+    };
     use curia_membership::{Details, Directory};
     use curia_runtime::{
         accept::{Acceptor, accept},
@@ -528,10 +532,6 @@ mod tests {
     use wire::{FrameDecoder, ServerId, Uuid, limits};
 
     use super::*;
-    use crate::{
-        rpc::listener::{Phase, RpcListener},
-        transport::greeter::SharedDirectory,
-    };
 
     fn member(id: u64) -> Member {
         Member {
@@ -598,7 +598,7 @@ mod tests {
             let (address, state) = (listener.local_addr().unwrap(), bootstrap_state());
             let port = RpcListener::new(Phase::Forming(state.clone()), greeter(Hello::default));
             let mut acceptor = Acceptor::new(listener).unwrap();
-            let serve = async move { port.serve(acceptor.accept().await.unwrap()).await };
+            let serve = async move { port.spawn(acceptor.accept().await.unwrap()) };
             glommio::spawn_local(serve).detach();
             let sender = member(1);
             let greeting = Greeting {
@@ -638,7 +638,7 @@ mod tests {
             let near = Socket::from(listener.accept().unwrap().0);
             let seen = near.try_clone().unwrap();
             let port = RpcListener::new(Phase::Forming(bootstrap_state()), greeter(Hello::default));
-            glommio::spawn_local(port.serve(near)).detach();
+            port.spawn(near);
 
             let mut far = Stream::new(far.into()).unwrap();
             let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
@@ -679,7 +679,7 @@ mod tests {
             };
             let port = RpcListener::new(Phase::Forming(bootstrap_state()), greeter(again));
             let serving = accept(Acceptor::new(listener).unwrap(), move |socket| {
-                glommio::spawn_local(Rc::clone(&port).serve(socket)).detach();
+                Rc::clone(&port).spawn(socket);
             });
             glommio::spawn_local(serving).detach();
 

@@ -41,6 +41,7 @@ use crate::{
 
 type Outcome<G> = Result<Reply<<G as Gateway>::Rows>, HttpError>;
 
+#[inline]
 fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
     if key.is_empty() && !may_be_empty {
         return Err(HttpError::bad("Missing key name"));
@@ -55,6 +56,7 @@ fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
     Ok(())
 }
 
+#[inline]
 fn owned(key: Cow<'_, [u8]>) -> Bytes {
     match key {
         Cow::Borrowed(key) => Bytes::copy_from_slice(key),
@@ -309,6 +311,7 @@ struct Put {
 const INVALID_SESSION: &str = "raft apply failed: invalid session";
 
 impl Put {
+    #[inline]
     fn parse(key: &[u8], params: &Params<'_>) -> Result<Self, HttpError> {
         check_key(key, false)?;
         Page::refuse(params)?;

@@ -47,6 +47,7 @@ pub(crate) struct Page {
 
 impl Page {
     /// The page of the listing of `prefix` that the parameters ask for.
+    #[inline]
     pub(crate) fn parse(params: &Params<'_>, prefix: &[u8]) -> Result<Self, HttpError> {
         if params.limit.is_none() && params.start_after.is_none() {
             return Ok(Self::default());
@@ -68,6 +69,7 @@ impl Page {
     }
 
     /// Refuses parameters of pages where there is no listing: a delete deletes all that it names.
+    #[inline]
     pub(crate) fn refuse(params: &Params<'_>) -> Result<(), HttpError> {
         let given = [
             ("limit", params.limit.is_some()),

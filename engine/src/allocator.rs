@@ -1,0 +1,55 @@
+//! The allocator of the `curia` binary: mimalloc, by its unaligned functions where they suffice.
+//!
+//! mimalloc places the state on transparent huge pages, so that a row costs a cache miss but no page walk. The
+//! `mimalloc` crate always calls the aligned functions, which compute a size class before they look for a block.
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use libmimalloc_sys::{
+    mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
+    mi_zalloc_aligned,
+};
+
+/// The alignment of every block.
+const BLOCK_ALIGN_BYTES: usize = size_of::<usize>();
+
+/// The allocator.
+pub struct Mimalloc;
+
+// SAFETY: each function returns null or a block of at least this size and alignment, which `mi_free` releases.
+unsafe impl GlobalAlloc for Mimalloc {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: no pointer is passed.
+        unsafe {
+            match layout.align() {
+                ..=BLOCK_ALIGN_BYTES => mi_malloc(layout.size()).cast(),
+                align => mi_malloc_aligned(layout.size(), align).cast(),
+            }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: no pointer is passed.
+        unsafe {
+            match layout.align() {
+                ..=BLOCK_ALIGN_BYTES => mi_zalloc(layout.size()).cast(),
+                align => mi_zalloc_aligned(layout.size(), align).cast(),
+            }
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        // SAFETY: the caller passes a block of this allocator.
+        unsafe {
+            match layout.align() {
+                ..=BLOCK_ALIGN_BYTES => mi_realloc(block.cast(), bytes).cast(),
+                align => mi_realloc_aligned(block.cast(), bytes, align).cast(),
+            }
+        }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: the caller passes a block of this allocator.
+        unsafe { mi_free(block.cast()) }
+    }
+}
