@@ -41,7 +41,11 @@ fn a_byte_order_mark_selects_the_encoding() {
         assert_eq!(shown(parse(bytes)), "x y false");
     }
     for bytes in [&little[2..], b"[\"\xe9\"]"] {
-        assert!(shown(parse(bytes)).starts_with("the file is not UTF-8"));
+        let error = shown(parse(bytes));
+        assert!(
+            error.contains("UTF-8") && error.contains("save the file"),
+            "{error}"
+        );
     }
 }
 
