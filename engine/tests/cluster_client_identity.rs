@@ -81,6 +81,10 @@ fn a_restore_a_join_and_deleting_the_file_move_a_client() {
     let other_seed = format!("-retry-join={}", new.ip(0));
     let mut a = client(&old, 4, "a", 0, &[IMPATIENT]);
     wait_for_serf_health(&old[0], "a", "passing");
+    // The server lists the node before the client has recorded its cluster.
+    wait_for("known-servers", || {
+        check(a.data.join("known-servers").exists(), String::new)
+    });
     let archive = old[0].http().get("/v1/snapshot").unwrap();
     a.kill();
     old[0].kill();
