@@ -150,10 +150,8 @@ pub mod server {
         pub use curia_agent::{service, sync};
         pub use curia_registry::{configured, events, local, request, tokens};
         pub mod calls {
-            pub use curia_datapath::{
-                routing::agent_rpc::AgentRpc as Calls,
-                transport::cross_core::AgentMessage as AgentParcel,
-            };
+            pub use curia_datapath::routing::agent_rpc::AgentRpc as Calls;
+            pub use curia_registry::request::AgentRequest as AgentParcel;
         }
     }
 

@@ -58,6 +58,7 @@ impl AgentConfig {
             data_dir,
             executors,
             executors_chosen: _,
+            crossing_batch_max,
             shards,
             log,
             raft,
@@ -105,6 +106,10 @@ impl AgentConfig {
         changes.restart("unix_sockets", self.unix_sockets != unix_sockets);
         changes.restart("data_dir", self.data_dir != data_dir);
         changes.restart("executors", self.executors != executors);
+        changes.restart(
+            "crossing_batch_max",
+            self.crossing_batch_max != crossing_batch_max,
+        );
         changes.restart("shards", self.shards != shards);
         changes.restart("log", self.log != log);
         changes.restart(

@@ -173,8 +173,10 @@ pub struct AgentConfig {
     pub data_dir: DataDir,
     /// `-executors`: 1 to [`EXECUTORS_MAX`]; without the flag one per processor.
     pub executors: u16,
-    /// Whether `-executors` was given: then executors are never pinned, and take HTTP connections in turn.
+    /// Whether `-executors` was given: then executors are never pinned, and take connections in turn.
     pub executors_chosen: bool,
+    /// `-crossing-batch-max`: most calls, or answers, in one message between two executors.
+    pub crossing_batch_max: usize,
     /// `-shards`: 1 to `limits::SHARDS_MAX`, counts only when a cluster is formed. `None`: not
     /// given, so 1 for a new cluster, and whatever an existing one has.
     pub shards: Option<u16>,
@@ -276,5 +278,9 @@ pub const SESSION_TTL_MIN_LEAST: Duration = Duration::from_millis(100);
 
 /// Least memory for the changes of a shard, bytes: any one change fits.
 pub const WATCH_HISTORY_BYTES_MIN: usize = 1 << 20;
+/// [`AgentConfig::crossing_batch_max`] unless it is configured.
+pub const CROSSING_BATCH_DEFAULT: usize = 64;
+/// Its greatest value: the requests of one turn.
+pub const CROSSING_BATCH_MAX: usize = 2048;
 /// Most executors of a server.
 pub const EXECUTORS_MAX: u16 = 256;

@@ -17,9 +17,7 @@ impl Signal {
     /// There is something to do.
     pub fn ring(&self) {
         self.0.0.set(true);
-        if let Some(waker) = self.0.1.borrow_mut().take() {
-            waker.wake();
-        }
+        self.0.1.take().into_iter().for_each(Waker::wake);
     }
 
     /// Waits until there is.

@@ -1,7 +1,7 @@
 //! Decides whether an idle executor sleeps in its own io_uring or in glommio.
 //!
-//! Two reactors share the executor's thread. glommio runs the tasks, timers and channels; the executor's
-//! own [`Ring`] handles the log and the sockets. A *driver* task decides which of the two sleeps:
+//! Two reactors share the executor's thread. glommio runs the tasks and timers; the executor's
+//! own [`Ring`] handles the log, the sockets and the [`Bell`] of other executors. A *driver* task decides which of the two sleeps:
 //!
 //! ```text
 //!            ┌────────────── something is under way: let every task run ◄───────────┐
@@ -12,18 +12,17 @@
 //! ```
 //!
 //! A sleep in the ring costs one system call, a sleep in glommio about ten. Events that only glommio sees
-//! (timers, connects, messages of other executors) are at most [`LINGER`] late while a busy executor
-//! sleeps in the ring; to avoid that delay, messages of other executors ring a [`Bell`].
+//! (timers, connects) are late while a busy executor sleeps in the ring: by [`LINGER`], or at most by glommio's
+//! preemption interval.
 //!
 //! Invariant: the driver sleeps in the ring only after two rounds in which no task of this executor
 //! touched a socket, the log or a shard; and never sleeps anywhere with submissions unsent.
 
 use std::{
     cell::RefCell,
-    future::{Future, poll_fn},
+    future::poll_fn,
     io,
     os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd},
-    pin::Pin,
     rc::Rc,
     sync::{
         Arc,
@@ -34,10 +33,9 @@ use std::{
 };
 
 use curia_io::{Interest, Readiness, Ring, event::Event};
-use glommio::{
-    io::BufferedFile,
-    timer::{Timer, sleep},
-};
+use glommio::{io::BufferedFile, timer::sleep};
+
+use crate::notify::Signal;
 
 /// How long a busy executor sleeps in its ring before it sleeps in glommio.
 pub const LINGER: Duration = Duration::from_millis(1);
@@ -50,9 +48,6 @@ const QUIET_ROUNDS: u32 = 2;
 /// takes four (a reader, a turn, what it answers, and the look whether that is all), and what is
 /// queued then goes along with the sleep.
 const ROUNDS_UNSENT: u32 = 8;
-
-/// A timer's shortest time: it fires when glommio looks at its timers next.
-const INSTANT: Duration = Duration::from_micros(1);
 
 /// After a refusal of the kernel that should not be.
 const RETRY: Duration = Duration::from_millis(10);
@@ -74,26 +69,32 @@ pub fn ring() -> io::Result<Rc<Ring>> {
     });
     match known {
         Some(ring) => Ok(ring),
-        None => start(Bell::new()?),
+        None => start(Bell::new()?, Signal::default()),
     }
 }
 
-/// Starts this executor's ring and its driver, to be woken by `bell` too.
+/// Starts this executor's ring and its driver, to be woken by `bell` too, which then rings `rung`.
 ///
 /// # Errors
 /// When the kernel gives no ring.
-pub fn start(bell: Arc<Bell>) -> io::Result<Rc<Ring>> {
+pub fn start(bell: Arc<Bell>, rung: Signal) -> io::Result<Rc<Ring>> {
     let ring = Ring::open()?;
     let executor = glommio::executor().id();
     CURRENT.set(Some((executor, Rc::clone(&ring))));
     glommio::spawn_local(listen(Rc::clone(&ring), ring.eventfd()?)).detach();
     glommio::spawn_local(hear(Rc::clone(&ring), Arc::clone(&bell))).detach();
-    glommio::spawn_local(drive(Rc::clone(&ring), bell)).detach();
+    let driver = Driver {
+        ring: Rc::clone(&ring),
+        bell,
+        heard: 0,
+        rung,
+    };
+    glommio::spawn_local(driver.run()).detach();
     Ok(ring)
 }
 
-/// What another executor rings after it has sent a message. glommio wakes an executor that sleeps
-/// in it, and knows nothing of one that sleeps in its ring.
+/// What another executor rings after it has sent a message. It costs a system call only if its executor sleeps.
+#[repr(align(128))]
 pub struct Bell {
     rung: AtomicU64,
     asleep: AtomicBool,
@@ -118,7 +119,7 @@ impl Bell {
         // Either the count is seen before the executor falls asleep, or its sleep is seen here.
         self.rung.fetch_add(1, Ordering::SeqCst);
         // Only the first of several messages pays for the system call.
-        if self.asleep.swap(false, Ordering::SeqCst) {
+        if self.asleep.load(Ordering::SeqCst) && self.asleep.swap(false, Ordering::SeqCst) {
             self.event.ring();
         }
     }
@@ -129,48 +130,59 @@ impl Bell {
     }
 }
 
-async fn drive(ring: Rc<Ring>, bell: Arc<Bell>) {
-    let mut heard = 0;
-    ring.quieten(true);
-    loop {
-        settle(&ring, &bell, &mut heard).await;
-        bell.asleep.store(true, Ordering::SeqCst);
-        let came = match bell.heard(&mut heard) {
-            true => {
-                glommio_round().await;
-                Ok(1)
-            }
-            false => ring.wait(Some(LINGER)),
-        };
-        bell.asleep.store(false, Ordering::SeqCst);
-        match came {
-            Ok(0) => rest(&ring).await,
-            Ok(_) => {}
-            Err(error) => {
-                log::error!(target: "agent.server", "io_uring_enter failed: {error}");
-                sleep(RETRY).await;
-            }
-        }
-    }
+/// The task that decides where its executor sleeps.
+struct Driver {
+    ring: Rc<Ring>,
+    bell: Arc<Bell>,
+    heard: u64,
+    rung: Signal,
 }
 
-/// Lets tasks run until none has anything to do.
-async fn settle(ring: &Ring, bell: &Bell, heard: &mut u64) {
-    let (mut quiet, mut rounds) = (0, 0);
-    while quiet < QUIET_ROUNDS {
-        rounds += 1;
-        if rounds > ROUNDS_UNSENT {
-            ring.submit();
+impl Driver {
+    async fn run(mut self) {
+        self.ring.quieten(true);
+        loop {
+            self.settle().await;
+            self.bell.asleep.store(true, Ordering::SeqCst);
+            if !self.hear_bell() {
+                match self.ring.wait(Some(LINGER)) {
+                    Ok(0) => rest(&self.ring).await,
+                    Ok(_) => {}
+                    Err(error) => {
+                        log::error!(target: "agent.server", "io_uring_enter failed: {error}");
+                        sleep(RETRY).await;
+                    }
+                }
+            }
+            self.bell.asleep.store(false, Ordering::SeqCst);
         }
-        if bell.heard(heard) {
-            glommio_round().await;
-            ring.stir();
+    }
+
+    /// Wakes the task that takes the messages, if the bell has rung.
+    fn hear_bell(&mut self) -> bool {
+        let has_rung = self.bell.heard(&mut self.heard);
+        if has_rung {
+            self.rung.ring();
+            self.ring.stir();
         }
-        next_round().await;
-        // An error shows again, and is said, when the ring is waited for.
-        let came = ring.poll().unwrap_or(0);
-        let stirred = ring.take_stirred();
-        quiet = if stirred || came > 0 { 0 } else { quiet + 1 };
+        has_rung
+    }
+
+    /// Lets tasks run until none has anything to do.
+    async fn settle(&mut self) {
+        let (mut quiet, mut rounds) = (0, 0);
+        while quiet < QUIET_ROUNDS {
+            rounds += 1;
+            if rounds > ROUNDS_UNSENT {
+                self.ring.submit();
+            }
+            self.hear_bell();
+            next_round().await;
+            // An error shows again, and is said, when the ring is waited for.
+            let came = self.ring.poll().unwrap_or(0);
+            let stirred = self.ring.take_stirred();
+            quiet = if stirred || came > 0 { 0 } else { quiet + 1 };
+        }
     }
 }
 
@@ -212,24 +224,6 @@ async fn next_round() {
             return Poll::Ready(());
         }
         cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
-/// Ends when glommio has looked at its timers, channels and rings.
-async fn glommio_round() {
-    let mut timer = Timer::new(INSTANT);
-    let mut waited = false;
-    poll_fn(|cx| {
-        // One that is over at its first look has waited for nothing.
-        while Pin::new(&mut timer).poll(cx).is_ready() {
-            if waited {
-                return Poll::Ready(());
-            }
-            timer = Timer::new(INSTANT);
-        }
-        waited = true;
         Poll::Pending
     })
     .await;

@@ -8,7 +8,7 @@
 //! they encode a frame. Short frames have more room than long ones, and so pass those that wait.
 
 use std::{
-    cell::{Cell, OnceCell, RefCell},
+    cell::{Cell, RefCell},
     future::poll_fn,
     io,
     io::{ErrorKind, IoSlice},
@@ -41,7 +41,7 @@ const SHORT_ROOM_BYTES: usize = 2 << 20;
 pub struct Outbox {
     socket: Socket,
     /// Shared with the read half.
-    tls: OnceCell<SharedSession>,
+    tls: Option<SharedSession>,
     buffer: RefCell<BytesMut>,
     /// A task is waiting for the kernel to take more.
     waiting: Cell<bool>,
@@ -66,25 +66,16 @@ impl Drop for Queued<'_> {
 impl Outbox {
     /// The write half of `stream`.
     pub fn new(stream: &Stream) -> io::Result<Rc<Self>> {
-        let outbox = Rc::new(Self {
+        Ok(Rc::new(Self {
             socket: stream.socket().try_clone()?,
-            tls: OnceCell::new(),
+            tls: stream.session().cloned(),
             buffer: RefCell::default(),
             waiting: Cell::new(false),
             flush_scheduled: Cell::new(false),
             closed: Cell::new(false),
             sending: Cell::new(0),
             queue: RefCell::default(),
-        });
-        outbox.share_session(stream);
-        Ok(outbox)
-    }
-
-    /// Encrypts from now on if `stream` does. For a stream that began TLS after its write half was made.
-    pub fn share_session(&self, stream: &Stream) {
-        if let Some(session) = stream.session() {
-            self.tls.get_or_init(|| Rc::clone(session));
-        }
+        }))
     }
 
     /// Lets `write` append whole frames, with or without room. They leave at the next [`Self::flush`].
@@ -152,7 +143,7 @@ impl Outbox {
             return;
         }
         let mut buffer = self.buffer.borrow_mut();
-        let sent = match self.tls.get() {
+        let sent = match &self.tls {
             None => send(&self.socket, &mut buffer),
             Some(session) => send_encrypted(&self.socket, &mut buffer, session),
         };
@@ -190,7 +181,7 @@ impl Outbox {
         let Ok(mut stream) = self.socket.try_clone().and_then(Stream::new) else {
             return self.close();
         };
-        if let Some(session) = self.tls.get() {
+        if let Some(session) = &self.tls {
             stream.encrypt_with(Rc::clone(session));
         }
         if stream.flush().await.is_err() {

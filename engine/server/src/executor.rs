@@ -1,7 +1,7 @@
 //! One executor of a server: the tasks that run on its thread.
 //!
-//! The first executor owns the ports, finds the cluster and distributes HTTP connections. Every executor
-//! serves connections, and an executor with a log runs the shards on that log.
+//! The first executor owns the ports, finds the cluster, runs the agent and distributes the connections. An executor
+//! with a log runs the shards on that log, and the others only serve connections.
 
 mod client;
 pub mod dns;
@@ -32,9 +32,9 @@ use curia_datapath::{
     },
     transport::{
         connection_limit::Clients,
-        cross_core::{ChannelEnds, CoreChannels, CoreMessage, Inbound},
+        cross_core::{ChannelEnds, CoreChannels},
         greeter::Greeter,
-        peers::{LinkEvent, PeerPool},
+        peers::PeerPool,
     },
 };
 use curia_gateway::{ServerInfo, metrics::Counted};
@@ -43,10 +43,12 @@ use curia_io::{Interest, Readiness};
 use curia_link::wan::Wan;
 use curia_membership::Profile;
 use curia_registry::{configured::Configured, events::UserEvent};
-use curia_runtime::latch::Latch;
 use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
-    dial, reactor,
+    dial,
+    latch::Latch,
+    notify::Signal,
+    reactor,
     security::Security,
 };
 use curia_shard::{CompactionBounds, Event};
@@ -73,9 +75,6 @@ use crate::{
 
 /// How long a stopping server waits for its log and its answers, at most.
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
-
-/// Between two looks at whether there is a cluster.
-const CLUSTER_LOOK: Duration = Duration::from_millis(5);
 
 /// How long a stopping executor waits until those who waited for a change have their answers.
 const WAITERS_PATIENCE: Duration = Duration::from_millis(500);
@@ -111,9 +110,9 @@ pub struct Executor {
     generation: Cell<u64>,
     /// HTTP connections by client; only the first executor counts.
     clients: Clients,
-    /// The executor that was last given an HTTP connection in turn.
-    http_turn: Cell<u16>,
-    /// Only the first executor has it.
+    /// The executor that gets the HTTP connections which this one gives up.
+    shed_to: Cell<u16>,
+    /// Only one executor has it.
     dns: RefCell<Option<Rc<curia_dns::DnsService>>>,
     place: ExecutorSpec,
     core_channels: Rc<CoreChannels>,
@@ -122,11 +121,14 @@ pub struct Executor {
     router: Router,
     service: HttpService<Router>,
     greeter: Greeter,
+    port: Rc<RpcListener>,
+    link_routes: Rc<InternalRoutes>,
     prober: Rc<Prober>,
     /// What this server knows while it has no cluster; only the first executor uses it.
     bootstrap_state: Rc<BootstrapState>,
     /// On the other executors: the system shard's peer set, once the first executor says to serve.
-    cluster: RefCell<Option<PeerSet>>,
+    cluster: RefCell<PeerSet>,
+    has_cluster: Latch,
     /// The config entries that the configuration in force names.
     entries: Rc<RefCell<Vec<ConfigEntry>>>,
     stopping: Latch,
@@ -139,30 +141,37 @@ pub struct Executor {
 
 impl Executor {
     /// The executor that this runs on.
-    pub async fn new(
+    pub fn new(
         config: AgentConfig,
         reload: Arc<Reload>,
         place: ExecutorSpec,
         status_cache: &StatusCache,
         ends: ChannelEnds,
-    ) -> Result<(Rc<Self>, Vec<Inbound>), String> {
-        let ring = reactor::start(ends.bell()).map_err(|error| host::io_uring_error(&error))?;
-        let (core_channels, inbound) = CoreChannels::connect(ends).await;
+    ) -> Result<Rc<Self>, String> {
+        let rung = Signal::default();
+        let ring = reactor::start(ends.bell(), rung.clone());
+        let ring = ring.map_err(|error| host::io_uring_error(&error))?;
+        let core_channels = CoreChannels::new(ends);
         let greeter = greeter(&config, &place, core_channels.index(), status_cache.clone());
-        let links = PeerPool::new(greeter.clone());
+        let peers = PeerPool::new(greeter.clone(), core_channels.index() < place.logs());
         // A server that rejoins after it has left must not become a founder of another cluster.
         let may_inherit = !config.raft.membership.read_replica && !Departure::exists(&place.path);
         let bootstrap_state = BootstrapState::new(own(&config, &place), may_inherit);
         bootstrap_state.publish_to(status_cache.clone());
-        let event_loop = EventLoop::new(ring, links, status_cache.clone());
+        let event_loop = EventLoop::new(
+            ring,
+            Rc::clone(&core_channels),
+            peers,
+            status_cache.clone(),
+            place.logs(),
+            config.crossing_batch_max,
+        );
         let info = server_info(&config, &place);
         let calls = AgentRpc::new(Rc::clone(&core_channels));
         let prober = Prober::new(Arc::clone(&place.wan), greeter.clone());
         let router = Router::new(
             Rc::clone(&event_loop),
-            Rc::clone(&core_channels),
             Rc::clone(&calls),
-            place.logs(),
             config.rpc_hold_timeout,
             info,
             Wan::new(Arc::clone(&place.wan), prober.clone()),
@@ -174,13 +183,28 @@ impl Executor {
         } else {
             service.set_wan(Rc::clone(router.wan()));
         }
+        let forming = Phase::Forming(bootstrap_state.clone());
+        let link_routes = Rc::new(InternalRoutes {
+            router: router.clone(),
+            service: service.clone(),
+            acl_resolver: service.acl_resolver(),
+            prober: Rc::clone(&prober),
+        });
+        core_channels.provide(&link_routes);
         let executor = Self {
+            port: RpcListener::new(
+                forming,
+                greeter.clone(),
+                Rc::clone(&core_channels),
+                Arc::clone(&place.fronts),
+            ),
+            link_routes,
             clients: Clients::new(config.http.client_connections_max),
             entries: Rc::new(RefCell::new(config.config_entries.clone())),
             config,
             reload,
             generation: Cell::new(0),
-            http_turn: Cell::new(u16::MAX),
+            shed_to: Cell::new(0),
             dns: RefCell::default(),
             place,
             core_channels,
@@ -192,6 +216,7 @@ impl Executor {
             prober,
             bootstrap_state,
             cluster: RefCell::default(),
+            has_cluster: Latch::default(),
             stopping: Latch::default(),
             connector: OnceCell::new(),
             failure: RefCell::default(),
@@ -201,13 +226,14 @@ impl Executor {
         let executor = Rc::new(executor);
         let control = lifecycle::WeakExecutor(Rc::downgrade(&executor));
         executor.router.set_control(Box::new(control));
-        Ok((executor, inbound))
+        executor.core_channels.provide(&executor);
+        executor.event_loop.connect(rung);
+        Ok(executor)
     }
 
     /// The first executor: until the server is told to stop, or cannot go on.
     pub async fn run_first(
         self: Rc<Self>,
-        inbound: Vec<Inbound>,
         data: DataDir,
         listeners: Listeners,
         signals: Signals,
@@ -219,14 +245,13 @@ impl Executor {
             self.event_loop.status_cache.record_activity();
         }
         self.start_agent();
-        self.read_parcels(inbound);
-        self.start_dns(listeners.dns)?;
-        let port = RpcListener::new(
-            Phase::Forming(self.bootstrap_state.clone()),
-            self.greeter.clone(),
-        );
+        let (to, dns) = (self.place.fronts.for_dns(), listeners.dns);
+        let started = (self.core_channels).ask(to, |executor: Rc<Self>| {
+            Box::pin(async move { executor.start_dns(dns) })
+        });
+        started.await.transpose()?;
         for server in listeners.server {
-            let server_port = Rc::clone(&port);
+            let server_port = Rc::clone(&self.port);
             let server = Acceptor::new(server).map_err(|error| error.to_string())?;
             let meter = self.event_loop.status_cache.meter().clone();
             glommio::spawn_local(accept(server, move |socket| {
@@ -257,13 +282,13 @@ impl Executor {
         let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
         let result = match self.router.upstream() {
             Some(upstream) => self.serve_as_client(upstream).await,
-            None => self.join_and_serve(data, &port).or(self.stopped()).await,
+            None => self.join_and_serve(data).or(self.stopped()).await,
         };
-        port.enter(Phase::Stopping);
+        self.enter(|_| Phase::Stopping);
         if let Some(agent) = self.calls.agent() {
             agent.after_sync().await;
         }
-        self.core_channels.send_all(|| CoreMessage::Stop).await;
+        (self.core_channels).tell_others(|other: Rc<Self>| other.stop());
         if result.is_ok() {
             log::info!(target: "agent", "shutdown complete");
         }
@@ -282,7 +307,7 @@ impl Executor {
         let tell_peers = Box::new(move |event: &UserEvent| {
             let mut frame = dial::frame(FrameKind::Event, Bytes::new());
             frame.blob = event.encode().into();
-            router.links().tell_all(&frame);
+            router.peers().tell_all(&frame);
             router.client_agents().broadcast(&frame.blob);
         });
         let data = self.place.path.clone();
@@ -295,47 +320,43 @@ impl Executor {
     }
 
     /// Another executor: until the first one says stop.
-    pub async fn run_worker(self: Rc<Self>, inbound: Vec<Inbound>) {
-        self.read_parcels(inbound);
+    pub async fn run_worker(self: Rc<Self>) {
+        let _balancing = glommio::spawn_local(Rc::clone(&self).balance_http());
         let serving = async {
-            while self.cluster.borrow().is_none() {
-                if self.stopping.is_set() {
-                    self.service.stop();
-                    return Ok(());
-                }
-                sleep(CLUSTER_LOOK).await;
+            let index = self.core_channels.index();
+            if index < self.place.logs() {
+                (self
+                    .has_cluster
+                    .wait()
+                    .or(self.told_to_stop(IDLE_SLEEP_MAX)))
+                .await;
             }
-            let system = self.cluster.borrow().clone().unwrap_or_default();
-            if self.core_channels.index() >= self.place.logs() {
-                return self.serve_connections_only().await;
+            if index >= self.place.logs() || !self.has_cluster.is_set() {
+                self.serve_connections_only().await;
+                return Ok(());
             }
-            let opened = Opened::recover(
-                &self.config,
-                &self.place,
-                self.core_channels.index(),
-                &system,
-            )?;
-            self.serve_shards(opened, &system, true, None).await
+            let system = self.cluster.take();
+            let opened = Opened::recover(&self.config, &self.place, index, &system)?;
+            self.serve_shards(opened, &system, true).await
         };
         if let Err(why) = serving.or(self.stopped()).await {
-            self.core_channels.send(0, CoreMessage::Fatal(why)).await;
+            self.core_channels.tell(0, |first: Rc<Self>| {
+                first.failure.replace(why);
+                first.has_failed.set();
+            });
         }
     }
 
-    /// An executor without a log has nothing to wait for when it is told to stop.
-    async fn serve_connections_only(&self) -> Result<(), String> {
+    /// Until this executor is told to stop, and the answers of the shards' last turns have left.
+    async fn serve_connections_only(&self) {
         self.told_to_stop(IDLE_SLEEP_MAX).await;
         self.service.stop();
+        sleep(STOP_LOOK).await;
         self.waiters_answered().await;
-        Ok(())
     }
 
     /// Finds the cluster, and serves until the log is idle after a shutdown.
-    async fn join_and_serve(
-        self: &Rc<Self>,
-        mut data: DataDir,
-        port: &Rc<RpcListener>,
-    ) -> Result<(), String> {
+    async fn join_and_serve(self: &Rc<Self>, mut data: DataDir) -> Result<(), String> {
         let joined = self.place.joined()?;
         let restarted = joined.is_some();
         let joined = match joined {
@@ -351,15 +372,34 @@ impl Executor {
         discovery::refuse_copy(&self.config, &self.greeter, &system)
             .await
             .map_err(|why| format!("-data-dir: {}: {why}", self.place.path.display()))?;
-        self.core_channels
-            .send_all(|| CoreMessage::Serve(Box::new(system.clone())))
-            .await;
+        let cluster = system.clone();
+        self.core_channels.tell_others(|other: Rc<Self>| {
+            other.router.set_shards(cluster.shards);
+            other.cluster.replace(cluster);
+            other.has_cluster.set();
+        });
         let event_loop = Rc::clone(&self.event_loop);
         let has_leader = move || event_loop.leader(ShardId(0)).server.is_some();
         let search = discovery::find_members(self.config.clone(), self.greeter.clone(), has_leader);
         let _searching = glommio::spawn_local(search);
-        self.serve_shards(opened, &system, restarted, Some(port))
-            .await
+        self.serve_shards(opened, &system, restarted).await
+    }
+
+    /// Changes the phase of the server port on every executor.
+    fn enter(&self, phase: fn(&Self) -> Phase) {
+        self.port.enter(phase(self));
+        (self.core_channels).tell_others(move |other: Rc<Self>| other.port.enter(phase(&other)));
+    }
+
+    fn serving(&self) -> Phase {
+        Phase::Serving(Serving {
+            event_loop: Rc::clone(&self.event_loop),
+            router: self.router.clone(),
+            admission: Admission::shared(AdmissionLimits::default(), &self.place.native_requests),
+            acl_resolver: self.service.acl_resolver(),
+            service: self.service.clone(),
+            link_routes: self.link_routes.clone(),
+        })
     }
 
     /// Opens the shards of this executor's log and runs them.
@@ -368,19 +408,16 @@ impl Executor {
         opened: Opened,
         system: &PeerSet,
         restarted: bool,
-        port: Option<&Rc<RpcListener>>,
     ) -> Result<(), String> {
+        let is_first = self.core_channels.index() == 0;
         self.router.set_shards(system.shards);
         self.event_loop.follow_directory();
         let down = Rc::clone(&self.event_loop);
-        self.event_loop
-            .links
-            .on_event(Rc::new(move |LinkEvent::Down(server)| {
-                down.post(Event::PeerDown { server })
-            }));
+        (self.event_loop.peers)
+            .on_down(Rc::new(move |server| down.post(Event::PeerDown { server })));
         let open_port = || {
-            if let Some(port) = port {
-                port.enter(Phase::Repairing(self.router.clone()));
+            if is_first {
+                self.enter(|executor| Phase::Repairing(executor.router.clone()));
             }
         };
         let reach = RepairTransport {
@@ -391,20 +428,8 @@ impl Executor {
         let (core, devices) = opened
             .into_core(&self.config, &self.place, system, restarted, &reach)
             .await?;
-        if let Some(port) = port {
-            port.enter(Phase::Serving(Serving {
-                event_loop: Rc::clone(&self.event_loop),
-                router: self.router.clone(),
-                admission: Admission::new(AdmissionLimits::default()),
-                acl_resolver: self.service.acl_resolver(),
-                service: self.service.clone(),
-                link_routes: Rc::new(InternalRoutes {
-                    router: self.router.clone(),
-                    service: self.service.clone(),
-                    acl_resolver: self.service.acl_resolver(),
-                    prober: Rc::clone(&self.prober),
-                }),
-            }));
+        if is_first {
+            self.enter(Self::serving);
             if self.config.acl.enabled {
                 self.keep_acl();
             }
@@ -534,10 +559,8 @@ impl Executor {
         let reload = Arc::clone(&self.reload);
         let read = glommio::executor().spawn_blocking(move || reload.read_again());
         let in_force = read.await?;
-        self.core_channels
-            .send_all(|| CoreMessage::Configure(Arc::clone(&in_force)))
-            .await;
         self.configure(&in_force);
+        (self.core_channels).tell_others(move |other: Rc<Self>| other.configure(&in_force));
         Ok(())
     }
 
@@ -579,56 +602,8 @@ impl Executor {
 
     fn stop(&self) {
         self.stopping.set();
-        self.event_loop.post(Event::Shutdown);
-    }
-
-    /// Starts a task for what each other executor sends.
-    fn read_parcels(self: &Rc<Self>, inbound: Vec<Inbound>) {
-        for receiver in inbound {
-            let executor = Rc::clone(self);
-            glommio::spawn_local(async move {
-                while let Some(core_message) = receiver.recv().await {
-                    executor.take(core_message);
-                }
-            })
-            .detach();
-        }
-    }
-
-    fn take(self: &Rc<Self>, core_message: CoreMessage) {
-        match core_message {
-            CoreMessage::Http(connection, ticket) => self.serve_http(connection, ticket),
-            CoreMessage::Configure(in_force) => self.configure(&in_force),
-            CoreMessage::Call {
-                from,
-                id,
-                kind,
-                shard,
-                payload,
-                waits,
-            } => self
-                .router
-                .serve_call(from, id, kind, shard, payload, waits),
-            CoreMessage::Reply { id, reply } => self.core_channels.answered(id, reply),
-            CoreMessage::Credit { from, id, pieces } => self.router.credit(from, id, pieces),
-            CoreMessage::Event(event) => self.event_loop.post(*event),
-            CoreMessage::Serve(system) => {
-                self.router.set_shards(system.shards);
-                *self.cluster.borrow_mut() = Some(*system);
-            }
-            CoreMessage::Seed(name) => self
-                .bootstrap_state
-                .add_seed(&name, self.config.retry_interval),
-            CoreMessage::Left => {
-                glommio::spawn_local(Rc::clone(self).stop_after_leave()).detach();
-            }
-            CoreMessage::Agent(core_message) => self.calls.take(core_message),
-            CoreMessage::Refuse(why) => self.event_loop.refuse(why),
-            CoreMessage::Stop => self.stop(),
-            CoreMessage::Fatal(why) => {
-                self.failure.replace(why);
-                self.has_failed.set();
-            }
+        if self.core_channels.index() < self.place.logs() {
+            self.event_loop.post(Event::Shutdown);
         }
     }
 

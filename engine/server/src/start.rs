@@ -30,6 +30,7 @@ use curia_datapath::{
     driver::status::StatusCache,
     transport::{
         cross_core::{ChannelEnds, mesh},
+        fronts::Fronts,
         greeter::SharedDirectory,
     },
 };
@@ -120,6 +121,12 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
         )
         .map_err(|error| format!("-data-dir: {}: {error}", data.path().display()))?,
         buckets: Arc::default(),
+        fronts: Arc::new(Fronts::new(
+            config.executors,
+            logs as u16,
+            config.executors_chosen,
+        )),
+        native_requests: Default::default(),
         token_lookups: Arc::default(),
         wan: Arc::new(pool_file::open(
             &config,
@@ -138,9 +145,9 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     let (executor, watchdog) = make_executor(&config, &place, 0)?;
     let main_config = config.clone();
     let result = executor.run(async move {
-        let made = Executor::new(main_config, reload, place, &status_cache, first);
-        let (executor, inbound) = watchdog.through(made).await?;
-        executor.run_first(inbound, data, listeners, signals).await
+        let made = async { Executor::new(main_config, reload, place, &status_cache, first) };
+        let executor = watchdog.through(made).await?;
+        executor.run_first(data, listeners, signals).await
     });
     if result.is_ok() {
         for worker in workers {
@@ -298,9 +305,9 @@ fn start_worker(
         };
         tell.send(Ok(())).unwrap_or_default();
         executor.run(async move {
-            let made = Executor::new(config, reload, place, &status_cache, ends);
+            let made = async { Executor::new(config, reload, place, &status_cache, ends) };
             match watchdog.through(made).await {
-                Ok((executor, inbound)) => executor.run_worker(inbound).await,
+                Ok(executor) => executor.run_worker().await,
                 Err(why) => {
                     // The first executor waits for this one, and nothing has begun yet.
                     log::error!(target: "agent", "{why}");

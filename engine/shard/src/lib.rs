@@ -13,6 +13,7 @@
 
 pub mod blocking;
 mod core;
+pub mod crossing;
 mod digests;
 pub mod event;
 mod history;

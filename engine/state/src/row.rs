@@ -18,7 +18,7 @@
 //! snapshot is one copy per row. The digest is computed once, when the row is created, so a replaced
 //! row is subtracted from the state digest without reading its cache-cold bytes again.
 
-use std::{fmt, rc::Rc};
+use std::{fmt, rc::Rc, sync::Arc};
 
 use wire::{Index, KvRowRef, limits};
 use xxhash_rust::xxh3::xxh3_64;
@@ -87,9 +87,10 @@ fn seal(row: &mut [u8]) {
     digest.copy_from_slice(&xxh3_64(canonical).to_le_bytes());
 }
 
-/// One KV row: digest, then canonical bytes. `Clone` is one reference count.
+/// One KV row: digest, then canonical bytes. `Clone` is one reference count, which is atomic so that a front can
+/// render the row without a copy.
 #[derive(Clone, PartialEq, Eq)]
-pub struct KvRow(Rc<[u8]>);
+pub struct KvRow(Arc<[u8]>);
 
 impl KvRow {
     /// A row of these fields. `scratch` is kept by the caller, so that the row is the only allocation.
@@ -110,7 +111,7 @@ impl KvRow {
         scratch.extend_from_slice(row.session);
         scratch.extend_from_slice(row.value);
         seal(scratch);
-        Self(Rc::from(&scratch[..]))
+        Self(Arc::from(&scratch[..]))
     }
 
     /// The canonical bytes, which snapshots store.
@@ -204,8 +205,8 @@ impl KvRow {
 
     /// A weak handle, by which a test sees whether the row is still referenced.
     #[doc(hidden)]
-    pub fn watched(&self) -> std::rc::Weak<[u8]> {
-        Rc::downgrade(&self.0)
+    pub fn watched(&self) -> std::sync::Weak<[u8]> {
+        Arc::downgrade(&self.0)
     }
 
     /// Length of the row: digest, header, key, session and value, bytes.
@@ -258,8 +259,8 @@ impl Row for KvRow {
         if bytes.len() < HEADER_BYTES + key + usize::from(header[SESSION_LENGTH]) {
             return Err(RowError("shorter than its key and session"));
         }
-        let mut row: Rc<[u8]> = std::iter::repeat_n(0, DIGEST_BYTES + bytes.len()).collect();
-        let room = Rc::get_mut(&mut row).expect("nobody else has it yet");
+        let mut row: Arc<[u8]> = std::iter::repeat_n(0, DIGEST_BYTES + bytes.len()).collect();
+        let room = Arc::get_mut(&mut row).expect("nobody else has it yet");
         room[DIGEST_BYTES..].copy_from_slice(bytes);
         seal(room);
         Ok(Self(row))
@@ -267,7 +268,7 @@ impl Row for KvRow {
 
     #[inline]
     fn is(&self, other: &Self) -> bool {
-        Rc::ptr_eq(&self.0, &other.0)
+        Arc::ptr_eq(&self.0, &other.0)
     }
 
     #[inline]

@@ -130,6 +130,11 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let https = &security.https_addresses;
     out.or(check_https_port(server_bind, &http_addresses, https), ());
     let (executors, executors_chosen) = out.or(executors(layer), (1, false));
+    let crossing_batch = layer.number("crossing_batch_max");
+    let crossing_batch = out.or(
+        range(crossing_batch, 1, curia_config::CROSSING_BATCH_MAX as i64),
+        None,
+    );
     let data_dir = match role_known && (all_read || layer.text("data_dir").is_some()) {
         true => data_dir(layer, dev, purpose, &mut out.warnings),
         false => Ok(DataDir::Temporary),
@@ -186,6 +191,8 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         data_dir: out.or(data_dir, DataDir::Temporary),
         executors,
         executors_chosen,
+        crossing_batch_max: crossing_batch
+            .map_or(curia_config::CROSSING_BATCH_DEFAULT, |it| it as usize),
         shards: out
             .or(range(layer.number("shards"), 1, SHARDS_MAX as i64), None)
             .map(|shards| shards as u16),

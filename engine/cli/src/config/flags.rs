@@ -363,6 +363,9 @@ pub(crate) struct AgentFlags {
     /// Number of executors, the threads that own shards and connections [default: one per processor]
     #[arg(long, value_name = "N")]
     pub(crate) executors: Option<String>,
+    /// Most requests in one message between two executors, for measurements [default: 64]
+    #[arg(long, value_name = "N")]
+    pub(crate) crossing_batch_max: Option<String>,
     /// Number of shards, fixed at bootstrap. More than 1 is experimental [default: 1]
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,

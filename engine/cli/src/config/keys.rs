@@ -79,6 +79,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("log_rotate_duration", Duration),
     ("log_rotate_max_files", Number),
     ("executors", Number),
+    ("crossing_batch_max", Number),
     ("shards", Number),
     // Addresses.
     ("bind_addr", Text),

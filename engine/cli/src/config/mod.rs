@@ -196,7 +196,7 @@ fn read(named: &[Named], format: Option<Format>, layer: &mut Layer) {
 fn take_flags(layer: &mut Layer, flags: &AgentFlags) {
     layer.dev = flags.dev.unwrap_or(false);
     let shown = |flag: &Option<bool>| flag.map(|flag| flag.to_string());
-    let given: [(&'static str, &str, Option<String>); 17] = [
+    let given: [(&'static str, &str, Option<String>); _] = [
         ("server", "-server", shown(&flags.server)),
         ("bootstrap", "-bootstrap", shown(&flags.bootstrap)),
         (
@@ -220,6 +220,11 @@ fn take_flags(layer: &mut Layer, flags: &AgentFlags) {
         ("datacenter", "-datacenter", flags.datacenter.clone()),
         ("log_level", "-log-level", flags.log_level.clone()),
         ("executors", "-executors", flags.executors.clone()),
+        (
+            "crossing_batch_max",
+            "-crossing-batch-max",
+            flags.crossing_batch_max.clone(),
+        ),
         ("shards", "-shards", flags.shards.clone()),
         ("pid_file", "-pid-file", flags.pid_file.clone()),
     ];

@@ -1,6 +1,6 @@
 //! A server's side of its client agents: their heartbeat streams, and the task that drives their liveness.
 //!
-//! It runs on the first executor, which has the server port and the system shard. The rules are in
+//! It runs on the first executor, which has the system shard, wherever a link is served. The rules are in
 //! [`curia_membership::clients`].
 
 use std::{
@@ -32,6 +32,7 @@ use glommio::timer::sleep;
 use wire::{Frame, FrameKind, Index, NodeId, ServerId, ShardId};
 
 use super::event_loop::EventLoop;
+use crate::reply::response::{Response, Whole};
 
 const SYSTEM: ShardId = ShardId(0);
 /// Silence after which a client's link is closed, which also ends its blocking queries.
@@ -228,7 +229,7 @@ impl ClientAgents {
 
     /// Runs for as long as the server serves.
     pub async fn run(&self, reconnect_timeout: Duration) {
-        zip(self.report(), self.judge(reconnect_timeout)).await;
+        zip(self.report(), self.fail_silent(reconnect_timeout)).await;
     }
 
     /// Has this server's clients sync after each snapshot restore, and calls `sync_own` for its own agent.
@@ -276,7 +277,7 @@ impl ClientAgents {
     }
 
     /// Follows the catalog. On the leader, also fails and removes silent clients.
-    async fn judge(&self, reconnect_timeout: Duration) {
+    async fn fail_silent(&self, reconnect_timeout: Duration) {
         let (mut last, mut scan_at) = (Instant::now(), Instant::now());
         loop {
             if Instant::now() >= scan_at {
@@ -348,7 +349,7 @@ impl ClientAgents {
                     Verdict::Fail(client) => ("failed, marking health critical", client),
                     Verdict::Reap(client) => ("reaped, deregistering it", client),
                 };
-                if event_loop.call(SYSTEM, write).await.is_ok() {
+                if let Response::Whole(Whole::Write(_)) = event_loop.call(SYSTEM, write).await {
                     log::info!(target: "agent.server", "member {what}: member={}", client.name);
                 }
             })
@@ -375,8 +376,8 @@ impl ClientAgents {
             flags: FLAG_PRESENCE,
             ..frame(FrameKind::Event, message.encode())
         };
-        self.event_loop.links.send(to, |out| frame.encode(out));
-        self.event_loop.links.flush();
+        self.event_loop.peers.send(to, |out| frame.encode(out));
+        self.event_loop.peers.flush();
     }
 
     fn tell_changes(&self) {
@@ -385,7 +386,7 @@ impl ClientAgents {
             servers: self.members().into_iter().map(|it| it.address).collect(),
             leader: status_cache.status(SYSTEM).leader,
             reaches_leader: self.presence.borrow().reaches_leader(),
-            is_stopping: self.is_stopping.get() || self.event_loop.refusal().is_some(),
+            is_stopping: self.is_stopping.get() || self.event_loop.refusal(SYSTEM).is_some(),
             acl_index: status_cache.acl_index(),
             feature_level: status_cache.feature_level(),
         };
@@ -420,6 +421,6 @@ impl ClientAgents {
     }
 
     fn own_id(&self) -> ServerId {
-        (self.event_loop.links.greeter().hello)().raft_id
+        (self.event_loop.peers.greeter().hello)().raft_id
     }
 }

@@ -15,64 +15,55 @@ use std::{
     time::Duration,
 };
 
-use ahash::AHashMap;
 use curia_io::Ring;
 use curia_link::LocalFuture;
 use curia_runtime::clock::boottime_ns;
-use curia_shard::{
-    Answered, Core, Effects, Event, Notice, Request, Ticket, Transfer, event::Outcome,
-};
-use flatbuffers::FlatBufferBuilder;
+use curia_shard::{Core, Effects, Event, Notice, Transfer};
 use futures_channel::oneshot;
 use futures_lite::{FutureExt, future::yield_now};
 use glommio::timer::sleep;
-use wire::{Failure, FailureKind, RaftEnvelope, ServerId, ShardId, encode_raft_frame};
+use wire::{ServerId, ShardId};
 
-use super::{leader_changes::LeaderChanges, mailbox::Mailbox, status::StatusCache};
-use crate::{
-    reply::native::NativeResponder,
-    transport::{greeter::SharedDirectory, peers::PeerPool},
+use super::{
+    calls::Calls, leader_changes::LeaderChanges, mailbox::Mailbox, raft_frames::RaftFrames,
+    status::StatusCache,
 };
-
-/// Who waits for an answer.
-pub enum Responder {
-    /// A task of this executor.
-    Task(oneshot::Sender<Outcome>),
-    /// A native connection: the answer is encoded straight into its buffer.
-    Native(NativeResponder),
-}
+use crate::transport::{cross_core::CoreChannels, greeter::SharedDirectory, peers::PeerPool};
 
 /// Reads the core between two turns.
 type Inspection = Box<dyn FnOnce(&Core)>;
 
-/// What one executor's tasks share with its loop.
+/// What one executor's tasks share. Only an executor with a log [runs](run) the loop.
 pub struct EventLoop {
     ring: Rc<Ring>,
     mailbox: RefCell<Mailbox>,
     waker: RefCell<Option<Waker>>,
-    askers: RefCell<AHashMap<u64, Responder>>,
-    next_ticket: Cell<u64>,
+    pub(super) calls: Calls,
+    /// The way to the other executors.
+    pub channels: Rc<CoreChannels>,
+    /// Executors that have shards: shard `s` is on executor `s mod logs`.
+    logs: u16,
     inspections: RefCell<Vec<Inspection>>,
-    /// For each shard here: whether it leads, and who does.
-    leaders: RefCell<BTreeMap<ShardId, Leader>>,
-    /// Why this server serves nothing at all.
-    refusal: RefCell<Option<String>>,
+    /// By shard, as its executor has told.
+    leaders: RefCell<Vec<Leader>>,
+    is_running: Cell<bool>,
+    /// Why the shards of an executor serve nothing.
+    refusals: RefCell<BTreeMap<u16, String>>,
     /// Connections to the other servers.
-    pub links: PeerPool,
+    pub peers: PeerPool,
     /// What the rest of the process may know.
     pub status_cache: StatusCache,
     /// Followers may not know yet what is committed.
-    untold: Cell<bool>,
-    /// The generation of the directory that the links and the core have been told of.
+    has_commit_to_tell: Cell<bool>,
+    /// The generation of the directory that `peers` and the core have been told of.
     directory_generation: Cell<u64>,
     /// The changes of `leaders`.
     pub leader_changes: LeaderChanges,
-    /// This server has handed leadership over and is about to stop: native clients are sent to the new leader.
-    pub draining: Cell<bool>,
+    is_draining: Cell<bool>,
 }
 
 /// Who leads a shard, as this executor knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leader {
     /// This server does.
     pub here: bool,
@@ -81,24 +72,38 @@ pub struct Leader {
 }
 
 impl EventLoop {
-    /// An event loop with these peer connections.
-    pub fn new(ring: Rc<Ring>, links: PeerPool, status_cache: StatusCache) -> Rc<Self> {
+    /// The event loop of the executor that `channels` belong to. Batches of calls hold at most `batch_max`.
+    pub fn new(
+        ring: Rc<Ring>,
+        channels: Rc<CoreChannels>,
+        peers: PeerPool,
+        status_cache: StatusCache,
+        logs: u16,
+        batch_max: usize,
+    ) -> Rc<Self> {
         Rc::new(Self {
             ring,
             mailbox: RefCell::default(),
             waker: RefCell::default(),
-            askers: RefCell::default(),
-            next_ticket: Cell::new(0),
+            calls: Calls::new(batch_max),
+            channels,
+            logs: logs.max(1),
             inspections: RefCell::default(),
             leaders: RefCell::default(),
-            refusal: RefCell::default(),
-            links,
+            is_running: Cell::new(false),
+            refusals: RefCell::default(),
+            peers,
             status_cache,
-            untold: Cell::new(false),
+            has_commit_to_tell: Cell::new(false),
             directory_generation: Cell::new(0),
             leader_changes: LeaderChanges::default(),
-            draining: Cell::new(false),
+            is_draining: Cell::new(false),
         })
+    }
+
+    /// The executor that a shard is on.
+    pub fn executor_of(&self, shard: ShardId) -> u16 {
+        shard.0 % self.logs
     }
 
     /// The ring of this executor.
@@ -114,48 +119,12 @@ impl EventLoop {
         }
     }
 
-    /// Something is asked; `responder` is answered exactly once, unless it is [cancelled](Self::cancel).
-    pub fn ask(&self, shard: ShardId, request: Request, responder: Responder) -> Ticket {
-        let ticket = self.next_ticket.get() + 1;
-        self.next_ticket.set(ticket);
-        self.askers.borrow_mut().insert(ticket, responder);
-        let ticket = Ticket(ticket);
-        self.post(Event::Request {
-            ticket,
-            shard,
-            request,
-        });
-        ticket
-    }
-
-    /// Nobody waits any longer for the answers to these reads.
-    pub fn cancel(&self, shard: ShardId, tickets: Vec<Ticket>) {
-        for ticket in &tickets {
-            // What a responder holds may call this event loop again when it is dropped.
-            let responder = self.askers.borrow_mut().remove(&ticket.0);
-            drop(responder);
+    /// Passes a peer's message to the executor that its shard is on.
+    pub fn post_to(&self, shard: ShardId, event: Event) {
+        match self.executor_of(shard) {
+            to if to == self.channels.index() => self.post(event),
+            to => self.channels.post(to, event),
         }
-        self.post(Event::Cancel { shard, tickets });
-    }
-
-    /// Asks and waits. A blocking query whose future is dropped gives up its place.
-    pub async fn call(&self, shard: ShardId, request: Request) -> Outcome {
-        let (sender, receiver) = oneshot::channel();
-        let waits = matches!(&request, Request::Read(query) if query.waits());
-        let ticket = self.ask(shard, request, Responder::Task(sender));
-        let mut called = Called {
-            event_loop: self,
-            shard,
-            ticket: waits.then_some(ticket),
-        };
-        let answer = receiver.await;
-        called.ticket = None;
-        answer.unwrap_or_else(|_| {
-            Err(Failure::new(
-                FailureKind::ShuttingDown,
-                "this server is shutting down",
-            ))
-        })
     }
 
     /// Reads the core after its next turn, which follows within a tick. `read` must be brief.
@@ -166,32 +135,60 @@ impl EventLoop {
         receiver.await.ok()
     }
 
-    /// Who leads a shard of this executor.
+    /// Who leads a shard.
     pub fn leader(&self, shard: ShardId) -> Leader {
-        self.leaders
-            .borrow()
-            .get(&shard)
-            .cloned()
-            .unwrap_or_default()
+        let leaders = self.leaders.borrow();
+        (leaders.get(usize::from(shard.0)).copied()).unwrap_or_default()
     }
 
-    /// Whether the core has begun to take requests.
+    fn set_leader(&self, shard: ShardId, leader: Leader) {
+        let (at, mut leaders) = (usize::from(shard.0), self.leaders.borrow_mut());
+        if leaders.len() <= at {
+            leaders.resize(at + 1, Leader::default());
+        }
+        let before = std::mem::replace(&mut leaders[at], leader).server;
+        drop(leaders);
+        if let Some(before) = before.filter(|before| Some(*before) != leader.server) {
+            self.peers.abandon(before, shard);
+        }
+        self.leader_changes.record();
+    }
+
+    /// Runs `work` on the event loop of every executor.
+    fn everywhere(&self, work: impl FnOnce(&Self) + Clone + Send + 'static) {
+        work.clone()(self);
+        (self.channels).tell_others(|other: Rc<Self>| work(&other));
+    }
+
+    /// Whether this executor's core has begun to take requests.
     pub fn is_running(&self) -> bool {
-        !self.leaders.borrow().is_empty()
+        self.is_running.get()
+    }
+
+    /// This server has handed leadership over and is about to stop: native clients are sent to the new leader.
+    pub fn drain(&self) {
+        self.everywhere(|event_loop| event_loop.is_draining.set(true));
+    }
+
+    /// Whether [`Self::drain`] was called on any executor.
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.get()
     }
 
     /// The process's directory of peers.
     pub fn directory(&self) -> &SharedDirectory {
-        &self.links.greeter().directory
+        &self.peers.greeter().directory
     }
 
-    /// Tells the links and the core of the directory's changes, if there are any.
+    /// Tells the connections to peers and the core of the directory's changes, if there are any.
     pub fn follow_directory(&self) {
         let generation = self.directory().generation();
         if self.directory_generation.replace(generation) != generation {
             let (peers, sets) = self.directory().with(|it| (it.peers(), it.sets().clone()));
-            self.links.set_peers(peers);
-            self.post(Event::PeerSets(sets));
+            self.peers.set_peers(peers);
+            if self.channels.index() < self.logs {
+                self.post(Event::PeerSets(sets));
+            }
         }
     }
 
@@ -200,16 +197,24 @@ impl EventLoop {
         self.directory_generation.set(0);
     }
 
-    /// Serve nothing, for this reason; `None`: serve again.
+    /// The shards of this executor serve nothing, for this reason; `None`: they serve again.
     pub fn refuse(&self, why: Option<String>) {
-        *self.refusal.borrow_mut() = why;
+        let executor = self.channels.index();
+        if self.refusals.borrow().get(&executor) == why.as_ref() {
+            return;
+        }
+        self.everywhere(move |event_loop| {
+            let mut refusals = event_loop.refusals.borrow_mut();
+            refusals.remove(&executor);
+            refusals.extend(why.map(|why| (executor, why)));
+        });
     }
 
-    /// Why this server serves nothing.
-    pub fn refusal(&self) -> Option<String> {
+    /// Why this server serves nothing of a shard.
+    pub fn refusal(&self, shard: ShardId) -> Option<String> {
         match self.directory().is_removed() {
             true => Some(self.directory().removal().to_owned()),
-            false => self.refusal.borrow().clone(),
+            false => (self.refusals.borrow().get(&self.executor_of(shard))).cloned(),
         }
     }
 
@@ -226,21 +231,6 @@ impl EventLoop {
             Poll::Ready(mailbox.take(events))
         })
         .await
-    }
-}
-
-/// A blocking query under way; dropped before its answer, it is cancelled.
-struct Called<'s> {
-    event_loop: &'s EventLoop,
-    shard: ShardId,
-    ticket: Option<Ticket>,
-}
-
-impl Drop for Called<'_> {
-    fn drop(&mut self) {
-        if let Some(ticket) = self.ticket {
-            self.event_loop.cancel(self.shard, vec![ticket]);
-        }
     }
 }
 
@@ -272,8 +262,8 @@ async fn turns(
     data_dir: &Path,
 ) -> Result<(), String> {
     let ticker = glommio::spawn_local(tick_forever(Rc::clone(&event_loop), tick));
-    let teller = glommio::spawn_local(tell_at_rest(Rc::clone(&event_loop)));
-    let mut performer = Performer::default();
+    let at_rest = glommio::spawn_local(tell_at_rest(Rc::clone(&event_loop)));
+    let mut raft_frames = RaftFrames::default();
     let mut events = Vec::new();
     let mut effects = Effects::default();
     let mut stopping = false;
@@ -295,8 +285,8 @@ async fn turns(
         };
         stopping |= events.iter().any(|event| matches!(event, Event::Shutdown));
         core.turn_with(boottime_ns(), &mut events, &mut effects, |effects| {
-            performer.send_raft(&event_loop, effects);
-            event_loop.links.flush();
+            raft_frames.send(&event_loop.peers, effects);
+            event_loop.peers.flush();
             devices.submit(&mut effects.log, &mut effects.files);
         });
         if let Some(why) = effects.fatal.take() {
@@ -307,8 +297,15 @@ async fn turns(
             break Err(why);
         }
         event_loop.note(&core, &mut effects);
-        event_loop.untold.set(core.has_commit_to_tell());
-        performer.perform(&event_loop, &mut effects, &mut *devices);
+        event_loop.has_commit_to_tell.set(core.has_commit_to_tell());
+        raft_frames.send(&event_loop.peers, &mut effects);
+        event_loop.send_transfers(&mut effects);
+        devices.submit(&mut effects.log, &mut effects.files);
+        // After `note`, so that a revocation is known on every front before it is acknowledged.
+        event_loop.answer(&mut effects.answers);
+        if std::mem::take(&mut effects.again) {
+            event_loop.post(Event::Wake);
+        }
         if stopping && core.is_shut_down() {
             break Ok(());
         }
@@ -317,7 +314,7 @@ async fn turns(
         }
     };
     ticker.cancel().await;
-    teller.cancel().await;
+    at_rest.cancel().await;
     result
 }
 
@@ -333,7 +330,7 @@ async fn tell_at_rest(event_loop: Rc<EventLoop>) {
     let mut rests = 0;
     loop {
         poll_fn(|cx| event_loop.ring.poll_rest(&mut rests, cx)).await;
-        if event_loop.untold.get() {
+        if event_loop.has_commit_to_tell.get() {
             event_loop.post(Event::Rest);
         }
     }
@@ -341,31 +338,20 @@ async fn tell_at_rest(event_loop: Rc<EventLoop>) {
 
 impl EventLoop {
     fn note(&self, core: &Core, effects: &mut Effects) {
-        let mut changed = false;
-        for (shard, member) in core.members() {
-            let replica = member.replica();
-            let leader = Leader {
-                here: replica.is_leader(),
-                server: replica.leader(),
-            };
-            let mut leaders = self.leaders.borrow_mut();
-            if leaders.get(shard) != Some(&leader) {
-                let before = leaders
-                    .insert(*shard, leader.clone())
-                    .and_then(|leader| leader.server);
-                if let Some(before) = before.filter(|before| Some(*before) != leader.server) {
-                    self.links.abandon(before, *shard);
-                }
-                changed = true;
-            }
-        }
-        if changed {
-            self.leader_changes.record();
-        }
-        changed |= !effects.notices.is_empty();
+        let leaders = core.members().map(|(shard, member)| {
+            let (here, server) = (member.replica().is_leader(), member.replica().leader());
+            (*shard, Leader { here, server })
+        });
+        let changes: Vec<_> = (leaders.filter(|(shard, it)| self.leader(*shard) != *it)).collect();
+        let is_first_turn = !self.is_running.replace(true);
+        let changed = is_first_turn || !changes.is_empty() || !effects.notices.is_empty();
         self.take_notices(effects);
         self.status_cache.note_acl(core);
         self.status_cache.update(core, changed);
+        // After the directory and the status, which a front reads when it learns of a leader.
+        for (shard, leader) in changes {
+            self.everywhere(move |event_loop| event_loop.set_leader(shard, leader));
+        }
         if !self.inspections.borrow().is_empty() {
             (self.inspections.take().into_iter()).for_each(|inspect| inspect(core));
         }
@@ -397,74 +383,11 @@ impl EventLoop {
     /// Sends the messages other than Raft's, and everything that has gathered.
     pub fn send_transfers(&self, effects: &mut Effects) {
         for (to, shard, transfer) in effects.transfers.drain(..) {
-            if !matches!(transfer, Transfer::Report(_)) || !self.links.is_first_release(to) {
-                self.links
+            if !matches!(transfer, Transfer::Report(_)) || !self.peers.is_first_release(to) {
+                self.peers
                     .send(to, |out| transfer.into_frame(shard).encode(out));
             }
         }
-        self.links.flush();
-    }
-}
-
-/// Performs effects; keeps its buffers from turn to turn.
-#[derive(Default)]
-struct Performer {
-    builder: FlatBufferBuilder<'static>,
-    batch: Vec<RaftEnvelope>,
-}
-
-impl Performer {
-    fn perform(
-        &mut self,
-        event_loop: &Rc<EventLoop>,
-        effects: &mut Effects,
-        devices: &mut dyn Devices,
-    ) {
-        self.send_raft(event_loop, effects);
-        event_loop.send_transfers(effects);
-        devices.submit(&mut effects.log, &mut effects.files);
-        self.answer(event_loop, effects);
-        if std::mem::take(&mut effects.again) {
-            event_loop.post(Event::Wake);
-        }
-    }
-
-    /// One frame per peer and shard, holding all its messages of this turn.
-    fn send_raft(&mut self, event_loop: &EventLoop, effects: &mut Effects) {
-        let mut messages: Vec<_> = effects.raft.drain(..).collect();
-        messages.sort_by_key(|(to, shard, _)| (*to, *shard));
-        let mut messages = messages.into_iter().peekable();
-        while let Some((to, shard, first)) = messages.next() {
-            self.batch.clear();
-            self.batch.push(first);
-            while let Some((_, _, next)) = messages.next_if(|(t, s, _)| (*t, *s) == (to, shard)) {
-                self.batch.push(next);
-            }
-            let (builder, batch) = (&mut self.builder, &self.batch);
-            event_loop
-                .links
-                .send(to, |out| encode_raft_frame(builder, shard, batch, out));
-        }
-    }
-
-    fn answer(&mut self, event_loop: &Rc<EventLoop>, effects: &mut Effects) {
-        let now_ns = boottime_ns();
-        let mut natives = Vec::new();
-        for answered in effects.answers.drain(..) {
-            let Answered { ticket, result, .. } = answered.leave(now_ns);
-            let Some(responder) = event_loop.askers.borrow_mut().remove(&ticket.0) else {
-                continue;
-            };
-            match responder {
-                Responder::Task(sender) => {
-                    // The caller may have gone; then nobody misses the answer.
-                    let _ = sender.send(result);
-                }
-                Responder::Native(native) => native.answer(result, &mut natives),
-            }
-        }
-        for outbox in natives {
-            outbox.flush();
-        }
+        self.peers.flush();
     }
 }

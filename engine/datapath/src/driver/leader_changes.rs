@@ -9,7 +9,7 @@ use std::{
 /// Most tasks that a change of leader wakes at once. Further ones find out after their next pause.
 const LEADER_WAITERS_MAX: usize = 4096;
 
-/// The changes of leader in the shards of one executor.
+/// The changes of leader in this server's shards, as one executor has learned of them.
 #[derive(Default)]
 pub struct LeaderChanges {
     count: Cell<u64>,

@@ -9,12 +9,10 @@
 
 use std::collections::VecDeque;
 
-use curia_shard::{Event, Request};
+use curia_shard::{Event, crossing::weight};
 
-/// Most requests and cancellations in one turn.
+/// Most requests and cancellations in one turn, by their [`weight`]: at most 8 MiB of commands.
 pub const REQUESTS_MAX: usize = 2048;
-/// Bytes of a command that count as one further request, so that a turn takes at most 8 MiB.
-const BYTES_PER_REQUEST: usize = 4096;
 
 /// What waits for the next turns.
 #[derive(Debug, Default)]
@@ -27,13 +25,9 @@ pub struct Mailbox {
 }
 
 /// How many requests an event counts as; `None` for what no client caused.
-fn dispatcher(event: &Event) -> Option<usize> {
+fn requests_in(event: &Event) -> Option<usize> {
     match event {
-        Event::Request {
-            request: Request::Write(command),
-            ..
-        } => Some(1 + command.len() / BYTES_PER_REQUEST),
-        Event::Request { .. } => Some(1),
+        Event::Request { request, .. } => Some(weight(request)),
         Event::Cancel { tickets, .. } => Some(tickets.len()),
         _ => None,
     }
@@ -42,10 +36,10 @@ fn dispatcher(event: &Event) -> Option<usize> {
 impl Mailbox {
     /// Something happened.
     pub fn put(&mut self, event: Event) {
-        match dispatcher(&event) {
+        match requests_in(&event) {
             Some(_) if self.asked >= REQUESTS_MAX => self.later.push_back(event),
-            dispatcher => {
-                self.asked += dispatcher.unwrap_or(0);
+            requests => {
+                self.asked += requests.unwrap_or(0);
                 self.next.push(event);
             }
         }
@@ -63,7 +57,7 @@ impl Mailbox {
         while self.asked < REQUESTS_MAX
             && let Some(event) = self.later.pop_front()
         {
-            self.asked += dispatcher(&event).unwrap_or(0);
+            self.asked += requests_in(&event).unwrap_or(0);
             self.next.push(event);
         }
         !self.next.is_empty()
@@ -72,7 +66,7 @@ impl Mailbox {
 
 #[cfg(test)]
 mod tests {
-    use curia_shard::Ticket;
+    use curia_shard::{Request, Ticket, crossing::BYTES_PER_REQUEST};
     use wire::ShardId;
 
     use super::*;
@@ -127,7 +121,7 @@ mod tests {
             assert_eq!(woken, turns.is_empty(), "it waits behind no request");
             let asked: Vec<Event> = events
                 .into_iter()
-                .filter(|e| dispatcher(e).is_some())
+                .filter(|e| requests_in(e).is_some())
                 .collect();
             turns.push(asked.len());
             if turns.len() == 1 {

@@ -1,10 +1,12 @@
 //! Drives an executor's sans-io core: the event loop, its mailbox, devices and cached status.
 
+pub mod calls;
 pub mod client_agents;
 pub mod devices;
 pub mod disk_space;
 pub mod event_loop;
 mod leader_changes;
 mod mailbox;
+mod raft_frames;
 mod raft_metrics;
 pub mod status;

@@ -43,6 +43,8 @@ pub struct StatusCache {
     /// The digest of the catalog's nodes after the last turn.
     nodes_digest: Cell<u64>,
     pulses: RefCell<BTreeMap<ShardId, RaftMetrics>>,
+    /// Batches from fronts, and the calls in them.
+    crossed: Cell<(u64, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +76,7 @@ impl StatusCache {
             updated_ns: Cell::new(0),
             nodes_digest: Cell::new(0),
             pulses: RefCell::default(),
+            crossed: Cell::default(),
         }
     }
 
@@ -94,8 +97,16 @@ impl StatusCache {
         };
         if let Some((_, member)) = core.members().find(|(shard, _)| shard.0 == 0) {
             let index = decisions_index(member.fsm().store().tables());
-            acl_index.store(index.0, Ordering::Release);
+            // All fronts read these atomics for each request, so only a change is stored.
+            if acl_index.load(Ordering::Relaxed) != index.0 {
+                acl_index.store(index.0, Ordering::Release);
+            }
         }
+    }
+
+    /// Counts a batch of `calls` from a front.
+    pub fn count_crossing(&self, calls: usize) {
+        (self.crossed).update(|(batches, all)| (batches + 1, all + calls as u64));
     }
 
     /// What [`Self::note_acl`] said last.
@@ -155,9 +166,13 @@ impl StatusCache {
             raft_metrics.look_at_images(now_ns, member.written_image(), newest, &self.meter);
             if shard.0 == 0 {
                 let is_behind = member.replica().is_behind();
-                self.is_behind.store(is_behind, Ordering::Release);
-                self.feature_level
-                    .store(member.fsm().feature_level(), Ordering::Release);
+                if self.is_behind() != is_behind {
+                    self.is_behind.store(is_behind, Ordering::Release);
+                }
+                let level = member.fsm().feature_level();
+                if self.feature_level() != level {
+                    self.feature_level.store(level, Ordering::Release);
+                }
                 let digest = member.fsm().store().tables().nodes.digest();
                 if self.nodes_digest.replace(digest) != digest {
                     let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
@@ -230,6 +245,8 @@ impl StatusCache {
         let log = core.log_stats();
         let counters = [
             ("curia.raft.elections", elections as f64),
+            ("curia.crossing.batches", self.crossed.get().0 as f64),
+            ("curia.crossing.calls", self.crossed.get().1 as f64),
             ("curia.waiters", waiters as f64),
             ("curia.waiters_woken", woken as f64),
             ("curia.history.changes", kept as f64),

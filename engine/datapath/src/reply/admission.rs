@@ -1,4 +1,4 @@
-//! Admission control: limits the requests and bytes in flight on an executor.
+//! Admission control: limits the requests and bytes in flight at the server port.
 //!
 //! Requests and their bytes are counted from the moment they are read until they are answered. A request
 //! beyond the limits is refused at once, before it costs anything, so everything after admission is
@@ -7,9 +7,16 @@
 //!
 //! Each connection also counts its own requests ([`Share`]), so that it cannot use up what all have together.
 
-use std::{cell::Cell, rc::Rc};
+use std::{
+    cell::Cell,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
-/// Bounds of one executor.
+/// Bounds of all native clients of a server, and of one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionLimits {
     /// Requests in flight.
@@ -38,9 +45,21 @@ impl Default for AdmissionLimits {
 struct Count {
     requests_max: usize,
     bytes_max: usize,
-    requests: Cell<usize>,
-    bytes: Cell<usize>,
+    used: Used,
 }
+
+/// Bits of a [`Used`] that count bytes. Those above count requests, so that both change in one operation.
+const BYTES_BITS: u32 = 40;
+
+#[derive(Debug)]
+enum Used {
+    Own(Cell<u64>),
+    Shared(Arc<AtomicU64>),
+}
+
+/// The requests in flight, and those that wait, of the native clients on all executors.
+#[derive(Clone, Debug, Default)]
+pub struct SharedCounts([Arc<AtomicU64>; 2]);
 
 #[derive(Debug)]
 struct Counts {
@@ -49,7 +68,7 @@ struct Counts {
     refused: Cell<u64>,
 }
 
-/// Admission control of one executor.
+/// Admission control, as one executor uses it.
 #[derive(Clone, Debug)]
 pub struct Admission(Rc<Counts>);
 
@@ -62,20 +81,25 @@ pub struct Permit {
 }
 
 impl Count {
-    fn new(requests_max: usize, bytes_max: usize) -> Self {
-        Self {
-            requests_max,
-            bytes_max,
-            requests: Cell::new(0),
-            bytes: Cell::new(0),
-        }
+    /// The requests, and their bytes.
+    fn used(&self) -> (usize, usize) {
+        let used = match &self.used {
+            Used::Own(used) => used.get(),
+            Used::Shared(used) => used.load(Ordering::Relaxed),
+        };
+        (
+            (used >> BYTES_BITS) as usize,
+            (used % (1 << BYTES_BITS)) as usize,
+        )
     }
 
-    /// Which bound one more request of `bytes` would pass.
+    /// Which bound one more request of `bytes` would pass. Executors that ask at the same moment may each pass it
+    /// by one request.
     fn full(&self, bytes: usize) -> Option<Bound> {
-        if self.requests.get() >= self.requests_max {
+        let (requests, used_bytes) = self.used();
+        if requests >= self.requests_max {
             Some(Bound::Requests)
-        } else if self.bytes.get() + bytes > self.bytes_max {
+        } else if used_bytes + bytes > self.bytes_max {
             Some(Bound::Bytes)
         } else {
             None
@@ -83,13 +107,18 @@ impl Count {
     }
 
     fn add(&self, bytes: usize) {
-        self.requests.set(self.requests.get() + 1);
-        self.bytes.set(self.bytes.get() + bytes);
+        self.change((1 << BYTES_BITS) + bytes as u64);
     }
 
     fn remove(&self, bytes: usize) {
-        self.requests.set(self.requests.get() - 1);
-        self.bytes.set(self.bytes.get() - bytes);
+        self.change(((1 << BYTES_BITS) + bytes as u64).wrapping_neg());
+    }
+
+    fn change(&self, by: u64) {
+        match &self.used {
+            Used::Own(used) => used.set(used.get().wrapping_add(by)),
+            Used::Shared(used) => _ = used.fetch_add(by, Ordering::Relaxed),
+        }
     }
 }
 
@@ -123,9 +152,23 @@ impl Counts {
 impl Admission {
     /// Admission control with these limits.
     pub fn new(limits: AdmissionLimits) -> Self {
+        Self::counting(limits, [0, 0].map(|used| Used::Own(Cell::new(used))))
+    }
+
+    /// Admission control whose limits hold for all executors that have these `counts`.
+    pub fn shared(limits: AdmissionLimits, counts: &SharedCounts) -> Self {
+        Self::counting(limits, counts.0.clone().map(Used::Shared))
+    }
+
+    fn counting(limits: AdmissionLimits, [passing, waiting]: [Used; 2]) -> Self {
+        let count = |requests_max, bytes_max, used| Count {
+            requests_max,
+            bytes_max,
+            used,
+        };
         Self(Rc::new(Counts {
-            passing: Count::new(limits.requests_max, limits.bytes_max),
-            waiting: Count::new(limits.waiters_max, limits.waiter_bytes_max),
+            passing: count(limits.requests_max, limits.bytes_max, passing),
+            waiting: count(limits.waiters_max, limits.waiter_bytes_max, waiting),
             refused: Cell::new(0),
         }))
     }
@@ -143,12 +186,12 @@ impl Admission {
 
     /// Requests in flight, without those that wait for a change.
     pub fn requests(&self) -> usize {
-        self.0.passing.requests.get()
+        self.0.passing.used().0
     }
 
     /// Blocking queries.
     pub fn waiters(&self) -> usize {
-        self.0.waiting.requests.get()
+        self.0.waiting.used().0
     }
 
     /// Requests refused since the start.
@@ -210,7 +253,7 @@ impl Share {
     /// Whether the connection has half of the requests or bytes in flight that the limits allow.
     pub fn is_used_up(&self) -> bool {
         let count = &self.0.0.passing;
-        count.requests.get() >= count.requests_max / 2 || count.bytes.get() >= count.bytes_max / 2
+        count.used().0 >= count.requests_max / 2 || count.used().1 >= count.bytes_max / 2
     }
 }
 
@@ -219,7 +262,7 @@ impl Permits {
         own: Permit,
         shared: Option<Result<Permit, &'static str>>,
     ) -> Result<Self, &'static str> {
-        let requests = own.counts.passing.requests.get() + own.counts.waiting.requests.get();
+        let requests = own.counts.passing.used().0 + own.counts.waiting.used().0;
         let is_reserved =
             requests <= RESERVED_REQUESTS_MAX && own.bytes <= RESERVED_REQUEST_BYTES_MAX;
         let shared = match shared {
@@ -266,41 +309,62 @@ mod tests {
     }
 
     #[test]
+    fn executors_share_the_limits_of_their_clients() {
+        let limits = AdmissionLimits {
+            requests_max: 2,
+            ..AdmissionLimits::default()
+        };
+        let counts = SharedCounts::default();
+        let [first, second] = [(); 2].map(|()| Admission::shared(limits, &counts));
+        let held = [first.enter(1).unwrap(), second.enter(1).unwrap()];
+        assert_eq!(first.enter(1).unwrap_err(), "requests");
+        drop(held);
+        assert_eq!(second.requests(), 0);
+    }
+
+    #[test]
     fn both_bounds_refuse_and_make_room_again() {
-        let door = Admission::new(AdmissionLimits {
+        let admission = Admission::new(AdmissionLimits {
             requests_max: 2,
             bytes_max: 100,
             ..AdmissionLimits::default()
         });
-        let first = door.enter(60).unwrap();
-        assert_eq!(door.enter(41).unwrap_err(), "request bytes");
-        let second = door.enter(40).unwrap();
-        assert_eq!(door.enter(0).unwrap_err(), "requests");
+        let first = admission.enter(60).unwrap();
+        assert_eq!(admission.enter(41).unwrap_err(), "request bytes");
+        let second = admission.enter(40).unwrap();
+        assert_eq!(admission.enter(0).unwrap_err(), "requests");
         drop(first);
-        let third = door.enter(60).unwrap();
-        assert_eq!(door.refused(), 2);
+        let third = admission.enter(60).unwrap();
+        assert_eq!(admission.refused(), 2);
         drop((second, third));
-        assert_eq!(door.requests(), 0);
+        assert_eq!(admission.requests(), 0);
     }
 
     #[test]
     fn waiters_max_and_waiter_bytes_max_leave_other_requests_alone() {
-        let door = Admission::new(AdmissionLimits {
+        let admission = Admission::new(AdmissionLimits {
             requests_max: 1,
             bytes_max: 100,
             waiters_max: 2,
             waiter_bytes_max: 100,
         });
-        let first = door.enter(60).unwrap().waits().unwrap();
-        let refused = door.enter(41).unwrap().waits().unwrap_err();
+        let first = admission.enter(60).unwrap().waits().unwrap();
+        let refused = admission.enter(41).unwrap().waits().unwrap_err();
         assert_eq!(refused, "bytes of blocking queries");
-        let second = door.enter(40).unwrap().waits().unwrap();
-        let refused = door.enter(0).unwrap().waits().unwrap_err();
+        let second = admission.enter(40).unwrap().waits().unwrap();
+        let refused = admission.enter(0).unwrap().waits().unwrap_err();
         assert_eq!(refused, "blocking queries");
-        assert_eq!((door.requests(), door.waiters(), door.refused()), (0, 2, 2));
-        let passing = door.enter(100).unwrap();
-        assert_eq!(door.enter(0).unwrap_err(), "requests");
+        assert_eq!(
+            (
+                admission.requests(),
+                admission.waiters(),
+                admission.refused()
+            ),
+            (0, 2, 2)
+        );
+        let passing = admission.enter(100).unwrap();
+        assert_eq!(admission.enter(0).unwrap_err(), "requests");
         drop((first, second, passing));
-        assert_eq!((door.requests(), door.waiters()), (0, 0));
+        assert_eq!((admission.requests(), admission.waiters()), (0, 0));
     }
 }

@@ -13,7 +13,6 @@ use curia_gateway::{
     key_stream::{self, KeyStream},
     txn_answer::TxnAnswer,
 };
-use curia_shard::{ReadAnswer, ReadBody};
 use glommio::timer::sleep;
 use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
 
@@ -52,9 +51,12 @@ pub(crate) enum Attempt<T> {
 }
 
 /// What a command came to.
-pub(crate) enum WriteResult {
+pub enum WriteResult {
+    /// A command without a result of its own.
     Written(Written),
+    /// A transaction on keys.
     Txn(Index, TxnAnswer),
+    /// A command or an operation with a JSON result.
     Document(Index, Bytes),
 }
 
@@ -102,9 +104,13 @@ pub(crate) fn settle<T>(failure: Failure) -> Attempt<T> {
     }
 }
 
-/// Whether this very server ended a blocking query because it stops. Others are asked again.
-pub(crate) fn ends_wait(failure: &Failure, waits_here: bool) -> bool {
-    waits_here && failure.kind == FailureKind::ShuttingDown
+/// The outcome of a read that has failed. A blocking query that this very server ends because it stops
+/// (`waits_here`) is not asked again.
+pub(crate) fn refused_read<T>(failure: Failure, waits_here: bool) -> Attempt<T> {
+    match waits_here && failure.kind == FailureKind::ShuttingDown {
+        true => Attempt::Settled(Err(failure)),
+        false => settle(failure),
+    }
 }
 
 pub(crate) fn garbled() -> Failure {
@@ -112,25 +118,6 @@ pub(crate) fn garbled() -> Failure {
         FailureKind::Internal,
         "the leader's answer does not match the request",
     )
-}
-
-/// What this server's own replica answered.
-pub(crate) fn local_answer(read: ReadAnswer) -> Answer<Rows> {
-    let body = match read.body {
-        ReadBody::Row(row) => AnswerBody::Rows(Rows::Few(row.into_iter().collect())),
-        ReadBody::List(list) => AnswerBody::Rows(Rows::List(list)),
-        ReadBody::Keys(keys) => AnswerBody::Keys(keys.into()),
-        ReadBody::Status(status) => AnswerBody::Status(status),
-        ReadBody::Txn(outcome) => AnswerBody::Txn(outcome.into()),
-        ReadBody::Document(document) => AnswerBody::Document(document.into()),
-        ReadBody::Changes(changes) => AnswerBody::Changes(changes.to_wire()),
-    };
-    Answer {
-        index: read.index,
-        known_leader: read.known_leader,
-        last_contact_ms: read.last_contact_ms,
-        body,
-    }
 }
 
 async fn remote_answer(first: WireReply, mut pieces: ReplyStream) -> Attempt<Answer<Rows>> {
@@ -205,10 +192,7 @@ pub(crate) async fn rows_read(mut pieces: ReplyStream, waits_here: bool) -> Atte
     match pieces.next().await {
         None => Attempt::Again,
         Some(first) => match first.body {
-            ReplyBody::Failed(failure) if ends_wait(&failure, waits_here) => {
-                Attempt::Settled(Err(failure))
-            }
-            ReplyBody::Failed(failure) => settle(failure),
+            ReplyBody::Failed(failure) => refused_read(failure, waits_here),
             _ => remote_answer(first, pieces).await,
         },
     }

@@ -3,4 +3,5 @@
 pub mod admission;
 pub mod forwarded;
 pub mod native;
+pub mod response;
 pub mod rows;

@@ -8,19 +8,18 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use curia_gateway::flow_control::Window;
-use curia_query::Document;
+use curia_gateway::{Answer, AnswerBody, flow_control::Window};
 use curia_runtime::{cancellation::Entered, reactor::let_others_run, write_buffer::Outbox};
-use curia_shard::{ReadAnswer, ReadBody, Reply, event::Outcome};
 use curia_state::{KvList, KvRow};
 use wire::{
-    Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId, encode_rows_reply,
+    Failure, Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId, encode_rows_reply,
 };
 
 use super::{
     admission::Permits,
-    forwarded::{ReplySink, WriteResult, local_answer, plain, relay_answer},
-    rows::{PIECE_BYTES, ROWS_PER_SLICE},
+    forwarded::{Attempt, ReplySink, WriteResult, garbled, plain, relay_answer},
+    response::{Response, Whole, WholeBody},
+    rows::{PIECE_BYTES, ROWS_PER_SLICE, Rows},
 };
 
 /// Unread answers of a client beyond which its further requests are not read, bytes.
@@ -39,40 +38,33 @@ pub struct NativeResponder {
 
 impl NativeResponder {
     /// Encodes the answer, or leaves it to a task. `dirty` collects connections to be flushed.
-    pub fn answer(self, outcome: Outcome, dirty: &mut Vec<Rc<Outbox>>) {
+    pub fn answer(self, response: Response, dirty: &mut Vec<Rc<Outbox>>) {
         let outbox = &self.sink.outbox;
-        if let Err(later) = self.sink.push_now(outcome) {
+        if let Err(later) = self.sink.push_now(response) {
             glommio::spawn_local(self.stream(*later)).detach();
         } else if !dirty.iter().any(|other| Rc::ptr_eq(other, outbox)) {
             dirty.push(Rc::clone(outbox));
         }
     }
 
-    async fn stream(self, later: Later) {
+    /// Sends an answer that has several pieces, or has found no room.
+    async fn stream(self, response: Response) {
         let sink = &self.sink;
-        match later {
-            Later::Write(result) => {
+        match response {
+            Response::Whole(Whole::Write(result)) => {
                 sink.reply(result.reply(sink).await).await;
             }
-            Later::Read(read) => {
-                let meta = meta(&read);
-                match read.body {
-                    ReadBody::List(list) => sink.list(meta, list).await,
-                    ReadBody::Row(row) => {
-                        sink.rows(&meta, row.as_slice()).await;
-                    }
-                    body => relay_answer(local_answer(ReadAnswer { body, ..read }), sink).await,
-                }
+            Response::Whole(Whole::Read(meta, WholeBody::Row(row))) => {
+                sink.rows(&meta, row.as_slice()).await;
             }
+            response => match response.into_read(false).await {
+                Attempt::Settled(Ok(answer)) => sink.read(answer).await,
+                Attempt::Settled(Err(failure)) => sink.fail(failure).await,
+                Attempt::Again => sink.fail(garbled()).await,
+            },
         }
         drop(self);
     }
-}
-
-/// An answer that has several pieces, or has found no room.
-enum Later {
-    Write(WriteResult),
-    Read(ReadAnswer),
 }
 
 /// A native connection that an answer goes to.
@@ -103,45 +95,51 @@ impl OutboxSink {
     }
 
     /// Encodes an answer of one frame for which there is room; gives back any other.
-    fn push_now(&self, outcome: Outcome) -> Result<(), Box<Later>> {
-        let written = match outcome {
-            Err(failure) => {
+    fn push_now(&self, response: Response) -> Result<(), Box<Response>> {
+        let has_room = |bytes| self.outbox.has_room(bytes);
+        match response {
+            Response::Whole(Whole::Failed(failure)) => {
                 self.push(&plain(Index(0), ReplyBody::Failed(failure)));
-                return Ok(());
             }
-            Ok(Reply::Read(read)) => return self.push_read_now(read),
-            Ok(Reply::Written { ok, index }) => {
-                self.push(&plain(index, ReplyBody::Written { ok, index }));
-                return Ok(());
+            Response::Whole(Whole::Write(result))
+                if matches!(result, WriteResult::Written(_)) || has_room(result.bytes()) =>
+            {
+                self.push(&result.into_wire());
             }
-            Ok(Reply::Txn { index, outcome }) => WriteResult::Txn(index, (*outcome).into()),
-            Ok(Reply::Document { index, json }) => WriteResult::Document(index, json),
-        };
-        if !self.outbox.has_room(written.bytes()) {
-            return Err(Box::new(Later::Write(written)));
+            Response::Whole(Whole::Read(meta, WholeBody::Row(row)))
+                if has_room(rows_bytes(row.as_slice())) =>
+            {
+                self.push_rows(&meta, row.as_slice());
+            }
+            Response::Whole(Whole::Read(meta, WholeBody::Document(text)))
+                if text.len() <= PIECE_BYTES && has_room(text.len()) =>
+            {
+                self.push(&with_meta(meta, ReplyBody::Document(text)));
+            }
+            Response::Whole(Whole::Read(meta, WholeBody::Status(status))) => {
+                self.push(&with_meta(meta, ReplyBody::Status(status)));
+            }
+            response => return Err(Box::new(response)),
         }
-        self.push(&written.into_wire());
         Ok(())
     }
 
-    fn push_read_now(&self, read: ReadAnswer) -> Result<(), Box<Later>> {
-        let has_room = |bytes| self.outbox.has_room(bytes);
-        match &read.body {
-            ReadBody::Row(row) if has_room(rows_bytes(row.as_slice())) => {
-                self.push_rows(&meta(&read), row.as_slice());
-            }
-            ReadBody::Document(Document { text, rest: None })
-                if text.len() <= PIECE_BYTES && has_room(text.len()) =>
-            {
-                self.push(&with_meta(meta(&read), ReplyBody::Document(text.clone())));
-            }
-            ReadBody::Status(status) => {
-                let status = ReplyBody::Status(Box::new(status.clone()));
-                self.push(&with_meta(meta(&read), status));
-            }
-            _ => return Err(Box::new(Later::Read(read))),
+    async fn fail(&self, failure: Failure) {
+        (self.reply(plain(Index(0), ReplyBody::Failed(failure)))).await;
+    }
+
+    async fn read(&self, answer: Answer<Rows>) {
+        let meta = ReplyMeta {
+            index: answer.index,
+            known_leader: answer.known_leader,
+            last_contact_ms: answer.last_contact_ms,
+            more: false,
+            filtered: false,
+        };
+        match answer.body {
+            AnswerBody::Rows(Rows::List(list)) => self.list(meta, list).await,
+            body => relay_answer(Answer { body, ..answer }, self).await,
         }
-        Ok(())
     }
 
     /// Sends rows of this executor's state as one piece. False when no more are wanted.
@@ -213,16 +211,6 @@ impl ReplySink for OutboxSink {
 
 fn rows_bytes(rows: &[KvRow]) -> usize {
     rows.iter().map(|row| row.as_ref().wire_bytes()).sum()
-}
-
-fn meta(read: &ReadAnswer) -> ReplyMeta {
-    ReplyMeta {
-        index: read.index,
-        known_leader: read.known_leader,
-        last_contact_ms: read.last_contact_ms,
-        more: false,
-        filtered: false,
-    }
 }
 
 fn with_meta(meta: ReplyMeta, body: ReplyBody) -> WireReply {

@@ -1,6 +1,7 @@
 //! Routes a request to its shard, its executor or the leader.
 
 pub mod agent_rpc;
+mod first_executor;
 pub mod http;
 pub(crate) mod operations;
 mod placement;

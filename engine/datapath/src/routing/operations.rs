@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use curia_gateway::Gateway;
 use curia_membership::operator::Operation;
-use curia_shard::{Reply, Request};
+use curia_shard::Request;
 use wire::{Failure, FailureKind, FrameKind, ShardId};
 
-use super::router::Router;
-use crate::reply::forwarded::{Attempt, WriteResult, settle, written};
+use super::router::{Router, stopping};
+use crate::reply::forwarded::{Attempt, WriteResult, written};
 
 /// The request in the payload of an operation's frame.
 pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
@@ -29,8 +29,22 @@ impl Router {
         shard: ShardId,
         operation: &Operation,
     ) -> Result<Bytes, Failure> {
+        let to = self.0.event_loop.executor_of(shard);
+        let operation = operation.clone();
+        let carried = self.channels().ask(to, move |inner| {
+            Box::pin(async move { Self(inner).hold_operation(shard, &operation).await })
+        });
+        carried.await.unwrap_or_else(|| Err(stopping()))
+    }
+
+    /// On the shard's executor.
+    async fn hold_operation(
+        &self,
+        shard: ShardId,
+        operation: &Operation,
+    ) -> Result<Bytes, Failure> {
         let is_repeatable = !matches!(operation, Operation::Remove(_) | Operation::Transfer(_));
-        self.hold(|| async {
+        self.hold(shard, || async {
             match self.try_operation(shard, operation).await {
                 Attempt::Settled(Err(failure))
                     if is_repeatable && failure.kind == FailureKind::OutcomeUnknown =>
@@ -47,15 +61,7 @@ impl Router {
         let event_loop = &self.0.event_loop;
         let leader = event_loop.leader(shard);
         let is_local = *operation == Operation::StepDown;
-        let sent = if !self.is_here(shard) {
-            match self
-                .across(FrameKind::Event, shard, operation.encode(), false)
-                .await
-            {
-                Ok(pieces) => pieces,
-                Err(failure) => return Attempt::Settled(Err(failure)),
-            }
-        } else if is_local && !event_loop.is_running() {
+        let attempt = if is_local && !event_loop.is_running() {
             return Attempt::Settled(Ok(Bytes::new()));
         } else if let (Operation::Activity { after_s }, true) = (operation, leader.here) {
             let meters = event_loop.status_cache.meter().meters();
@@ -63,29 +69,20 @@ impl Router {
             return Attempt::Settled(Ok(activity.to_string().into()));
         } else if is_local || leader.here {
             let request = Request::Operator(Box::new(operation.clone()));
-            return match event_loop.call(shard, request).await {
-                Ok(Reply::Document { json, .. }) => Attempt::Settled(Ok(json)),
-                Ok(_) => Attempt::Settled(Ok(Bytes::new())),
-                Err(failure) => settle(failure),
-            };
+            event_loop.call(shard, request).await.into_written()
+        } else if (leader.server).is_some_and(|server| event_loop.peers.is_first_release(server)) {
+            let why = "the leader runs a release of curia that has a fixed peer set; upgrade all servers first";
+            return Attempt::Settled(Err(Failure::new(FailureKind::Invalid, why)));
         } else {
-            let Some(server) = leader.server else {
-                return Attempt::Again;
-            };
-            if event_loop.links.is_first_release(server) {
-                let why = "the leader runs a release of curia that has a fixed peer set; upgrade all servers first";
-                return Attempt::Settled(Err(Failure::new(FailureKind::Invalid, why)));
-            }
-            let links = &event_loop.links;
-            match links
-                .forward(server, FrameKind::Event, shard, operation.encode(), false)
+            match self
+                .forward(FrameKind::Event, shard, operation.encode(), false)
                 .await
             {
-                Ok(pieces) => pieces,
-                Err(_) => return Attempt::Again,
+                Some(pieces) => written(pieces).await,
+                None => Attempt::Again,
             }
         };
-        match written(sent).await {
+        match attempt {
             Attempt::Settled(Ok(WriteResult::Document(_, json))) => Attempt::Settled(Ok(json)),
             Attempt::Settled(result) => Attempt::Settled(result.map(|_| Bytes::new())),
             Attempt::Again => Attempt::Again,

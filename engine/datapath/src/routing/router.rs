@@ -1,9 +1,8 @@
-//! Routes a request to its shard's executor, and from there to the leader.
+//! Routes a request to this server's replica of its shard, or to the leader.
 //!
-//! The route is key → shard → executor, then this server's replica if it leads, or else the leader over a
-//! peer connection. While there is no leader the request waits, up to the hold time (Consul's
-//! `rpc_hold_timeout`, 7 s). A request that no server has acted on may be retried; a request that may
-//! have been acted on never is.
+//! Every executor knows each shard's leader, and forwards to another server on a connection of its own. While
+//! there is no leader the request waits, up to the hold time (Consul's `rpc_hold_timeout`, 7 s). A request that no
+//! server has acted on may be retried; a request that may have been acted on never is.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -19,7 +18,7 @@ use curia_fsm::replication::Kind;
 use curia_gateway::{
     Answer, Gateway, JoinError, ServerInfo, Written,
     auth::AccessState,
-    flow_control::{ReplyStream, Window, may_be_long},
+    flow_control::ReplyStream,
     metrics::{Counted, Meter},
     txn_answer::TxnAnswer,
 };
@@ -33,29 +32,24 @@ use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},
 };
-use curia_runtime::cancellation::Cancels;
-use curia_shard::{Event, Reply, Request};
+use curia_shard::{Event, Request};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
-    ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, ReadMode,
-    Reply as WireReply, ReplyBody, ShardId, shard_of,
+    ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, ReadMode, ReplyBody,
+    ShardId, shard_of,
 };
 
-use super::{agent_rpc::AgentRpc, operations::operation, placement::Placement, upstream::Upstream};
+use super::{agent_rpc::AgentRpc, placement::Placement, upstream::Upstream};
 use crate::{
     driver::{client_agents::ClientAgents, event_loop::EventLoop},
     reply::{
         forwarded::{
-            Attempt, ReplySink, WriteResult, ends_wait, garbled, local_answer, plain, relay_answer,
-            rows_read, settle, written,
+            Attempt, ReplySink, WriteResult, garbled, plain, relay_answer, rows_read, written,
         },
         rows::Rows,
     },
-    transport::{
-        cross_core::{CoreChannels, CoreMessage},
-        peers::PeerPool,
-    },
+    transport::{cross_core::CoreChannels, peers::PeerPool},
 };
 
 /// First and longest pause between two attempts. A change of leader ends it early.
@@ -68,15 +62,10 @@ pub struct Router(pub(super) Rc<Inner>);
 
 pub(super) struct Inner {
     pub(super) event_loop: Rc<EventLoop>,
-    core_channels: Rc<CoreChannels>,
     calls: Rc<AgentRpc>,
-    /// Blocking queries of other executors, by requester and request id.
-    waiting: Cancels<(u16, u64)>,
     /// 0 until the cluster is known. Where a key belongs is a guess until then, and nothing is
     /// asked of a guessed shard.
     shards: Cell<u16>,
-    /// Executors that shards live on: shard `s` on executor `s mod logs`.
-    logs: u16,
     hold: Duration,
     info: ServerInfo,
     control: OnceCell<Box<dyn Control>>,
@@ -99,69 +88,50 @@ pub trait Control {
     fn leave(&self) -> Pending<Failure>;
 }
 
-/// Another executor that asked.
-struct LaneSink {
-    /// This executor's way there.
-    core_channels: Rc<CoreChannels>,
-    /// The requesting executor.
-    to: u16,
-    /// Its id for the request.
-    id: u64,
-    /// How far a long answer may be ahead.
-    window: Option<Window<(u16, u64)>>,
+/// The failure of a request to an executor that has ended.
+pub(super) fn stopping() -> Failure {
+    Failure::new(FailureKind::ShuttingDown, "this server is shutting down")
 }
 
-impl ReplySink for LaneSink {
-    fn is_wanted(&self) -> bool {
-        self.window.as_ref().is_none_or(Window::is_wanted)
-    }
-
-    async fn ready(&self, _: usize) -> bool {
-        match &self.window {
-            Some(window) => window.ready().await,
-            None => true,
-        }
-    }
-
-    async fn reply(&self, reply: WireReply) -> bool {
-        if let Some(window) = &self.window
-            && !window.take().await
-        {
-            return false;
-        }
-        self.core_channels
-            .send(self.to, CoreMessage::Reply { id: self.id, reply })
-            .await
-    }
+/// Whether a follower tries to answer a `default` or `consistent` read itself.
+fn follower_may_answer(_: &Query) -> bool {
+    false
 }
 
 impl Router {
-    /// A router for the tasks of the executor that `event_loop` and `core_channels` are of.
+    /// A router for the tasks of `event_loop`'s executor.
     pub fn new(
         event_loop: Rc<EventLoop>,
-        core_channels: Rc<CoreChannels>,
         calls: Rc<AgentRpc>,
-        logs: u16,
         hold: Duration,
         info: ServerInfo,
         wan: Rc<Wan>,
     ) -> Self {
         let upstream = (info.tokens.clone().filter(|_| info.is_client))
             .map(|tokens| Rc::new(Upstream::new(tokens, hold)));
-        Self(Rc::new(Inner {
+        let router = Self(Rc::new(Inner {
             client_agents: ClientAgents::new(Rc::clone(&event_loop)),
             upstream,
             event_loop,
-            core_channels,
             calls,
-            waiting: Cancels::default(),
             shards: Cell::new(0),
-            logs,
             hold,
             info,
             control: OnceCell::new(),
             wan,
-        }))
+        }));
+        router.channels().provide(&router.0);
+        router
+    }
+
+    /// The way to the other executors.
+    pub fn channels(&self) -> &Rc<CoreChannels> {
+        &self.0.event_loop.channels
+    }
+
+    /// Runs `work` on the first executor, which has the agent and the client agents.
+    pub fn on_first(&self, work: impl FnOnce(&Self) + Send + 'static) {
+        self.channels().tell(0, |inner| work(&Self(inner)));
     }
 
     /// The servers of a client agent; `None` on a server.
@@ -174,7 +144,7 @@ impl Router {
         &self.0.client_agents
     }
 
-    /// Another server has fired a user event.
+    /// On the first executor: another server has fired a user event.
     pub fn user_event(&self, bytes: &[u8]) {
         self.client_agents().broadcast(bytes);
         // One of a later version is not understood here, and nothing hangs on it.
@@ -198,19 +168,19 @@ impl Router {
     }
 
     /// The connections to the other servers.
-    pub fn links(&self) -> &PeerPool {
-        &self.0.event_loop.links
+    pub fn peers(&self) -> &PeerPool {
+        &self.0.event_loop.peers
     }
 
     /// Whether native clients are served. The failure sends them to another server.
     pub fn accepts_clients(&self) -> Result<(), Failure> {
-        if self.0.event_loop.draining.get() {
+        if self.0.event_loop.is_draining() {
             return Err(Failure {
                 leader: self.status().leader,
                 ..Failure::new(FailureKind::NotLeader, "this server is shutting down")
             });
         }
-        let refusal = self.0.event_loop.refusal();
+        let refusal = self.0.event_loop.refusal(ShardId(0));
         refusal.map_or(Ok(()), |why| Err(Failure::new(FailureKind::NotMember, why)))
     }
 
@@ -239,7 +209,7 @@ impl Router {
         if self.0.shards.get() != 0 {
             return Ok(());
         }
-        self.hold(|| async {
+        self.hold(ShardId(0), || async {
             match self.0.shards.get() {
                 0 => Attempt::Again,
                 _ => Attempt::Settled(Ok(())),
@@ -248,125 +218,41 @@ impl Router {
         .await
     }
 
-    /// The executor that a shard lives on.
-    fn lane_of(&self, shard: ShardId) -> u16 {
-        shard.0 % self.0.logs
-    }
-
-    /// Whether the shard lives on this executor.
-    pub fn is_here(&self, shard: ShardId) -> bool {
-        self.lane_of(shard) == self.0.core_channels.index()
-    }
-
-    /// Whether this server leads the shard and it lives on this executor.
+    /// Whether this server leads the shard.
     pub fn leads_here(&self, shard: ShardId) -> bool {
         self.0.event_loop.leader(shard).here
     }
 
-    /// Hands an event to the executor that the shard lives on.
+    /// Passes a peer's message to its shard.
     pub fn to_shard(&self, shard: ShardId, event: Event) {
-        if self.is_here(shard) {
-            self.0.event_loop.post(event);
-        } else {
-            self.0.core_channels.post(self.lane_of(shard), event);
-        }
+        self.0.event_loop.post_to(shard, event);
     }
 
-    /// Asks the executor that a shard lives on. It holds for a leader there.
-    pub(super) async fn across(
+    /// Tries a request for `shard` until it is settled or the hold time is over.
+    pub(super) async fn hold<T, F>(
         &self,
-        kind: FrameKind,
         shard: ShardId,
-        payload: Bytes,
-        waits: bool,
-    ) -> Result<ReplyStream, Failure> {
-        let to = self.lane_of(shard);
-        let asked = self.0.core_channels.ask(to, kind, shard, payload, waits);
-        let stopped = || Failure::new(FailureKind::ShuttingDown, "this server is shutting down");
-        asked.await.ok_or_else(stopped)
-    }
-
-    /// Answers request `id` of another executor. Its window is open when this returns, so that the
-    /// requester may cancel at any time.
-    pub fn serve_call(
-        &self,
-        from: u16,
-        id: u64,
-        kind: FrameKind,
-        shard: ShardId,
-        payload: Bytes,
-        waits: bool,
-    ) {
-        let request = match kind {
-            FrameKind::Propose => Ok(Request::Write(payload)),
-            FrameKind::Event => operation(&payload),
-            _ => Query::decode(&payload)
-                .map(Request::Read)
-                .map_err(|error| Failure::new(FailureKind::Invalid, error.to_string())),
-        };
-        let core_channels = Rc::clone(&self.0.core_channels);
-        let window = match &request {
-            Ok(Request::Read(query)) if may_be_long(query) => {
-                core_channels.windows.open((from, id))
-            }
-            _ => None,
-        };
-        let sink = LaneSink {
-            core_channels,
-            to: from,
-            id,
-            window,
-        };
-        let router = self.clone();
-        let answer = async move {
-            match request {
-                Ok(request) => router.relay(shard, request, &sink).await,
-                Err(failure) => {
-                    sink.reply(plain(Index(0), ReplyBody::Failed(failure)))
-                        .await;
-                }
-            }
-        };
-        // A requester's request ids are distinct.
-        match waits.then(|| self.0.waiting.enter((from, id))).flatten() {
-            Some(entered) => glommio::spawn_local(entered.or_cancelled(answer)).detach(),
-            None => glommio::spawn_local(answer).detach(),
-        };
-    }
-
-    /// Another executor has taken `pieces` of the answer to its request `id`; with 0 it cancels the request.
-    pub fn credit(&self, from: u16, id: u64, pieces: usize) {
-        self.0.core_channels.windows.credit((from, id), pieces);
-        if pieces == 0 {
-            self.0.waiting.cancel(&(from, id));
-        }
-    }
-
-    /// Tries until it is settled or the hold time is over.
-    pub(super) async fn hold<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T, Failure>
+        attempt: impl FnMut() -> F,
+    ) -> Result<T, Failure>
     where
         F: Future<Output = Attempt<T>>,
     {
         let deadline = Cell::new(Instant::now() + self.0.hold);
-        self.hold_until(&deadline, attempt).await
+        self.hold_until(shard, &deadline, attempt).await
     }
 
     /// [`Self::hold`] for a read. One that waits for a change may lose its leader at any time: it
     /// is asked again, of the next one, for what is left of its wait, and has the hold time anew.
-    pub(crate) async fn hold_read(
-        &self,
-        shard: ShardId,
-        query: Query,
-    ) -> Result<Answer<Rows>, Failure> {
+    pub async fn hold_read(&self, shard: ShardId, query: Query) -> Result<Answer<Rows>, Failure> {
         if !query.waits() {
-            return self.hold(|| self.try_read(shard, &query)).await;
+            return self.hold(shard, || self.try_read(shard, &query)).await;
         }
         let hold = self.0.hold;
         let begun = Instant::now();
         let until = begun + Duration::from_millis(u64::from(query.wait.ms));
         let deadline = Cell::new(begun + hold);
         let (deadline, query) = (&deadline, &query);
-        self.hold_until(deadline, || async move {
+        self.hold_until(shard, deadline, || async move {
             let asked = Instant::now();
             let left = until.saturating_duration_since(asked);
             let mut query = query.clone();
@@ -382,6 +268,7 @@ impl Router {
 
     async fn hold_until<T, F>(
         &self,
+        shard: ShardId,
         deadline: &Cell<Instant>,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T, Failure>
@@ -390,9 +277,10 @@ impl Router {
     {
         let mut pause = HOLD_PAUSE_MIN;
         loop {
-            if let Some(why) = self.0.event_loop.refusal() {
+            if let Some(why) = self.0.event_loop.refusal(shard) {
                 return Err(Failure::new(FailureKind::NotMember, why));
             }
+            self.0.event_loop.admit(shard)?;
             let leader_changes = self.0.event_loop.leader_changes.count();
             if let Attempt::Settled(result) = attempt().await {
                 return result;
@@ -401,103 +289,70 @@ impl Router {
                 return Err(Failure::new(FailureKind::NoLeader, "No cluster leader"));
             }
             let changed = self.0.event_loop.leader_changes.after(leader_changes);
-            changed.or(sleep(pause)).await;
+            // In a box, so that other requests keep no room for the timer.
+            Box::pin(changed.or(sleep(pause))).await;
             pause = (pause * 2).min(HOLD_PAUSE_MAX);
         }
     }
 
     async fn try_write(&self, shard: ShardId, command: Bytes) -> Attempt<WriteResult> {
         let event_loop = &self.0.event_loop;
-        if !self.is_here(shard) {
-            return match self.across(FrameKind::Propose, shard, command, false).await {
-                Ok(pieces) => written(pieces).await,
-                Err(failure) => Attempt::Settled(Err(failure)),
-            };
+        if event_loop.leader(shard).here {
+            let response = event_loop.call(shard, Request::Write(command)).await;
+            return response.into_written();
         }
-        let leader = event_loop.leader(shard);
-        if leader.here {
-            return match event_loop.call(shard, Request::Write(command)).await {
-                Ok(Reply::Written { ok, index }) => {
-                    Attempt::Settled(Ok(WriteResult::Written(Written { ok, index })))
-                }
-                Ok(Reply::Txn { index, outcome }) => {
-                    Attempt::Settled(Ok(WriteResult::Txn(index, (*outcome).into())))
-                }
-                Ok(Reply::Document { index, json }) => {
-                    Attempt::Settled(Ok(WriteResult::Document(index, json)))
-                }
-                Ok(Reply::Read(_)) => unreachable!("a write is answered as a write"),
-                Err(failure) => settle(failure),
-            };
-        }
-        let Some(server) = leader.server else {
-            return Attempt::Again;
-        };
-        match event_loop
-            .links
-            .forward(server, FrameKind::Propose, shard, command, false)
+        match self
+            .forward(FrameKind::Propose, shard, command, false)
             .await
         {
-            Ok(pieces) => written(pieces).await,
-            Err(_) => Attempt::Again,
+            Some(pieces) => written(pieces).await,
+            None => Attempt::Again,
         }
     }
 
     async fn try_read(&self, shard: ShardId, query: &Query) -> Attempt<Answer<Rows>> {
-        let event_loop = &self.0.event_loop;
-        if !self.is_here(shard) {
-            let waits = query.waits();
-            return match self
-                .across(FrameKind::Query, shard, query.encode(), waits)
-                .await
-            {
-                // This process is stopping, whichever of its executors says so.
-                Ok(pieces) => rows_read(pieces, waits).await,
-                Err(failure) => Attempt::Settled(Err(failure)),
-            };
-        }
+        let (event_loop, waits) = (&self.0.event_loop, query.waits());
         let leader = event_loop.leader(shard);
-        if leader.here || query.mode == ReadMode::Stale {
-            match event_loop.call(shard, Request::Read(query.clone())).await {
-                Ok(Reply::Read(read)) => return Attempt::Settled(Ok(local_answer(read))),
-                Ok(Reply::Written { .. } | Reply::Txn { .. } | Reply::Document { .. }) => {
-                    unreachable!("a read is answered as a read")
-                }
-                Err(failure) if ends_wait(&failure, query.waits()) => {
-                    return Attempt::Settled(Err(failure));
-                }
-                Err(failure) => match settle(failure) {
-                    // A server that never heard from a leader has nothing to answer from.
-                    Attempt::Again if query.mode == ReadMode::Stale => {}
-                    other => return other,
-                },
+        let is_followed = leader.server.is_some() && follower_may_answer(query);
+        if leader.here || query.mode == ReadMode::Stale || is_followed {
+            let response = event_loop.call(shard, Request::Read(query.clone())).await;
+            if let settled @ Attempt::Settled(_) = response.into_read(waits).await {
+                return settled;
             }
         }
-        let Some(server) = leader.server.filter(|_| !leader.here) else {
-            return Attempt::Again;
-        };
-        match event_loop
-            .links
-            .forward(
-                server,
-                FrameKind::Query,
-                shard,
-                query.encode(),
-                query.waits(),
-            )
-            .await
-        {
-            Ok(pieces) => rows_read(pieces, false).await,
-            Err(_) => Attempt::Again,
-        }
+        // In a box, so that reads which this server answers keep no room for it.
+        Box::pin(async {
+            match self
+                .forward(FrameKind::Query, shard, query.encode(), waits)
+                .await
+            {
+                Some(pieces) => rows_read(pieces, false).await,
+                None => Attempt::Again,
+            }
+        })
+        .await
+    }
+
+    /// Sends a request to the shard's leader, if that is another server. `None` if nothing was sent.
+    pub(super) async fn forward(
+        &self,
+        kind: FrameKind,
+        shard: ShardId,
+        payload: Bytes,
+        waits: bool,
+    ) -> Option<ReplyStream> {
+        let event_loop = &self.0.event_loop;
+        let leader = event_loop.leader(shard);
+        let server = leader.server.filter(|_| !leader.here)?;
+        event_loop.follow_directory();
+        let sent = event_loop
+            .peers
+            .forward(server, kind, shard, payload, waits);
+        sent.await.ok()
     }
 
     /// Has a command committed and applied, wherever the leader is.
-    pub(crate) async fn carry_out(
-        &self,
-        shard: ShardId,
-        command: Bytes,
-    ) -> Result<WriteResult, Failure> {
+    pub async fn carry_out(&self, shard: ShardId, command: Bytes) -> Result<WriteResult, Failure> {
         let shard = match self.0.shards.get() {
             0 => {
                 self.placed().await?;
@@ -505,7 +360,8 @@ impl Router {
             }
             _ => shard,
         };
-        self.hold(|| self.try_write(shard, command.clone())).await
+        self.hold(shard, || self.try_write(shard, command.clone()))
+            .await
     }
 
     /// Answers a request by way of the router, in one or more pieces.
@@ -687,7 +543,7 @@ impl Gateway for Router {
 
     fn metrics(&self) -> BTreeMap<String, f64> {
         let mut metrics = self.0.event_loop.status_cache.metrics();
-        metrics.extend(self.links().greeter().security.gauges());
+        metrics.extend(self.peers().greeter().security.gauges());
         metrics
     }
 }

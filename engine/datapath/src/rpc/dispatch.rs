@@ -28,7 +28,7 @@ use wire::{
 
 use super::authorize::{NativeAuthorizer, at_once};
 use crate::{
-    driver::event_loop::{EventLoop, Responder},
+    driver::{calls::Responder, event_loop::EventLoop},
     reply::{
         admission::{Admission, AdmissionLimits, Share},
         forwarded::{over_bounds, plain},
@@ -206,6 +206,13 @@ impl Dispatcher {
             return Err(Failure::new(FailureKind::Invalid, why));
         }
         router.check_placement(shard, &request)?;
+        if let Some(why) = serving
+            .event_loop
+            .refusal(shard)
+            .filter(|_| is_client || shard.0 > 0)
+        {
+            return Err(Failure::new(FailureKind::NotMember, why));
+        }
         let window = self.window(&request, frame);
         let waiting = self.enter(&request, id)?;
         if waiting.is_some() {
@@ -222,7 +229,7 @@ impl Dispatcher {
         if let (Some(acl_resolver), Sender::Client(token)) = (&serving.acl_resolver, &self.sender) {
             let secret = secret_of(acl_resolver, token, frame)?;
             match at_once(acl_resolver, router, &secret, &request) {
-                Some(judged) => judged?,
+                Some(decision) => decision?,
                 None => {
                     let native_authorizer = NativeAuthorizer::new(acl_resolver, router, secret);
                     let answer = async move {
@@ -237,21 +244,19 @@ impl Dispatcher {
         }
         let here = router.leads_here(shard);
         let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
-        if router.is_here(shard)
-            && (here || stale || frame.flags & FLAG_NO_FORWARD != 0)
-            && !is_for_router(&request)
-        {
+        if (here || stale || frame.flags & FLAG_NO_FORWARD != 0) && !is_for_router(&request) {
+            serving.event_loop.admit(shard)?;
             let waits = waiting.is_some();
             let responder = NativeResponder {
                 sink,
                 _waiting: waiting,
             };
-            let ticket = serving
+            let call = serving
                 .event_loop
                 .ask(shard, request, Responder::Native(responder));
             if waits {
                 let event_loop = Rc::clone(&serving.event_loop);
-                let cancel = move || event_loop.cancel(shard, vec![ticket]);
+                let cancel = move || event_loop.cancel(call);
                 self.waiting.on_cancel(&id, cancel);
             }
             return Ok(());

@@ -1,24 +1,21 @@
-//! Serves the connections of the server port.
+//! Admits the connections of the server port, and gives each to the executor that serves it.
 //!
 //! The first frame identifies the other side: a *probe* (a server that looks for its cluster), a *peer*
-//! (another server of the cluster), a *link* (an agent that forwards HTTP requests) or a *client*.
-//! Malformed input closes only the connection it came on,
-//! with a reason where the protocol still allows one.
+//! (another server of the cluster), a *link* (an agent that forwards HTTP requests) or a *client*. The first executor
+//! exchanges the greetings, so that no peer waits for a busy front. Raft's connections then move to the executor of
+//! their shards, and all that carry requests to a [front](Fronts). Malformed input closes only the connection it
+//! came on, with a reason where the protocol still allows one.
 
 use std::{
     cell::RefCell,
-    net::SocketAddr,
+    net::{Shutdown, SocketAddr},
     rc::Rc,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use curia_gateway::{Gateway, flow_control::Windows};
-use curia_link::LinkPeer;
-use curia_membership::operator::Operation;
-use curia_membership::{
-    Greeting, LinkDetails,
-    clients::{FLAG_PRESENCE, PresenceMessage},
-};
+use bytes::BytesMut;
+use curia_membership::{Greeting, LinkDetails};
 use curia_runtime::{
     dial::DialError,
     fd_limit,
@@ -27,47 +24,33 @@ use curia_runtime::{
     stream::Stream,
     write_buffer::Outbox,
 };
-use curia_shard::{Event, Transfer};
-use futures_lite::{AsyncReadExt, FutureExt, future::yield_now};
-use glommio::timer::sleep;
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use socket2::{Socket, TcpKeepalive};
 use wire::{
-    Bootstrap, BootstrapAnswer, Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder,
-    FrameKind, Hello, Index, Member, ReplyBody, Role, ServerId, decode_raft_frame, limits,
+    Bootstrap, BootstrapAnswer, Frame, FrameDecoder, FrameKind, Hello, Member, Role, limits,
 };
 
 use super::{
-    dispatch::{Dispatcher, Sender, refuse},
-    link,
+    connection::{Remote, turn_away},
+    dispatch::Serving,
     slots::{CLIENTS_MAX, LINKS_MAX, STRANGERS_MAX, Slot, Slots},
 };
 use crate::{
-    reply::forwarded::{over_bounds, plain},
     routing::router::Router,
-    rpc::dispatch::Serving,
-    transport::{greeter::Greeter, peers::REMOVAL_GRACE},
+    transport::{
+        cross_core::CoreChannels, fronts::Fronts, greeter::Greeter, peers::FORWARDING_LANE,
+    },
 };
 
 /// How long a probe may take to propose something.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a promise is kept for a machine that does not answer, and how soon it is asked whether it is there.
 const PROPOSER_SILENCE_MAX: Duration = Duration::from_secs(10);
 const PROPOSER_ASKED_AFTER: Duration = Duration::from_secs(5);
-/// Frames that one client has read before others get a turn: a hundred that ask for a thousand things each
-/// would keep the shard from its heartbeats.
-const FRAMES_AT_ONCE: usize = 64;
-/// Bytes of a request that count as one further frame there.
-const BYTES_PER_FRAME: usize = 16 * 1024;
 /// Between two lines of log about connections that were refused.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(1);
-/// Handles on a client's write half that the connection itself holds: in its task, its [`Dispatcher`] and
-/// its slot. (Unless they are left out of the count, an idle client that closed its sending side is kept
-/// for the whole of [`HALF_CLOSED_PATIENCE`].)
-const OWN_HANDLES: usize = 3;
-/// How long a client that closed its sending side may wait for its answers.
-const HALF_CLOSED_PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a server is at present.
+/// What a server is at present. The other executors follow the first one's phase.
 #[derive(Clone)]
 pub enum Phase {
     /// It has no cluster yet: it answers probes and decides on proposals.
@@ -97,15 +80,18 @@ pub trait BootstrapHandler {
 
 /// The server port of one executor.
 pub struct RpcListener {
-    phase: RefCell<Phase>,
-    greeter: Greeter,
-    places: Rc<Slots<Rc<Outbox>>>,
+    phase: RefCell<Rc<Phase>>,
+    pub(super) greeter: Greeter,
+    channels: Rc<CoreChannels>,
+    fronts: Arc<Fronts>,
+    /// Only the first executor's are used. Each holds a descriptor of its connection, to close it.
+    slots: Arc<Slots<Socket>>,
     refusals: LogThrottle,
 }
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
-enum End {
+pub(super) enum End {
     #[error("{0}")]
     Io(#[from] std::io::Error),
     #[error("{0}")]
@@ -140,36 +126,46 @@ impl From<DialError> for End {
 
 impl RpcListener {
     /// A port in its first phase.
-    pub fn new(phase: Phase, greeter: Greeter) -> Rc<Self> {
-        Rc::new(Self {
-            phase: RefCell::new(phase),
+    pub fn new(
+        phase: Phase,
+        greeter: Greeter,
+        channels: Rc<CoreChannels>,
+        fronts: Arc<Fronts>,
+    ) -> Rc<Self> {
+        let listener = Rc::new(Self {
+            phase: RefCell::new(Rc::new(phase)),
             greeter,
-            places: Slots::new(),
+            channels,
+            fronts,
+            slots: Slots::new(),
             refusals: LogThrottle::new(REFUSALS_PAUSE),
-        })
+        });
+        listener.channels.provide(&listener);
+        listener
     }
 
     /// Changes the phase for connections to come and for what arrives on those that are.
     pub fn enter(&self, phase: Phase) {
-        *self.phase.borrow_mut() = phase;
+        self.phase.replace(Rc::new(phase));
     }
 
-    fn phase(&self) -> Phase {
-        self.phase.borrow().clone()
+    pub(super) fn phase(&self) -> Rc<Phase> {
+        Rc::clone(&self.phase.borrow())
     }
 
-    /// Starts the task that serves one accepted connection.
+    /// On the first executor: starts the task that admits an accepted connection.
     pub fn spawn(self: Rc<Self>, socket: Socket) {
-        glommio::spawn_local(self.serve(socket)).detach();
+        let address = socket.peer_addr().ok().and_then(|at| at.as_socket());
+        let address = address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
+        let admit = async move { self.log_end(address, self.admit(socket, address).await) };
+        glommio::spawn_local(admit).detach();
     }
 
-    async fn serve(self: Rc<Self>, socket: Socket) {
-        let peer = socket.peer_addr().ok().and_then(|a| a.as_socket());
-        let Err(end) = self.converse(socket).await else {
+    fn log_end(&self, address: Option<SocketAddr>, result: Result<(), End>) {
+        let Err(end) = result else {
             return;
         };
-        let peer = peer.map(|p| SocketAddr::new(p.ip().to_canonical(), p.port()));
-        let peer = peer.map_or_else(|| "?".to_owned(), |p| p.to_string());
+        let peer = address.map_or_else(|| "?".to_owned(), |address| address.to_string());
         match end {
             // They come and go.
             End::Io(_) | End::Unauthenticated(_) => {}
@@ -189,10 +185,10 @@ impl RpcListener {
     }
 
     /// A slot for a connection that has not identified itself.
-    fn admit(&self, outbox: &Rc<Outbox>) -> Slot<Rc<Outbox>> {
-        let (place, evicted) = self.places.arrive(Rc::clone(outbox));
+    fn stranger(&self, socket: Socket) -> Slot<Socket> {
+        let (slot, evicted) = self.slots.arrive(socket);
         if let Some(evicted) = evicted {
-            evicted.connection.close();
+            close(&evicted.connection);
             if evicted.first {
                 log::warn!(
                     target: "agent.server.rpc",
@@ -201,21 +197,22 @@ impl RpcListener {
                 );
             }
         }
-        place
+        slot
     }
 
-    async fn converse(&self, socket: Socket) -> Result<(), End> {
+    async fn admit(
+        self: &Rc<Self>,
+        socket: Socket,
+        address: Option<SocketAddr>,
+    ) -> Result<(), End> {
         socket.set_tcp_nodelay(true)?;
+        let mut slot = self.stranger(socket.try_clone()?);
         let mut stream = Stream::new(socket)?;
         stream.limit_unsent();
-        let outbox = Outbox::new(&stream)?;
         // A client has a client's frame size limit; a peer's connection is recognised by its Hello.
         let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
-        let mut place = self.admit(&outbox);
         let security = &self.greeter.security;
-        // Boxed, so that an idle connection does not keep the memory of its handshake.
-        let caller = Box::pin(security.accept_rpc(&mut stream, &mut decoder)).await?;
-        outbox.share_session(&stream);
+        let caller = security.accept_rpc(&mut stream, &mut decoder).await?;
         let first = &caller.first;
         if first.kind != FrameKind::Hello {
             return Err(End::Refused(format!(
@@ -227,14 +224,13 @@ impl RpcListener {
         let hello = &theirs.hello;
         let datacenter = (self.greeter.hello)().datacenter;
         let claim = claim(&theirs, &datacenter);
-        Box::pin(security.authorize(&mut stream, &caller, claim)).await?;
-        let (mut answer, admitted) = self.answer(&theirs).await;
-        let link = (theirs.link()).map(|_| self.admit_link(&stream, &mut place, &mut answer));
-        let is_authenticated =
-            (theirs.link()).is_some_and(|link| security.is_agent(&caller, &link.datacenter));
-        outbox.push(|out| caller.answer(&answer.frame(), out));
-        drop(caller);
-        outbox.flush();
+        security.authorize(&mut stream, &caller, claim).await?;
+        let (mut answer, is_peer) = self.answer(&theirs).await;
+        let link =
+            (theirs.link()).map(|link| (link, self.admit_link(&stream, &mut slot, &mut answer)));
+        let mut encoded = BytesMut::new();
+        caller.answer(&answer.frame(), &mut encoded);
+        stream.write_all(&encoded).await?;
         if hello.protocol != limits::PROTOCOL_VERSION {
             return Err(End::Refused(format!(
                 "protocol version {} is not supported (this build speaks {})",
@@ -242,65 +238,100 @@ impl RpcListener {
                 limits::PROTOCOL_VERSION
             )));
         }
-        if let Some(admitted) = link {
-            // The outbox has a descriptor of its own, and a link may stay for years.
-            drop((outbox, decoder));
-            end_with_machine(stream.socket())?;
-            let address = stream.socket().peer_addr()?.as_socket();
-            let address = address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()));
-            let server = theirs.link().filter(|link| link.is_server);
-            let peer = LinkPeer {
-                address,
-                is_authenticated,
-                server_of: server.map(|link| link.datacenter.clone()),
-                ..LinkPeer::default()
-            };
-            return Ok(link::serve(admitted?, stream, peer).await?);
-        }
-        let sender = match hello.role {
-            Role::Peer => Sender::Peer(Windows::new()),
-            Role::Client | Role::Probe => Sender::Client(hello.token.clone()),
-        };
-        let dispatcher = Dispatcher::new(Rc::clone(&outbox), sender);
-        let result = match hello.role {
-            Role::Probe => {
-                self.probe(&mut stream, &mut decoder, &outbox, &mut place)
-                    .await
-            }
-            Role::Peer => match admitted {
-                Ok(()) => {
-                    self.peer(hello, &mut stream, &mut decoder, &dispatcher, &mut place)
-                        .await
+        let remote = match (link, hello.role) {
+            (Some((link, admitted)), _) => {
+                admitted?;
+                end_with_machine(stream.socket())?;
+                Remote::Link {
+                    is_authenticated: security.is_agent(&caller, &link.datacenter),
+                    server_of: link.is_server.then(|| link.datacenter.clone()),
                 }
-                Err(end) => Err(end),
-            },
-            Role::Client => {
-                self.client(&mut stream, &mut decoder, &dispatcher, &mut place)
-                    .await
+            }
+            (None, Role::Probe) => {
+                let outbox = Outbox::new(&stream)?;
+                let result = self
+                    .probe(&mut stream, &mut decoder, &outbox, &mut slot)
+                    .await;
+                outbox.close();
+                return result;
+            }
+            (None, Role::Peer) => {
+                is_peer?;
+                slot.peer(hello.raft_id).iter().for_each(close);
+                Remote::Peer(Box::new(hello.clone()))
+            }
+            (None, Role::Client) if self.admit_client(&stream, &mut slot)? => {
+                Remote::Client(hello.token.clone())
+            }
+            (None, Role::Client) => {
+                let outbox = Outbox::new(&stream)?;
+                let result = turn_away(&mut stream, &mut decoder, &outbox).await;
+                outbox.close();
+                return result;
             }
         };
-        dispatcher.waiting.cancel_all();
-        outbox.close();
-        result
+        let (to, connection) = (self.executor_for(hello, &remote), stream.detach()?);
+        drop(stream);
+        self.channels.tell(to, move |listener: Rc<Self>| {
+            let serve = async move {
+                let _slot = slot;
+                let served = async {
+                    (listener.serve_admitted(remote, address, connection.attach()?, decoder)).await
+                };
+                listener.log_end(address, served.await);
+            };
+            glommio::spawn_local(serve).detach();
+        });
+        Ok(())
+    }
+
+    /// A peer's `lane` is the executor of its shards. A client names one only if it also gives `lanes`.
+    fn executor_for(&self, hello: &Hello, remote: &Remote) -> u16 {
+        let has_lane = match remote {
+            Remote::Peer(_) => hello.lane != FORWARDING_LANE,
+            Remote::Client(_) => hello.lanes != 0,
+            Remote::Link { .. } => false,
+        };
+        match has_lane {
+            true => self.fronts.for_lane(hello.lane),
+            false => self.fronts.for_server_port(),
+        }
+    }
+
+    /// Whether a native client has got a slot.
+    fn admit_client(&self, stream: &Stream, slot: &mut Slot<Socket>) -> Result<bool, End> {
+        if !fd_limit::suffice_for_client(stream.socket()) {
+            return Err(End::Refused(
+                "the last descriptors are kept for the log and for other servers".to_owned(),
+            ));
+        }
+        let admitted = slot.client();
+        if admitted.as_ref().is_err_and(|full| full.first) {
+            log::warn!(
+                target: "agent.server.rpc",
+                "more than {CLIENTS_MAX} native clients are connected: further ones are refused"
+            );
+        }
+        Ok(admitted.is_ok())
     }
 
     /// Decides on a link, and writes the decision into `answer`.
     fn admit_link(
         &self,
         stream: &Stream,
-        place: &mut Slot<Rc<Outbox>>,
+        slot: &mut Slot<Socket>,
         answer: &mut Greeting,
-    ) -> Result<Serving, End> {
-        let admitted = match self.phase() {
+    ) -> Result<(), End> {
+        let admitted = match &*self.phase() {
             _ if !fd_limit::suffice_for_client(stream.socket()) => Err(
                 "this server is out of file descriptors; raise its limit (ulimit -n)".to_owned(),
             ),
             Phase::Serving(serving) => match serving.router.accepts_clients() {
-                Ok(()) if place.link() => Ok(serving),
+                Ok(()) if slot.link() => Ok(()),
                 Ok(()) => Err(format!("this server has {LINKS_MAX} links; add servers")),
                 Err(failure) => Err(failure.message),
             },
-            phase => Err(not_serving(&phase).to_owned()),
+            phase => Err(not_serving(phase).to_owned()),
         };
         let details = answer.details.get_or_insert_default();
         details.refusal = admitted.as_ref().err().cloned();
@@ -353,7 +384,7 @@ impl RpcListener {
             }
             return (own, admitted.map_err(End::Refused));
         }
-        if let Phase::Forming(bootstrap_state) = self.phase() {
+        if let Phase::Forming(bootstrap_state) = &*self.phase() {
             // A cluster that dials a member's address may find an unrelated server there.
             let is_this_node = |member: &Member| {
                 member.node_id == own.hello.node_id || member.name == own.hello.name
@@ -367,210 +398,6 @@ impl RpcListener {
         let (name, cluster) = (&hello.name, hello.cluster_id);
         let why = format!("server {name} is in cluster {cluster}; this server has no cluster yet");
         (own, Err(End::Forming(why)))
-    }
-
-    async fn probe(
-        &self,
-        stream: &mut Stream,
-        decoder: &mut FrameDecoder,
-        outbox: &Rc<Outbox>,
-        place: &mut Slot<Rc<Outbox>>,
-    ) -> Result<(), End> {
-        let mut promised = None;
-        let result = self
-            .judge_proposals(stream, decoder, outbox, place, &mut promised)
-            .await;
-        if let Some((bootstrap_state, proposal)) = promised {
-            bootstrap_state.released(&proposal);
-        }
-        result
-    }
-
-    /// Answers proposals and requests to join until the connection ends. What is left in `promised` was not decided.
-    async fn judge_proposals(
-        &self,
-        stream: &mut Stream,
-        decoder: &mut FrameDecoder,
-        outbox: &Rc<Outbox>,
-        place: &mut Slot<Rc<Outbox>>,
-        promised: &mut Option<(Rc<dyn BootstrapHandler>, Bootstrap)>,
-    ) -> Result<(), End> {
-        loop {
-            if !outbox.has_room(0) {
-                return Err(End::Refused("a probe does not read its answers".to_owned()));
-            }
-            // A proposer has as long as it takes to make its cluster durable, if its machine is there;
-            // others have seen all that there is to see.
-            let frame = match promised {
-                Some(_) => next(stream, decoder).await?,
-                None => match next_in_time(stream, decoder).await {
-                    Err(End::Late) => return Ok(()),
-                    other => other?,
-                },
-            };
-            let Some(frame) = frame else {
-                return Ok(());
-            };
-            let phase = self.phase();
-            match (frame.kind, phase) {
-                // It may have a cluster and not serve yet.
-                (FrameKind::BootstrapPropose, Phase::Forming(bootstrap_state))
-                    if self.greeter.directory.with(|it| it.system().is_none()) =>
-                {
-                    let proposal = Bootstrap::decode(&frame.payload)?;
-                    let answer = bootstrap_state.propose(&proposal);
-                    if answer.accepted {
-                        *promised = Some((bootstrap_state, proposal));
-                        place.trusted();
-                        end_with_machine(stream.socket())?;
-                    }
-                    push(
-                        outbox,
-                        &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
-                    );
-                    outbox.flush();
-                }
-                (FrameKind::BootstrapPropose, _) => {
-                    let reason = format!("{} already has a cluster", (self.greeter.hello)().name);
-                    let answer = BootstrapAnswer {
-                        accepted: false,
-                        reason,
-                    };
-                    push(
-                        outbox,
-                        &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
-                    );
-                    outbox.flush();
-                }
-                (FrameKind::BootstrapCommit, Phase::Forming(_)) => {
-                    let decision = Bootstrap::decode(&frame.payload)?;
-                    match promised.take() {
-                        Some((bootstrap_state, proposal)) if proposal == decision => {
-                            bootstrap_state.commit(decision)
-                        }
-                        _ => {
-                            return Err(End::Refused(
-                                "a decision that was not proposed here".to_owned(),
-                            ));
-                        }
-                    }
-                }
-                (FrameKind::BootstrapCommit, _) => {}
-                (FrameKind::Event, phase) if frame.flags & FLAG_OPERATION != 0 => {
-                    let reply = plain(Index(0), join(&phase, &frame).await);
-                    outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
-                    outbox.flush();
-                }
-                (other, _) => return Err(unexpected(other, "probe")),
-            }
-        }
-    }
-
-    async fn peer(
-        &self,
-        hello: &Hello,
-        stream: &mut Stream,
-        decoder: &mut FrameDecoder,
-        dispatcher: &Dispatcher,
-        place: &mut Slot<Rc<Outbox>>,
-    ) -> Result<(), End> {
-        if let Some(oldest) = place.peer(hello.raft_id) {
-            oldest.close();
-        }
-        if let Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) = self.phase() {
-            router.links().redial(hello.raft_id);
-        }
-        let directory = &self.greeter.directory;
-        let (mut generation, mut dismissed) = (0, None::<Instant>);
-        let mut taken = 0;
-        while let Some(frame) = next(stream, decoder).await? {
-            if generation != directory.generation() {
-                generation = directory.generation();
-                let is_peer =
-                    directory.with(|it| it.address_of(hello.raft_id) == Some(&hello.address));
-                dismissed = dismissed.or((!is_peer).then(Instant::now));
-            }
-            // The server was removed, or runs elsewhere now. It learns that when it dials again.
-            if dismissed.is_some_and(|at| at.elapsed() > REMOVAL_GRACE) {
-                break;
-            }
-            if frame.kind == FrameKind::Credit {
-                let credit = Credit::decode(&frame.payload)?;
-                dispatcher.credit(frame.request, credit.pieces as usize);
-                continue;
-            }
-            let is_request = matches!(frame.kind, FrameKind::Propose | FrameKind::Query)
-                || frame.kind == FrameKind::Event && frame.flags & FLAG_OPERATION != 0;
-            if is_request {
-                take_turns(&mut taken, &frame).await;
-            }
-            match self.phase() {
-                Phase::Serving(serving) if is_request => {
-                    dispatcher.take(&serving, &frame).map_err(End::Refused)?;
-                }
-                phase @ Phase::Repairing(_) if is_request => {
-                    dispatcher.refuse(
-                        &frame,
-                        Failure::new(FailureKind::NotMember, not_serving(&phase)),
-                    );
-                }
-                _ if dismissed.is_some() => {}
-                Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) => {
-                    peer_frame(&router, hello.raft_id, frame)?;
-                }
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-
-    async fn client(
-        &self,
-        stream: &mut Stream,
-        decoder: &mut FrameDecoder,
-        dispatcher: &Dispatcher,
-        place: &mut Slot<Rc<Outbox>>,
-    ) -> Result<(), End> {
-        if !fd_limit::suffice_for_client(stream.socket()) {
-            return Err(End::Refused(
-                "the last descriptors are kept for the log and for other servers".to_owned(),
-            ));
-        }
-        if let Err(full) = place.client() {
-            if full.first {
-                log::warn!(
-                    target: "agent.server.rpc",
-                    "more than {CLIENTS_MAX} native clients are connected: further ones are refused"
-                );
-            }
-            return turn_away(stream, decoder, &dispatcher.outbox).await;
-        }
-        let mut taken = 0;
-        while let Some(frame) = next_limited(stream, decoder).await? {
-            take_turns(&mut taken, &frame).await;
-            dispatcher.pause_if_behind().await;
-            if frame.kind == FrameKind::Cancel {
-                dispatcher.waiting.cancel(&frame.request);
-                continue;
-            }
-            let phase = self.phase();
-            let Phase::Serving(serving) = phase else {
-                dispatcher.refuse(
-                    &frame,
-                    Failure::new(FailureKind::NotMember, not_serving(&phase)),
-                );
-                continue;
-            };
-            dispatcher.take(&serving, &frame).map_err(End::Refused)?;
-        }
-        // A client that is gone looks the same as one that has only closed its sending side. It
-        // gets the answers that are under way, and waits for no change.
-        dispatcher.waiting.cancel_all();
-        dispatcher
-            .outbox
-            .drained(OWN_HANDLES, HALF_CLOSED_PATIENCE)
-            .await;
-        Ok(())
     }
 }
 
@@ -597,51 +424,9 @@ fn claim<'a>(theirs: &'a Greeting, datacenter: &'a str) -> Claim<'a> {
     }
 }
 
-fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> {
-    let shard = frame.shard;
-    match frame.kind {
-        FrameKind::Raft => {
-            let messages = decode_raft_frame(&frame.payload, &frame.blob)?;
-            router.to_shard(
-                shard,
-                Event::Peer {
-                    from,
-                    shard,
-                    messages,
-                },
-            );
-        }
-        FrameKind::Event if frame.flags & FLAG_PRESENCE != 0 => {
-            let message = PresenceMessage::decode(&frame.payload)?;
-            router.client_agents().receive(from, message);
-        }
-        kind => match Transfer::from_frame(&frame)? {
-            Some(transfer) => router.to_shard(shard, transfer.into_event(from, shard)),
-            None if kind == FrameKind::Event => router.user_event(&frame.blob),
-            None => return Err(unexpected(kind, "peer")),
-        },
-    }
-    Ok(())
-}
-
-/// The answer to an empty server's request to join, which is the only operation that a probe may send.
-async fn join(phase: &Phase, frame: &Frame) -> ReplyBody {
-    let result = match (phase, Operation::decode(&frame.payload)) {
-        (Phase::Serving(serving), Ok(join @ Operation::Join(_))) => {
-            serving.router.operate(join).await
-        }
-        (Phase::Serving(_), _) => Err(Failure::new(
-            FailureKind::Invalid,
-            "a probe may only ask to join",
-        )),
-        (phase, _) => Err(Failure::new(FailureKind::NotMember, not_serving(phase))),
-    };
-    result.map_or_else(ReplyBody::Failed, ReplyBody::Document)
-}
-
 /// Lets a connection end soon after the machine at its other end is gone. (While something that was sent
 /// is not acknowledged, there is no keepalive: that is what the second bound is for.)
-fn end_with_machine(socket: &Socket) -> std::io::Result<()> {
+pub(super) fn end_with_machine(socket: &Socket) -> std::io::Result<()> {
     let asking = TcpKeepalive::new()
         .with_time(PROPOSER_ASKED_AFTER)
         .with_interval(Duration::from_secs(1));
@@ -649,24 +434,14 @@ fn end_with_machine(socket: &Socket) -> std::io::Result<()> {
     socket.set_tcp_user_timeout(Some(PROPOSER_SILENCE_MAX))
 }
 
-fn push(outbox: &Rc<Outbox>, frame: &Frame) {
-    outbox.push(|out| frame.encode(out));
-}
-
-/// Counts a request, and lets other connections be read after [`FRAMES_AT_ONCE`].
-async fn take_turns(taken: &mut usize, frame: &Frame) {
-    *taken += 1 + frame.payload.len() / BYTES_PER_FRAME;
-    if *taken >= FRAMES_AT_ONCE {
-        *taken = 0;
-        yield_now().await;
-    }
-}
-
-fn unexpected(kind: FrameKind, role: &str) -> End {
+pub(super) fn unexpected(kind: FrameKind, role: &str) -> End {
     End::Refused(format!("a {role} does not send {kind:?} frames"))
 }
 
-async fn next(stream: &mut Stream, decoder: &mut FrameDecoder) -> Result<Option<Frame>, End> {
+pub(super) async fn next(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> Result<Option<Frame>, End> {
     loop {
         if let Some(frame) = decoder.next_frame()? {
             return Ok(Some(frame));
@@ -679,53 +454,8 @@ async fn next(stream: &mut Stream, decoder: &mut FrameDecoder) -> Result<Option<
     }
 }
 
-/// The next frame of a connection that may not be silent.
-async fn next_in_time(
-    stream: &mut Stream,
-    decoder: &mut FrameDecoder,
-) -> Result<Option<Frame>, End> {
-    let late = async {
-        sleep(HELLO_TIMEOUT).await;
-        Err(End::Late)
-    };
-    next(stream, decoder).or(late).await
-}
-
-/// Tells a client that there are too many of them, whatever it asks. It is still among the
-/// strangers, and does not stay.
-async fn turn_away(
-    stream: &mut Stream,
-    decoder: &mut FrameDecoder,
-    outbox: &Rc<Outbox>,
-) -> Result<(), End> {
-    let why = over_bounds("native clients");
-    let answer = async {
-        while let Some(frame) = next_limited(stream, decoder).await? {
-            outbox.room(0).await;
-            refuse(outbox, &frame, why.clone());
-            outbox.flush();
-        }
-        Ok(())
-    };
-    let enough = async {
-        sleep(HELLO_TIMEOUT).await;
-        Ok(())
-    };
-    answer.or(enough).await
-}
-
-async fn next_limited(
-    stream: &mut Stream,
-    decoder: &mut FrameDecoder,
-) -> Result<Option<Frame>, End> {
-    match next(stream, decoder).await? {
-        Some(frame) if frame.payload.len() + frame.blob.len() > limits::CLIENT_FRAME_BYTES_MAX => {
-            Err(End::Wire(wire::WireError::TooLarge {
-                what: "client frame",
-                found: (frame.payload.len() + frame.blob.len()) as u64,
-                max: limits::CLIENT_FRAME_BYTES_MAX as u64,
-            }))
-        }
-        other => Ok(other),
-    }
+/// Ends the task that reads a connection, on whichever executor.
+fn close(socket: &Socket) {
+    // It may be closed already.
+    let _ = socket.shutdown(Shutdown::Both);
 }

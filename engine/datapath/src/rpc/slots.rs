@@ -7,9 +7,8 @@
 //! has too many connections its oldest is closed: that server has abandoned it.
 
 use std::{
-    cell::{Cell, RefCell},
     collections::BTreeMap,
-    rc::Rc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use wire::ServerId;
@@ -20,38 +19,41 @@ pub const STRANGERS_MAX: usize = 1024;
 pub const CLIENTS_MAX: usize = 4096;
 /// Links of client agents and of servers in other datacenters.
 pub const LINKS_MAX: usize = 16_384;
-/// Connections of one other server: twice the greatest number of its executors. Only an executor with a shard
-/// dials, once for Raft and once for forwarded requests.
+/// Connections of one other server: twice the greatest number of its executors. Each dials at most twice, for
+/// Raft and for forwarded requests.
 pub const PEER_CONNECTIONS_MAX: usize = 2 * curia_config::EXECUTORS_MAX as usize;
 
 /// Whether something goes on that is said once when it begins.
 #[derive(Debug, Default)]
-struct Episode(Cell<bool>);
+struct Episode(bool);
 
 impl Episode {
     /// It happens; whether it has only now begun.
-    fn begins(&self) -> bool {
-        !self.0.replace(true)
+    fn begins(&mut self) -> bool {
+        !std::mem::replace(&mut self.0, true)
     }
 
-    /// It is over once a quarter of the places is free again.
-    fn look(&self, taken: usize, max: usize) {
+    /// It is over once a quarter of the slots is free again.
+    fn look(&mut self, taken: usize, max: usize) {
         if taken <= max / 4 * 3 {
-            self.0.set(false);
+            self.0 = false;
         }
     }
 }
 
 type ByArrival<C> = BTreeMap<u64, C>;
 
-/// The slots of one server port; `C` is what closes a connection.
+/// The slots of a server's port; `C` is what closes a connection. A slot moves with its connection to any executor.
 #[derive(Debug)]
-pub struct Slots<C> {
-    next: Cell<u64>,
-    strangers: RefCell<ByArrival<C>>,
-    clients: Cell<usize>,
-    links: Cell<usize>,
-    peers: RefCell<BTreeMap<ServerId, ByArrival<C>>>,
+pub struct Slots<C>(Mutex<Taken<C>>);
+
+#[derive(Debug)]
+struct Taken<C> {
+    next: u64,
+    strangers: ByArrival<C>,
+    clients: usize,
+    links: usize,
+    peers: BTreeMap<ServerId, ByArrival<C>>,
     crowd: Episode,
     full: Episode,
 }
@@ -68,7 +70,7 @@ enum Kind {
 /// A connection's slot; dropping it makes room.
 #[derive(Debug)]
 pub struct Slot<C> {
-    places: Rc<Slots<C>>,
+    slots: Arc<Slots<C>>,
     arrival: u64,
     kind: Kind,
 }
@@ -91,37 +93,41 @@ pub struct Full {
 
 impl<C> Slots<C> {
     /// All of them free.
-    pub fn new() -> Rc<Self> {
-        Rc::new(Self {
-            next: Cell::new(0),
-            strangers: RefCell::default(),
-            clients: Cell::new(0),
-            links: Cell::new(0),
-            peers: RefCell::default(),
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Taken {
+            next: 0,
+            strangers: ByArrival::new(),
+            clients: 0,
+            links: 0,
+            peers: BTreeMap::new(),
             crowd: Episode::default(),
             full: Episode::default(),
-        })
+        })))
+    }
+
+    fn taken(&self) -> MutexGuard<'_, Taken<C>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a stranger. If no slot is free, it takes the slot of the one that has waited longest.
-    pub fn arrive(self: &Rc<Self>, connection: C) -> (Slot<C>, Option<Evicted<C>>) {
-        let arrival = self.next.get();
-        self.next.set(arrival + 1);
-        let mut strangers = self.strangers.borrow_mut();
-        let evicted = match strangers.len() >= STRANGERS_MAX {
-            true => strangers.pop_first().map(|(_, connection)| Evicted {
+    pub fn arrive(self: &Arc<Self>, connection: C) -> (Slot<C>, Option<Evicted<C>>) {
+        let mut taken = self.taken();
+        let arrival = taken.next;
+        taken.next += 1;
+        let evicted = match taken.strangers.len() >= STRANGERS_MAX {
+            true => taken.strangers.pop_first().map(|(_, connection)| Evicted {
                 connection,
-                first: self.crowd.begins(),
+                first: taken.crowd.begins(),
             }),
             false => None,
         };
-        strangers.insert(arrival, connection);
-        let place = Slot {
-            places: Rc::clone(self),
+        taken.strangers.insert(arrival, connection);
+        let slot = Slot {
+            slots: Arc::clone(self),
             arrival,
             kind: Kind::Stranger,
         };
-        (place, evicted)
+        (slot, evicted)
     }
 }
 
@@ -131,33 +137,34 @@ impl<C> Slot<C> {
     /// # Errors
     /// When there are too many; then it is still a stranger.
     pub fn client(&mut self) -> Result<(), Full> {
-        let places = Rc::clone(&self.places);
-        if places.clients.get() >= CLIENTS_MAX {
-            let first = places.full.begins();
+        let mut taken = self.slots.taken();
+        if taken.clients >= CLIENTS_MAX {
+            let first = taken.full.begins();
             return Err(Full { first });
         }
-        self.leave();
-        places.clients.set(places.clients.get() + 1);
+        taken.free(self.kind, self.arrival);
+        taken.clients += 1;
         self.kind = Kind::Client;
         Ok(())
     }
 
     /// The stranger is a link. Returns `false` if there are too many; then it is still a stranger.
     pub fn link(&mut self) -> bool {
-        let links = self.places.links.get();
-        if links < LINKS_MAX {
-            self.leave();
-            self.places.links.set(links + 1);
+        let mut taken = self.slots.taken();
+        let has_room = taken.links < LINKS_MAX;
+        if has_room {
+            taken.free(self.kind, self.arrival);
+            taken.links += 1;
             self.kind = Kind::Link;
         }
-        links < LINKS_MAX
+        has_room
     }
 
-    /// The stranger is a server of this cluster.
+    /// The stranger is a server of this cluster. Returns that server's oldest connection, if it has too many.
     pub fn peer(&mut self, server: ServerId) -> Option<C> {
-        let connection = self.leave()?;
-        let mut peers = self.places.peers.borrow_mut();
-        let of_server = peers.entry(server).or_default();
+        let mut taken = self.slots.taken();
+        let connection = taken.free(self.kind, self.arrival)?;
+        let of_server = taken.peers.entry(server).or_default();
         let evicted = match of_server.len() >= PEER_CONNECTIONS_MAX {
             true => of_server.pop_first().map(|(_, connection)| connection),
             false => None,
@@ -167,36 +174,35 @@ impl<C> Slot<C> {
         evicted
     }
 
-    /// The stranger is one of very few for a reason of their own, and may stay as it likes.
+    /// The stranger proposes a cluster, and is no longer closed for other strangers.
     pub fn trusted(&mut self) {
-        self.leave();
+        self.slots.taken().free(self.kind, self.arrival);
         self.kind = Kind::Trusted;
     }
+}
 
-    fn leave(&mut self) -> Option<C> {
-        let places = &self.places;
-        match std::mem::replace(&mut self.kind, Kind::Trusted) {
+impl<C> Taken<C> {
+    fn free(&mut self, kind: Kind, arrival: u64) -> Option<C> {
+        match kind {
             Kind::Stranger => {
-                let mut strangers = places.strangers.borrow_mut();
-                let connection = strangers.remove(&self.arrival);
-                places.crowd.look(strangers.len(), STRANGERS_MAX);
+                let connection = self.strangers.remove(&arrival);
+                self.crowd.look(self.strangers.len(), STRANGERS_MAX);
                 connection
             }
             Kind::Client => {
-                places.clients.set(places.clients.get() - 1);
-                places.full.look(places.clients.get(), CLIENTS_MAX);
+                self.clients -= 1;
+                self.full.look(self.clients, CLIENTS_MAX);
                 None
             }
             Kind::Link => {
-                places.links.set(places.links.get() - 1);
+                self.links -= 1;
                 None
             }
             Kind::Peer(server) => {
-                let mut peers = places.peers.borrow_mut();
-                let of_server = peers.get_mut(&server)?;
-                let connection = of_server.remove(&self.arrival);
+                let of_server = self.peers.get_mut(&server)?;
+                let connection = of_server.remove(&arrival);
                 if of_server.is_empty() {
-                    peers.remove(&server);
+                    self.peers.remove(&server);
                 }
                 connection
             }
@@ -207,7 +213,7 @@ impl<C> Slot<C> {
 
 impl<C> Drop for Slot<C> {
     fn drop(&mut self) {
-        self.leave();
+        self.slots.taken().free(self.kind, self.arrival);
     }
 }
 
@@ -217,17 +223,17 @@ mod tests {
 
     #[test]
     fn links_have_their_own_limit() {
-        let places = Slots::new();
+        let slots = Slots::new();
         let mut links: Vec<_> = (0..LINKS_MAX)
             .map(|_| {
-                let mut place = places.arrive(()).0;
-                assert!(place.link());
-                place
+                let mut slot = slots.arrive(()).0;
+                assert!(slot.link());
+                slot
             })
             .collect();
-        let mut another = places.arrive(()).0;
+        let mut another = slots.arrive(()).0;
         assert!(!another.link());
-        assert!(places.arrive(()).0.client().is_ok());
+        assert!(slots.arrive(()).0.client().is_ok());
         links.pop();
         assert!(another.link());
     }
@@ -236,33 +242,33 @@ mod tests {
     /// the others until they have gone.
     #[test]
     fn a_peer_gets_in_through_any_number_of_strangers_and_clients() {
-        let places = Slots::new();
+        let slots = Slots::new();
         let mut held = Vec::new();
         for at in 0..CLIENTS_MAX {
-            let (mut place, evicted) = places.arrive(at);
-            assert_eq!((place.client(), evicted), (Ok(()), None));
-            held.push(place);
+            let (mut slot, evicted) = slots.arrive(at);
+            assert_eq!((slot.client(), evicted), (Ok(()), None));
+            held.push(slot);
         }
-        let crowd: Vec<_> = (0..STRANGERS_MAX).map(|at| places.arrive(at)).collect();
+        let crowd: Vec<_> = (0..STRANGERS_MAX).map(|at| slots.arrive(at)).collect();
         assert!(crowd.iter().all(|(_, evicted)| evicted.is_none()));
-        let (mut place, evicted) = places.arrive(9999);
+        let (mut slot, evicted) = slots.arrive(9999);
         let oldest = Some(Evicted {
             connection: 0,
             first: true,
         });
         assert_eq!(evicted, oldest, "who waited longest goes");
-        assert_eq!(place.peer(ServerId(7)), None);
+        assert_eq!(slot.peer(ServerId(7)), None);
         // The slot that the peer had as a stranger is free again.
-        assert_eq!(places.arrive(1).1, None);
+        assert_eq!(slots.arrive(1).1, None);
     }
 
     #[test]
     fn the_oldest_connection_of_a_peer_goes_and_no_other_server_s() {
-        let places = Slots::new();
+        let slots = Slots::new();
         let enter = |server, at| {
-            let (mut place, _) = places.arrive(at);
-            let evicted = place.peer(ServerId(server));
-            (place, evicted)
+            let (mut slot, _) = slots.arrive(at);
+            let evicted = slot.peer(ServerId(server));
+            (slot, evicted)
         };
         let (_other, _) = enter(8, 0);
         let first: Vec<_> = (1..=PEER_CONNECTIONS_MAX).map(|at| enter(7, at)).collect();
@@ -270,15 +276,15 @@ mod tests {
         let (last, evicted) = enter(7, 1000);
         assert_eq!(evicted, Some(1));
         drop((first, last));
-        assert_eq!(places.peers.borrow().len(), 1, "nothing is left of it");
+        assert_eq!(slots.taken().peers.len(), 1, "nothing is left of it");
     }
 
     #[test]
     fn too_many_clients_are_said_once_until_a_quarter_has_gone() {
-        let places = Slots::new();
+        let slots = Slots::new();
         let client = || {
-            let (mut place, _) = places.arrive(());
-            place.client().map(|()| place)
+            let (mut slot, _) = slots.arrive(());
+            slot.client().map(|()| slot)
         };
         let mut held: Vec<_> = (0..CLIENTS_MAX).map(|_| client().unwrap()).collect();
         assert_eq!(client().unwrap_err(), Full { first: true });
@@ -289,17 +295,15 @@ mod tests {
         held.truncate(CLIENTS_MAX / 4 * 3);
         held.extend((0..CLIENTS_MAX / 4).map(|_| client().unwrap()));
         assert_eq!(client().unwrap_err(), Full { first: true });
-        assert!(places.strangers.borrow().is_empty());
+        assert!(slots.taken().strangers.is_empty());
     }
 
     #[test]
     fn who_is_trusted_is_no_stranger_that_could_be_sent_away() {
-        let places = Slots::new();
-        let (mut place, _) = places.arrive(0);
-        place.trusted();
-        let crowd: Vec<_> = (1..=STRANGERS_MAX + 5)
-            .map(|at| places.arrive(at))
-            .collect();
+        let slots = Slots::new();
+        let (mut slot, _) = slots.arrive(0);
+        slot.trusted();
+        let crowd: Vec<_> = (1..=STRANGERS_MAX + 5).map(|at| slots.arrive(at)).collect();
         assert_eq!(crowd.last().unwrap().1.as_ref().unwrap().connection, 5);
     }
 }

@@ -1,8 +1,9 @@
-//! Connections to peers, channels between executors, and per-client connection limits.
+//! Connections to peers, channels between executors, and the placement and limits of connections.
 
 pub mod connection_limit;
 pub mod cross_core;
 mod forwarder;
+pub mod fronts;
 pub mod greeter;
 pub mod lines;
 pub mod link;

@@ -1,9 +1,9 @@
 //! Outgoing connections to the other servers.
 //!
-//! An executor dials two connections to each server, and keeps them while that server is in the peer set. Raft
-//! messages and snapshots go out on one, and nothing comes back; what cannot be sent is dropped, which raft
-//! treats as message loss. The other carries the clients' traffic ([`Forwarder`]). Both begin with the same
-//! Hello, and the accepting server takes any frame on either.
+//! An executor with shards dials two connections to each server, and keeps them while that server is in the peer
+//! set. Raft messages and snapshots go out on one, and nothing comes back; what cannot be sent is dropped, which
+//! raft treats as message loss. The other carries the clients' traffic ([`Forwarder`]). An executor without shards
+//! dials only that one, when it has a request to forward. The accepting server takes any frame on either.
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,8 +16,8 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use curia_gateway::flow_control::ReplyStream;
 use curia_runtime::{
-    log_throttle::LogThrottle, notify::Signal, reactor::let_others_run, stream::Stream,
-    write_buffer::Outbox,
+    latch::Latch, log_throttle::LogThrottle, notify::Signal, reactor::let_others_run,
+    stream::Stream, write_buffer::Outbox,
 };
 use futures_lite::{AsyncReadExt, FutureExt};
 use glommio::timer::sleep;
@@ -30,7 +30,7 @@ use super::{
 };
 
 /// Bytes waiting for a peer that does not read, beyond which messages to it are dropped.
-const LINK_BYTES_MAX: usize = 64 << 20;
+const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// Bytes of answers that are read before other tasks get a turn.
 const READ_SLICE_BYTES: usize = 256 * 1024;
 /// Idle time of a forwarding connection before the kernel probes it, and between its probes. Without them, the
@@ -40,19 +40,19 @@ const KEEPALIVE: Duration = Duration::from_secs(2);
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_millis(1000);
 
+/// How long a request waits for a connection that is dialled for it, before it looks for the leader again.
+const DIAL_PATIENCE: Duration = Duration::from_millis(100);
+
+/// The `lane` in the Hello of a forwarding connection, which any front may serve. Releases before 0.3 ignore it.
+pub const FORWARDING_LANE: u16 = u16::MAX;
+
 /// How long connections to a removed server stay open, so that requests under way are answered.
 pub const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 /// Between two log lines about the same failing connection.
 const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
 
-/// A connection event that others must know of.
-pub enum LinkEvent {
-    /// Raft's connection to a server broke.
-    Down(ServerId),
-}
-
-/// The receiver of connection events.
-type Notify = Rc<dyn Fn(LinkEvent)>;
+/// Takes the server to which Raft's connection has broken.
+type Notify = Rc<dyn Fn(ServerId)>;
 
 /// What a connection carries.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,7 +61,7 @@ enum Purpose {
     Forwarding,
 }
 
-struct Link {
+struct Peer {
     address: RefCell<String>,
     /// Of Raft's connection.
     outbox: RefCell<Option<Rc<Outbox>>>,
@@ -72,11 +72,14 @@ struct Link {
     /// By [`Purpose`]: ends the wait before the next attempt to connect.
     redial: [Signal; 2],
     complaints: LogThrottle,
+    /// Of a connection that a request has asked for: set when its dialling has ended.
+    dialled: RefCell<Option<Latch>>,
 }
 
 struct Inner {
     greeter: Greeter,
-    links: RefCell<BTreeMap<ServerId, Rc<Link>>>,
+    has_shards: bool,
+    peers: RefCell<BTreeMap<ServerId, Rc<Peer>>>,
     notify: RefCell<Option<Notify>>,
 }
 
@@ -86,16 +89,17 @@ pub struct PeerPool(Rc<Inner>);
 
 impl PeerPool {
     /// An empty pool.
-    pub fn new(greeter: Greeter) -> Self {
+    pub fn new(greeter: Greeter, has_shards: bool) -> Self {
         Self(Rc::new(Inner {
             greeter,
-            links: RefCell::default(),
+            has_shards,
+            peers: RefCell::default(),
             notify: RefCell::default(),
         }))
     }
 
     /// Whom to tell of broken connections.
-    pub fn on_event(&self, notify: Notify) {
+    pub fn on_down(&self, notify: Notify) {
         *self.0.notify.borrow_mut() = Some(notify);
     }
 
@@ -105,27 +109,28 @@ impl PeerPool {
     }
 
     /// Dials the servers that are new or have moved, and lets go of those that are missing.
-    pub fn set_peers(&self, peers: BTreeMap<ServerId, String>) {
-        let mut links = self.0.links.borrow_mut();
-        for (id, link) in links.iter().filter(|(id, _)| !peers.contains_key(id)) {
-            if !link.retired.replace(true) {
-                glommio::spawn_local(retire(Rc::clone(&self.0), *id, Rc::clone(link))).detach();
+    pub fn set_peers(&self, addresses: BTreeMap<ServerId, String>) {
+        let mut peers = self.0.peers.borrow_mut();
+        for (id, peer) in peers.iter().filter(|(id, _)| !addresses.contains_key(id)) {
+            if !peer.retired.replace(true) {
+                glommio::spawn_local(retire(Rc::clone(&self.0), *id, Rc::clone(peer))).detach();
             }
         }
-        for (id, address) in peers {
-            match links.get(&id).filter(|link| !link.retired.get()) {
-                Some(link) if *link.address.borrow() == address => {}
-                Some(link) => {
-                    link.address.replace(address);
-                    link.disconnect();
-                    link.redial();
+        for (id, address) in addresses {
+            match peers.get(&id).filter(|peer| !peer.retired.get()) {
+                Some(peer) if *peer.address.borrow() == address => {}
+                Some(peer) => {
+                    peer.address.replace(address);
+                    peer.disconnect();
+                    peer.redial();
                 }
                 None => {
-                    let link = Rc::new(Link::new(address));
-                    links.insert(id, Rc::clone(&link));
-                    for purpose in [Purpose::Raft, Purpose::Forwarding] {
-                        let (inner, link) = (Rc::clone(&self.0), Rc::clone(&link));
-                        glommio::spawn_local(keep(inner, id, link, purpose)).detach();
+                    let peer = Rc::new(Peer::new(address));
+                    peers.insert(id, Rc::clone(&peer));
+                    let purposes = [Purpose::Raft, Purpose::Forwarding].into_iter();
+                    for purpose in purposes.filter(|_| self.0.has_shards) {
+                        let (inner, peer) = (Rc::clone(&self.0), Rc::clone(&peer));
+                        glommio::spawn_local(keep(inner, id, peer, purpose)).detach();
                     }
                 }
             }
@@ -134,33 +139,36 @@ impl PeerPool {
 
     /// Dials `server` at once if it is not connected: it has just shown that it is up.
     pub fn redial(&self, server: ServerId) {
-        if let Some(link) = self.0.links.borrow().get(&server) {
-            link.redial();
+        if let Some(peer) = self.0.peers.borrow().get(&server) {
+            peer.redial();
         }
     }
 
     /// Whether `server` is known to run release 0.1.
     pub fn is_first_release(&self, server: ServerId) -> bool {
-        let links = self.0.links.borrow();
-        (links.get(&server)).is_some_and(|link| link.is_first_release.get())
+        let peers = self.0.peers.borrow();
+        (peers.get(&server)).is_some_and(|peer| peer.is_first_release.get())
     }
 
     /// Appends a frame for a server; dropped when it cannot be reached or does not read.
     pub fn send(&self, to: ServerId, write: impl FnOnce(&mut BytesMut)) {
-        let links = self.0.links.borrow();
-        let Some(link) = links.get(&to) else { return };
-        let outbox = link.outbox.borrow();
+        let peers = self.0.peers.borrow();
+        let Some(peer) = peers.get(&to) else { return };
+        let outbox = peer.outbox.borrow();
         // A full write buffer drops the frame, as a network does; raft sends again.
-        if let Some(outbox) = outbox.as_ref().filter(|it| it.pending() <= LINK_BYTES_MAX) {
+        if let Some(outbox) = outbox
+            .as_ref()
+            .filter(|it| it.pending() <= UNSENT_BYTES_MAX)
+        {
             outbox.push(write);
         }
     }
 
     /// Sends a user event to all servers that can be reached now.
     pub fn tell_all(&self, frame: &Frame) {
-        for link in self.0.links.borrow().values() {
-            if let Some(outbox) = link.forwarder.outbox()
-                && outbox.pending() <= LINK_BYTES_MAX
+        for peer in self.0.peers.borrow().values() {
+            if let Some(outbox) = peer.forwarder.outbox()
+                && outbox.pending() <= UNSENT_BYTES_MAX
             {
                 outbox.push(|out| frame.encode(out));
                 outbox.flush();
@@ -170,8 +178,8 @@ impl PeerPool {
 
     /// Sends what gathered, one system call per server.
     pub fn flush(&self) {
-        for link in self.0.links.borrow().values() {
-            if let Some(outbox) = link.outbox.borrow().as_ref()
+        for peer in self.0.peers.borrow().values() {
+            if let Some(outbox) = peer.outbox.borrow().as_ref()
                 && outbox.pending() > 0
             {
                 outbox.flush();
@@ -191,7 +199,35 @@ impl PeerPool {
         waits: bool,
     ) -> Result<ReplyStream, NotSent> {
         let forwarder = self.forwarder(to).ok_or(NotSent)?;
+        if !self.0.has_shards && forwarder.outbox().is_none() {
+            Box::pin(self.dial(to).or(sleep(DIAL_PATIENCE))).await;
+        }
         forwarder.forward(kind, shard, payload, waits).await
+    }
+
+    /// Dials the forwarding connection to `server` once, unless that is under way or has just failed.
+    async fn dial(&self, server: ServerId) {
+        let Some(peer) = self.0.peers.borrow().get(&server).cloned() else {
+            return;
+        };
+        let under_way = peer.dialled.borrow().clone();
+        let dialled = under_way.unwrap_or_else(|| {
+            let (inner, dialled) = (Rc::clone(&self.0), Latch::default());
+            peer.dialled.replace(Some(dialled.clone()));
+            let result = dialled.clone();
+            glommio::spawn_local(async move {
+                let connected = connect(&inner, server, &peer, Purpose::Forwarding).await;
+                dialled.set();
+                if let (Ok(connection), false) = (connected, peer.retired.get()) {
+                    carry_requests(&peer, connection).await;
+                }
+                sleep(REDIAL_MIN).await;
+                peer.dialled.take();
+            })
+            .detach();
+            result
+        });
+        dialled.wait().await;
     }
 
     /// A shard's leader is no longer that server: what was forwarded to it is answered by nobody
@@ -203,12 +239,12 @@ impl PeerPool {
     }
 
     fn forwarder(&self, server: ServerId) -> Option<Rc<Forwarder>> {
-        let links = self.0.links.borrow();
-        links.get(&server).map(|link| Rc::clone(&link.forwarder))
+        let peers = self.0.peers.borrow();
+        peers.get(&server).map(|peer| Rc::clone(&peer.forwarder))
     }
 }
 
-impl Link {
+impl Peer {
     fn new(address: String) -> Self {
         Self {
             address: RefCell::new(address),
@@ -218,6 +254,7 @@ impl Link {
             is_first_release: Cell::new(false),
             redial: Default::default(),
             complaints: LogThrottle::new(COMPLAINTS_PAUSE),
+            dialled: RefCell::default(),
         }
     }
 
@@ -240,62 +277,65 @@ impl Link {
 }
 
 /// Keeps one connection up until its server leaves the peer set.
-async fn keep(inner: Rc<Inner>, server: ServerId, link: Rc<Link>, purpose: Purpose) {
+async fn keep(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>, purpose: Purpose) {
     let mut wait = REDIAL_MIN;
-    while !link.retired.get() {
-        if let Ok((stream, decoder)) = connect(&inner, server, &link).await
-            && let Ok(outbox) = Outbox::new(&stream)
-        {
+    while !peer.retired.get() {
+        if let Ok(connection) = connect(&inner, server, &peer, purpose).await {
             wait = REDIAL_MIN;
             match purpose {
-                Purpose::Raft => carry_raft(&inner, server, &link, stream, outbox).await,
-                Purpose::Forwarding => {
-                    link.forwarder.connect(outbox);
-                    // The reason does not matter: the connection is dialled again either way.
-                    let _ = read_replies(&link.forwarder, stream, decoder).await;
-                    link.forwarder.disconnect();
-                }
+                Purpose::Raft => carry_raft(&inner, server, &peer, connection).await,
+                Purpose::Forwarding => carry_requests(&peer, connection).await,
             }
         }
-        sleep(wait).or(link.redial[purpose as usize].rung()).await;
+        sleep(wait).or(peer.redial[purpose as usize].rung()).await;
         wait = (wait * 2).min(REDIAL_MAX);
     }
 }
 
+/// A connection after its greetings.
+type Connection = (Stream, FrameDecoder, Rc<Outbox>);
+
+/// Forwards requests on a connection until it breaks.
+async fn carry_requests(peer: &Peer, (stream, decoder, outbox): Connection) {
+    peer.forwarder.connect(outbox);
+    // The reason does not matter: the connection is dialled again either way.
+    let _ = read_replies(&peer.forwarder, stream, decoder).await;
+    peer.forwarder.disconnect();
+}
+
 /// Offers a connection to Raft until it breaks, and reports that.
-async fn carry_raft(
-    inner: &Inner,
-    server: ServerId,
-    link: &Link,
-    mut stream: Stream,
-    outbox: Rc<Outbox>,
-) {
-    link.outbox.replace(Some(Rc::clone(&outbox)));
-    link.redial();
+async fn carry_raft(inner: &Inner, server: ServerId, peer: &Peer, connection: Connection) {
+    let (mut stream, _, outbox) = connection;
+    peer.outbox.replace(Some(Rc::clone(&outbox)));
+    peer.redial();
     while let Ok(1..) = stream.read(&mut [0; 64]).await {}
-    link.outbox.take();
+    peer.outbox.take();
     outbox.close();
     let notify = inner.notify.borrow().clone();
     if let Some(notify) = notify {
-        notify(LinkEvent::Down(server));
+        notify(server);
     }
 }
 
 /// Closes the connections to a removed server after [`REMOVAL_GRACE`].
-async fn retire(inner: Rc<Inner>, server: ServerId, link: Rc<Link>) {
+async fn retire(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>) {
     sleep(REMOVAL_GRACE).await;
-    link.disconnect();
-    let mut links = inner.links.borrow_mut();
-    links.retain(|id, other| *id != server || !Rc::ptr_eq(other, &link));
+    peer.disconnect();
+    let mut peers = inner.peers.borrow_mut();
+    peers.retain(|id, other| *id != server || !Rc::ptr_eq(other, &peer));
 }
 
 async fn connect(
     inner: &Inner,
     server: ServerId,
-    link: &Link,
-) -> Result<(Stream, FrameDecoder), ()> {
-    let address: SocketAddr = link.address.borrow().parse().map_err(|_| ())?;
-    let own = inner.greeter.greeting(Role::Peer);
+    peer: &Peer,
+    purpose: Purpose,
+) -> Result<Connection, ()> {
+    let address: SocketAddr = peer.address.borrow().parse().map_err(|_| ())?;
+    let mut own = inner.greeter.greeting(Role::Peer);
+    if purpose == Purpose::Forwarding {
+        own.hello.lane = FORWARDING_LANE;
+    }
     let greeted = inner.greeter.greet(address, &own).await.map_err(|_| ())?;
     let Greeted {
         theirs,
@@ -318,8 +358,9 @@ async fn connect(
         // Members have swapped addresses, or one has taken over that of a wiped server.
         (Ok(()), _) if theirs.hello.raft_id != server => return Err(()),
         (Ok(()), None) => {
-            link.is_first_release.set(theirs.details.is_none());
-            return Ok((stream, decoder));
+            peer.is_first_release.set(theirs.details.is_none());
+            let outbox = Outbox::new(&stream).map_err(|_| ())?;
+            return Ok((stream, decoder, outbox));
         }
         _ if theirs.hello.raft_id == own.hello.raft_id || inner.greeter.directory.is_removed() => {
             return Err(());
@@ -327,7 +368,7 @@ async fn connect(
         (Ok(()), Some(why)) => format!("server {} refuses this server: {why}", theirs.hello.name),
         (Err(why), _) => why,
     };
-    if link.complaints.speak(Instant::now()).is_some() {
+    if peer.complaints.speak(Instant::now()).is_some() {
         log::error!(target: "agent.server.rpc", "{complaint}");
     }
     Err(())

@@ -9,7 +9,7 @@ use std::{
 use curia_cluster::{departure::Departure, identity::DataDir};
 use curia_datapath::{
     routing::router::{Control, Pending},
-    transport::{cross_core::CoreMessage, greeter::Greeted},
+    transport::greeter::Greeted,
 };
 use curia_gateway::{Gateway, JoinError};
 use curia_membership::{
@@ -73,7 +73,9 @@ impl Control for WeakExecutor {
             let executor = executor?;
             let result = executor.leave(false).await;
             if result.is_ok() {
-                executor.tell_first(CoreMessage::Left).await;
+                executor.core_channels.tell(0, |first: Rc<Executor>| {
+                    glommio::spawn_local(first.stop_after_leave()).detach();
+                });
             }
             answer.send(result).ok()
         };
@@ -87,13 +89,7 @@ impl Executor {
     /// Finds or forms a cluster and makes that durable. Returns the system shard's peer set, or `None` if the
     /// server was told to stop before.
     pub(super) async fn join(&self, data: &mut DataDir) -> Result<Option<PeerSet>, String> {
-        let refuse = |why: Option<String>| {
-            for to in 1..self.core_channels.count() {
-                // An executor that is behind learns it with the next round.
-                let _ = (self.core_channels).try_send(to, CoreMessage::Refuse(why.clone()));
-            }
-            self.event_loop.refuse(why);
-        };
+        let refuse = |why: Option<String>| self.event_loop.refuse(why);
         let found = async {
             Some(find_cluster(&self.config, &self.bootstrap_state, &self.greeter, refuse).await)
         };
@@ -206,20 +202,14 @@ impl Executor {
                 added.map(drop).map_err(|failure| failure.message)
             }
             (false, is_member) => {
-                self.tell_first(CoreMessage::Seed(name)).await;
+                self.core_channels.tell(0, move |first: Rc<Self>| {
+                    (first.bootstrap_state).add_seed(&name, first.config.retry_interval);
+                });
                 match is_member {
                     true => ask_to_join(&self.greeter, greeted).await,
                     false => Ok(()),
                 }
             }
-        }
-    }
-
-    async fn tell_first(self: &Rc<Self>, message: CoreMessage) {
-        if self.core_channels.index() == 0 {
-            self.take(message);
-        } else {
-            self.core_channels.send(0, message).await;
         }
     }
 
@@ -344,7 +334,7 @@ impl Executor {
             let _ = task.await;
         }
         if led() < led_before {
-            self.event_loop.draining.set(true);
+            self.event_loop.drain();
             sleep(DRAIN).await;
         }
     }

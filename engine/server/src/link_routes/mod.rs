@@ -21,7 +21,10 @@ use curia_query::{AclQuery, AgentQuery, RecordQuery};
 use http::Method;
 use wire::{Failure, FailureKind, Query, QueryBody, ReadMode, Uuid, Wait, limits};
 
-use crate::wan::{probes::Prober, routes::WanRoutes};
+use crate::wan::{
+    probes::{PROBE_ROUTE, Prober},
+    routes::WanRoutes,
+};
 
 /// Tokens with one write of a client agent: those of a service and of its checks, and the agent's own.
 const SYNC_TOKENS_MAX: usize = 256;
@@ -45,6 +48,9 @@ impl LinkRoutes for InternalRoutes {
         Box::pin(async move {
             // The table of internal routes. Each is boxed, so that none keeps room for another.
             match call.name.as_str() {
+                "heartbeat" | PROBE_ROUTE if self.router.channels().index() != 0 => {
+                    Box::pin(self.router.answer_on_first::<Self>(call)).await
+                }
                 "heartbeat" => Box::pin(heartbeat::answer(self, call)).await,
                 "sync" => Box::pin(sync(&self, call)).await,
                 "restored" => Box::pin(restored(&self, call)).await,

@@ -555,6 +555,15 @@ mod tests {
         )
     }
 
+    fn server_port(phase: Phase, greeter: Greeter) -> Rc<RpcListener> {
+        use curia_datapath::transport::{
+            cross_core::{CoreChannels, mesh},
+            fronts::Fronts,
+        };
+        let channels = CoreChannels::new(mesh(1).unwrap().remove(0));
+        RpcListener::new(phase, greeter, channels, Fronts::new(1, 1, true).into())
+    }
+
     fn greeter(hello: fn() -> Hello) -> Greeter {
         Greeter {
             directory: SharedDirectory::new(Directory::default()),
@@ -596,7 +605,7 @@ mod tests {
         let is_heard = async |link| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let (address, state) = (listener.local_addr().unwrap(), bootstrap_state());
-            let port = RpcListener::new(Phase::Forming(state.clone()), greeter(Hello::default));
+            let port = server_port(Phase::Forming(state.clone()), greeter(Hello::default));
             let mut acceptor = Acceptor::new(listener).unwrap();
             let serve = async move { port.spawn(acceptor.accept().await.unwrap()) };
             glommio::spawn_local(serve).detach();
@@ -637,7 +646,7 @@ mod tests {
             let far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let near = Socket::from(listener.accept().unwrap().0);
             let seen = near.try_clone().unwrap();
-            let port = RpcListener::new(Phase::Forming(bootstrap_state()), greeter(Hello::default));
+            let port = server_port(Phase::Forming(bootstrap_state()), greeter(Hello::default));
             port.spawn(near);
 
             let mut far = Stream::new(far.into()).unwrap();
@@ -677,7 +686,7 @@ mod tests {
                 name: "s3".to_owned(),
                 ..Hello::default()
             };
-            let port = RpcListener::new(Phase::Forming(bootstrap_state()), greeter(again));
+            let port = server_port(Phase::Forming(bootstrap_state()), greeter(again));
             let serving = accept(Acceptor::new(listener).unwrap(), move |socket| {
                 Rc::clone(&port).spawn(socket);
             });

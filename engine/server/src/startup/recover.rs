@@ -357,6 +357,10 @@ pub struct ExecutorSpec {
     pub directory: SharedDirectory,
     /// The servers of other datacenters.
     pub wan: Arc<WanState>,
+    /// Which executors serve connections.
+    pub fronts: Arc<curia_datapath::transport::fronts::Fronts>,
+    /// The requests of all native clients.
+    pub native_requests: curia_datapath::reply::admission::SharedCounts,
 }
 
 impl ExecutorSpec {

@@ -30,7 +30,7 @@ use wire::{Failure, FailureKind, Hello, limits};
 use super::pool_file;
 
 /// The internal route that takes a [`WanReport`] and returns one.
-pub(super) const PROBE_ROUTE: &str = "wan/probe";
+pub(crate) const PROBE_ROUTE: &str = "wan/probe";
 /// A server with more members than this probes each of them less often.
 const PROBES_PER_INTERVAL_MAX: u32 = 20;
 /// Between two looks at which probes are due.

@@ -1,0 +1,394 @@
+//! Carries requests to the shards of this server, and their answers back.
+//!
+//! A request for a shard of this executor goes into the mailbox. Any other joins a batch, which leaves when it is
+//! full or when the tasks that are ready have run: one message and at most one wake-up, without a timer. The
+//! bookkeeping is in [`curia_shard::crossing`].
+//!
+//! Invariants: a shard's executor never waits for a front; a request is refused for overload before it is queued.
+
+use std::{
+    cell::{Cell, RefCell},
+    future::poll_fn,
+    rc::Rc,
+    task::{Poll, Waker},
+};
+
+use ahash::AHashMap;
+use curia_gateway::{
+    Answer,
+    flow_control::{Arrivals, Producer, ReplyStream, Window, Windows},
+};
+use curia_runtime::{
+    clock::boottime_ns, notify::Signal, reactor::let_others_run, write_buffer::Outbox,
+};
+use curia_shard::{
+    Answered, Event, Request, Ticket,
+    crossing::{Batches, Call, CallId, Callee, Caller, Origin},
+};
+use wire::{Failure, ShardId};
+
+use super::event_loop::EventLoop;
+use crate::{
+    reply::{
+        forwarded::{ReplySink, over_bounds, relay_answer},
+        native::NativeResponder,
+        response::{Response, Whole},
+        rows::Rows,
+    },
+    transport::cross_core::{CoreChannels, CoreMessage},
+};
+
+/// Requests in flight in the shards of one executor, from all executors together; further ones are refused. A
+/// blocking query does not count, and a command counts once more for each 4 KiB.
+pub const SHARD_REQUESTS_MAX: usize = 65_536;
+/// Messages and their items that are taken before other tasks get a turn.
+const RECEIVED_AT_ONCE: usize = 2048;
+
+/// Who waits for an answer.
+pub enum Responder {
+    /// A task of this executor.
+    Task(Rc<ResponseSlot>),
+    /// A native connection: the answer is encoded straight into its buffer.
+    Native(NativeResponder),
+}
+
+/// Where a task finds its answer.
+#[derive(Default)]
+pub struct ResponseSlot {
+    response: Cell<Option<Response>>,
+    waker: Cell<Option<Waker>>,
+}
+
+impl Responder {
+    /// `dirty` collects the connections to be flushed.
+    fn answer(self, response: Response, dirty: &mut Vec<Rc<Outbox>>) {
+        match self {
+            Self::Task(slot) => {
+                slot.response.set(Some(response));
+                slot.waker.take().into_iter().for_each(Waker::wake);
+            }
+            Self::Native(native) => native.answer(response, dirty),
+        }
+    }
+}
+
+/// A request under way, by which it can be cancelled.
+#[derive(Clone, Copy, Debug)]
+pub enum CallHandle {
+    /// In a shard of this executor.
+    Local(ShardId, Ticket),
+    /// In a shard of that one.
+    Crossing(u16, CallId),
+}
+
+/// The requests under way at one executor, as a front and as the owner of shards.
+pub(super) struct Calls {
+    caller: RefCell<Caller<Responder>>,
+    /// Rung when a batch of calls has begun.
+    unsent: Signal,
+    /// The long answers that are arriving, with the executors that make them.
+    streams: RefCell<AHashMap<CallId, (u16, Arrivals)>>,
+    callee: RefCell<Callee<Responder>>,
+    answers: RefCell<Batches<(CallId, Whole)>>,
+    /// Of the long answers that are made here.
+    windows: Windows<(u16, CallId)>,
+}
+
+impl Calls {
+    pub(super) fn new(batch_max: usize) -> Self {
+        Self {
+            caller: RefCell::new(Caller::new(batch_max)),
+            unsent: Signal::default(),
+            streams: RefCell::default(),
+            callee: RefCell::default(),
+            answers: RefCell::new(Batches::new(batch_max)),
+            windows: Windows::new(),
+        }
+    }
+}
+
+impl EventLoop {
+    /// Refuses a request for `shard` while its executor has [`SHARD_REQUESTS_MAX`].
+    pub fn admit(&self, shard: ShardId) -> Result<(), Failure> {
+        match self.channels.is_overloaded(self.executor_of(shard)) {
+            true => Err(over_bounds("requests in flight")),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends a request to this server's replica. `responder` is answered exactly once, unless the request is
+    /// [cancelled](Self::cancel).
+    pub fn ask(&self, shard: ShardId, request: Request, responder: Responder) -> CallHandle {
+        let to = self.executor_of(shard);
+        if to == self.channels.index() {
+            let origin = Origin::Local(responder);
+            let (ticket, event) = self.calls.callee.borrow_mut().ask(origin, shard, request);
+            self.post(event);
+            return CallHandle::Local(shard, ticket);
+        }
+        let (id, full) = (self.calls.caller.borrow_mut()).ask(to, shard, request, responder);
+        self.queued(to, full);
+        CallHandle::Crossing(to, id)
+    }
+
+    /// Cancels a blocking query.
+    pub fn cancel(&self, call: CallHandle) {
+        // A responder may call this event loop when it is dropped, so it outlives each borrow.
+        match call {
+            CallHandle::Local(shard, ticket) => {
+                let origin = self.calls.callee.borrow_mut().finish(ticket);
+                if origin.is_some() {
+                    let tickets = vec![ticket];
+                    self.post(Event::Cancel { shard, tickets });
+                }
+            }
+            CallHandle::Crossing(to, id) => {
+                let cancelled = self.calls.caller.borrow_mut().cancel(to, id);
+                if let Some((_responder, full)) = cancelled {
+                    self.queued(to, full);
+                }
+            }
+        }
+    }
+
+    /// Asks and waits. A blocking query whose future is dropped is cancelled.
+    pub fn call(&self, shard: ShardId, request: Request) -> impl Future<Output = Response> {
+        let slot = Rc::<ResponseSlot>::default();
+        let waits = matches!(&request, Request::Read(query) if query.waits());
+        let call = self.ask(shard, request, Responder::Task(Rc::clone(&slot)));
+        let mut guard = CancelOnDrop(self, waits.then_some(call));
+        poll_fn(move |cx| match slot.response.take() {
+            Some(response) => {
+                guard.disarm();
+                Poll::Ready(response)
+            }
+            None => {
+                slot.waker.set(Some(cx.waker().clone()));
+                Poll::Pending
+            }
+        })
+    }
+
+    fn queued(&self, to: u16, full: Option<Vec<Call>>) {
+        match full {
+            Some(batch) => self.send_calls(to, batch),
+            None => {
+                self.calls.unsent.ring();
+                self.ring().stir();
+            }
+        }
+    }
+
+    fn send_calls(&self, to: u16, batch: Vec<Call>) {
+        (self.channels).send(to, CoreMessage::Calls(self.channels.index(), batch));
+    }
+
+    /// Starts the tasks that send this executor's batches and take the other executors' messages. `rung` is the
+    /// signal of its bell. Call it once every service is [provided](CoreChannels::provide).
+    pub fn connect(self: &Rc<Self>, rung: Signal) {
+        self.channels.provide(self);
+        let event_loop = Rc::clone(self);
+        let send = async move {
+            loop {
+                // A woken task runs after those that were ready before.
+                event_loop.calls.unsent.rung().await;
+                let caller = &event_loop.calls.caller;
+                while let Some((to, batch)) = caller.borrow_mut().batches.pop() {
+                    event_loop.send_calls(to, batch);
+                }
+            }
+        };
+        glommio::spawn_local(send).detach();
+        glommio::spawn_local(Rc::clone(self).receive(rung)).detach();
+    }
+
+    async fn receive(self: Rc<Self>, rung: Signal) {
+        let mut dirty = Vec::new();
+        loop {
+            let mut taken = 0;
+            while taken < RECEIVED_AT_ONCE
+                && let Some(message) = self.channels.receive()
+            {
+                taken += self.take(message, &mut dirty);
+            }
+            dirty.drain(..).for_each(|outbox| outbox.flush());
+            match taken < RECEIVED_AT_ONCE {
+                true => rung.rung().await,
+                false => let_others_run().await,
+            }
+        }
+    }
+
+    /// Returns the number of the message's items.
+    fn take(self: &Rc<Self>, message: CoreMessage, dirty: &mut Vec<Rc<Outbox>>) -> usize {
+        let mut items = 1;
+        match message {
+            CoreMessage::Calls(front, batch) => {
+                items = batch.len();
+                self.status_cache.count_crossing(items);
+                for call in batch {
+                    if let Call::Cancel(id) = call {
+                        self.calls.windows.credit((front, id), 0);
+                    }
+                    let event = self.calls.callee.borrow_mut().take(front, call);
+                    event.into_iter().for_each(|event| self.post(event));
+                }
+            }
+            CoreMessage::Answers(batch) => {
+                items = batch.len();
+                for (id, answer) in batch {
+                    let responder = self.calls.caller.borrow_mut().answered(id);
+                    if let Some(responder) = responder {
+                        responder.answer(Response::Whole(answer), dirty);
+                    }
+                }
+            }
+            CoreMessage::Piece(from, id, piece) => self.take_piece(from, id, *piece, dirty),
+            CoreMessage::Credit(front, id, pieces) => {
+                self.calls.windows.credit((front, id), pieces)
+            }
+            CoreMessage::Event(event) => self.post(*event),
+            CoreMessage::Run(task) => task(&self.channels),
+        }
+        items
+    }
+
+    fn take_piece(
+        self: &Rc<Self>,
+        from: u16,
+        id: CallId,
+        piece: wire::Reply,
+        dirty: &mut Vec<Rc<Outbox>>,
+    ) {
+        let responder = self.calls.caller.borrow_mut().answered(id);
+        let mut streams = self.calls.streams.borrow_mut();
+        let first = responder.map(|responder| {
+            let (arrivals, pieces) = ReplyStream::expect(Rc::<Self>::clone(self), id.0);
+            streams.insert(id, (from, arrivals));
+            (responder, pieces)
+        });
+        // The pieces of a cancelled answer are dropped.
+        if let Some((_, arrivals)) = streams.get_mut(&id) {
+            let more = piece.more;
+            let sent = arrivals.try_send(piece);
+            debug_assert!(sent.is_ok(), "a producer keeps to its window");
+            if !more {
+                streams.remove(&id);
+            }
+        }
+        drop(streams);
+        if let Some((responder, pieces)) = first {
+            responder.answer(Response::Pieces(pieces), dirty);
+        }
+    }
+
+    /// Hands over the answers of a turn, after a last check of their leases.
+    pub(super) fn answer(&self, answers: &mut Vec<Answered>) {
+        let (now_ns, mut dirty) = (boottime_ns(), Vec::new());
+        for answered in answers.drain(..) {
+            let Answered { ticket, result, .. } = answered.leave(now_ns);
+            let origin = self.calls.callee.borrow_mut().finish(ticket);
+            match (origin, Response::from(result)) {
+                (None, _) => {}
+                (Some(Origin::Local(responder)), response) => {
+                    responder.answer(response, &mut dirty)
+                }
+                (Some(Origin::Front(front, id)), Response::Whole(answer)) => {
+                    let full = self.calls.answers.borrow_mut().push(front, (id, answer));
+                    if let Some(batch) = full {
+                        self.channels.send(front, CoreMessage::Answers(batch));
+                    }
+                }
+                (Some(Origin::Front(front, id)), Response::Cursor(answer)) => {
+                    self.stream(front, id, *answer);
+                }
+                (Some(Origin::Front(..)), Response::Pieces(_)) => {
+                    unreachable!("a shard's own answer has no pieces")
+                }
+            }
+        }
+        while let Some((front, batch)) = self.calls.answers.borrow_mut().pop() {
+            self.channels.send(front, CoreMessage::Answers(batch));
+        }
+        dirty.into_iter().for_each(|outbox| outbox.flush());
+        let load = self.calls.callee.borrow().load();
+        self.channels.set_overloaded(load >= SHARD_REQUESTS_MAX);
+    }
+
+    /// Starts the task that sends a long answer to a front, no faster than its client reads.
+    fn stream(&self, front: u16, id: CallId, answer: Answer<Rows>) {
+        let window = self.calls.windows.open((front, id));
+        let sink = FrontSink {
+            channels: Rc::clone(&self.channels),
+            front,
+            id,
+            window: window.expect("a call is answered once"),
+        };
+        let send = async move {
+            // A turn may have many of these, and its other answers leave first.
+            let_others_run().await;
+            relay_answer(answer, &sink).await;
+        };
+        glommio::spawn_local(send).detach();
+    }
+}
+
+impl Producer for EventLoop {
+    fn credit(self: Rc<Self>, question: u64, pieces: usize) {
+        let (id, mut streams) = (CallId(question), self.calls.streams.borrow_mut());
+        let Some(&(to, _)) = streams.get(&id) else {
+            return;
+        };
+        if pieces == 0 {
+            streams.remove(&id);
+        }
+        (self.channels).send(to, CoreMessage::Credit(self.channels.index(), id, pieces));
+    }
+}
+
+struct CancelOnDrop<'e>(&'e EventLoop, Option<CallHandle>);
+
+impl CancelOnDrop<'_> {
+    fn disarm(&mut self) {
+        self.1 = None;
+    }
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(call) = self.1 {
+            self.0.cancel(call);
+        }
+    }
+}
+
+/// The front that a long answer goes to.
+struct FrontSink {
+    channels: Rc<CoreChannels>,
+    front: u16,
+    id: CallId,
+    window: Window<(u16, CallId)>,
+}
+
+impl ReplySink for FrontSink {
+    fn is_wanted(&self) -> bool {
+        self.window.is_wanted()
+    }
+
+    async fn ready(&self, _: usize) -> bool {
+        self.window.ready().await
+    }
+
+    async fn reply(&self, reply: wire::Reply) -> bool {
+        if !self.window.take().await {
+            return false;
+        }
+        let more = reply.more;
+        let piece = CoreMessage::Piece(self.channels.index(), self.id, Box::new(reply));
+        self.channels.send(self.front, piece);
+        if more {
+            let_others_run().await;
+        }
+        true
+    }
+}

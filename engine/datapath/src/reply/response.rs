@@ -1,0 +1,136 @@
+//! A shard's answer on its way to the task or connection that waits for it.
+//!
+//! Most answers are [`Whole`], and cross to another executor as they are: rows and documents are shared, not
+//! copied. A cursor over the state stays on its executor, which sends it in pieces.
+
+use bytes::Bytes;
+use curia_gateway::{
+    Answer, AnswerBody, Written, flow_control::ReplyStream, txn_answer::TxnAnswer,
+};
+use curia_query::Document;
+use curia_shard::{Changes, ReadAnswer, ReadBody, Reply, event::Outcome};
+use curia_state::KvRow;
+use wire::{ClusterStatus, Failure, ReplyMeta};
+
+use super::{
+    forwarded::{Attempt, WriteResult, garbled, refused_read, rows_read, settle},
+    rows::Rows,
+};
+
+/// What a request to a shard of this server came to.
+pub enum Response {
+    /// All of it.
+    Whole(Whole),
+    /// A result that is read from this executor's state piece by piece.
+    Cursor(Box<Answer<Rows>>),
+    /// The same from another executor.
+    Pieces(ReplyStream),
+}
+
+/// An answer that any executor can hold.
+pub enum Whole {
+    /// The request was refused, or its outcome is unknown.
+    Failed(Failure),
+    /// The result of a command or an operation.
+    Write(WriteResult),
+    /// The result of a read.
+    Read(ReplyMeta, WholeBody),
+}
+
+/// A result that has no cursor.
+pub enum WholeBody {
+    /// One key.
+    Row(Option<KvRow>),
+    /// The cluster.
+    Status(Box<ClusterStatus>),
+    /// A transaction that only reads.
+    Txn(TxnAnswer),
+    /// JSON about records.
+    Document(Bytes),
+    /// The changes for a watch.
+    Changes(Box<Changes>),
+}
+
+impl From<Outcome> for Response {
+    fn from(outcome: Outcome) -> Self {
+        Self::Whole(match outcome {
+            Err(failure) => Whole::Failed(failure),
+            Ok(Reply::Written { ok, index }) => {
+                Whole::Write(WriteResult::Written(Written { ok, index }))
+            }
+            Ok(Reply::Txn { index, outcome }) => {
+                Whole::Write(WriteResult::Txn(index, (*outcome).into()))
+            }
+            Ok(Reply::Document { index, json }) => Whole::Write(WriteResult::Document(index, json)),
+            Ok(Reply::Read(read)) => return read.into(),
+        })
+    }
+}
+
+impl From<ReadAnswer> for Response {
+    fn from(read: ReadAnswer) -> Self {
+        let meta = ReplyMeta {
+            index: read.index,
+            known_leader: read.known_leader,
+            last_contact_ms: read.last_contact_ms,
+            more: false,
+            filtered: false,
+        };
+        let cursor = |body| Self::Cursor(Box::new(answer(&meta, body)));
+        let body = match read.body {
+            ReadBody::Row(row) => WholeBody::Row(row),
+            ReadBody::Status(status) => WholeBody::Status(Box::new(status)),
+            ReadBody::Txn(outcome) => WholeBody::Txn(outcome.into()),
+            ReadBody::Document(Document { text, rest: None }) => WholeBody::Document(text),
+            ReadBody::Changes(changes) => WholeBody::Changes(Box::new(changes)),
+            ReadBody::Document(document) => return cursor(AnswerBody::Document(document.into())),
+            ReadBody::List(list) => return cursor(AnswerBody::Rows(Rows::List(list))),
+            ReadBody::Keys(keys) => return cursor(AnswerBody::Keys(keys.into())),
+        };
+        Self::Whole(Whole::Read(meta, body))
+    }
+}
+
+fn answer(meta: &ReplyMeta, body: AnswerBody<Rows>) -> Answer<Rows> {
+    Answer {
+        index: meta.index,
+        known_leader: meta.known_leader,
+        last_contact_ms: meta.last_contact_ms,
+        body,
+    }
+}
+
+impl WholeBody {
+    pub(crate) fn into_answer(self, meta: &ReplyMeta) -> Answer<Rows> {
+        let body = match self {
+            Self::Row(row) => AnswerBody::Rows(Rows::Few(row.into_iter().collect())),
+            Self::Status(status) => AnswerBody::Status(*status),
+            Self::Txn(result) => AnswerBody::Txn(result),
+            Self::Document(text) => AnswerBody::Document(text.into()),
+            Self::Changes(changes) => AnswerBody::Changes(changes.to_wire()),
+        };
+        answer(meta, body)
+    }
+}
+
+impl Response {
+    /// The result of a write.
+    pub(crate) fn into_written(self) -> Attempt<WriteResult> {
+        match self {
+            Self::Whole(Whole::Write(result)) => Attempt::Settled(Ok(result)),
+            Self::Whole(Whole::Failed(failure)) => settle(failure),
+            _ => Attempt::Settled(Err(garbled())),
+        }
+    }
+
+    /// The result of a read; `waits`: it is a blocking query.
+    pub(crate) async fn into_read(self, waits: bool) -> Attempt<Answer<Rows>> {
+        match self {
+            Self::Whole(Whole::Read(meta, body)) => Attempt::Settled(Ok(body.into_answer(&meta))),
+            Self::Whole(Whole::Failed(failure)) => refused_read(failure, waits),
+            Self::Whole(Whole::Write(_)) => Attempt::Settled(Err(garbled())),
+            Self::Cursor(answer) => Attempt::Settled(Ok(*answer)),
+            Self::Pieces(pieces) => Box::pin(rows_read(pieces, waits)).await,
+        }
+    }
+}

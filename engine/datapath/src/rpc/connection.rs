@@ -1,0 +1,260 @@
+//! Serves a connection of the server port after its greetings, on the executor that it was given to.
+
+use std::{
+    net::SocketAddr,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use curia_gateway::flow_control::Windows;
+use curia_link::LinkPeer;
+use curia_membership::clients::{FLAG_PRESENCE, PresenceMessage};
+use curia_runtime::{stream::Stream, write_buffer::Outbox};
+use curia_shard::{Event, Transfer};
+use futures_lite::{FutureExt, future::yield_now};
+use glommio::timer::sleep;
+use wire::{
+    Credit, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, ServerId,
+    Token, decode_raft_frame, limits,
+};
+
+use super::{
+    dispatch::{Dispatcher, Sender, Serving, refuse},
+    link,
+    listener::{End, HELLO_TIMEOUT, Phase, RpcListener, next, not_serving, unexpected},
+};
+use crate::{
+    reply::forwarded::over_bounds, routing::router::Router, transport::peers::REMOVAL_GRACE,
+};
+
+/// Frames that one client has read before others get a turn: a hundred that ask for a thousand things each
+/// would keep the shard from its heartbeats.
+const FRAMES_AT_ONCE: usize = 64;
+/// Bytes of a request that count as one further frame there.
+const BYTES_PER_FRAME: usize = 16 * 1024;
+/// Handles on a client's write half that answer nothing: that of its [`Dispatcher`].
+const OWN_HANDLES: usize = 1;
+/// How long a client that closed its sending side may wait for its answers.
+const HALF_CLOSED_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The other side of an admitted connection.
+pub(super) enum Remote {
+    /// Another server of the cluster.
+    Peer(Box<Hello>),
+    /// A native client, with the token for the requests that bring none.
+    Client(Token),
+    /// An agent that forwards HTTP requests; see [`LinkPeer`].
+    Link {
+        is_authenticated: bool,
+        server_of: Option<String>,
+    },
+}
+
+impl RpcListener {
+    /// Serves a connection until it ends. `decoder` holds what has arrived after the greeting.
+    pub(super) async fn serve_admitted(
+        &self,
+        remote: Remote,
+        address: Option<SocketAddr>,
+        mut stream: Stream,
+        mut decoder: FrameDecoder,
+    ) -> Result<(), End> {
+        let (dispatcher, result);
+        match remote {
+            Remote::Peer(hello) => {
+                dispatcher = Dispatcher::new(Outbox::new(&stream)?, Sender::Peer(Windows::new()));
+                result = self
+                    .peer(&hello, &mut stream, &mut decoder, &dispatcher)
+                    .await;
+            }
+            Remote::Client(token) => {
+                dispatcher = Dispatcher::new(Outbox::new(&stream)?, Sender::Client(token));
+                result = self.client(&mut stream, &mut decoder, &dispatcher).await;
+            }
+            Remote::Link {
+                is_authenticated,
+                server_of,
+            } => {
+                drop(decoder);
+                let Phase::Serving(serving) = (*self.phase()).clone() else {
+                    return Ok(());
+                };
+                let peer = LinkPeer {
+                    address,
+                    is_authenticated,
+                    server_of,
+                    ..LinkPeer::default()
+                };
+                return Ok(link::serve(serving, stream, peer).await?);
+            }
+        }
+        dispatcher.waiting.cancel_all();
+        dispatcher.outbox.close();
+        result
+    }
+
+    async fn peer(
+        &self,
+        hello: &Hello,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        dispatcher: &Dispatcher,
+    ) -> Result<(), End> {
+        if let Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) = &*self.phase() {
+            router.peers().redial(hello.raft_id);
+        }
+        let directory = &self.greeter.directory;
+        let (mut generation, mut dismissed) = (0, None::<Instant>);
+        let mut taken = 0;
+        while let Some(frame) = next(stream, decoder).await? {
+            if generation != directory.generation() {
+                generation = directory.generation();
+                let is_peer =
+                    directory.with(|it| it.address_of(hello.raft_id) == Some(&hello.address));
+                dismissed = dismissed.or((!is_peer).then(Instant::now));
+            }
+            // The server was removed, or runs elsewhere now. It learns that when it dials again.
+            if dismissed.is_some_and(|at| at.elapsed() > REMOVAL_GRACE) {
+                break;
+            }
+            if frame.kind == FrameKind::Credit {
+                let credit = Credit::decode(&frame.payload)?;
+                dispatcher.credit(frame.request, credit.pieces as usize);
+                continue;
+            }
+            let is_request = matches!(frame.kind, FrameKind::Propose | FrameKind::Query)
+                || frame.kind == FrameKind::Event && frame.flags & FLAG_OPERATION != 0;
+            if is_request {
+                take_turns(&mut taken, &frame).await;
+            }
+            match &*self.phase() {
+                Phase::Serving(serving) if is_request => {
+                    dispatcher.take(serving, &frame).map_err(End::Refused)?;
+                }
+                phase @ Phase::Repairing(_) if is_request => {
+                    dispatcher.refuse(
+                        &frame,
+                        Failure::new(FailureKind::NotMember, not_serving(phase)),
+                    );
+                }
+                _ if dismissed.is_some() => {}
+                Phase::Serving(Serving { router, .. }) | Phase::Repairing(router) => {
+                    peer_frame(router, hello.raft_id, frame)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn client(
+        &self,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        dispatcher: &Dispatcher,
+    ) -> Result<(), End> {
+        let mut taken = 0;
+        while let Some(frame) = next_limited(stream, decoder).await? {
+            take_turns(&mut taken, &frame).await;
+            dispatcher.pause_if_behind().await;
+            if frame.kind == FrameKind::Cancel {
+                dispatcher.waiting.cancel(&frame.request);
+                continue;
+            }
+            let phase = self.phase();
+            let Phase::Serving(serving) = &*phase else {
+                dispatcher.refuse(
+                    &frame,
+                    Failure::new(FailureKind::NotMember, not_serving(&phase)),
+                );
+                continue;
+            };
+            dispatcher.take(serving, &frame).map_err(End::Refused)?;
+        }
+        // A client that is gone looks the same as one that has only closed its sending side. It
+        // gets the answers that are under way, and waits for no change.
+        dispatcher.waiting.cancel_all();
+        dispatcher
+            .outbox
+            .drained(OWN_HANDLES, HALF_CLOSED_PATIENCE)
+            .await;
+        Ok(())
+    }
+}
+
+fn peer_frame(router: &Router, from: ServerId, frame: Frame) -> Result<(), End> {
+    let shard = frame.shard;
+    match frame.kind {
+        FrameKind::Raft => {
+            let messages = decode_raft_frame(&frame.payload, &frame.blob)?;
+            router.to_shard(
+                shard,
+                Event::Peer {
+                    from,
+                    shard,
+                    messages,
+                },
+            );
+        }
+        FrameKind::Event if frame.flags & FLAG_PRESENCE != 0 => {
+            let message = PresenceMessage::decode(&frame.payload)?;
+            router.on_first(move |router| router.client_agents().receive(from, message));
+        }
+        kind => match Transfer::from_frame(&frame)? {
+            Some(transfer) => router.to_shard(shard, transfer.into_event(from, shard)),
+            None if kind == FrameKind::Event => {
+                router.on_first(move |router| router.user_event(&frame.blob));
+            }
+            None => return Err(unexpected(kind, "peer")),
+        },
+    }
+    Ok(())
+}
+
+/// Counts a request, and lets other connections be read after [`FRAMES_AT_ONCE`].
+async fn take_turns(taken: &mut usize, frame: &Frame) {
+    *taken += 1 + frame.payload.len() / BYTES_PER_FRAME;
+    if *taken >= FRAMES_AT_ONCE {
+        *taken = 0;
+        yield_now().await;
+    }
+}
+
+/// Tells a client that there are too many of them, whatever it asks. It is still among the
+/// strangers, and does not stay.
+pub(super) async fn turn_away(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+    outbox: &Rc<Outbox>,
+) -> Result<(), End> {
+    let why = over_bounds("native clients");
+    let answer = async {
+        while let Some(frame) = next_limited(stream, decoder).await? {
+            outbox.room(0).await;
+            refuse(outbox, &frame, why.clone());
+            outbox.flush();
+        }
+        Ok(())
+    };
+    let enough = async {
+        sleep(HELLO_TIMEOUT).await;
+        Ok(())
+    };
+    answer.or(enough).await
+}
+
+async fn next_limited(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> Result<Option<Frame>, End> {
+    match next(stream, decoder).await? {
+        Some(frame) if frame.payload.len() + frame.blob.len() > limits::CLIENT_FRAME_BYTES_MAX => {
+            Err(End::Wire(wire::WireError::TooLarge {
+                what: "client frame",
+                found: (frame.payload.len() + frame.blob.len()) as u64,
+                max: limits::CLIENT_FRAME_BYTES_MAX as u64,
+            }))
+        }
+        other => Ok(other),
+    }
+}

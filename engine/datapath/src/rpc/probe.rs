@@ -1,0 +1,153 @@
+//! Serves a probe: a server that looks for its cluster, proposes a new one, or asks to join.
+
+use std::rc::Rc;
+
+use curia_gateway::Gateway;
+use curia_membership::operator::Operation;
+use curia_runtime::{stream::Stream, write_buffer::Outbox};
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use socket2::Socket;
+use wire::{
+    Bootstrap, BootstrapAnswer, FLAG_OPERATION, Failure, FailureKind, Frame, FrameDecoder,
+    FrameKind, Index, ReplyBody,
+};
+
+use super::{
+    listener::{
+        BootstrapHandler, End, HELLO_TIMEOUT, Phase, RpcListener, end_with_machine, next,
+        not_serving, unexpected,
+    },
+    slots::Slot,
+};
+use crate::reply::forwarded::plain;
+
+impl RpcListener {
+    pub(super) async fn probe(
+        &self,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        outbox: &Rc<Outbox>,
+        slot: &mut Slot<Socket>,
+    ) -> Result<(), End> {
+        let mut promised = None;
+        let result = self
+            .answer_proposals(stream, decoder, outbox, slot, &mut promised)
+            .await;
+        if let Some((bootstrap_state, proposal)) = promised {
+            bootstrap_state.released(&proposal);
+        }
+        result
+    }
+
+    /// Answers proposals and requests to join until the connection ends. What is left in `promised` was not decided.
+    async fn answer_proposals(
+        &self,
+        stream: &mut Stream,
+        decoder: &mut FrameDecoder,
+        outbox: &Rc<Outbox>,
+        slot: &mut Slot<Socket>,
+        promised: &mut Option<(Rc<dyn BootstrapHandler>, Bootstrap)>,
+    ) -> Result<(), End> {
+        loop {
+            if !outbox.has_room(0) {
+                return Err(End::Refused("a probe does not read its answers".to_owned()));
+            }
+            // A proposer has as long as it takes to make its cluster durable, if its machine is there;
+            // others have seen all that there is to see.
+            let frame = match promised {
+                Some(_) => next(stream, decoder).await?,
+                None => match next_in_time(stream, decoder).await {
+                    Err(End::Late) => return Ok(()),
+                    other => other?,
+                },
+            };
+            let Some(frame) = frame else {
+                return Ok(());
+            };
+            let phase = (*self.phase()).clone();
+            match (frame.kind, phase) {
+                // It may have a cluster and not serve yet.
+                (FrameKind::BootstrapPropose, Phase::Forming(bootstrap_state))
+                    if self.greeter.directory.with(|it| it.system().is_none()) =>
+                {
+                    let proposal = Bootstrap::decode(&frame.payload)?;
+                    let answer = bootstrap_state.propose(&proposal);
+                    if answer.accepted {
+                        *promised = Some((bootstrap_state, proposal));
+                        slot.trusted();
+                        end_with_machine(stream.socket())?;
+                    }
+                    push(
+                        outbox,
+                        &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
+                    );
+                    outbox.flush();
+                }
+                (FrameKind::BootstrapPropose, _) => {
+                    let reason = format!("{} already has a cluster", (self.greeter.hello)().name);
+                    let answer = BootstrapAnswer {
+                        accepted: false,
+                        reason,
+                    };
+                    push(
+                        outbox,
+                        &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
+                    );
+                    outbox.flush();
+                }
+                (FrameKind::BootstrapCommit, Phase::Forming(_)) => {
+                    let decision = Bootstrap::decode(&frame.payload)?;
+                    match promised.take() {
+                        Some((bootstrap_state, proposal)) if proposal == decision => {
+                            bootstrap_state.commit(decision)
+                        }
+                        _ => {
+                            return Err(End::Refused(
+                                "a decision that was not proposed here".to_owned(),
+                            ));
+                        }
+                    }
+                }
+                (FrameKind::BootstrapCommit, _) => {}
+                (FrameKind::Event, phase) if frame.flags & FLAG_OPERATION != 0 => {
+                    let reply = plain(Index(0), join(&phase, &frame).await);
+                    outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
+                    outbox.flush();
+                }
+                (other, _) => return Err(unexpected(other, "probe")),
+            }
+        }
+    }
+}
+
+/// The answer to an empty server's request to join, which is the only operation that a probe may send.
+async fn join(phase: &Phase, frame: &Frame) -> ReplyBody {
+    let result = match (phase, Operation::decode(&frame.payload)) {
+        (Phase::Serving(serving), Ok(join @ Operation::Join(_))) => {
+            serving.router.operate(join).await
+        }
+        (Phase::Serving(_), _) => Err(Failure::new(
+            FailureKind::Invalid,
+            "a probe may only ask to join",
+        )),
+        (phase, _) => Err(Failure::new(FailureKind::NotMember, not_serving(phase))),
+    };
+    result.map_or_else(ReplyBody::Failed, ReplyBody::Document)
+}
+
+fn push(outbox: &Rc<Outbox>, frame: &Frame) {
+    outbox.push(|out| frame.encode(out));
+}
+
+/// The next frame of a connection that may not be silent.
+async fn next_in_time(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> Result<Option<Frame>, End> {
+    let late = async {
+        sleep(HELLO_TIMEOUT).await;
+        Err(End::Late)
+    };
+    next(stream, decoder).or(late).await
+}
