@@ -5,6 +5,7 @@
 
 mod catalog;
 mod cluster;
+mod crossing;
 mod frames;
 mod kv;
 mod log;
@@ -22,6 +23,7 @@ pub const ALL: &[Benchmark] = &[
     ("catalog/health", catalog::health),
     ("catalog/health-filter", catalog::health_with_filter),
     ("catalog/services", catalog::services),
+    ("crossing/calls", crossing::calls),
     ("frames/client", frames::client),
     ("frames/raft", frames::raft),
     ("log/append", log::append),

@@ -4,8 +4,8 @@
 //! number of throttles is bounded, which bounds the lines that any number of hosts can cause.
 
 use std::{
-    cell::RefCell,
     net::IpAddr,
+    sync::{LazyLock, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -18,9 +18,13 @@ const PAUSE: Duration = Duration::from_secs(30);
 /// Most lines within one [`PAUSE`].
 const LINES_MAX: usize = 64;
 
+/// Of incoming connections, and of outgoing ones. All executors share them, so that more executors log no more.
+pub(super) static INCOMING: LazyLock<FailureLog> = LazyLock::new(FailureLog::default);
+pub(super) static OUTGOING: LazyLock<FailureLog> = LazyLock::new(FailureLog::default);
+
 /// When each host and cause was last logged, and how often it has occurred since.
 #[derive(Default)]
-pub(super) struct FailureLog(RefCell<AHashMap<(Option<IpAddr>, String), Logged>>);
+pub(super) struct FailureLog(Mutex<AHashMap<(Option<IpAddr>, String), Logged>>);
 
 struct Logged {
     at: Instant,
@@ -30,7 +34,7 @@ struct Logged {
 impl FailureLog {
     /// The cause as it is to be logged, or `None` if the line is left out.
     pub(super) fn line(&self, host: Option<IpAddr>, cause: &str, now: Instant) -> Option<String> {
-        let mut logged = self.0.borrow_mut();
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (host, cause.to_owned());
         let is_recent = |it: &Logged| now.saturating_duration_since(it.at) < PAUSE;
         if let Some(last) = logged.get_mut(&key).filter(|last| is_recent(last)) {

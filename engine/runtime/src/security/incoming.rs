@@ -169,7 +169,7 @@ impl Security {
             other => return other,
         };
         let host = from.map(|from| from.ip());
-        if let Some(why) = self.incoming_failures.line(host, &why, Instant::now()) {
+        if let Some(why) = super::failures::INCOMING.line(host, &why, Instant::now()) {
             let from = from.map_or_else(|| "?".to_owned(), |from| from.to_string());
             let port = match port {
                 Port::Https => "https",

@@ -24,7 +24,6 @@ use std::{
 
 pub use curia_tls::Claim;
 use curia_tls::{Policy, Settings, expiry::validities};
-use failures::FailureLog;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 pub use handshake::HANDSHAKES_MAX;
@@ -45,8 +44,6 @@ pub struct Security {
     /// Each port has its own, so that HTTPS clients cannot delay peers.
     https_handshakes: Handshakes,
     rpc_handshakes: Handshakes,
-    incoming_failures: FailureLog,
-    outgoing_failures: FailureLog,
     reloaded: Signal,
 }
 
@@ -57,8 +54,6 @@ impl Security {
             policy: RefCell::new(Rc::new(Policy::new(settings.clone()))),
             https_handshakes: Handshakes::new("tls-https"),
             rpc_handshakes: Handshakes::new("tls-rpc"),
-            incoming_failures: FailureLog::default(),
-            outgoing_failures: FailureLog::default(),
             reloaded: Signal::default(),
         })
     }

@@ -55,7 +55,7 @@ impl Security {
         });
         if let Err(DialError::Refused(why)) = &answered
             && let Some(why) =
-                (self.outgoing_failures).line(Some(address.ip()), why, Instant::now())
+                (super::failures::OUTGOING).line(Some(address.ip()), why, Instant::now())
         {
             log::error!(target: "agent.tls", "cannot connect: to={address} error={why}");
         }
