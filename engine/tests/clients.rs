@@ -132,7 +132,8 @@ impl Drop for Script {
 const PATIENT_ELECTIONS: &str = "-set=performance.raft_multiplier=4";
 
 fn check(program: &Path, script: Option<&Path>, parts: &[&str]) {
-    let mut group = Group::formed(3, &[PATIENT_ELECTIONS]);
+    let shards = std::env::var("CURIA_TEST_SHARDS").unwrap_or_else(|_| "1".to_owned());
+    let mut group = Group::formed(3, &[PATIENT_ELECTIONS, &format!("-shards={shards}")]);
     let script = Script::start(program, script, &group, parts);
     let done = script.run(&mut group);
     let asked: BTreeSet<String> = parts.iter().map(|part| (*part).to_owned()).collect();

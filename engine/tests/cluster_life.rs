@@ -272,46 +272,6 @@ fn a_starting_server_does_not_guess_where_a_key_belongs() {
     }
 }
 
-/// With several shards, a recursive delete that spans shards is rejected, not applied to one of
-/// them.
-#[test]
-fn what_spans_shards_is_refused_by_name() {
-    let group = Group::formed(1, &["-shards=4"]);
-    let http = group[0].http();
-    for at in 0..8 {
-        assert!(
-            http.put(&format!("/v1/kv/app{at}/key"), b"x")
-                .unwrap()
-                .is_true()
-        );
-    }
-    for answer in [
-        http.get("/v1/kv/?recurse"),
-        http.get("/v1/kv/app?keys"),
-        http.delete("/v1/kv/app?recurse"),
-        http.delete("/v1/kv/?recurse"),
-    ] {
-        let answer = answer.unwrap();
-        assert!(
-            answer.status == 400 && answer.text().contains("spans shards"),
-            "{} {}",
-            answer.status,
-            answer.text()
-        );
-    }
-    assert!(http.delete("/v1/kv/app3/?recurse").unwrap().is_true());
-    for at in 0..8 {
-        let wanted = if at == 3 { 404 } else { 200 };
-        assert_eq!(
-            http.get(&format!("/v1/kv/app{at}/?recurse"))
-                .unwrap()
-                .status,
-            wanted,
-            "app{at}"
-        );
-    }
-}
-
 // ---------------------------------------------------------------- who may not take part
 
 #[test]

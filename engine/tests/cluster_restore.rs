@@ -245,6 +245,7 @@ fn archives_move_between_clusters_with_different_numbers_of_shards() {
     let source = Group::formed(3, &["-shards=4", "-executors=2", STEADY]);
     write_keys(&source[0]);
     let expected = rows(&source[0], &[], "consistent");
+    let listed = FOLDERS.map(|it| index(&get(&source[0], &format!("/v1/kv/{it}/?keys"))));
     let archive = get(&source[1], "/v1/snapshot");
 
     // The shards are at different indexes, and none of them may go back.
@@ -268,9 +269,10 @@ fn archives_move_between_clusters_with_different_numbers_of_shards() {
         let group = Group::formed(1, &[shards]);
         put(&group[0], "/v1/snapshot", &archive.body);
         wait_for_rows(&group, &[], &expected);
-        for folder in FOLDERS {
+        assert!(index(&get(&group[0], "/v1/kv/?keys")) > index(&archive));
+        for (folder, before) in FOLDERS.iter().zip(listed) {
             let written = put(&group[0], &format!("/v1/kv/{folder}/next"), "1");
-            assert!(index(&written) > index(&archive));
+            assert!(index(&written) > before);
         }
     }
 }

@@ -421,7 +421,7 @@ fn watches_cross_executors_and_not_shards() {
     assert_eq!(
         spans.err().as_deref(),
         Some(
-            "400 a watch of a prefix without a full first segment spans shards, which a cluster of 2 shards does not support"
+            "400 a watch cannot span shards: prefix \"app\" has no complete first segment; give one that ends with \"/\", or use a blocking query"
         )
     );
     let prefixes: Vec<String> = (0..4).map(|n| format!("app{n}/")).collect();

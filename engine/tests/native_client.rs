@@ -783,12 +783,6 @@ fn requests_that_cannot_work_are_not_sent() {
             client.list(&key, ReadMode::Default).err(),
             "the prefix has 8193 bytes",
         ),
-        (client.list(b"part", ReadMode::Default).err(), "span shards"),
-        (
-            client.keys(b"", b"/", ReadMode::Default).err(),
-            "span shards",
-        ),
-        (client.delete_tree(b"part").err(), "span shards"),
         (
             client.propose(wire::ShardId(0), command).err(),
             "the command has 786433 bytes",

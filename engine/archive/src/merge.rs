@@ -1,7 +1,8 @@
 //! Merges the archive rows of several shards into those of one archive.
 //!
-//! Only the first shard has records. Keys are merged in key order, which a restore requires. The archive's last
-//! index, and each row of its index table, is the greatest of any shard.
+//! Only the first shard has records. Keys are merged in key order, which a restore requires. Each row of the
+//! archive's index table is the greatest of any shard. Its last index is the sum of the shards', which no index of a
+//! listing across shards exceeds.
 
 use std::{
     collections::BTreeMap,
@@ -59,7 +60,8 @@ pub fn merge<R: Read>(states: Vec<R>, out: &mut dyn Write) -> Result<(), Archive
     let (mut shards, mut last_index) = (Vec::new(), 0);
     for state in states {
         let mut rows = Rows::new(state);
-        last_index = last_index.max(rows.value::<consul::Header>("header")?.last_index);
+        // A shard reports at least index 1.
+        last_index += rows.value::<consul::Header>("header")?.last_index.max(1);
         let (next, key) = (None, None);
         let mut shard = Shard { rows, next, key };
         shard.advance()?;

@@ -126,7 +126,8 @@ pub struct Converted {
     pub records: Records,
     /// The sessions that the restore may end.
     pub sessions: GossipSessions,
-    /// The greatest index in the rows and their header.
+    /// The index that each shard must exceed: the greatest in the rows, or a shard's share of the header's if that
+    /// is greater. The sum of the shards' indexes then exceeds the header's.
     pub last_index: u64,
 }
 
@@ -144,7 +145,7 @@ pub fn convert_for(
     let header: consul::Header = rows.value("header")?;
     let mut found = Found {
         target,
-        last_index: header.last_index,
+        last_index: header.last_index.div_ceil(target.shards.max(1).into()),
         ..Found::default()
     };
     while let Some(kind) = rows.next_kind()? {

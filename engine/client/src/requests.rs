@@ -5,9 +5,9 @@
 
 use bytes::{Bytes, BytesMut};
 use wire::{
-    ClusterStatus, Failure, FailureKind, Frame, FrameKind, Index, KvCommand, KvRow, KvVerb, Query,
-    QueryBody, ReadMode, Reply, ReplyBody, RequestId, ShardId, Token, Wait, encode_propose_frame,
-    limits, shard_of, spans_shards,
+    ClusterStatus, Command, Frame, FrameKind, Index, KvCommand, KvRow, KvVerb, Query, QueryBody,
+    ReadMode, Reply, ReplyBody, RequestId, ShardId, Token, Wait, encode_propose_frame, limits,
+    shard_of,
 };
 
 use crate::ClientError;
@@ -73,9 +73,6 @@ impl<'a> Write<'a> {
         if command.key.is_empty() && !tree {
             return Err(ClientError::Invalid("the key is empty".into()));
         }
-        if tree && spans_shards(command.key, shards) {
-            return Err(spanning("a recursive delete"));
-        }
         let shard = shard_of(command.key, shards);
         Ok(Self { shard, command })
     }
@@ -124,15 +121,18 @@ impl Encoded<false> {
             | QueryBody::KvKeys { prefix, .. }
             | QueryBody::KvWatch { prefix, .. } => {
                 at_most("prefix", prefix.len(), limits::KEY_BYTES_MAX)?;
-                if spans_shards(prefix, shards) {
-                    return Err(spanning("a listing"));
-                }
+                // The server reads all shards for a prefix that spans them.
                 shard_of(prefix, shards)
             }
             // Records live in the system shard.
             QueryBody::Status | QueryBody::Record(_) => ShardId(0),
-            // The servers check which shards the transaction's keys belong to.
-            QueryBody::Txn(_) => ShardId(0),
+            // The server checks that the other keys are in the same shard.
+            QueryBody::Txn(command) => match Command::decode(command) {
+                Ok(Command::Txn(ops)) => {
+                    (ops.iter().next()).map_or(ShardId(0), |op| shard_of(op.key, shards))
+                }
+                _ => ShardId(0),
+            },
         };
         Ok(Self {
             shard,
@@ -171,17 +171,6 @@ fn at_most(what: &str, found: usize, max: usize) -> Result<(), ClientError> {
         return Err(ClientError::Invalid(why));
     }
     Ok(())
-}
-
-fn spanning(what: &str) -> ClientError {
-    ClientError::Refused(Failure {
-        kind: FailureKind::SpansShards,
-        message: format!(
-            "{what} needs a prefix with a complete first path segment: shorter ones span shards"
-        ),
-        leader: String::new(),
-        retry_after_ms: 0,
-    })
 }
 
 /// Builds a `Set` or `Cas` command.

@@ -11,9 +11,9 @@ use curia_state::{
     row::SESSION_BYTES_MAX,
     schema::{Kvs, Tombstones},
 };
-use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits};
+use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits, spans_shards};
 
-use crate::{Outcome, sessions};
+use crate::{Outcome, prefix_part, sessions};
 
 /// Applies one KV command at `index`; a refusal comes before any change. `scratch` is a buffer that the caller reuses.
 #[inline]
@@ -134,6 +134,10 @@ fn delete_tree(txn: &mut Txn<'_>, index: Index, prefix: &[u8]) -> bool {
         txn.remove_prefix::<Tombstones>(prefix);
         if !prefix.is_empty() {
             bury(txn, index, prefix);
+        }
+        // That tombstone is not under longer prefixes, which may span shards too.
+        if spans_shards(prefix, limits::SHARDS_MAX as u16) {
+            prefix_part::raise_floor(txn, index);
         }
         txn.touch::<Kvs>(index);
     }

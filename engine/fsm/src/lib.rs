@@ -24,6 +24,7 @@ mod digests;
 mod kv;
 pub mod level;
 mod lookahead;
+pub mod prefix_part;
 pub mod queries;
 pub mod records;
 pub mod replication;

@@ -7,8 +7,12 @@
 //! Tombstones are scanned in key order, a limited number at a time: each command names a key range, and
 //! the leader's next command continues from there.
 
-use curia_state::{Txn, schema::Tombstones, tree::Keyed};
+use curia_fault::mutant;
+use curia_state::{IndexRow, Txn, schema::Tombstones, tree::Keyed};
 use serde::{Deserialize, Serialize};
+use wire::Index;
+
+use crate::prefix_part;
 
 /// A command that reaps the old tombstones in a key range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,13 +30,18 @@ pub struct Reap {
 
 /// Applies the command. Returns true whether or not any tombstone was removed.
 pub(crate) fn reap(txn: &mut Txn<'_>, reap: &Reap) -> bool {
-    for key in old(txn, reap) {
-        txn.remove::<Tombstones>(&key);
+    let mut newest = Index(0);
+    for tombstone in old(txn, reap) {
+        newest = newest.max(tombstone.index());
+        txn.remove::<Tombstones>(tombstone.key());
+    }
+    if !mutant!(ReapLowersPart) {
+        prefix_part::raise_floor(txn, newest);
     }
     true
 }
 
-fn old(txn: &Txn<'_>, reap: &Reap) -> Vec<Vec<u8>> {
+fn old(txn: &Txn<'_>, reap: &Reap) -> Vec<IndexRow> {
     let mut cursor = txn.tables().tombstones.view().cursor();
     if !reap.start_after.is_empty() {
         // The least key greater than a key is that key and a zero byte.
@@ -43,7 +52,7 @@ fn old(txn: &Txn<'_>, reap: &Reap) -> Vec<Vec<u8>> {
         && cursor.scan(|row| {
             within = row.key() <= &reap.up_to[..];
             if within && row.index().0 <= reap.index {
-                old.push(row.key().to_vec());
+                old.push(row.clone());
             }
             within
         })

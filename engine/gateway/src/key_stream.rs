@@ -7,6 +7,7 @@
 use std::{fmt, vec};
 
 use bytes::Bytes;
+use curia_query::spanning::Merge;
 use curia_runtime::pacing::slice_turn;
 use curia_state::KvKeys;
 use wire::{Failure, FailureKind, ReplyBody};
@@ -29,6 +30,8 @@ pub struct KeyStream {
 enum Source {
     Local(Box<KvKeys>),
     Remote(ReplyStream),
+    /// The names of each shard.
+    Merged(Box<(Vec<KeyStream>, Merge<Bytes>)>),
 }
 
 impl fmt::Debug for KeyStream {
@@ -67,6 +70,15 @@ impl KeyStream {
         }
     }
 
+    /// The names of all `shards` in order, each once, and at most `limit` (0: no limit).
+    pub fn merged(shards: Vec<Self>, limit: u64) -> Self {
+        let merge = Merge::new(shards.len(), limit);
+        Self {
+            rest: Some(Source::Merged(Box::new((shards, merge)))),
+            ..Vec::new().into()
+        }
+    }
+
     /// The next names; `None` at the end. An error is final: the listing is incomplete.
     pub async fn next(&mut self) -> Result<Option<Vec<Bytes>>, Failure> {
         if self.ready.as_slice().is_empty() && self.rest.is_none() {
@@ -82,6 +94,18 @@ impl KeyStream {
             let more = match rest {
                 Source::Local(keys) => keys.next_keys(NAMES_PER_SLICE, &mut names),
                 Source::Remote(pieces) => read_piece(pieces, &mut names).await?,
+                Source::Merged(merged) => {
+                    let (shards, merge) = &mut **merged;
+                    while let Some(shard) = merge.needs() {
+                        merge.supply(shard, Box::pin(shards[shard].next()).await?);
+                    }
+                    let mut count = 0;
+                    names = merge.take(|_| {
+                        count += 1;
+                        count == NAMES_PER_SLICE
+                    });
+                    !merge.has_ended()
+                }
             };
             if !more {
                 self.rest = None;

@@ -189,7 +189,8 @@ pub trait Gateway: Clone + 'static {
     /// Rows of a read.
     type Rows: RowStream;
 
-    /// Has an encoded [`wire::Command`] committed and applied by `shard`.
+    /// Has an encoded [`wire::Command`] committed and applied by `shard`, or by all shards if it is a recursive delete of a
+    /// prefix that spans them.
     fn write(
         &self,
         shard: ShardId,
@@ -222,7 +223,7 @@ pub trait Gateway: Clone + 'static {
 
     /// Answers a query in its mode; a blocking query when its index is greater than the one it
     /// waits with, or its time is over. One whose future is dropped is forgotten. `SpansShards` for
-    /// what more than one shard would have to answer.
+    /// a watch or a transaction that spans shards.
     fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
 
     /// As [`read`](Self::read), for a query that every shard answers for itself: its status, or its part of a
@@ -244,6 +245,11 @@ pub trait Gateway: Clone + 'static {
 
     /// This server's view of the system shard's cluster, at once.
     fn status(&self) -> ClusterStatus;
+
+    /// This server's view of any shard, at once. The default serves a cluster of one shard.
+    fn shard_status(&self, _shard: ShardId) -> ClusterStatus {
+        self.status()
+    }
 
     /// Who this server is.
     fn info(&self) -> ServerInfo;

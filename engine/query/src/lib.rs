@@ -36,6 +36,7 @@ pub mod coordinates;
 mod list;
 pub mod prepared;
 pub mod sessions;
+pub mod spanning;
 pub mod subjects;
 pub mod txn;
 pub mod usage;

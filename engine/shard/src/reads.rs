@@ -21,10 +21,10 @@ use std::{
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
 use curia_fsm::{
-    Fsm, read_only,
+    Fsm, prefix_part, read_only,
     restore::{piecewise::replaced_index, restored_index},
 };
-use curia_query::{CatalogCache, RecordQuery, TooLong, wan::ShardQuery};
+use curia_query::{CatalogCache, RecordQuery, TooLong, spanning, wan::ShardQuery};
 use curia_state::Store;
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, WatchFrom};
 
@@ -79,6 +79,13 @@ impl<'a> ReadContext<'a> {
             history,
             catalog_cache,
         }
+    }
+
+    /// This shard's part of the index, if the query lists a prefix that spans shards.
+    #[inline]
+    fn prefix_part(&self, body: &QueryBody) -> Option<Index> {
+        let prefix = spanning::prefix_of(body, self.replica.peer_set().shards)?;
+        Some(prefix_part::index(self.store, prefix))
     }
 
     /// A log index as clients see it now.
@@ -342,6 +349,11 @@ fn settle(
     watches: &mut BlockingQueries,
     effects: &mut Effects,
 ) {
+    if read_context.store.feature_level() < prefix_part::LEVEL
+        && read_context.prefix_part(&asked.query.body).is_some()
+    {
+        return effects.fail(asked.ticket, spanning::below_level());
+    }
     let changes = match changes(&asked.query, read_context) {
         Ok(changes) => changes,
         Err(failure) => return effects.fail(asked.ticket, failure),
@@ -404,7 +416,8 @@ fn index_of(body: &QueryBody, read_context: ReadContext<'_>) -> Index {
     match body {
         QueryBody::KvGet { key } => read_context.store.kv_get(key).0,
         QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {
-            read_context.store.kv_prefix_index(prefix)
+            let part = read_context.prefix_part(body);
+            part.unwrap_or_else(|| read_context.store.kv_prefix_index(prefix))
         }
         QueryBody::Status => read_context.client_index(read_context.replica.commit()),
         // These queries do not block on an index.
@@ -426,7 +439,8 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             limit,
         } => {
             let list = store.kv_list(prefix, start_after, *limit);
-            (list.index(), ReadBody::List(list))
+            let part = read_context.prefix_part(&query.body);
+            (part.unwrap_or(list.index()), ReadBody::List(list))
         }
         QueryBody::KvKeys {
             prefix,
@@ -435,7 +449,8 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             limit,
         } => {
             let keys = store.kv_keys(prefix, separator, start_after, *limit);
-            (keys.index(), ReadBody::Keys(keys))
+            let part = read_context.prefix_part(&query.body);
+            (part.unwrap_or(keys.index()), ReadBody::Keys(keys))
         }
         QueryBody::Status => (
             read_context.client_index(replica.commit()),

@@ -78,6 +78,15 @@
  * @property {string} CommitIndex
  * @property {string} MeasuredOn
  * @property {Point[]} Points
+ * @property {Shard[]} [Shards] absent from servers of release 0.2
+ */
+
+/**
+ * @typedef {object} Shard
+ * @property {number} Shard
+ * @property {string} Leader empty if there is none
+ * @property {number} Term
+ * @property {string} CommitIndex
  */
 
 /**

@@ -14,6 +14,20 @@ export function agentTests(world) {
     assert.equal(await page.getByRole("button", { name: "Log in" }).count(), 0);
   });
 
+  it("shows each shard's leader and rate, and the keys of all shards", async (test) => {
+    const server = await startAgent(test, "sharded", ["-server", "-bootstrap", "-ui", "-shards=4"]);
+    const page = await openDashboard(test, world.browser, server, "", "");
+    const rows = page.locator("table", { hasText: "Commits per second" }).locator("tbody tr");
+    await eventually(async () => {
+      // These keys are in the shards 3 and 0.
+      await Promise.all(["a/x", "config/x"].map((key) => server.put(`kv/${key}`, String(Date.now()))));
+      assert.equal(await rows.count(), 4);
+      assert.match(await rows.last().innerText(), /^3\s+sharded\s.*\s[1-9]\d*$/s);
+    });
+    await page.getByRole("link", { name: "Keys" }).click();
+    await shows(page, "main", "a/", "config/");
+  });
+
   it("shows a server's view on a client agent, and says when the servers are gone", async (test) => {
     const server = await startAgent(test, "only", ["-server", "-bootstrap"]);
     const flags = ["-ui", `-retry-join=${server.serverAddress}`, "-set=performance.rpc_hold_timeout=500ms"];

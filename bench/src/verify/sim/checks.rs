@@ -130,6 +130,7 @@ impl World {
     ) -> Result<(), Broken> {
         if !changed.is_empty() {
             self.check_watches(at, effects)?;
+            self.check_parts(at, changed)?;
         }
         if installed {
             self.checks.replaced.insert(at, self.now_ns);

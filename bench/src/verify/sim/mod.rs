@@ -14,7 +14,7 @@
 //! | [`frames`] | round trip of messages through the wire encoding |
 //! | [`clients`], [`workload`] | client requests and their responses |
 //! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
-//! | [`readers`] | listings and watches, and checks of their results |
+//! | [`readers`], [`spanning`] | listings and watches, in one shard and across shards, and checks of their results |
 //! | [`restorers`], [`restore_model`] | snapshot archive restores, and checks of their rows, indexes and locks |
 //! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | fault injection, and limits on what it may destroy |
 //! | [`operator`] | joins, removals, wipes, moves and leadership transfers |
@@ -54,6 +54,7 @@ mod restorers;
 mod server;
 mod session_checks;
 pub mod shrink;
+mod spanning;
 #[cfg(test)]
 mod tests;
 pub mod trial;

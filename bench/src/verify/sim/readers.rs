@@ -27,6 +27,7 @@ use super::{
     plan::{Fault, MS, Plan},
     random::Draw,
     recorder::Broken,
+    spanning::SUMMER,
     workload::row,
     world::{Happening, World},
 };
@@ -35,18 +36,21 @@ use crate::verify::checker::{History, Row, indexed::Version};
 /// Prefixes that are read: of all keys, of some, of one and its like.
 const PREFIXES: [&str; 4] = ["", "p0/", "p1/", "p2/k2"];
 /// Longest wait for a change, ms.
-const WAIT_MS_MAX: u64 = 200;
+pub const WAIT_MS_MAX: u64 = 200;
 
 /// A key's versions, as the KV checker has found them.
 pub type Versions = BTreeMap<String, Vec<Version>>;
 
 /// A listing.
-struct Listing {
+pub struct Listing {
     /// Not older than what was known when it was asked for.
-    exact: bool,
-    called_ns: u64,
-    index: u64,
-    rows: Vec<KvRow>,
+    pub exact: bool,
+    /// When it was asked for.
+    pub called_ns: u64,
+    /// Its index.
+    pub index: u64,
+    /// Its rows.
+    pub rows: Vec<KvRow>,
 }
 
 /// What a follower was told since it began.
@@ -76,6 +80,8 @@ struct Reader {
 /// All of them.
 pub struct Readers {
     readers: Vec<Reader>,
+    /// The shards' answers to listings across shards, with shard and prefix.
+    pub parts: Vec<(u16, &'static str, Listing)>,
     draw: Draw,
     lease_holds: bool,
     /// Whether indexes never fall: tombstones are reaped by the clock.
@@ -105,6 +111,7 @@ impl Readers {
         });
         Self {
             readers: readers.collect(),
+            parts: Vec::new(),
             draw,
             lease_holds: plan.lease_holds,
             even: !plan.has(Fault::ClockJump),
@@ -174,7 +181,21 @@ impl Readers {
     /// The first thing that cannot be.
     pub fn judge(&self, shard: u16, history: &History, versions: &Versions) -> Result<u64, Broken> {
         let known = known(history);
+        let same_listing = |listing: &Listing, prefix| {
+            let behind = known.partition_point(|(at_ns, _)| *at_ns < listing.called_ns);
+            let floor = match listing.exact {
+                true => behind.checked_sub(1).map_or(0, |at| known[at].1),
+                false => 0,
+            };
+            let same = same_rows(&listing.rows, versions, prefix, floor.max(listing.index));
+            same.map_err(|why| format!("{why}; the listing is of index {}", listing.index))
+        };
         let mut judged = 0;
+        for (_, prefix, listing) in self.parts.iter().filter(|part| part.0 == shard) {
+            same_listing(listing, prefix)
+                .map_err(|why| format!("shard {shard}: part of {prefix:?}: {why}"))?;
+            judged += 1;
+        }
         for (at, reader) in self.readers.iter().enumerate() {
             if reader.shard != shard {
                 continue;
@@ -183,15 +204,7 @@ impl Readers {
                 |why: String| format!("shard {shard}: reader {at} of {:?}: {why}", reader.prefix);
             // Where clocks jump deletions are forgotten early, and with them the index of a listing.
             for listing in reader.listings.iter().filter(|_| self.even) {
-                let behind = known.partition_point(|(at_ns, _)| *at_ns < listing.called_ns);
-                let floor = match listing.exact {
-                    true => behind.checked_sub(1).map_or(0, |at| known[at].1),
-                    false => 0,
-                };
-                let from = floor.max(listing.index);
-                let of = |why| format!("{why}; the listing is of index {}", listing.index);
-                let same = same_rows(&listing.rows, versions, reader.prefix, from);
-                same.map_err(of).map_err(told)?;
+                same_listing(listing, reader.prefix).map_err(told)?;
             }
             for round in &reader.rounds {
                 same_rows(&round.rows, versions, reader.prefix, round.began).map_err(told)?;
@@ -340,6 +353,9 @@ fn same_changes(round: &Round, versions: &Versions, prefix: &str) -> Result<(), 
 impl World {
     /// A reader asks for its next thing. Followers go on to the end.
     pub(super) fn read(&mut self, at: usize) {
+        if at == SUMMER {
+            return self.list_all_shards();
+        }
         let reader = &mut self.readers.readers[at];
         if !reader.follows && self.clients.have_called(&self.plan) {
             return;
@@ -360,6 +376,9 @@ impl World {
         mode: ReadMode,
         reply: Option<Reply>,
     ) -> Result<(), Broken> {
+        if at >= SUMMER {
+            return self.part_was_read(at, reply);
+        }
         let readers = &mut self.readers;
         let exact = match mode {
             ReadMode::Stale => false,

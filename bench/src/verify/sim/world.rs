@@ -34,6 +34,7 @@ use super::{
     restorers::{RESTORERS, Restorers},
     server::{CLUSTER, Node, Server, Writing, begin, place_of},
     session_checks::Tenure,
+    spanning::{SUMMER, Spanning},
 };
 
 /// What travels between servers.
@@ -161,6 +162,7 @@ pub struct World {
     pub(super) lockers: Lockers,
     pub(super) tenure: Tenure,
     pub(super) readers: Readers,
+    pub(super) spanning: Spanning,
     pub(super) restorers: Restorers,
     pub(super) disk_draw: Draw,
     pub(super) time_draw: Draw,
@@ -208,6 +210,7 @@ impl World {
             lockers: Lockers::new(&plan),
             tenure: Tenure::default(),
             readers: Readers::new(&plan),
+            spanning: Spanning::new(&plan),
             restorers: Restorers::new(&plan),
             disk_draw: Draw::new(plan.seed, 4),
             digest: Digest(plan.seed),
@@ -233,7 +236,8 @@ impl World {
         for (locker, at_ns) in world.lockers.begin_ns().into_iter().enumerate() {
             world.queue.at(at_ns, Happening::Lock(locker));
         }
-        for reader in 0..world.readers.len() {
+        let summer = (world.plan.shards > 1).then_some(SUMMER);
+        for reader in (0..world.readers.len()).chain(summer) {
             world.queue.at(200 * MS, Happening::Read(reader));
         }
         for restorer in 0..RESTORERS {

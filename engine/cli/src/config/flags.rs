@@ -366,7 +366,7 @@ pub(crate) struct AgentFlags {
     /// Most requests in one message between two executors, for measurements [default: 64]
     #[arg(long, value_name = "N")]
     pub(crate) crossing_batch_max: Option<String>,
-    /// Number of shards, fixed at bootstrap. More than 1 is experimental [default: 1]
+    /// Number of shards, fixed at bootstrap [default: 1]
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
     /// File to write the process ID to

@@ -234,7 +234,7 @@ fn txn_bytes(result: &TxnAnswer) -> usize {
 /// Whether a result may hold memory of its own, and does not only refer to this executor's state.
 fn is_copy(body: &AnswerBody<Rows>) -> bool {
     match body {
-        AnswerBody::Rows(rows) => matches!(rows, Rows::Remote { .. }),
+        AnswerBody::Rows(rows) => matches!(rows, Rows::Remote { .. } | Rows::Merged(_)),
         AnswerBody::Txn(result) => result.is_copy(),
         AnswerBody::Status(_) => false,
         AnswerBody::Keys(_) | AnswerBody::Document(_) | AnswerBody::Changes(_) => true,

@@ -1,8 +1,10 @@
-//! The row source of a listing: a cursor over the local state, or pieces from the leader.
+//! The row source of a listing: a cursor over the local state, pieces from the leader, or a merge of the shards' rows.
 //!
-//! The reader cannot tell the two apart, and never holds more than one piece in memory.
+//! The reader cannot tell them apart, and never holds more than one piece of each shard in memory.
 
 use curia_gateway::{RowBatch, RowStream, flow_control::ReplyStream};
+use curia_query::spanning::Merge;
+use curia_runtime::reactor::let_others_run;
 use curia_state::{KvList, KvRow};
 use wire::{Failure, FailureKind, KvRow as WireRow, KvRowRef, Reply as WireReply, ReplyBody};
 
@@ -19,13 +21,52 @@ pub enum Rows {
         /// Where the others come from; `None` at the end.
         rest: Option<ReplyStream>,
     },
+    /// The rows of all shards, in key order.
+    Merged(Box<Merged>),
+}
+
+impl Rows {
+    /// The rows of all `shards`, at most `limit` (0: no limit).
+    pub(crate) fn merged(shards: Vec<Self>, limit: u64) -> Self {
+        let merge = Merge::new(shards.len(), limit);
+        Self::Merged(Box::new(Merged { shards, merge }))
+    }
+}
+
+/// The rows of each shard, and their merge.
+pub struct Merged {
+    shards: Vec<Rows>,
+    merge: Merge<WireRow>,
+}
+
+impl Merged {
+    async fn next_batch(&mut self) -> Result<Option<Batch>, Failure> {
+        while !self.merge.has_ended() {
+            while let Some(shard) = self.merge.needs() {
+                // Each piece is a slice of work, and there may be one for every shard.
+                let_others_run().await;
+                let piece = self.shards[shard].next_batch().await.transpose()?;
+                self.merge.supply(shard, piece.map(Batch::into_wire));
+            }
+            let (mut count, mut bytes) = (0, 0);
+            let rows = self.merge.take(|row| {
+                count += 1;
+                bytes += row.borrow().wire_bytes();
+                count == ROWS_PER_SLICE || bytes >= PIECE_BYTES
+            });
+            if !rows.is_empty() {
+                return Ok(Some(Batch::Remote(rows)));
+            }
+        }
+        Ok(None)
+    }
 }
 
 /// A piece of them.
 pub enum Batch {
     /// From this server's state.
     Local(Vec<KvRow>),
-    /// From the leader.
+    /// From the leader, or from a merge.
     Remote(Vec<WireRow>),
 }
 
@@ -50,6 +91,7 @@ impl RowStream for Rows {
                 list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows);
                 (!rows.is_empty()).then_some(Ok(Batch::Local(rows)))
             }
+            Self::Merged(merged) => Box::pin(merged.next_batch()).await.transpose(),
             Self::Remote { first, rest } => {
                 if let Some(rows) = first.take().filter(|rows| !rows.is_empty()) {
                     return Some(Ok(Batch::Remote(rows)));

@@ -6,5 +6,6 @@ pub mod http;
 pub(crate) mod operations;
 mod placement;
 pub mod router;
+mod spanning;
 pub mod token_refresh;
 pub mod upstream;

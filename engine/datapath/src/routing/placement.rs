@@ -1,14 +1,23 @@
 //! Maps commands and queries to shards.
 //!
-//! A key's first segment decides. An operation that would span shards is refused with an error that names
-//! it; with one shard, the default, none does. Records live in the system shard, 0.
+//! A key's first segment decides, and records live in the system shard, 0. A transaction or a watch that would span
+//! shards is refused with an error that names the cause. Listings and recursive deletes [go to all](super::spanning).
 
-use curia_query::RecordQuery;
+use curia_fsm::{
+    records::RecordOp,
+    txn_catalog::{MixedOp, MixedTxn},
+};
+use curia_query::{RecordQuery, spanning::prefix_of};
 use curia_shard::Request;
 use wire::{
-    Command, Failure, FailureKind, KvCommand, KvVerb, Query, QueryBody, RecordKind, ShardId,
-    TxnOps, TxnVerb, shard_of,
+    Command, Failure, FailureKind, KvVerb, Query, QueryBody, RecordKind, ShardId, TxnVerb,
+    shard_of, spans_shards,
 };
+
+use super::spanning::deleted_prefix;
+
+/// Most bytes of a key that an error message quotes.
+const QUOTED_BYTES_MAX: usize = 128;
 
 /// The cluster's number of shards, and what follows from it.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +25,13 @@ pub(crate) struct Placement(
     /// Number of shards, at least 1.
     pub(crate) u16,
 );
+
+/// What an operation of a transaction acts on.
+#[derive(Clone, Copy)]
+enum Operand<'a> {
+    Key(TxnVerb, &'a [u8]),
+    Catalog,
+}
 
 impl Placement {
     /// Whether the sender of a command or query for `shard` knows where its key belongs: one that
@@ -27,14 +43,12 @@ impl Placement {
         let wanted = match request {
             Request::Write(command) => self.of_command(command)?,
             Request::Operator(_) => ShardId(0),
-            // Each shard has a status, and its own part of an archive.
-            Request::Read(query) if query.body == QueryBody::Status || is_archive(query) => {
-                return Ok(());
-            }
+            Request::Read(query) if self.is_for_any_shard(query) => return Ok(()),
             Request::Read(query) => self.of_query(query)?,
         };
-        // Each shard restores its own part of an archive.
-        if wanted == shard || matches!(request, Request::Write(command) if is_restore(command)) {
+        // Each shard restores its own part of an archive, and deletes its own keys of a prefix.
+        let is_for_any = |command| is_restore(command) || deleted_prefix(command, self.0).is_some();
+        if wanted == shard || matches!(request, Request::Write(command) if is_for_any(command)) {
             return Ok(());
         }
         let shards = self.0;
@@ -42,121 +56,172 @@ impl Placement {
         Err(Failure::new(FailureKind::Invalid, why))
     }
 
-    /// Why no one shard can carry a command out, if none can.
-    fn misplaced(&self, command: &KvCommand<'_>) -> Option<String> {
-        let tree = command.verb == KvVerb::DeleteTree;
-        (self.0 > 1 && tree && !has_full_segment(command.key)).then(|| {
-            "a recursive delete of a prefix without a full first segment spans shards".to_owned()
-        })
+    /// Each shard has a status, and its own part of an archive and of a listing.
+    fn is_for_any_shard(&self, query: &Query) -> bool {
+        match &query.body {
+            QueryBody::Status => true,
+            QueryBody::Record(it) => RecordQuery::decode(it) == Ok(RecordQuery::Archive),
+            body => prefix_of(body, self.0).is_some(),
+        }
     }
 
     /// The shard that a command's key belongs to.
     pub(crate) fn of_command(&self, command: &[u8]) -> Result<ShardId, Failure> {
-        match Command::decode(command) {
-            Ok(Command::Kv(kv)) => match self.misplaced(&kv) {
-                Some(why) => Err(Failure::new(FailureKind::SpansShards, why)),
-                None => Ok(shard_of(kv.key, self.0)),
-            },
-            Ok(Command::Txn(ops)) => self.of_txn(&ops),
-            Ok(Command::Record(record))
-                if matches!(record.kind, RecordKind::Session | RecordKind::Txn) && self.0 > 1 =>
-            {
+        let malformed =
+            |error: wire::WireError| Failure::new(FailureKind::Internal, error.to_string());
+        match Command::decode(command).map_err(malformed)? {
+            Command::Kv(kv) => Ok(shard_of(kv.key, self.0)),
+            _ if self.0 == 1 => Ok(ShardId(0)),
+            Command::Txn(ops) => self.of_txn(ops.iter().map(|op| Operand::Key(op.verb, op.key))),
+            Command::Record(record) if record.kind == RecordKind::Txn => {
+                match RecordOp::decode(&record).map_err(malformed)? {
+                    RecordOp::Txn(txn) => self.of_mixed_txn(&txn),
+                    _ => Ok(ShardId(0)),
+                }
+            }
+            Command::Record(record) if record.kind == RecordKind::Session => {
                 let why = format!(
-                    "sessions and transactions on the catalog span shards, which a cluster of {} shards does not support",
+                    "sessions span shards, which a cluster of {} shards does not support",
                     self.0
                 );
                 Err(Failure::new(FailureKind::SpansShards, why))
             }
-            Ok(_) => Ok(ShardId(0)),
-            Err(error) => Err(Failure::new(FailureKind::Internal, error.to_string())),
+            _ => Ok(ShardId(0)),
         }
+    }
+
+    fn of_mixed_txn(&self, txn: &MixedTxn) -> Result<ShardId, Failure> {
+        self.of_txn(txn.ops.iter().map(|op| match op {
+            MixedOp::Kv(op) => Operand::Key(op.verb, &op.key),
+            _ => Operand::Catalog,
+        }))
     }
 
     /// The shard that all operations of a transaction lie in.
-    fn of_txn(&self, ops: &TxnOps<'_>) -> Result<ShardId, Failure> {
-        let shards = self.0;
-        let mut found = None;
-        for op in ops.iter() {
-            let prefix = matches!(op.verb, TxnVerb::Kv(KvVerb::DeleteTree) | TxnVerb::GetTree);
-            let spans = prefix && shards > 1 && !has_full_segment(op.key);
-            let shard = shard_of(op.key, shards);
-            if spans || found.is_some_and(|found| found != shard) {
-                let why = format!(
-                    "a transaction whose keys lie in more than one shard is not supported (this cluster has {shards})"
-                );
-                return Err(Failure::new(FailureKind::SpansShards, why));
+    fn of_txn<'a>(&self, operands: impl Iterator<Item = Operand<'a>>) -> Result<ShardId, Failure> {
+        let refusal = |cause: String| {
+            let why = format!(
+                "the transaction involves more than one shard, and nothing was applied: {cause}"
+            );
+            Err(Failure::new(FailureKind::SpansShards, why))
+        };
+        let mut first = None;
+        for operand in operands {
+            let shard = match operand {
+                Operand::Key(TxnVerb::Kv(KvVerb::DeleteTree) | TxnVerb::GetTree, prefix)
+                    if spans_shards(prefix, self.0) =>
+                {
+                    return refusal(incomplete(prefix));
+                }
+                Operand::Key(_, key) => shard_of(key, self.0),
+                Operand::Catalog => ShardId(0),
+            };
+            let (first, its_shard) = *first.get_or_insert((operand, shard));
+            if shard != its_shard {
+                let (first, other) = (first.name(), operand.name());
+                return refusal(format!(
+                    "{first} is in shard {its_shard} and {other} in shard {shard}; split the transaction, or use keys \
+                     of one shard"
+                ));
             }
-            found = Some(shard);
         }
-        Ok(found.unwrap_or_default())
+        Ok(first.map_or(ShardId(0), |(_, shard)| shard))
     }
 
-    /// The shard that can answer a query alone.
+    /// The shard that can answer a query alone. A listing that spans shards has none, and is not passed here.
     pub(crate) fn of_query(&self, query: &Query) -> Result<ShardId, Failure> {
         if self.0 == 1 {
             return Ok(ShardId(0));
         }
-        let spans = |what: &str| {
-            Err(Failure::new(
-                FailureKind::SpansShards,
-                format!(
-                    "{what} spans shards, which a cluster of {} shards does not support",
-                    self.0
-                ),
-            ))
-        };
+        let refusal = |why| Err(Failure::new(FailureKind::SpansShards, why));
         match &query.body {
             QueryBody::KvGet { key } => Ok(shard_of(key, self.0)),
-            _ if is_archive(query) => spans("a single query for an archive"),
-            // Records live in the system shard.
-            QueryBody::Status | QueryBody::Record(_) => Ok(ShardId(0)),
-            QueryBody::Txn(command) => self.of_command(command),
-            QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {
-                match has_full_segment(prefix) {
-                    true => Ok(shard_of(prefix, self.0)),
-                    false => spans("a listing of a prefix without a full first segment"),
+            QueryBody::Status => Ok(ShardId(0)),
+            QueryBody::Record(question) => match RecordQuery::decode(question) {
+                Ok(RecordQuery::Archive) => {
+                    refusal("a single query for an archive spans shards".to_owned())
                 }
-            }
-            QueryBody::KvWatch { prefix, .. } => match has_full_segment(prefix) {
-                true => Ok(shard_of(prefix, self.0)),
-                false => spans("a watch of a prefix without a full first segment"),
+                Ok(RecordQuery::Txn(txn)) => self.of_mixed_txn(&txn),
+                _ => Ok(ShardId(0)),
             },
+            QueryBody::Txn(command) => self.of_command(command),
+            QueryBody::KvWatch { prefix, .. } if spans_shards(prefix, self.0) => refusal(format!(
+                "a watch cannot span shards: {}, or use a blocking query",
+                incomplete(prefix)
+            )),
+            QueryBody::KvList { prefix, .. }
+            | QueryBody::KvKeys { prefix, .. }
+            | QueryBody::KvWatch { prefix, .. } => Ok(shard_of(prefix, self.0)),
         }
     }
+}
+
+impl Operand<'_> {
+    fn name(self) -> String {
+        match self {
+            Self::Key(_, key) => format!("key {}", quoted(key)),
+            Self::Catalog => "the catalog".to_owned(),
+        }
+    }
+}
+
+fn incomplete(prefix: &[u8]) -> String {
+    format!(
+        "prefix {} has no complete first segment; give one that ends with \"/\"",
+        quoted(prefix)
+    )
+}
+
+fn quoted(key: &[u8]) -> String {
+    let shown = &key[..key.len().min(QUOTED_BYTES_MAX)];
+    let rest = if shown.len() < key.len() { "..." } else { "" };
+    format!("{:?}{rest}", String::from_utf8_lossy(shown))
 }
 
 fn is_restore(command: &[u8]) -> bool {
     matches!(Command::decode(command), Ok(Command::Record(it)) if it.kind == RecordKind::Restore)
 }
 
-fn is_archive(query: &Query) -> bool {
-    matches!(&query.body, QueryBody::Record(it) if RecordQuery::decode(it) == Ok(RecordQuery::Archive))
-}
-
-/// Whether every key with this prefix lies in one shard: its first segment is complete.
-pub fn has_full_segment(prefix: &[u8]) -> bool {
-    let start = prefix
-        .iter()
-        .position(|byte| *byte != b'/')
-        .unwrap_or(prefix.len());
-    prefix[start..].contains(&b'/')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const SET: TxnVerb = TxnVerb::Kv(KvVerb::Set);
+
+    fn placed(operands: &[Operand<'_>]) -> Result<u16, String> {
+        let placed = Placement(4).of_txn(operands.iter().copied());
+        placed
+            .map(|shard| shard.0)
+            .map_err(|failure| failure.message)
+    }
+
     #[test]
-    fn a_prefix_lies_in_one_shard_only_when_its_first_segment_is_complete() {
-        for (prefix, full) in [
-            ("", false),
-            ("a", false),
-            ("a/", true),
-            ("/a", false),
-            ("//a/b", true),
-            ("/", false),
+    fn a_transaction_goes_to_the_shard_of_all_its_operands() {
+        let (a, config) = (Operand::Key(SET, b"a"), Operand::Key(SET, b"config/x"));
+        assert_eq!(placed(&[]), Ok(0));
+        assert_eq!(placed(&[a, Operand::Key(TxnVerb::GetTree, b"/a/")]), Ok(3));
+        assert_eq!(placed(&[Operand::Catalog, config]), Ok(0));
+        let long = format!("a/{}", "x".repeat(QUOTED_BYTES_MAX));
+        for (operands, cause) in [
+            (
+                [a, config],
+                r#"key "a" is in shard 3 and key "config/x" in shard 0"#,
+            ),
+            (
+                [Operand::Catalog, a],
+                r#"the catalog is in shard 0 and key "a" in shard 3"#,
+            ),
+            (
+                [a, Operand::Key(TxnVerb::GetTree, b"a")],
+                r#"prefix "a" has no complete"#,
+            ),
+            (
+                [config, Operand::Key(SET, long.as_bytes())],
+                r#"xx"... in shard 3"#,
+            ),
         ] {
-            assert_eq!(has_full_segment(prefix.as_bytes()), full, "{prefix:?}");
+            let why = placed(&operands).unwrap_err();
+            assert!(why.contains(cause), "{why}");
         }
     }
 }

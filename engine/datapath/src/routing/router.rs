@@ -27,7 +27,7 @@ use curia_membership::{
     clients::{ClientNodes, Standing},
     operator::Operation,
 };
-use curia_query::acl::Resolved;
+use curia_query::{acl::Resolved, spanning::prefix_of};
 use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},
@@ -40,7 +40,9 @@ use wire::{
     ShardId, shard_of,
 };
 
-use super::{agent_rpc::AgentRpc, placement::Placement, upstream::Upstream};
+use super::{
+    agent_rpc::AgentRpc, placement::Placement, spanning::deleted_prefix, upstream::Upstream,
+};
 use crate::{
     driver::{client_agents::ClientAgents, event_loop::EventLoop},
     reply::{
@@ -204,8 +206,14 @@ impl Router {
         self.0.shards.get().max(1)
     }
 
+    /// Whether a command is a recursive delete that needs all shards, or may need them while the cluster is unknown.
+    #[inline]
+    pub(super) fn is_spanning_delete(&self, command: &[u8]) -> bool {
+        self.0.shards.get() != 1 && deleted_prefix(command, 2).is_some()
+    }
+
     /// Waits until the cluster is known.
-    async fn placed(&self) -> Result<(), Failure> {
+    pub(super) async fn placed(&self) -> Result<(), Failure> {
         if self.0.shards.get() != 0 {
             return Ok(());
         }
@@ -394,6 +402,9 @@ impl Gateway for Router {
     type Rows = Rows;
 
     async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
+        if self.is_spanning_delete(&command) {
+            return self.delete_prefix(command).await;
+        }
         match self.carry_out(shard, command).await? {
             WriteResult::Written(written) => Ok(written),
             WriteResult::Txn(..) | WriteResult::Document(..) => Err(garbled()),
@@ -437,6 +448,9 @@ impl Gateway for Router {
             return Box::pin(upstream.read(query)).await;
         }
         self.placed().await?;
+        if prefix_of(&query.body, self.shards()).is_some() {
+            return self.list_all_shards(query).await;
+        }
         let shard = self.placement().of_query(&query)?;
         self.hold_read(shard, query).await
     }
@@ -531,6 +545,10 @@ impl Gateway for Router {
             shards: self.shards(),
             ..self.0.info.clone()
         }
+    }
+
+    fn shard_status(&self, shard: ShardId) -> ClusterStatus {
+        self.0.event_loop.status_cache.status(shard)
     }
 
     async fn reload(&self) -> Result<(), String> {

@@ -131,7 +131,7 @@ impl NativeAuthorizer {
                 principal.must(Resource::Operator, b"", Access::Write)?;
             }
         }
-        let mut written = self.router.carry_out(shard, command).await?;
+        let mut written = self.router.write_for_client(shard, command).await?;
         let hidden = match &mut written {
             WriteResult::Txn(_, result) => auth::see_rows(&principal, result),
             WriteResult::Document(_, json) => {
@@ -167,7 +167,7 @@ impl NativeAuthorizer {
                 body,
                 ..query
             };
-            self.router.hold_read(shard, query)
+            self.router.read_for_client(shard, query)
         };
         let mut answer = ask(query.wait, asked.body.clone()).await?;
         if query.waits() {
@@ -184,7 +184,15 @@ impl NativeAuthorizer {
         {
             answer.body = AnswerBody::Document(Bytes::from_static(b"[]").into());
         }
-        let read = |body| ask(Wait::default(), body);
+        // A folder of a listing across shards can be in another shard than the frame's.
+        let read = |body| {
+            let wait = Wait::default();
+            self.router.read(Query {
+                wait,
+                body,
+                ..query
+            })
+        };
         self.show(&principal, asked.shown, answer, read, sink)
             .await?;
         Ok(None)

@@ -242,6 +242,13 @@ impl Dispatcher {
                 }
             }
         }
+        if is_client && router.is_spanning(&request) {
+            let (router, request) = (router.clone(), detached(request));
+            spawn(waiting, async move {
+                router.relay_spanning(shard, request, &sink).await
+            });
+            return Ok(());
+        }
         let here = router.leads_here(shard);
         let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
         if (here || stale || frame.flags & FLAG_NO_FORWARD != 0) && !is_for_router(&request) {

@@ -132,6 +132,7 @@ mutants! {
     TxnNotUndone: "linearizable", "A transaction that fails is not undone.";
     RestoreKeepsKeys: "a restore is complete", "A restore leaves the keys behind the archive's last one.";
     RestoreFreesLocks: "lock-delay", "A restore takes a lock from a session that continues, without its lock-delay.";
+    ReapLowersPart: "indexes never fall", "A part of a sum falls at a reap.";
     TombstoneNotWritten: "indexes never fall", "A deletion leaves no tombstone.";
 }
 

@@ -11,7 +11,8 @@ use curia_membership::operator::Operation;
 use curia_syntax::go_compat::{parse_uint, quote};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
-use serde_json::Value;
+use serde_json::{Value, json};
+use wire::ShardId;
 
 use super::agent::info::document;
 use crate::{error::HttpError, handler::context::Context, request::params::Params};
@@ -43,7 +44,20 @@ pub(crate) async fn answer<G: Gateway>(
     activity["LastIndex"] = status.last.0.0.into();
     activity["CommitIndex"] = status.commit.0.into();
     activity["AppliedIndex"] = status.applied.0.into();
+    let shards = 0..context.gateway.info().shards.max(1);
+    activity["Shards"] = shards.map(|it| shard(&context.gateway, it)).collect();
     Ok(document(&activity, context.style(params.pretty)))
+}
+
+fn shard<G: Gateway>(gateway: &G, shard: u16) -> Value {
+    let status = gateway.shard_status(ShardId(shard));
+    let leader = status.members.iter().find(|member| member.leader);
+    json!({
+        "Shard": shard,
+        "Leader": leader.map_or("", |member| &*member.name),
+        "Term": status.term.0,
+        "CommitIndex": status.commit.0,
+    })
 }
 
 async fn of_leader<G: Gateway>(gateway: &G, after_s: u64) -> Option<Value> {

@@ -148,23 +148,6 @@ impl<G: Gateway> Context<G> {
         }
     }
 
-    /// A prefix names keys of one shard only if it contains a whole first segment.
-    pub(crate) fn within_one_shard(&self, prefix: &[u8]) -> Result<(), HttpError> {
-        let first = prefix
-            .iter()
-            .position(|b| *b != b'/')
-            .unwrap_or(prefix.len());
-        // Asked anew: when this service was made the cluster was not known.
-        let shards = self.gateway.info().shards;
-        if shards <= 1 || prefix[first..].contains(&b'/') {
-            return Ok(());
-        }
-        Err(HttpError::bad(format!(
-            "Recursive delete spans shards: with {shards} shards the prefix must contain a whole \
-             first segment, such as \"app/\""
-        )))
-    }
-
     pub(crate) fn metrics(&self) -> Vec<(&'static str, f64)> {
         let load = &self.load;
         vec![

@@ -625,22 +625,3 @@ fn every_failure_of_the_cluster_has_its_status() {
         }
     }
 }
-
-#[test]
-fn what_spans_shards_is_refused_by_name() {
-    let server = Server::with(Default::default(), |state| state.info.shards = 4);
-    for target in ["/v1/kv/?recurse", "/v1/kv/app?recurse"] {
-        assert_eq!(
-            server.delete(target).outcome(),
-            (
-                400,
-                "Recursive delete spans shards: with 4 shards the prefix must contain a whole first \
-                 segment, such as \"app/\""
-            )
-        );
-    }
-    assert_eq!(
-        server.delete("/v1/kv/app/?recurse").outcome(),
-        (200, "true")
-    );
-}

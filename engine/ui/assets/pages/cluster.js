@@ -1,4 +1,4 @@
-// The Cluster page: the leader, the servers and their lag, and the plots.
+// The Cluster page: the leader, the servers and their lag, the shards, and the plots.
 //
 // Health and lag are the leader's knowledge. Without a leader, the page shows what the answering server knows.
 
@@ -12,7 +12,7 @@ import { badge, heading, icon, isDenied, link, mono, muted, readNotice, table } 
 
 /** @import { Reply } from "../api.js" */
 /** @import { Child } from "../dom.js" */
-/** @import { Activity, AutopilotServer, AutopilotState, Point, RaftServer } from "../types.js" */
+/** @import { Activity, AutopilotServer, AutopilotState, Point, RaftServer, Shard } from "../types.js" */
 /** @import { Column, Page, Tone } from "../widgets.js" */
 
 /**
@@ -26,6 +26,7 @@ import { badge, heading, icon, isDenied, link, mono, muted, readNotice, table } 
  */
 
 /** @typedef {{servers: Server[], state?: AutopilotState}} Members */
+/** @typedef {{node: string, timeMs: number, shards: Shard[]}} Sample the shards as one server saw them */
 
 const INTERVAL_MS = 1000;
 /** The wait for a leader that may have failed a moment ago. */
@@ -38,11 +39,13 @@ const LEADER_TIMEOUT_MS = 2000;
 export function clusterPage(end) {
   const plots = createPlots();
   const [notices, source] = [h("div", { class: "stack" }), muted()];
-  const [tiles, servers] = [h("div", { class: "tiles" }), h("div")];
+  const [tiles, servers, shards] = [h("div", { class: "tiles" }), h("div"), h("div", { hidden: true })];
   const plotRow = h("div", { class: "plots" }, plots.map((plot) => plot.element));
-  const body = h("div", { class: "stack", hidden: true }, tiles, plotRow, servers);
+  const body = h("div", { class: "stack", hidden: true }, tiles, plotRow, servers, shards);
   /** @type {Point[]} */
   let points = [];
+  /** @type {Sample | undefined} */
+  let previous;
 
   /** @param {AbortSignal} signal */
   const step = async (signal) => {
@@ -52,6 +55,7 @@ export function clusterPage(end) {
     /** @type {Reply<Activity>} */
     const { data: activity } = await request("operator/raft/activity", { query, signal });
     if (!activity) throw new Error("/v1/operator/raft/activity returned no document");
+    const sample = { node: activity.Node, timeMs: performance.now(), shards: activity.Shards ?? [] };
     const members = await readMembers(activity, signal);
     const newest = activity.Points.at(-1)?.Time ?? 0;
     points = [...points, ...activity.Points].filter(({ Time }) => Time >= newest - SPAN_S_MAX);
@@ -61,6 +65,9 @@ export function clusterPage(end) {
     patch(source, `Answered by ${activity.Node} · plots measured on ${activity.MeasuredOn}`);
     patch(tiles, overview(activity, members));
     patch(servers, serverTable(members.servers));
+    shards.hidden = sample.shards.length < 2;
+    if (!shards.hidden) patch(shards, shardTable(sample, previous));
+    previous = sample;
     for (const plot of plots) plot.show(points);
     return INTERVAL_MS - (performance.now() - begun);
   };
@@ -197,4 +204,29 @@ function serverTable(servers) {
     { title: "Lag (entries)", class: "number", cell: lag },
   ];
   return table(columns, servers.toSorted((a, b) => byName(a.name, b.name)), ({ id }) => id);
+}
+
+/**
+ * @param {Sample} sample
+ * @param {Sample} [previous]
+ */
+function shardTable(sample, previous) {
+  /** @type {(shard: Shard) => Child} */
+  const rate = ({ Shard, CommitIndex }) => {
+    const before = previous?.node === sample.node && previous.shards[Shard];
+    if (!before) return muted("–");
+    const commits = Math.max(0, Number(BigInt(CommitIndex) - BigInt(before.CommitIndex)));
+    return compact(Math.round((1000 * commits) / (sample.timeMs - previous.timeMs)));
+  };
+  /** @type {(shard: Shard) => Child} */
+  const leader = ({ Leader }) => (Leader ? link(href("nodes", Leader), Leader) : badge("bad", "No leader"));
+  /** @type {Column<Shard>[]} */
+  const columns = [
+    { title: "Shard", class: "name", cell: ({ Shard }) => String(Shard) },
+    { title: "Leader", cell: leader },
+    { title: "Term", class: "number wide", cell: ({ Term }) => integer(Term) },
+    { title: "Commit index", class: "number wide", cell: ({ CommitIndex }) => integer(CommitIndex) },
+    { title: "Commits per second", class: "number", cell: rate },
+  ];
+  return table(columns, sample.shards, ({ Shard }) => String(Shard));
 }

@@ -403,9 +403,6 @@ async fn delete<G: Gateway>(
         _ => KvVerb::Delete,
     };
     auth::must_change(principal, verb, key)?;
-    if verb == KvVerb::DeleteTree {
-        context.within_one_shard(key)?;
-    }
     write(
         context,
         params,

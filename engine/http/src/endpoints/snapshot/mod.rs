@@ -86,7 +86,7 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         .meta(meta))
 }
 
-/// The rows of every shard, each at an index of its own, and the headers for the greatest of those.
+/// The rows of every shard, each at an index of its own, and the headers with the sum of those.
 async fn read_shards<G: Gateway>(
     gateway: &G,
     shards: u16,
@@ -111,8 +111,12 @@ async fn read_shards<G: Gateway>(
         };
         rows.push(text);
     }
-    let newest = metas.into_iter().max_by_key(|meta| meta.index);
-    Ok((newest.expect("a cluster has a shard"), rows))
+    let all = metas.into_iter().reduce(|a, b| reply::Meta {
+        index: a.index + b.index,
+        known_leader: a.known_leader && b.known_leader,
+        last_contact_ms: a.last_contact_ms.max(b.last_contact_ms),
+    });
+    Ok((all.expect("a cluster has a shard"), rows))
 }
 
 fn about(status: &ClusterStatus, index: u64, made_ns: u64) -> Meta {

@@ -303,7 +303,9 @@ impl Spool {
             shards.push(rows.take(bytes));
         }
         Ok(Staged {
-            last_index: converted.last_index.max(meta.index),
+            last_index: converted
+                .last_index
+                .max(meta.index.div_ceil(target.shards.max(1).into())),
             meta,
             notes: converted.records.notes,
             sessions: converted.sessions,
@@ -346,7 +348,7 @@ pub struct Staged {
     pub notes: Vec<String>,
     /// Its sessions that the restore may end.
     pub sessions: GossipSessions,
-    /// The greatest index in it.
+    /// The index that each shard must exceed after the restore.
     pub last_index: u64,
     /// Length of its converted records.
     pub records_bytes: u64,

@@ -1,0 +1,268 @@
+//! Carries out listings and recursive deletes of a prefix that spans shards, by one request to each shard.
+//!
+//! Only a client's request is split. A server that gets such a prefix from a peer answers for the named shard alone.
+
+use std::{
+    future::poll_fn,
+    task::Poll,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use curia_gateway::{Answer, AnswerBody, Written, key_stream::KeyStream};
+use curia_query::spanning::{Rounds, below_level, prefix_of, probe};
+use curia_shard::Request;
+use glommio::timer::sleep;
+use wire::{
+    Command, Failure, FailureKind, Index, KvVerb, Query, ReadMode, ReplyBody, ShardId, Wait,
+    spans_shards,
+};
+
+use super::router::Router;
+use crate::reply::{
+    forwarded::{ReplySink, WriteResult, garbled, plain, relay_answer},
+    rows::Rows,
+};
+
+/// How long a request waits for a new cluster's shards to raise their feature level.
+const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+const LEVEL_PAUSE: Duration = Duration::from_millis(100);
+
+/// The prefix of a recursive delete that needs all of `shards` shards; `None` for any other command.
+pub(super) fn deleted_prefix(command: &[u8], shards: u16) -> Option<&[u8]> {
+    match Command::decode(command) {
+        Ok(Command::Kv(kv)) if kv.verb == KvVerb::DeleteTree && spans_shards(kv.key, shards) => {
+            Some(kv.key)
+        }
+        _ => None,
+    }
+}
+
+impl Router {
+    /// Whether a client's request needs all shards.
+    pub(crate) fn is_spanning(&self, request: &Request) -> bool {
+        match (self.shards(), request) {
+            (1, _) | (_, Request::Operator(_)) => false,
+            (shards, Request::Read(query)) => prefix_of(&query.body, shards).is_some(),
+            (shards, Request::Write(command)) => deleted_prefix(command, shards).is_some(),
+        }
+    }
+
+    /// [`Self::relay`] for a request that [needs all shards](Self::is_spanning).
+    pub(crate) async fn relay_spanning(
+        &self,
+        shard: ShardId,
+        request: Request,
+        sink: &impl ReplySink,
+    ) {
+        let failure = match request {
+            Request::Read(query) => match self.read_for_client(shard, query).await {
+                Ok(answer) => return relay_answer(answer, sink).await,
+                Err(failure) => failure,
+            },
+            Request::Write(command) => match self.write_for_client(shard, command).await {
+                Ok(result) => {
+                    sink.reply(result.into_wire()).await;
+                    return;
+                }
+                Err(failure) => failure,
+            },
+            Request::Operator(_) => unreachable!("only servers send operations"),
+        };
+        sink.reply(plain(Index(0), ReplyBody::Failed(failure)))
+            .await;
+    }
+
+    /// Reads from `shard`, or from all shards if the query needs them.
+    pub(crate) async fn read_for_client(
+        &self,
+        shard: ShardId,
+        query: Query,
+    ) -> Result<Answer<Rows>, Failure> {
+        match prefix_of(&query.body, self.shards()) {
+            Some(_) => self.list_all_shards(query).await,
+            None => self.hold_read(shard, query).await,
+        }
+    }
+
+    /// Writes to `shard`, or to all shards if the command needs them.
+    pub(crate) async fn write_for_client(
+        &self,
+        shard: ShardId,
+        command: Bytes,
+    ) -> Result<WriteResult, Failure> {
+        if self.is_spanning_delete(&command) {
+            return Ok(WriteResult::Written(self.delete_prefix(command).await?));
+        }
+        self.carry_out(shard, command).await
+    }
+
+    /// Carries out a command that [`Self::is_spanning_delete`]. In a box, so that other writes keep no room for it.
+    pub(super) fn delete_prefix(
+        &self,
+        command: Bytes,
+    ) -> impl Future<Output = Result<Written, Failure>> {
+        Box::pin(async move {
+            self.placed().await?;
+            if let Some(prefix) = deleted_prefix(&command, self.shards()) {
+                let prefix = Bytes::copy_from_slice(prefix);
+                return self.delete_in_all_shards(prefix, command).await;
+            }
+            match self.carry_out(ShardId(0), command).await? {
+                WriteResult::Written(written) => Ok(written),
+                _ => Err(garbled()),
+            }
+        })
+    }
+
+    /// Answers a listing from all shards. In a box, so that other reads keep no room for it.
+    pub(super) fn list_all_shards(
+        &self,
+        query: Query,
+    ) -> impl Future<Output = Result<Answer<Rows>, Failure>> {
+        Box::pin(async move {
+            if query.min_index != Index(0) {
+                let why = "a listing that spans shards takes no minimum index, because each shard has its own; \
+                           read in mode `default` or `consistent`";
+                return Err(Failure::new(FailureKind::Invalid, why));
+            }
+            let begun = Instant::now();
+            let elapsed_ms = || begun.elapsed().as_millis() as u64;
+            let mut rounds = Rounds::new(query);
+            loop {
+                let reads = (0..self.shards())
+                    .map(|shard| self.read_part(shard, rounds.query(shard, elapsed_ms())));
+                if rounds.is_waiting() {
+                    finish(reads, |_| true)
+                        .await
+                        .into_iter()
+                        .try_for_each(|it| it.map(drop))?;
+                    rounds.woken();
+                    continue;
+                }
+                let answers = all_ok(reads).await?;
+                let parts = answers.iter().map(|answer| answer.index).collect();
+                if let Some(index) = rounds.answered(parts, elapsed_ms()) {
+                    return merged(index, answers, rounds.limit());
+                }
+            }
+        })
+    }
+
+    async fn read_part(&self, shard: u16, query: Query) -> Result<Answer<Rows>, Failure> {
+        let until = Instant::now() + LEVEL_PATIENCE;
+        loop {
+            match self.hold_read(ShardId(shard), query.clone()).await {
+                // From a shard below the level, or from a leader of an earlier release.
+                Err(failure) if failure.kind == FailureKind::SpansShards => {}
+                result => return result,
+            }
+            if Instant::now() >= until {
+                return Err(below_level());
+            }
+            sleep(LEVEL_PAUSE).await;
+        }
+    }
+
+    /// The result has the greatest of the shards' indexes.
+    async fn delete_in_all_shards(
+        &self,
+        prefix: Bytes,
+        command: Bytes,
+    ) -> Result<Written, Failure> {
+        // Nothing is deleted unless every shard has a leader and the feature level.
+        let query = Query {
+            mode: ReadMode::Default,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: probe(prefix),
+        };
+        all_ok((0..self.shards()).map(|shard| self.read_part(shard, query.clone()))).await?;
+
+        // In a task, so that a client that disconnects does not stop the delete between two shards.
+        let router = self.clone();
+        let deletes = glommio::spawn_local(async move {
+            let shards = (0..router.shards()).map(ShardId);
+            let deletes = shards.map(|shard| router.carry_out(shard, command.clone()));
+            finish(deletes, |_| false).await
+        });
+        let results = deletes.detach().await;
+        let results = results.ok_or_else(|| partly_deleted("this server is shutting down"))?;
+        let mut index = Index(0);
+        for (shard, result) in results.into_iter().enumerate() {
+            match result {
+                Ok(WriteResult::Written(written)) => index = index.max(written.index),
+                Ok(_) => return Err(garbled()),
+                Err(failure) => {
+                    return Err(partly_deleted(&format!(
+                        "shard {shard}: {}",
+                        failure.message
+                    )));
+                }
+            }
+        }
+        Ok(Written { ok: true, index })
+    }
+}
+
+fn partly_deleted(cause: &str) -> Failure {
+    let why = format!("the recursive delete may be done in only some shards ({cause}); repeat it");
+    Failure::new(FailureKind::OutcomeUnknown, why)
+}
+
+/// One answer from those of all shards. It is as stale as the stalest of them.
+fn merged(index: Index, answers: Vec<Answer<Rows>>, limit: u64) -> Result<Answer<Rows>, Failure> {
+    let (mut known_leader, mut last_contact_ms) = (true, 0);
+    let (mut rows, mut names) = (Vec::new(), Vec::new());
+    for answer in answers {
+        known_leader &= answer.known_leader;
+        last_contact_ms = answer.last_contact_ms.max(last_contact_ms);
+        match answer.body {
+            AnswerBody::Rows(part) if names.is_empty() => rows.push(part),
+            AnswerBody::Keys(part) if rows.is_empty() => names.push(part),
+            _ => return Err(garbled()),
+        }
+    }
+    let body = match rows.is_empty() {
+        true => AnswerBody::Keys(KeyStream::merged(names, limit)),
+        false => AnswerBody::Rows(Rows::merged(rows, limit)),
+    };
+    Ok(Answer {
+        index,
+        known_leader,
+        last_contact_ms,
+        body,
+    })
+}
+
+/// The results of concurrent requests in their order, or the first failure.
+async fn all_ok<T>(
+    requests: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>,
+) -> Result<Vec<T>, Failure> {
+    finish(requests, Result::is_err).await.into_iter().collect()
+}
+
+/// Runs requests concurrently until all have a result, or one `is_decisive`; the others are then cancelled. Returns the
+/// results that there are, in the order of the requests.
+async fn finish<F: Future>(
+    requests: impl Iterator<Item = F>,
+    is_decisive: impl Fn(&F::Output) -> bool,
+) -> Vec<F::Output> {
+    let mut requests: Vec<_> = requests.map(|it| (Box::pin(it), None)).collect();
+    poll_fn(|cx| {
+        let mut all = Poll::Ready(());
+        for (request, result) in requests.iter_mut().filter(|(_, result)| result.is_none()) {
+            match request.as_mut().poll(cx) {
+                Poll::Ready(output) => {
+                    if is_decisive(result.insert(output)) {
+                        return Poll::Ready(());
+                    }
+                }
+                Poll::Pending => all = Poll::Pending,
+            }
+        }
+        all
+    })
+    .await;
+    requests.into_iter().filter_map(|it| it.1).collect()
+}

@@ -1,0 +1,145 @@
+//! A shard's part of the `X-Consul-Index` of a prefix that spans shards.
+//!
+//! That index is the sum of one part for each shard. Consul's index of a listing cannot be a part. It falls when
+//! tombstones are reaped, which would hide a change in another shard. And for an empty result it is the table's
+//! index, so a blocking query would never wait on a busy cluster.
+//!
+//! A part is the greatest index of the rows and tombstones under the prefix, the last restore, and the *floor*: a row
+//! of the system metadata, which rises whenever tombstones are removed from under such a prefix.
+//!
+//! Invariant: from [`LEVEL`] on, a part never falls, and rises with every change under its prefix.
+
+use curia_state::{Store, Tables, Txn, records::SystemMetadata, schema::SystemMetadatas};
+use wire::Index;
+
+/// The feature level from which the floor is kept.
+pub const LEVEL: u32 = 4;
+
+/// System metadata key of the floor, which is the row's modify index.
+const FLOOR: &str = "prefix-floor";
+/// Primary key of [`FLOOR`].
+const FLOOR_KEY: &[u8] = b"prefix-floor\0";
+
+/// This shard's part for a prefix without a complete first segment; at least 1.
+pub fn index(store: &Store, prefix: &[u8]) -> Index {
+    let tables = store.tables();
+    let rows = tables.kvs.view().max_stamp(prefix);
+    let tombstones = tables.tombstones.view().max_stamp(prefix);
+    Index(rows.max(tombstones).max(floor(tables)).max(1)).max(store.switch_index())
+}
+
+fn floor(tables: &Tables) -> u64 {
+    let row = tables.system_metadata.get(FLOOR_KEY);
+    row.map_or(0, |row| row.modify_index)
+}
+
+/// Keeps every part at `index` or above.
+pub(crate) fn raise_floor(txn: &mut Txn<'_>, index: Index) {
+    if txn.feature_level() < LEVEL || index.0 <= floor(txn.tables()) {
+        return;
+    }
+    let row = SystemMetadata {
+        key: FLOOR.to_owned(),
+        value: String::new(),
+        create_index: index.0,
+        modify_index: index.0,
+    };
+    txn.put_record::<SystemMetadatas, _>(row)
+        .expect("a short row that no index refuses");
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use proptest::prelude::*;
+    use wire::{Command, KvCommand, KvVerb, Term};
+
+    use super::*;
+    use crate::{Fsm, level, records::RecordOp, tombstones::Reap};
+
+    const KEYS: [&str; 8] = ["", "/", "/a", "a", "a/", "a/x", "ab/x", "b/x"];
+    const PREFIXES: [&str; 6] = ["", "/", "a", "ab", "b", "c"];
+
+    fn apply(fsm: &mut Fsm, command: Bytes) -> Index {
+        let index = Index(fsm.applied().0.0 + 1);
+        fsm.apply_run(&[(index, Term(1), command)], &mut Vec::new())
+            .unwrap();
+        index
+    }
+
+    fn kv(verb: KvVerb, key: &str, flags: u64) -> Bytes {
+        let command = KvCommand {
+            verb,
+            key: key.as_bytes(),
+            value: b"",
+            flags,
+            index: 0,
+            session: b"",
+        };
+        Command::Kv(command).encode()
+    }
+
+    fn reap(index: u64) -> Bytes {
+        let (start_after, up_to) = (Vec::new(), vec![0xff]);
+        RecordOp::Tombstone(Reap {
+            index,
+            start_after,
+            up_to,
+        })
+        .encode()
+    }
+
+    fn read(fsm: &Fsm, prefix: &str) -> (Index, Vec<curia_state::KvRow>) {
+        let mut rows = Vec::new();
+        let mut list = fsm.store().kv_list(prefix.as_bytes(), b"", 0);
+        list.next_rows(usize::MAX, usize::MAX, &mut rows);
+        (index(fsm.store(), prefix.as_bytes()), rows)
+    }
+
+    proptest! {
+        #[test]
+        fn a_part_never_falls_and_rises_with_every_change(
+            steps in prop::collection::vec((0..5u8, 0..KEYS.len(), 0..40u64), 1..40),
+        ) {
+            let mut fsm = Fsm::new();
+            apply(&mut fsm, level::raise(LEVEL));
+            for (kind, key, number) in steps {
+                let before = PREFIXES.map(|prefix| read(&fsm, prefix));
+                let applied = apply(&mut fsm, match kind {
+                    // Only a recursive delete takes the empty key.
+                    0..=2 if KEYS[key].is_empty() => continue,
+                    0 | 1 => kv(KvVerb::Set, KEYS[key], number),
+                    2 => kv(KvVerb::Delete, KEYS[key], 0),
+                    3 => kv(KvVerb::DeleteTree, KEYS[key], 0),
+                    _ => reap(number),
+                });
+                for (prefix, (earlier, earlier_rows)) in PREFIXES.iter().zip(before) {
+                    let (part, rows) = read(&fsm, prefix);
+                    prop_assert!(earlier <= part && part <= applied, "{prefix:?}");
+                    prop_assert!(rows == earlier_rows || part == applied, "{prefix:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn changes_elsewhere_leave_the_part_of_an_empty_prefix_alone() {
+        let mut fsm = Fsm::new();
+        apply(&mut fsm, level::raise(LEVEL));
+        for verb in [KvVerb::Set, KvVerb::Delete, KvVerb::Set, KvVerb::DeleteTree] {
+            apply(&mut fsm, kv(verb, "a/x", 0));
+            assert_eq!(read(&fsm, "c").0, Index(1));
+        }
+    }
+
+    #[test]
+    fn no_floor_is_stored_below_the_level() {
+        let mut fsm = Fsm::new();
+        apply(&mut fsm, level::raise(LEVEL - 1));
+        for command in [kv(KvVerb::Set, "a", 0), kv(KvVerb::DeleteTree, "a", 0)] {
+            apply(&mut fsm, command);
+        }
+        apply(&mut fsm, reap(100));
+        assert_eq!(floor(fsm.store().tables()), 0);
+    }
+}
