@@ -34,14 +34,14 @@ fn fill(server: &Server) {
     }
 }
 
-/// A client that asks for everything, and may then read nothing.
+/// A client that asks for everything, and may then read nothing. It sends a blocking query, which a follower forwards.
 fn ask(address: SocketAddr) -> TcpStream {
     let mut client = TcpStream::connect(address).expect("the HTTP port accepts");
     let patience = Some(Duration::from_secs(60));
     client.set_read_timeout(patience).expect("a timeout");
     // 1.0, so that the body needs no decoding: it ends with the connection.
     client
-        .write_all(b"GET /v1/kv/list/?recurse HTTP/1.0\r\n\r\n")
+        .write_all(b"GET /v1/kv/list/?recurse&index=1 HTTP/1.0\r\n\r\n")
         .expect("a request can be sent");
     client
 }
@@ -137,7 +137,8 @@ fn checks_of_any_number_are_listed(servers: [&Server; 2]) {
         assert!(answer.is_true(), "{} {}", answer.status, answer.text());
     }
     for server in servers {
-        for query in ["", "?filter=CheckID%3D%3Dlong", "?pretty"] {
+        // A follower forwards the blocking query.
+        for query in ["?index=1", "?filter=CheckID%3D%3Dlong", "?pretty"] {
             let path = format!("/v1/health/state/any{query}");
             let answer = server.http().get(&path).unwrap();
             assert_eq!(answer.status, 200, "{path}");

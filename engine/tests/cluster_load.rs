@@ -36,8 +36,9 @@ fn put_large(server: &Server, key: &str, byte: u8) {
     server.put_through_elections(&format!("/v1/kv/{key}"), &vec![byte; VALUE_BYTES]);
 }
 
+/// Asks by a blocking query, which a follower forwards.
 fn index_of_large(server: &Server) -> u64 {
-    let answer = server.http().get("/v1/kv/large?raw").unwrap();
+    let answer = server.http().get("/v1/kv/large?raw&index=1").unwrap();
     assert_eq!(answer.body.len(), VALUE_BYTES);
     answer.header("x-consul-index").parse().unwrap()
 }

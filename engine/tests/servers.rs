@@ -31,6 +31,7 @@ mod cluster_crowds;
 mod cluster_datacenters;
 mod cluster_disk;
 mod cluster_dns;
+mod cluster_follower_reads;
 mod cluster_histories;
 mod cluster_https;
 mod cluster_images;

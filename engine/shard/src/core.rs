@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use arrayvec::ArrayVec;
 use curia_consensus::TickFeeder;
 use curia_wal::{Log, LogStats, Progress};
-use wire::ShardId;
+use wire::{QueryBody, ShardId};
 
 use crate::{
-    event::{Effects, Event},
+    event::{Effects, Event, Request},
     scrub::{ScrubConfig, ScrubStats, Scrubber},
     shard::{Shard, Share},
     snapshots::Snapshots,
@@ -33,6 +34,9 @@ pub const FULL_PATIENCE_NS: u64 = 10_000_000_000;
 
 /// A disk counts as at most this large, bytes, so that no sum overflows.
 const USABLE_BYTES_MAX: u64 = 1 << 60;
+
+/// Events whose rows are prefetched together.
+const PREFETCH_EVENTS: usize = 16;
 
 /// One executor's shards and their log.
 pub struct Core {
@@ -109,8 +113,12 @@ impl Core {
         let now_ns = self.now_ns;
         self.room = LogRoom::of(&self.log);
         self.tick(now_ns, effects);
-        for event in events.drain(..) {
-            self.take(now_ns, event, effects);
+        let mut events = events.drain(..);
+        while events.len() > 0 {
+            self.prefetch(events.as_slice());
+            for event in events.by_ref().take(PREFETCH_EVENTS) {
+                self.take(now_ns, event, effects);
+            }
         }
         if self.is_full() {
             // An event may have brought the next segment.
@@ -133,6 +141,29 @@ impl Core {
             member.advance(now_ns, &mut self.log, effects);
         }
         self.log.take_ops(now_ns, &mut effects.log);
+    }
+
+    /// Prefetches the rows that the next events get from one shard, so that their cache misses overlap.
+    fn prefetch(&self, events: &[Event]) {
+        let mut keys = ArrayVec::<&[u8], PREFETCH_EVENTS>::new();
+        let mut first = None;
+        for event in events.iter().take(PREFETCH_EVENTS) {
+            if let Event::Request {
+                shard,
+                request: Request::Read(query),
+                ..
+            } = event
+                && let QueryBody::KvGet { key } = &query.body
+                && first.get_or_insert(*shard) == shard
+            {
+                keys.push(key);
+            }
+        }
+        if keys.len() > 1
+            && let Some(member) = first.and_then(|shard| self.members.get(&shard))
+        {
+            member.fsm().store().kv_prefetch(&keys);
+        }
     }
 
     /// Gives the shards the state of the disk for their reports, which they all send in the same turn.
@@ -301,6 +332,15 @@ impl Core {
                     member.take_report(from, *report, effects);
                 }
             }
+            Event::ReadIndex {
+                from,
+                shard,
+                message,
+            } => {
+                if let Some(member) = self.members.get_mut(&shard) {
+                    member.read_index(now_ns, from, message, effects);
+                }
+            }
             Event::PeerSets(known) => {
                 for member in self.members.values_mut() {
                     member.set_peer_sets(known.clone());
@@ -373,12 +413,13 @@ impl Core {
         self.log.is_shut_down()
     }
 
-    /// When the next leader task is due; a turn must run then, even before the next tick.
+    /// When the next leader task is due, or a follower gives up reads; a turn must run then, even before the next tick.
     pub fn next_duty_ns(&self) -> Option<u64> {
         // Leader tasks wait for space, and no client waits for them: a tick checks whether there is some.
         let full = self.is_full();
         let members = self.members.values().filter(|_| !full);
-        members.filter_map(Shard::next_duty_ns).min()
+        let reads = self.members.values().filter_map(Shard::read_deadline_ns);
+        members.filter_map(Shard::next_duty_ns).chain(reads).min()
     }
 
     /// Whether [`Event::Rest`] would send followers a new commit index.

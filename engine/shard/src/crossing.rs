@@ -8,6 +8,7 @@
 //! keep their order; tickets rise in the order of arrival at the shard, and none is used twice.
 
 use ahash::AHashMap;
+use curia_fault::mutant;
 use wire::ShardId;
 
 use crate::{Event, Request, Ticket};
@@ -120,13 +121,23 @@ impl<R> Caller<R> {
         self.last += 1;
         let id = CallId(self.last);
         self.pending.insert(id, responder);
-        (id, self.batches.push(to, Call::Ask(id, shard, request)))
+        let mut full = self.batches.push(to, Call::Ask(id, shard, request));
+        if mutant!(SentWriteRepeated)
+            && let Some(batch) = &mut full
+            && let Some(Call::Ask(.., Request::Write(command))) = batch.last()
+        {
+            batch.push(Call::Ask(id, shard, Request::Write(command.clone())));
+        }
+        (id, full)
     }
 
     /// Cancels a blocking query, unless it has been answered. Returns its responder, and a batch that has become full.
     #[must_use]
     pub fn cancel(&mut self, to: u16, id: CallId) -> Option<(R, Option<Vec<Call>>)> {
         let responder = self.pending.remove(&id)?;
+        if mutant!(CancelOvertakesCall) {
+            return Some((responder, Some(vec![Call::Cancel(id)])));
+        }
         Some((responder, self.batches.push(to, Call::Cancel(id))))
     }
 

@@ -15,7 +15,10 @@ use wire::{
     ServerId, ShardId, Term, WireError,
 };
 
-use crate::history::Changes;
+use crate::{
+    history::Changes,
+    reads::{FLAG_READ_INDEX, ReadIndex},
+};
 
 /// The event loop's id of a pending request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,6 +120,15 @@ pub enum Event {
         shard: ShardId,
         /// The report.
         report: Box<Report>,
+    },
+    /// A follower asks for a read index, or the leader answers.
+    ReadIndex {
+        /// The sender.
+        from: ServerId,
+        /// The shard.
+        shard: ShardId,
+        /// The message.
+        message: ReadIndex,
     },
     /// The server's [`Directory`](curia_membership::Directory) has changed, and now holds these peer sets.
     PeerSets(PeerSets),
@@ -289,7 +301,7 @@ pub struct Trace {
     pub installed: Vec<(ShardId, Index)>,
 }
 
-/// A message between servers other than Raft's: about snapshots, repair or status.
+/// A message between servers other than Raft's: about snapshots, repair, status or reads.
 #[derive(Debug)]
 pub enum Transfer {
     /// Asks for a piece of a snapshot.
@@ -302,6 +314,8 @@ pub enum Transfer {
     EntriesChunk(EntriesChunk, Option<Box<PeerSetStatus>>),
     /// A status report.
     Report(Box<Report>),
+    /// A request for a read index, or its answer.
+    ReadIndex(ReadIndex),
 }
 
 impl Transfer {
@@ -322,6 +336,11 @@ impl Transfer {
                 FrameKind::Event,
                 FLAG_REPORT,
                 (report.encode(), Bytes::new()),
+            ),
+            Self::ReadIndex(message) => (
+                FrameKind::Event,
+                FLAG_READ_INDEX,
+                (message.encode(), Bytes::new()),
             ),
         };
         Frame {
@@ -348,6 +367,9 @@ impl Transfer {
             FrameKind::Event if frame.flags & FLAG_REPORT != 0 => {
                 Self::Report(Box::new(Report::decode(payload)?))
             }
+            FrameKind::Event if frame.flags & FLAG_READ_INDEX != 0 => {
+                Self::ReadIndex(ReadIndex::decode(payload)?)
+            }
             _ => return Ok(None),
         }))
     }
@@ -373,6 +395,11 @@ impl Transfer {
                 from,
                 shard,
                 report,
+            },
+            Self::ReadIndex(message) => Event::ReadIndex {
+                from,
+                shard,
+                message,
             },
         }
     }

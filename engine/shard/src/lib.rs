@@ -41,7 +41,7 @@ pub use history::{CHANGES_BYTES_MAX, CHANGES_LOOKED_AT_MAX, Changes, History};
 pub use open::{
     FIRST_INDEX, FIRST_TERM, OpenError, OpenedShard, ShardSettings, bootstrap_log, open_shards,
 };
-pub use reads::status;
+pub use reads::{FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, status};
 pub use repair_source::{same_entries, travelling};
 pub use scrub::{ScrubConfig, ScrubStats};
 pub use shard::Shard;

@@ -236,7 +236,15 @@ fn open_shard(
     images.shards = replica.peer_set().shards.max(1);
     // What was replayed counts towards the next snapshot, or a server that restarts often never makes one.
     images.count_applied(applied.0 - checkpoint.snapshot_index.0, replayed_bytes);
-    Ok(Shard::new(shard, replica, fsm, history, images, membership))
+    Ok(Shard::new(
+        shard,
+        replica,
+        fsm,
+        history,
+        images,
+        membership,
+        settings.seed,
+    ))
 }
 
 fn load_image(shard: ShardId, found: &RecoveredShard, disk: &dyn Disk) -> Result<Fsm, OpenError> {

@@ -12,6 +12,12 @@
 //!
 //! A blocking query is a read that could be answered, but whose index the caller has already seen. It is
 //! parked in [`BlockingQueries`], and returns here, under the same rules, when it is woken.
+//!
+//! A follower answers most other `default` and `consistent` reads too, with the leader's help ([`follower`]).
+
+mod follower;
+mod index;
+mod min_index;
 
 use std::{
     cmp::Ordering,
@@ -26,7 +32,18 @@ use curia_fsm::{
 };
 use curia_query::{CatalogCache, RecordQuery, TooLong, spanning, wan::ShardQuery};
 use curia_state::Store;
-use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, WatchFrom};
+#[cfg(test)]
+pub(crate) use follower::GROUP_WAIT_NS_MAX;
+pub use follower::{FollowerReadStats, FollowerReads, follower_may_answer};
+use index::IndexRequests;
+pub use index::{FLAG_READ_INDEX, ReadIndex, ReadIndexId};
+use min_index::EarlyReads;
+#[cfg(test)]
+pub(crate) use min_index::INDEX_PATIENCE_NS;
+use wire::{
+    Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, ServerId, ShardId, WatchFrom,
+    WireError,
+};
 
 use crate::{
     blocking::{BlockingQueries, Waiter},
@@ -34,18 +51,54 @@ use crate::{
     history::{Changes, History},
 };
 
-/// A read that arrived; one that waits for a change has a deadline.
-pub type Asked = Waiter;
+/// A read that arrived.
+#[derive(Debug)]
+pub struct Asked {
+    ticket: Ticket,
+    query: Query,
+    /// The end of its wait for a change, ns.
+    deadline_ns: u64,
+    /// The body of a record query, decoded once.
+    record: Option<Box<ShardQuery>>,
+}
 
 impl Asked {
-    /// A read that arrived at `now_ns`.
-    pub fn new(now_ns: u64, ticket: Ticket, query: Query) -> Self {
-        let deadline_ns = now_ns + u64::from(query.wait.ms) * 1_000_000;
-        Self {
+    /// A read that arrived at `now_ns`. Fails for a record query that this build does not know.
+    pub fn new(now_ns: u64, ticket: Ticket, query: Query) -> Result<Self, WireError> {
+        Ok(Self {
+            record: decode_record(&query)?,
             ticket,
+            deadline_ns: now_ns + u64::from(query.wait.ms) * 1_000_000,
             query,
-            deadline_ns,
+        })
+    }
+
+    /// Parks it, or gives it back if no change can wake it.
+    fn park(self, watches: &mut BlockingQueries) -> Option<Self> {
+        let waiter = Waiter {
+            ticket: self.ticket,
+            query: self.query,
+            deadline_ns: self.deadline_ns,
+        };
+        watches.park(waiter).err().map(Self::from)
+    }
+}
+
+impl From<Waiter> for Asked {
+    fn from(waiter: Waiter) -> Self {
+        Self {
+            record: decode_record(&waiter.query).expect("it was read when the request arrived"),
+            ticket: waiter.ticket,
+            query: waiter.query,
+            deadline_ns: waiter.deadline_ns,
         }
+    }
+}
+
+fn decode_record(query: &Query) -> Result<Option<Box<ShardQuery>>, WireError> {
+    match &query.body {
+        QueryBody::Record(question) => Ok(Some(Box::new(ShardQuery::decode(question)?))),
+        _ => Ok(None),
     }
 }
 
@@ -58,6 +111,7 @@ pub struct ReadContext<'a> {
     /// The state's applied index, as clients see it. After a snapshot is installed, the replica reports a lower index until the
     /// checkpoint is durable.
     applied: Index,
+    feature_level: u32,
     history: &'a History,
     catalog_cache: &'a CatalogCache,
 }
@@ -76,6 +130,7 @@ impl<'a> ReadContext<'a> {
             replica,
             store: fsm.store(),
             applied: Index(fsm.applied().0.0 + fsm.store().index_offset()),
+            feature_level: fsm.feature_level(),
             history,
             catalog_cache,
         }
@@ -94,6 +149,37 @@ impl<'a> ReadContext<'a> {
     }
 }
 
+/// A leader's evidence that it still leads.
+#[derive(Clone, Copy)]
+struct Confirmation {
+    /// The newest stamp that a quorum has echoed, ns.
+    stamp_ns: Option<u64>,
+    lease_until_ns: Option<u64>,
+}
+
+impl Confirmation {
+    fn of(replica: &Replica, now_ns: u64) -> Self {
+        Self {
+            stamp_ns: replica.quorum_stamp_ns(now_ns),
+            lease_until_ns: replica.lease_until_ns(now_ns),
+        }
+    }
+
+    fn is_echoed(self, arrived_ns: u64) -> bool {
+        self.stamp_ns.is_some_and(|stamp| stamp >= arrived_ns)
+    }
+
+    fn lease_for(self, mode: ReadMode) -> Option<u64> {
+        let by_lease = mode == ReadMode::Default || mutant!(ConsistentUnderLease);
+        self.lease_until_ns.filter(|_| by_lease)
+    }
+
+    /// Whether it suffices for a read in this mode that arrived then.
+    fn covers(self, mode: ReadMode, arrived_ns: u64) -> bool {
+        self.is_echoed(arrived_ns) || self.lease_for(mode).is_some() || mutant!(ReadWithoutRound)
+    }
+}
+
 #[derive(Debug)]
 struct Waiting {
     asked: Asked,
@@ -105,16 +191,16 @@ struct Waiting {
 /// Reads of one shard that cannot be answered yet.
 #[derive(Debug, Default)]
 pub struct Reads {
-    waiting: VecDeque<Waiting>,
+    /// `default` and `consistent` reads, each in order of arrival. No read is ready before an earlier one of its
+    /// mode, so a turn looks only at the ends.
+    waiting: [VecDeque<Waiting>; 2],
+    early: EarlyReads,
+    index_requests: IndexRequests,
     /// Reads cancelled since the last turn.
     gone: BTreeSet<Ticket>,
     /// Stamp of the heartbeat round under way.
     round_ns: Option<u64>,
 }
-
-/// Minimum time that a read waits for its `min_index` to be applied, ns: as long as a request waits for a
-/// leader. A read whose index is never reached is then refused, which frees its slot.
-pub(crate) const INDEX_PATIENCE_NS: u64 = 7_000_000_000;
 
 /// How long a round may stay unconfirmed before another is sent, ns.
 const ROUND_RETRY_NS: u64 = 50_000_000;
@@ -132,21 +218,18 @@ impl Reads {
         let replica = read_context.replica;
         let fresh_enough =
             read_context.client_index(replica.applied_index()) >= asked.query.min_index;
+        let is_stale = asked.query.mode == ReadMode::Stale;
+        let may_answer = replica.is_leader() || is_stale && replica.last_contact_ns() != 0;
         match asked.query.mode {
-            ReadMode::Stale if replica.is_leader() || replica.last_contact_ns() != 0 => {
-                if fresh_enough {
-                    settle(asked, read_context, None, watches, effects);
-                } else {
-                    self.keep(read_context.now_ns, asked);
-                }
-            }
             ReadMode::Default if mutant!(FollowerAnswersDefault) && !replica.is_leader() => {
                 settle(asked, read_context, None, watches, effects);
             }
-            _ if !replica.is_leader() => effects.fail(asked.ticket, not_leader(replica)),
+            _ if !may_answer => effects.fail(asked.ticket, not_leader(replica)),
+            _ if !fresh_enough => self.early.hold(read_context.now_ns, asked),
+            ReadMode::Stale => settle(asked, read_context, None, watches, effects),
             // Committed entries may already be visible elsewhere: a follower with a faster disk than the
             // leader's may have applied them.
-            ReadMode::Default if fresh_enough && replica.applied_index() >= replica.commit() => {
+            ReadMode::Default if replica.applied_index() >= replica.commit() => {
                 match replica.lease_until_ns(read_context.now_ns) {
                     Some(until) if !buggify!(LeaseUnused) => {
                         settle(asked, read_context, Some(until), watches, effects)
@@ -168,24 +251,43 @@ impl Reads {
         effects: &mut Effects,
     ) {
         read_context.history.skip_to_wake(&mut waiter.query);
-        if has_news(&waiter, read_context) {
-            self.take(waiter, read_context, watches, effects);
-        } else if let Err(waiter) = watches.park(waiter) {
-            self.take(waiter, read_context, watches, effects);
+        let asked = Asked::from(waiter);
+        if has_news(&asked, read_context) {
+            self.take(asked, read_context, watches, effects);
+        } else if let Some(asked) = asked.park(watches) {
+            self.take(asked, read_context, watches, effects);
         }
     }
 
     fn keep(&mut self, arrived_ns: u64, asked: Asked) {
-        self.waiting.push_back(Waiting {
+        let waiting = &mut self.waiting[asked.query.mode as usize];
+        assert!(
+            waiting
+                .back()
+                .is_none_or(|last| last.arrived_ns <= arrived_ns),
+            "reads wait in the order of their arrival"
+        );
+        waiting.push_back(Waiting {
             asked,
             arrived_ns,
             read_index: None,
         });
     }
 
+    /// Takes a follower's request for a read index.
+    pub fn take_index_request(
+        &mut self,
+        now_ns: u64,
+        from: ServerId,
+        id: ReadIndexId,
+        mode: ReadMode,
+    ) {
+        self.index_requests.take(now_ns, from, id, mode);
+    }
+
     /// Marks these reads as cancelled.
     pub fn cancel(&mut self, tickets: &[Ticket]) {
-        if !self.waiting.is_empty() {
+        if self.len() > 0 {
             self.gone.extend(tickets);
         }
     }
@@ -194,38 +296,41 @@ impl Reads {
     fn forget_gone(&mut self) {
         if !self.gone.is_empty() {
             let gone = std::mem::take(&mut self.gone);
-            self.waiting
-                .retain(|waiting| !gone.contains(&waiting.asked.ticket));
+            for waiting in &mut self.waiting {
+                waiting.retain(|waiting| !gone.contains(&waiting.asked.ticket));
+            }
+            self.early.forget(&gone);
         }
     }
 
-    /// Once a turn, after messages were taken: starts a round if one is needed.
-    pub fn before_drain(&mut self, now_ns: u64, replica: &mut Replica) {
+    /// Once a turn, after messages were taken: answers followers, and starts a round if one is needed.
+    pub fn before_drain(
+        &mut self,
+        now_ns: u64,
+        shard: ShardId,
+        replica: &mut Replica,
+        effects: &mut Effects,
+    ) {
         self.forget_gone();
-        if self.waiting.is_empty() || !replica.reads_ready() {
+        if self.waiting.iter().all(VecDeque::is_empty) && self.index_requests.is_empty() {
             return;
         }
-        let commit = replica.commit();
-        let mut needed = false;
+        let confirmation = Confirmation::of(replica, now_ns);
+        (self.index_requests).answer(shard, confirmation, replica, effects);
+        if !replica.reads_ready() {
+            return;
+        }
+        let mut is_needed = !self.index_requests.is_empty();
         for waiting in &mut self.waiting {
-            if waiting.asked.query.mode != ReadMode::Stale {
-                waiting.read_index.get_or_insert(commit);
-                needed = true;
+            let newest = waiting.iter_mut().rev();
+            for new in newest.take_while(|it| it.read_index.is_none()) {
+                new.read_index = Some(replica.commit());
             }
+            is_needed |= (waiting.back())
+                .is_some_and(|last| !confirmation.covers(last.asked.query.mode, last.arrived_ns));
         }
-        let stamp = replica.quorum_stamp_ns(now_ns).unwrap_or(0);
-        if self
-            .round_ns
-            .is_some_and(|round| stamp >= round || now_ns > round + ROUND_RETRY_NS)
-        {
-            self.round_ns = None;
-        }
-        let leased = replica.lease_until_ns(now_ns).is_some();
-        let unconfirmed = self.waiting.iter().any(|waiting| {
-            let by_lease = leased && waiting.asked.query.mode == ReadMode::Default;
-            waiting.arrived_ns > stamp && !by_lease
-        });
-        if needed && unconfirmed && self.round_ns.is_none() {
+        let is_over = |round| confirmation.is_echoed(round) || now_ns > round + ROUND_RETRY_NS;
+        if is_needed && self.round_ns.is_none_or(is_over) {
             self.round_ns = Some(now_ns);
             replica.confirm_leadership();
         }
@@ -238,54 +343,48 @@ impl Reads {
         watches: &mut BlockingQueries,
         effects: &mut Effects,
     ) {
-        if self.waiting.is_empty() {
+        if self.len() == 0 {
             return;
         }
         let replica = read_context.replica;
         let applied = replica.applied_index();
-        let stamp = replica.quorum_stamp_ns(read_context.now_ns);
-        let leads = replica.is_leader();
-        let lease = replica.lease_until_ns(read_context.now_ns);
-        for _ in 0..self.waiting.len() {
-            let waiting = self.waiting.pop_front().expect("it was counted");
-            let query = &waiting.asked.query;
-            let stale = query.mode == ReadMode::Stale;
-            if !stale && !leads {
-                effects.fail(waiting.asked.ticket, not_leader(replica));
-                continue;
+        while let Some(asked) = self.early.release(read_context.client_index(applied)) {
+            // It may need a heartbeat round, which only the next turn can start.
+            effects.again |= asked.query.mode != ReadMode::Stale;
+            self.take(asked, read_context, watches, effects);
+        }
+        self.early.sweep(read_context, effects);
+        let confirmation = Confirmation::of(replica, read_context.now_ns);
+        let is_ready = |it: &mut Waiting| {
+            confirmation.covers(it.asked.query.mode, it.arrived_ns)
+                && it.read_index.is_some_and(|index| applied >= index)
+        };
+        for waiting in &mut self.waiting {
+            if !replica.is_leader() {
+                for deposed in waiting.drain(..) {
+                    effects.fail(deposed.asked.ticket, not_leader(replica));
+                }
             }
-            let by_lease = query.mode == ReadMode::Default || mutant!(ConsistentUnderLease);
-            let lease = lease.filter(|_| by_lease);
-            let echoed = stamp.is_some_and(|stamp| stamp >= waiting.arrived_ns);
-            let confirmed = stale
-                || (echoed || lease.is_some() || mutant!(ReadWithoutRound))
-                    && waiting.read_index.is_some_and(|index| applied >= index);
-            let behind = read_context.client_index(applied) < query.min_index;
-            let patience_ns = waiting.arrived_ns.saturating_add(INDEX_PATIENCE_NS);
-            if behind && read_context.now_ns > patience_ns.max(waiting.asked.deadline_ns) {
-                effects.fail(waiting.asked.ticket, not_applied(query.min_index));
-                continue;
+            while let Some(ready) = waiting.pop_front_if(is_ready) {
+                // A read confirmed by an echoed round needs no lease, and no later clock check.
+                let lease = confirmation.lease_for(ready.asked.query.mode);
+                let until = lease.filter(|_| !confirmation.is_echoed(ready.arrived_ns));
+                settle(ready.asked, read_context, until, watches, effects);
             }
-            if !confirmed || behind {
-                self.waiting.push_back(waiting);
-                continue;
-            }
-            // A read confirmed by an echoed round needs no lease, and no later clock check.
-            let until = lease.filter(|_| !echoed);
-            settle(waiting.asked, read_context, until, watches, effects);
         }
     }
 
     /// Refuses all pending reads.
     pub fn refuse_all(&mut self, failure: &wire::Failure, effects: &mut Effects) {
-        for waiting in self.waiting.drain(..) {
-            effects.fail(waiting.asked.ticket, failure.clone());
+        let waiting = self.waiting.iter_mut().flat_map(|it| it.drain(..));
+        for ticket in (waiting.map(|it| it.asked.ticket)).chain(self.early.take_all()) {
+            effects.fail(ticket, failure.clone());
         }
     }
 
     /// Number of pending reads.
     pub fn len(&self) -> usize {
-        self.waiting.len()
+        self.waiting[0].len() + self.waiting[1].len() + self.early.len()
     }
 }
 
@@ -301,28 +400,21 @@ pub fn not_leader(replica: &Replica) -> wire::Failure {
     failure
 }
 
-/// Refusal of a read whose `min_index` this server has not applied.
-fn not_applied(wanted: Index) -> wire::Failure {
-    let why =
-        format!("this server has not applied index {wanted} yet; try again, or at the leader");
-    Failure::new(FailureKind::Busy, why)
-}
-
 /// Whether a read need not wait for a change, or no longer. Always true for a watch: [`changes`] decides
 /// there.
 fn has_news(asked: &Asked, read_context: ReadContext<'_>) -> bool {
     !asked.query.waits()
         || asked.deadline_ns <= read_context.now_ns
         || matches!(asked.query.body, QueryBody::KvWatch { .. })
-        || is_outdated(asked.query.wait.index, &asked.query.body, read_context)
+        || is_outdated(asked, read_context)
         || mutant!(WokenForNothing)
 }
 
-/// Whether the result has changed since the client got the index `seen`. After a restore that may show as a lower
+/// Whether the result has changed since the client got its index. After a restore that may show as a lower
 /// index, from which the client starts over, as Consul's documentation requires.
-fn is_outdated(seen: Index, body: &QueryBody, read_context: ReadContext<'_>) -> bool {
-    let tables = read_context.store.tables();
-    match index_of(body, read_context).cmp(&seen) {
+fn is_outdated(asked: &Asked, read_context: ReadContext<'_>) -> bool {
+    let (seen, tables) = (asked.query.wait.index, read_context.store.tables());
+    match index_of(asked, read_context).cmp(&seen) {
         Ordering::Greater => true,
         Ordering::Equal => false,
         // It is an index of the archive's cluster, and the restore did not raise the index offset.
@@ -336,10 +428,7 @@ fn record_index(query: &ShardQuery, store: &Store) -> Index {
     query.index(store.tables()).max(store.switch_index())
 }
 
-/// The record query in a request that was accepted.
-fn asked_of(question: &[u8]) -> ShardQuery {
-    ShardQuery::decode(question).expect("it was read when the request arrived")
-}
+const DECODED: &str = "a record query is decoded when it is taken";
 
 /// Answers a read that may be answered, or parks it if it waits for a change.
 fn settle(
@@ -354,6 +443,17 @@ fn settle(
     {
         return effects.fail(asked.ticket, spanning::below_level());
     }
+    let mode = asked.query.mode;
+    assert!(
+        mode == ReadMode::Stale
+            || read_context.replica.is_leader()
+            || mutant!(FollowerAnswersDefault),
+        "without a read index, only a leader answers or parks a {mode:?} read"
+    );
+    assert!(
+        mode == ReadMode::Default || lease_until_ns.is_none() || mutant!(ConsistentUnderLease),
+        "a {mode:?} read does not rest on the lease"
+    );
     let changes = match changes(&asked.query, read_context) {
         Ok(changes) => changes,
         Err(failure) => return effects.fail(asked.ticket, failure),
@@ -369,26 +469,33 @@ fn settle(
     let told_all = from_cursor && !changes.as_ref().is_some_and(Changes::is_news);
     let waits = asked.query.waits() && asked.deadline_ns > read_context.now_ns;
     if !has_news(&asked, read_context) || waits && told_all {
-        match watches.park(asked) {
-            Ok(()) => return,
-            Err(back) => asked = back,
+        match asked.park(watches) {
+            None => return,
+            Some(back) => asked = back,
         }
     }
-    let answer = match changes {
-        Some(changes) => answer(
-            read_context,
-            read_context.applied,
-            ReadBody::Changes(changes),
-        ),
-        None => match evaluate(&asked.query, read_context) {
-            Ok(answer) => answer,
-            Err(why) => {
-                let why = Failure::new(FailureKind::TooLarge, why.to_string());
-                return effects.fail(asked.ticket, why);
-            }
-        },
+    let Some(changes) = changes else {
+        return answer_now(asked, read_context, lease_until_ns, effects);
     };
+    let (index, body) = (read_context.applied, ReadBody::Changes(changes));
+    let answer = answer(asked.query.mode, read_context, index, body);
     effects.read(asked.ticket, answer, lease_until_ns);
+}
+
+/// Answers a read from the present state.
+fn answer_now(
+    asked: Asked,
+    read_context: ReadContext<'_>,
+    lease_until_ns: Option<u64>,
+    effects: &mut Effects,
+) {
+    match evaluate(&asked.query, asked.record, read_context) {
+        Ok(answer) => effects.read(asked.ticket, answer, lease_until_ns),
+        Err(why) => {
+            let why = Failure::new(FailureKind::TooLarge, why.to_string());
+            effects.fail(asked.ticket, why);
+        }
+    }
 }
 
 /// The changes for a watch; `None` if the query does not request changes.
@@ -412,21 +519,27 @@ const WATCHES_ARE_OFF: &str =
     "watches are switched off on this server (limits.watch_history_bytes is 0)";
 
 /// The `X-Consul-Index` that a query would return now.
-fn index_of(body: &QueryBody, read_context: ReadContext<'_>) -> Index {
-    match body {
+fn index_of(asked: &Asked, read_context: ReadContext<'_>) -> Index {
+    match &asked.query.body {
         QueryBody::KvGet { key } => read_context.store.kv_get(key).0,
         QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {
-            let part = read_context.prefix_part(body);
+            let part = read_context.prefix_part(&asked.query.body);
             part.unwrap_or_else(|| read_context.store.kv_prefix_index(prefix))
         }
         QueryBody::Status => read_context.client_index(read_context.replica.commit()),
         // These queries do not block on an index.
         QueryBody::Txn(_) | QueryBody::KvWatch { .. } => read_context.applied,
-        QueryBody::Record(question) => record_index(&asked_of(question), read_context.store),
+        QueryBody::Record(_) => {
+            record_index(asked.record.as_ref().expect(DECODED), read_context.store)
+        }
     }
 }
 
-fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, TooLong> {
+fn evaluate(
+    query: &Query,
+    record: Option<Box<ShardQuery>>,
+    read_context: ReadContext<'_>,
+) -> Result<ReadAnswer, TooLong> {
     let ReadContext { replica, store, .. } = read_context;
     let (index, body) = match &query.body {
         QueryBody::KvGet { key } => {
@@ -464,7 +577,7 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             (read_context.applied, ReadBody::Txn(outcome))
         }
         QueryBody::Record(encoded) => {
-            let (question, tables) = (asked_of(encoded), store.tables());
+            let (question, tables) = (*record.expect(DECODED), store.tables());
             let index = record_index(&question, store);
             let document = match question {
                 ShardQuery::Record(RecordQuery::Catalog(question)) => {
@@ -481,14 +594,23 @@ fn evaluate(query: &Query, read_context: ReadContext<'_>) -> Result<ReadAnswer, 
             (read_context.applied, ReadBody::List(list))
         }
     };
-    Ok(answer(read_context, index, body))
+    Ok(answer(query.mode, read_context, index, body))
 }
 
-fn answer(read_context: ReadContext<'_>, index: Index, body: ReadBody) -> ReadAnswer {
+fn answer(
+    mode: ReadMode,
+    read_context: ReadContext<'_>,
+    index: Index,
+    body: ReadBody,
+) -> ReadAnswer {
     let ReadContext {
         now_ns, replica, ..
     } = read_context;
-    let last_contact_ms = if replica.is_leader() {
+    assert!(
+        read_context.applied >= read_context.client_index(replica.applied_index()),
+        "the state that answers a read holds every entry that counts as applied"
+    );
+    let last_contact_ms = if replica.is_leader() || mode != ReadMode::Stale {
         0
     } else {
         now_ns.saturating_sub(replica.last_contact_ns()) / 1_000_000

@@ -15,7 +15,7 @@ pub(crate) use compaction::descriptor;
 use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
 use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, Watch};
-use curia_query::{CatalogCache, wan::ShardQuery};
+use curia_query::CatalogCache;
 use curia_state::schema::Change;
 use curia_wal::{Log, LogError};
 pub(crate) use membership::Membership;
@@ -26,8 +26,8 @@ pub(crate) use progress::COMMIT_WAIT_NS_MAX;
 use progress::CommitWait;
 use raft::eraftpb::{Entry, EntryType, MessageType};
 use wire::{
-    Command, EntriesFetch, Failure, FailureKind, Index, PeerSet, PeerSetChange, Query, QueryBody,
-    RaftEnvelope, ReadMode, ServerId, ShardId, Term, Wait, WireError,
+    Command, EntriesFetch, Failure, FailureKind, Index, PeerSet, PeerSetChange, RaftEnvelope,
+    ReadMode, ServerId, ShardId, Term, Wait, WireError,
 };
 
 use crate::{
@@ -37,7 +37,10 @@ use crate::{
     history::History,
     leader_tasks::LeaderTasks,
     proposals::{Applied, Proposals},
-    reads::{Asked, ReadContext, Reads, not_leader},
+    reads::{
+        Asked, FollowerReadStats, FollowerReads, ReadContext, ReadIndex, Reads,
+        follower_may_answer, not_leader,
+    },
     reconcile::Reconciler,
     repair_source::Repairs,
     snapshots::Snapshots,
@@ -51,6 +54,7 @@ pub struct Shard {
     fsm: Fsm,
     tickets: Proposals,
     reads: Reads,
+    follower_reads: FollowerReads,
     watches: BlockingQueries,
     history: History,
     catalog_cache: CatalogCache,
@@ -78,7 +82,7 @@ pub struct Shard {
 pub const ENTRY_READS_IN_FLIGHT_MAX: usize = 8;
 
 impl Shard {
-    /// A shard as it was opened.
+    /// A shard as it was opened. `process` is random at each start.
     pub(crate) fn new(
         shard: ShardId,
         replica: Replica,
@@ -86,6 +90,7 @@ impl Shard {
         history: History,
         images: Snapshots,
         membership: Membership,
+        process: u64,
     ) -> Self {
         Self {
             shard,
@@ -94,6 +99,7 @@ impl Shard {
             fsm,
             tickets: Proposals::default(),
             reads: Reads::default(),
+            follower_reads: FollowerReads::new(process),
             watches: BlockingQueries::default(),
             history,
             stopping: false,
@@ -132,7 +138,18 @@ impl Shard {
 
     /// Number of pending requests, excluding parked blocking queries.
     pub fn waiting(&self) -> usize {
-        self.tickets.len() + self.reads.len() + self.askers.len() + self.admission.held.len()
+        let reads = self.reads.len() + self.follower_reads.len();
+        self.tickets.len() + reads + self.askers.len() + self.admission.held.len()
+    }
+
+    /// What became of the `default` and `consistent` reads that this server took as a follower.
+    pub fn follower_read_stats(&self) -> FollowerReadStats {
+        self.follower_reads.stats()
+    }
+
+    /// When this follower gives up its oldest reads, ns.
+    pub fn read_deadline_ns(&self) -> Option<u64> {
+        self.follower_reads.deadline_ns()
     }
 
     /// Blocking queries that wait here for a change.
@@ -186,9 +203,17 @@ impl Shard {
                 effects.fail(ticket, not_leader(&self.replica));
             }
             Request::Read(query) => {
-                if let Some(why) = unreadable_question(&query) {
-                    return effects.fail(ticket, Failure::new(FailureKind::Invalid, why));
-                }
+                let as_follower = !self.replica.is_leader()
+                    && !self.stopping
+                    && follower_may_answer(&query)
+                    && !mutant!(FollowerAnswersDefault);
+                let asked = match Asked::new(now_ns, ticket, query) {
+                    Ok(asked) => asked,
+                    Err(why) => {
+                        let why = Failure::new(FailureKind::Invalid, why.to_string());
+                        return effects.fail(ticket, why);
+                    }
+                };
                 let read_context = ReadContext::new(
                     now_ns,
                     &self.replica,
@@ -196,9 +221,10 @@ impl Shard {
                     &self.history,
                     &self.catalog_cache,
                 );
-                let asked = Asked::new(now_ns, ticket, query);
-                self.reads
-                    .take(asked, read_context, &mut self.watches, effects);
+                match as_follower {
+                    true => self.follower_reads.take(asked, read_context, effects),
+                    false => (self.reads).take(asked, read_context, &mut self.watches, effects),
+                }
             }
             Request::Write(_) if !self.replica.is_leader() => {
                 effects.fail(ticket, not_leader(&self.replica));
@@ -235,6 +261,22 @@ impl Shard {
         }
         self.reads.cancel(tickets);
         self.cancel_held(tickets);
+    }
+
+    /// Takes a follower's request for a read index, or the leader's answer.
+    pub fn read_index(
+        &mut self,
+        now_ns: u64,
+        from: ServerId,
+        message: ReadIndex,
+        effects: &mut Effects,
+    ) {
+        match message {
+            ReadIndex::Request(id, mode) => self.reads.take_index_request(now_ns, from, id, mode),
+            ReadIndex::Answer(id, index) => {
+                (self.follower_reads).hear(from, id, index, &mut self.replica, effects);
+            }
+        }
     }
 
     /// Handles Raft messages. Appended entries beyond `room` are dropped, which the leader treats as loss.
@@ -371,7 +413,8 @@ impl Shard {
 
     /// Puts new entries into the log and into messages. [`Self::advance`] must follow before any other call.
     pub fn replicate(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
-        self.reads.before_drain(now_ns, &mut self.replica);
+        self.reads
+            .before_drain(now_ns, self.shard, &mut self.replica, effects);
         self.drain(now_ns, log, effects);
     }
 
@@ -437,6 +480,9 @@ impl Shard {
         );
         self.reads
             .after_apply(read_context, &mut self.watches, effects);
+        if !self.follower_reads.is_idle() {
+            (self.follower_reads).after_apply(self.shard, read_context, effects);
+        }
         if self.watches.is_empty() {
             return;
         }
@@ -452,7 +498,7 @@ impl Shard {
                 let applied = self.fsm.client_index(self.fsm.applied().0);
                 self.history.skip_to_end(&mut late.query, applied);
                 self.reads
-                    .take(late, read_context, &mut self.watches, effects);
+                    .take(late.into(), read_context, &mut self.watches, effects);
             } else {
                 break;
             }
@@ -667,6 +713,7 @@ impl Shard {
         self.abandon_operations(&stopping(), effects);
         self.tickets.deposed(effects);
         self.reads.refuse_all(&stopping(), effects);
+        self.follower_reads.refuse_all(&self.replica, effects);
         for ticket in self.watches.take_all() {
             effects.fail(ticket, stopping());
         }
@@ -704,14 +751,6 @@ pub(crate) fn peer_sets(entries: &[Entry]) -> Result<Vec<(Index, PeerSet)>, Wire
     let changes = changes.filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
     let decode = |entry: &Entry| Ok((Index(entry.index), PeerSetChange::decode(&entry.data)?.next));
     changes.map(decode).collect()
-}
-
-/// Why this build cannot answer a record query.
-fn unreadable_question(query: &Query) -> Option<String> {
-    match &query.body {
-        QueryBody::Record(question) => ShardQuery::decode(question).err().map(|e| e.to_string()),
-        _ => None,
-    }
 }
 
 fn stopping() -> wire::Failure {

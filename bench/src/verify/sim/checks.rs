@@ -6,7 +6,8 @@
 //! | replies to blocking queries | there was a change, or the wait time was over |
 //! | indexes | the index of a listing never decreases while a server runs |
 //! | `default` and `consistent` reads | the server has applied every index known when the read began |
-//! | `consistent` reads, and others without a lease | a quorum has answered a message sent since they came |
+//! | those that a follower answers | it has applied every entry that any server had applied when they came |
+//! | a leader's `consistent` reads, and others without a lease | a quorum has answered a message sent since they came |
 //! | reads under a lease | no later leader has been elected when the answer leaves |
 //!
 //! The second and third checks require clocks that do not jump, which is otherwise not assumed.
@@ -17,7 +18,7 @@ use wire::{Index, Query, ReadMode, ShardId, Term, Wait};
 
 use super::{
     plan::{Fault, MS, Plan},
-    recorder::Broken,
+    recorder::{self, Broken},
     replica_state::Seats,
     world::World,
 };
@@ -53,6 +54,8 @@ struct Exact {
     known: Index,
     /// The last term that somebody led in when it came.
     newest: Term,
+    /// The last entry that any server had applied when it came.
+    committed: Index,
     /// When it came, on the clock of the server that it came to.
     came_ns: u64,
     /// The position of that server's peer set then.
@@ -87,6 +90,7 @@ impl Checks {
                 shard,
                 known,
                 newest: Term(0),
+                committed: Index(0),
                 came_ns: 0,
                 position: 0,
                 consistent: query.mode == ReadMode::Consistent,
@@ -95,12 +99,19 @@ impl Checks {
         }
     }
 
-    /// A query has come to a server, at this time of its clock; somebody has led in the term `newest`.
-    pub fn arrived(&mut self, ticket: Ticket, newest: Term, clock_ns: u64, position: usize) {
+    /// A query has come to a server, at this time of its clock; `seen` is its shard now.
+    pub fn arrived(
+        &mut self,
+        ticket: Ticket,
+        seen: &recorder::Shard,
+        clock_ns: u64,
+        position: usize,
+    ) {
         if let Some(exact) = self.exact.get_mut(&ticket) {
             (exact.came_ns, exact.position) = (clock_ns, position);
+            exact.committed = seen.last();
             if self.even {
-                exact.newest = newest;
+                exact.newest = seen.newest_term();
             }
         }
     }
@@ -168,6 +179,7 @@ impl World {
             shard,
             known,
             newest,
+            committed,
             came_ns,
             position,
             consistent,
@@ -176,7 +188,8 @@ impl World {
             .core
             .as_ref()
             .and_then(|core| core.member(shard));
-        let term = member.expect("it answers").replica().term();
+        let member = member.expect("it answers");
+        let term = member.replica().term();
         if term < newest {
             return Err(format!(
                 "shard {shard}: server {at} answers request {} as of term {term}, and somebody had led in term {newest} before it came",
@@ -191,8 +204,19 @@ impl World {
                 answered.ticket.0
             ));
         }
+        // A leader may answer under its lease, and be deposed in the same turn.
+        let follows = !member.replica().is_leader() && answered.lease_until_ns.is_none();
+        self.counts.follower_reads += u64::from(follows);
+        let (last, _) = member.fsm().applied();
+        if follows && last < committed {
+            return Err(format!(
+                "shard {shard}: follower {at} answers request {} with its state at entry {last}, and entry {committed} was committed before it came",
+                answered.ticket.0
+            ));
+        }
         let mut used = self.chains.voters_since(shard, at, position);
         if !by_lease
+            && !follows
             && !used.any(|voters| self.leases.answered_since(shard, at, term, voters, came_ns))
         {
             return Err(format!(

@@ -46,6 +46,8 @@ pub struct Counts {
     pub locks: u64,
     /// Listings and changes that were held against the log.
     pub reads: u64,
+    /// `default` and `consistent` reads that a follower answered, and that were checked.
+    pub follower_reads: u64,
     /// Objects that the complete checker went through.
     pub searched: u64,
     /// Those of which it could not say within its bounds.
@@ -77,6 +79,7 @@ impl Counts {
         self.judged += other.judged;
         self.locks += other.locks;
         self.reads += other.reads;
+        self.follower_reads += other.follower_reads;
         self.searched += other.searched;
         self.undecided += other.undecided;
         self.virtual_ns += other.virtual_ns;

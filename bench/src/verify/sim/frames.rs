@@ -73,6 +73,7 @@ fn copy(transfer: &Transfer) -> Transfer {
         EntriesFetch(fetch) => EntriesFetch(fetch.clone()),
         EntriesChunk(chunk, peers) => EntriesChunk(chunk.clone(), peers.clone()),
         Report(report) => Report(report.clone()),
+        ReadIndex(message) => ReadIndex(*message),
     }
 }
 
@@ -84,6 +85,7 @@ fn are_equal(sent: &Transfer, read: &Transfer) -> bool {
         (EntriesFetch(a), EntriesFetch(b)) => a == b,
         (EntriesChunk(a, x), EntriesChunk(b, y)) => (a, x) == (b, y),
         (Report(a), Report(b)) => a == b,
+        (ReadIndex(a), ReadIndex(b)) => a == b,
         _ => false,
     }
 }

@@ -343,10 +343,10 @@ impl World {
             Happening::Again(asking) => self.ask(asking),
             Happening::Asked(at, boot, ticket, shard, request) => {
                 if self.is_up(at, boot) {
-                    let newest = self.recorder.shard(shard).newest_term();
+                    let seen = self.recorder.shard(shard);
                     let clock_ns = self.servers[at].clock_ns(self.now_ns);
                     let position = self.chains.position(shard, at);
-                    self.checks.arrived(ticket, newest, clock_ns, position);
+                    self.checks.arrived(ticket, seen, clock_ns, position);
                     let request = *request;
                     self.post(
                         at,

@@ -512,6 +512,13 @@ impl Replica {
         self.after_input(0);
     }
 
+    /// A planted fault: commits this server's own entries up to `index`.
+    #[doc(hidden)]
+    pub fn plant_commit(&mut self, index: Index) {
+        let index = index.min(self.last_index());
+        self.node.raft.raft_log.commit_to(index.0);
+    }
+
     /// Whether a drain would find anything.
     pub fn has_ready(&self) -> bool {
         self.node.has_ready() || self.peers_unsaved

@@ -268,6 +268,7 @@ impl StatusCache {
         ];
         metrics.extend(counters);
         metrics.extend(storage_gauges(core));
+        metrics.extend(follower_read_gauges(core));
         metrics.extend([
             ("consul.raft.wal.log_appends", log.batches as f64),
             ("consul.raft.wal.log_entries_written", log.entries as f64),
@@ -372,6 +373,16 @@ fn storage_gauges(core: &Core) -> [(&'static str, f64); 9] {
         ("curia.disk.room_bytes", sum(room)),
         ("curia.disk.writes_refused", sum(Shard::writes_refused)),
         ("curia.log.limit_bytes", core.log_bytes_max() as f64),
+    ]
+}
+
+fn follower_read_gauges(core: &Core) -> [(&'static str, f64); 2] {
+    let stats = || core.members().map(|(_, it)| it.follower_read_stats());
+    let answered: u64 = stats().map(|it| it.answered).sum();
+    let forwarded: u64 = stats().map(|it| it.forwarded).sum();
+    [
+        ("curia.follower_reads.answered", answered as f64),
+        ("curia.follower_reads.forwarded", forwarded as f64),
     ]
 }
 

@@ -32,7 +32,7 @@ use curia_registry::{
     events::UserEvent,
     request::{AgentReply, AgentRequest},
 };
-use curia_shard::{Event, Request};
+use curia_shard::{Event, Request, follower_may_answer};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
@@ -93,11 +93,6 @@ pub trait Control {
 /// The failure of a request to an executor that has ended.
 pub(super) fn stopping() -> Failure {
     Failure::new(FailureKind::ShuttingDown, "this server is shutting down")
-}
-
-/// Whether a follower tries to answer a `default` or `consistent` read itself.
-fn follower_may_answer(_: &Query) -> bool {
-    false
 }
 
 impl Router {
@@ -321,8 +316,9 @@ impl Router {
     async fn try_read(&self, shard: ShardId, query: &Query) -> Attempt<Answer<Rows>> {
         let (event_loop, waits) = (&self.0.event_loop, query.waits());
         let leader = event_loop.leader(shard);
-        let is_followed = leader.server.is_some() && follower_may_answer(query);
-        if leader.here || query.mode == ReadMode::Stale || is_followed {
+        // A follower that cannot answer in time refuses, and the read is forwarded.
+        let as_follower = leader.server.is_some() && follower_may_answer(query);
+        if leader.here || query.mode == ReadMode::Stale || as_follower {
             let response = event_loop.call(shard, Request::Read(query.clone())).await;
             if let settled @ Attempt::Settled(_) = response.into_read(waits).await {
                 return settled;

@@ -98,6 +98,12 @@ mutants! {
     ConsistentUnderLease: "no stale read", "A consistent read is answered under the lease.";
     ReadBeforeOwnTerm: "no stale read", "A new leader answers before it has applied an entry of its own term.";
     FollowerAnswersDefault: "no stale read", "A follower answers reads of mode default.";
+    LateReadJoinsGroup: "no stale read", "A follower adds a read to a group whose read index it has already asked for.";
+    ReadIndexIgnored: "no stale read", "A follower answers a group of reads before it has applied their read index.";
+    ReadIndexAsCommit: "replicas are identical", "A follower takes a read index for its own commit index.";
+    // Fronts.
+    CancelOvertakesCall: "bounds are kept", "A front sends a cancellation ahead of the batch that holds its call.";
+    SentWriteRepeated: "nothing is applied twice", "A front sends a write again with the batch that it has filled.";
     // Membership.
     ChangesOverlap: "never two quorums", "A leader proposes a change of the peer set before the previous one is committed.";
     ChangeUsedUncommitted: "never two quorums", "A server treats a change of the peer set as committed as soon as it receives it.";

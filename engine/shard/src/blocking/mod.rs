@@ -187,16 +187,15 @@ impl BlockingQueries {
             query,
             deadline_ns,
         } = waiter;
-        if interest(&query.body).is_none() {
+        // A frame may be thousands of times longer than the query that came in it.
+        let query = query.detached();
+        let Some((interest, key)) = interest(&query.body) else {
             return Err(Waiter {
                 ticket,
                 query,
                 deadline_ns,
             });
-        }
-        // A frame may be thousands of times longer than the query that came in it.
-        let query = query.detached();
-        let (interest, key) = interest(&query.body).expect("as before");
+        };
         let list = self.places(interest).enter(&key).list(interest);
         list.push(ticket);
         let at = list.len() - 1;

@@ -18,7 +18,7 @@ fn set<'a>(key: &'a str, value: &'a [u8]) -> Request {
     Request::Write(Command::Kv(command).encode())
 }
 
-fn get(key: &str, mode: ReadMode, index: u64, ms: u32) -> Query {
+pub(super) fn get(key: &str, mode: ReadMode, index: u64, ms: u32) -> Query {
     Query {
         mode,
         min_index: Index(0),
@@ -144,7 +144,7 @@ impl World {
     }
 
     /// Steps until this request is answered.
-    fn answer(&mut self, ticket: Ticket) -> Result<Reply, wire::Failure> {
+    pub(super) fn answer(&mut self, ticket: Ticket) -> Result<Reply, wire::Failure> {
         for _ in 0..3_000 {
             if let Some(found) = self.answers.iter().position(|(of, _)| *of == ticket) {
                 return self.answers.swap_remove(found).1;
@@ -154,7 +154,7 @@ impl World {
         panic!("{ticket:?} is not answered");
     }
 
-    fn written(&mut self, at: usize, key: &str, value: &[u8]) -> u64 {
+    pub(super) fn written(&mut self, at: usize, key: &str, value: &[u8]) -> u64 {
         let ticket = self.ask(at, set(key, value));
         match self.answer(ticket) {
             Ok(Reply::Written { ok: true, index }) => index.0,
@@ -173,7 +173,7 @@ impl World {
     }
 
     /// One turn of one server, and what it asks for.
-    fn one_turn(&mut self, at: usize, mut events: Vec<Event>) -> Effects {
+    pub(super) fn one_turn(&mut self, at: usize, mut events: Vec<Event>) -> Effects {
         self.now += MS;
         let (now, mut effects) = (self.now, Effects::default());
         let core = self.nodes[at].core.as_mut().expect("it is up");
@@ -182,7 +182,7 @@ impl World {
     }
 }
 
-fn index_and_value(reply: Result<Reply, wire::Failure>) -> (u64, Option<Vec<u8>>) {
+pub(super) fn index_and_value(reply: Result<Reply, wire::Failure>) -> (u64, Option<Vec<u8>>) {
     match reply {
         Ok(Reply::Read(answer)) => match answer.body {
             ReadBody::Row(row) => (answer.index.0, row.map(|row| row.value().to_vec())),

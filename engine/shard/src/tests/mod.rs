@@ -7,6 +7,7 @@
 //! `SEED=n cargo test -p curia-shard --lib` replays it, and `SEEDS=n` tries the first `n`.
 
 mod blocking;
+mod follower_reads;
 mod full;
 mod operations;
 mod progress;
@@ -764,8 +765,6 @@ fn reads_are_answered_by_their_mode() {
         "stale: anywhere, at once"
     );
     for mode in [ReadMode::Default, ReadMode::Consistent] {
-        let refused = ask(follower, mode, 0).expect("at once").unwrap_err();
-        assert_eq!(refused.kind, FailureKind::NotLeader);
-        assert_eq!(refused.leader, format!("10.0.0.{leader}:8300"));
+        assert!(ask(follower, mode, 0).is_none(), "not without the leader");
     }
 }

@@ -271,3 +271,21 @@ fn a_read_does_not_wait_for_ever_for_an_index_that_never_comes() {
         .unwrap_err();
     assert_eq!(refused.kind, wire::FailureKind::Busy);
 }
+
+#[test]
+fn a_read_is_answered_in_every_mode_once_its_min_index_is_applied() {
+    let (mut world, leader) = World::led(7);
+    for mode in ReadMode::ALL {
+        let next = world.written(leader, "k", b"old") + 1;
+        let query = Query {
+            min_index: wire::Index(next),
+            ..blocking::get("k", mode, 0, 0)
+        };
+        let ticket = world.ask(leader, Request::Read(query));
+        world.steps(30);
+        assert!(!world.is_answered(ticket));
+        assert_eq!(world.written(leader, "k", b"new"), next);
+        let found = blocking::index_and_value(world.answer(ticket));
+        assert_eq!(found, (next, Some(b"new".to_vec())));
+    }
+}

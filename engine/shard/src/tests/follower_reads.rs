@@ -1,0 +1,275 @@
+//! Tests of `default` and `consistent` reads that a follower answers.
+
+use curia_query::RecordQuery;
+use wire::{Index, WatchFrom};
+
+use super::{
+    blocking::{get, index_and_value},
+    *,
+};
+use crate::{ReadIndex, ReadIndexId, follower_may_answer, reads::GROUP_WAIT_NS_MAX};
+
+const MODES: [ReadMode; 2] = [ReadMode::Default, ReadMode::Consistent];
+
+fn id_of(at: usize) -> ServerId {
+    ServerId(at as u64 + 1)
+}
+
+fn read(ticket: u64, mode: ReadMode) -> Event {
+    Event::Request {
+        ticket: Ticket(ticket),
+        shard: SHARD,
+        request: Request::Read(get("k", mode, 0, 0)),
+    }
+}
+
+fn from(at: usize, message: ReadIndex) -> Event {
+    Transfer::ReadIndex(message).into_event(id_of(at), SHARD)
+}
+
+fn sent(effects: &Effects) -> Vec<ReadIndex> {
+    let message = |(.., transfer): &(_, _, Transfer)| match transfer {
+        Transfer::ReadIndex(message) => Some(*message),
+        _ => None,
+    };
+    effects.transfers.iter().filter_map(message).collect()
+}
+
+fn requested(effects: &Effects) -> ReadIndexId {
+    match sent(effects)[..] {
+        [ReadIndex::Request(id, _)] => id,
+        ref other => panic!("not one request: {other:?}"),
+    }
+}
+
+/// The tickets that a turn has answered, and those that it has refused with `NotLeader`.
+fn outcomes(effects: &Effects) -> (Vec<u64>, Vec<u64>) {
+    let (mut answered, mut refused) = (Vec::new(), Vec::new());
+    for answer in &effects.answers {
+        match &answer.result {
+            Ok(_) => answered.push(answer.ticket.0),
+            Err(failure) => {
+                assert_eq!(failure.kind, FailureKind::NotLeader);
+                refused.push(answer.ticket.0);
+            }
+        }
+    }
+    (answered, refused)
+}
+
+/// Three servers; the positions of the leader and a follower, and that follower's applied index.
+fn cluster() -> (World, usize, usize, Index) {
+    let (world, leader) = World::led(7);
+    let follower = (leader + 1) % 3;
+    let applied = world.member(follower).replica().applied_index();
+    (world, leader, follower, applied)
+}
+
+#[test]
+fn a_follower_reads_each_acknowledged_write_with_the_leaders_headers() {
+    let (mut world, leader, follower, _) = cluster();
+    for round in 0..20 {
+        let index = world.written(leader, "k", &[round]);
+        let query = get("k", MODES[usize::from(round % 2)], 0, 0);
+        let ticket = world.ask(follower, Request::Read(query));
+        let reply = world.answer(ticket);
+        let Ok(Reply::Read(answer)) = &reply else {
+            panic!("round {round}: {reply:?}");
+        };
+        assert_eq!((answer.known_leader, answer.last_contact_ms), (true, 0));
+        assert_eq!(index_and_value(reply), (index, Some(vec![round])));
+    }
+    let stats = world.member(follower).follower_read_stats();
+    assert_eq!((stats.answered, stats.forwarded), (20, 0));
+}
+
+#[test]
+fn reads_of_a_turn_share_a_request_and_later_ones_wait_for_the_next() {
+    for mode in MODES {
+        let (mut world, leader, follower, applied) = cluster();
+        let answer = |id| from(leader, ReadIndex::Answer(id, Some(applied)));
+        let first = requested(&world.one_turn(follower, vec![read(1, mode), read(2, mode)]));
+        assert_eq!(sent(&world.one_turn(follower, vec![read(3, mode)])), []);
+        let effects = world.one_turn(follower, vec![read(4, mode), answer(first)]);
+        assert_eq!(outcomes(&effects), (vec![1, 2], vec![]));
+        let effects = world.one_turn(follower, vec![answer(requested(&effects))]);
+        assert_eq!(outcomes(&effects), (vec![3, 4], vec![]));
+        assert_eq!(world.member(follower).waiting(), 0);
+    }
+}
+
+#[test]
+fn only_the_answer_to_its_own_request_counts_for_a_group() {
+    let (mut world, leader, follower, applied) = cluster();
+    let id = requested(&world.one_turn(follower, vec![read(1, ReadMode::Default)]));
+    let (process, number) = (id.process + 1, id.number + 1);
+    let others = [
+        (leader, ReadIndexId { process, ..id }),
+        (leader, ReadIndexId { number, ..id }),
+        (3 - leader - follower, id),
+    ];
+    let others = others.map(|(at, id)| from(at, ReadIndex::Answer(id, Some(applied))));
+    assert!(world.one_turn(follower, others.into()).answers.is_empty());
+    let refusal = from(leader, ReadIndex::Answer(id, None));
+    let effects = world.one_turn(follower, vec![refusal]);
+    assert_eq!(outcomes(&effects), (vec![], vec![1]));
+}
+
+#[test]
+fn an_index_beyond_any_log_and_a_second_answer_only_delay_the_group() {
+    let (mut world, leader, follower, applied) = cluster();
+    let id = requested(&world.one_turn(follower, vec![read(1, ReadMode::Default)]));
+    let answers =
+        [Index(u64::MAX), applied].map(|it| from(leader, ReadIndex::Answer(id, Some(it))));
+    assert!(world.one_turn(follower, answers.into()).answers.is_empty());
+    world.now += GROUP_WAIT_NS_MAX;
+    let effects = world.one_turn(follower, vec![]);
+    assert_eq!(outcomes(&effects), (vec![], vec![1]));
+}
+
+#[test]
+fn a_follower_that_is_behind_refuses_at_once_until_a_probe_is_in_time() {
+    let (mut world, leader, follower, applied) = cluster();
+    let mode = ReadMode::Default;
+    let answer = |id, index| from(leader, ReadIndex::Answer(id, Some(index)));
+    let id = requested(&world.one_turn(follower, vec![read(1, mode)]));
+    let deadline_ns = world.now + GROUP_WAIT_NS_MAX;
+    let core = world.nodes[follower].core.as_ref().unwrap();
+    assert_eq!(core.next_duty_ns(), Some(deadline_ns));
+
+    let ahead = answer(id, Index(applied.0 + 1));
+    world.now = deadline_ns - 2 * MS;
+    let effects = world.one_turn(follower, vec![ahead, read(2, mode)]);
+    assert!(effects.answers.is_empty());
+    assert_eq!(world.member(follower).replica().commit(), applied);
+    let effects = world.one_turn(follower, vec![]);
+    assert_eq!(outcomes(&effects), (vec![], vec![1, 2]));
+
+    let effects = world.one_turn(follower, vec![read(3, mode)]);
+    assert_eq!(outcomes(&effects), (vec![], vec![3]));
+    let probe = requested(&effects);
+    let effects = world.one_turn(follower, vec![read(4, mode), answer(probe, applied)]);
+    assert_eq!(outcomes(&effects), (vec![], vec![4]));
+    let effects = world.one_turn(follower, vec![read(5, mode)]);
+    assert!(effects.answers.is_empty());
+    let effects = world.one_turn(follower, vec![answer(requested(&effects), applied)]);
+    assert_eq!(outcomes(&effects), (vec![5], vec![]));
+    let stats = world.member(follower).follower_read_stats();
+    assert_eq!((stats.answered, stats.forwarded), (1, 4));
+}
+
+#[test]
+fn the_leader_answers_under_the_rule_of_the_mode_and_only_its_members() {
+    let (mut world, leader, follower, applied) = cluster();
+    let id = ReadIndexId {
+        process: 1,
+        number: 1,
+    };
+    let request = |at, mode| vec![from(at, ReadIndex::Request(id, mode))];
+    let (answer, refusal) = (
+        ReadIndex::Answer(id, Some(applied)),
+        ReadIndex::Answer(id, None),
+    );
+    let mode = ReadMode::Default;
+    assert_eq!(
+        sent(&world.one_turn(leader, request(follower, mode))),
+        [answer]
+    );
+    assert_eq!(sent(&world.one_turn(leader, request(8, mode))), [refusal]);
+    assert_eq!(
+        sent(&world.one_turn(follower, request(leader, mode))),
+        [refusal]
+    );
+
+    // The other servers hear nothing from here on.
+    let effects = world.one_turn(leader, request(follower, ReadMode::Consistent));
+    assert_eq!((sent(&effects), effects.raft.len()), (vec![], 2));
+    let mut answers = Vec::new();
+    while world.member(leader).replica().is_leader() {
+        let has_lease = (world.member(leader).replica()).lease_until_ns(world.now);
+        let events = has_lease.map_or_else(|| request(follower, mode), |_| Vec::new());
+        answers.extend(sent(&world.one_turn(leader, events)));
+    }
+    assert_eq!(answers, [refusal; 2]);
+}
+
+#[test]
+fn the_leader_tells_its_commit_index_with_the_answer() {
+    let (mut world, leader, follower, _) = cluster();
+    while !world.member(leader).replica().has_commit_to_tell() {
+        world.written(leader, "k", b"v");
+    }
+    let id = requested(&world.one_turn(follower, vec![read(1, ReadMode::Default)]));
+    // No tick is due, which would tell it too.
+    let mut effects = Effects::default();
+    let mut events = vec![from(follower, ReadIndex::Request(id, ReadMode::Default))];
+    let core = world.nodes[leader].core.as_mut().unwrap();
+    core.turn(0, &mut events, &mut effects);
+    let commit = world.member(leader).replica().commit();
+    assert_eq!(sent(&effects), [ReadIndex::Answer(id, Some(commit))]);
+    let mut told = effects.raft.iter();
+    assert!(told.any(|(to, _, it)| (*to, it.message.commit) == (id_of(follower), commit.0)));
+}
+
+#[test]
+fn below_feature_level_four_a_follower_asks_nothing() {
+    let mut world = World::new(7, 3, 0, u64::MAX);
+    let follows = |world: &World, at: usize| {
+        let replica = world.member(at).replica();
+        replica.leader().is_some() && !replica.is_leader()
+    };
+    let follower = loop {
+        world.step();
+        if let Some(at) = (0..3).find(|at| follows(&world, *at)) {
+            break at;
+        }
+    };
+    let effects = world.one_turn(follower, vec![read(1, ReadMode::Default)]);
+    assert!(world.member(follower).fsm().feature_level() < 4);
+    assert_eq!(
+        (outcomes(&effects), sent(&effects)),
+        ((vec![], vec![1]), vec![])
+    );
+}
+
+#[test]
+fn what_only_the_leader_answers_is_refused() {
+    let (mut world, leader, follower, applied) = cluster();
+    let plain = get("k", ReadMode::Default, 0, 0);
+    let with = |body| Query {
+        body,
+        ..plain.clone()
+    };
+    let record = |query: RecordQuery| with(QueryBody::Record(query.encode()));
+    assert!(follower_may_answer(&plain) && follower_may_answer(&record(RecordQuery::Autopilot)));
+    assert!(!follower_may_answer(&get("k", ReadMode::Stale, 0, 0)));
+    let watch = QueryBody::KvWatch {
+        prefix: Bytes::new(),
+        from: WatchFrom::Now,
+    };
+    let ahead = Query {
+        min_index: Index(applied.0 + 1000),
+        ..plain.clone()
+    };
+    for query in [
+        get("k", ReadMode::Default, 1, 1000),
+        with(QueryBody::Status),
+        with(watch),
+        record(RecordQuery::Archive),
+        ahead,
+    ] {
+        let ticket = world.ask(follower, Request::Read(query));
+        let refusal = world.answer(ticket).unwrap_err();
+        assert_eq!(refusal.kind, FailureKind::NotLeader);
+        assert_eq!(refusal.leader, format!("10.0.0.{leader}:8300"));
+    }
+}
+
+#[test]
+fn a_stopping_follower_gives_its_reads_back() {
+    let (mut world, _, follower, _) = cluster();
+    let mode = ReadMode::Consistent;
+    world.one_turn(follower, vec![read(1, mode)]);
+    let effects = world.one_turn(follower, vec![Event::Shutdown, read(2, mode)]);
+    assert_eq!(outcomes(&effects), (vec![], vec![1, 2]));
+}

@@ -1,0 +1,119 @@
+//! Tests of `default` and `consistent` reads that followers answer themselves.
+
+use std::thread;
+
+use crate::cluster::{check, group::Group, network::Network, server::Server, wait_for};
+
+const MODES: [&str; 2] = ["", "&consistent"];
+const ANSWERED: &str = "curia.follower_reads.answered";
+const FORWARDED: &str = "curia.follower_reads.forwarded";
+
+fn put(server: &Server, value: &str) {
+    server.put_through_elections("/v1/kv/key", value.as_bytes());
+}
+
+/// The value, or why the read has failed.
+fn get(server: &Server, mode: &str) -> Result<String, String> {
+    let answer = server.http().get(&format!("/v1/kv/key?raw{mode}"));
+    let answer = answer.map_err(|why| format!("{why:?}"))?;
+    check(answer.status == 200, || answer.text())?;
+    assert_eq!(answer.header("x-consul-lastcontact"), "0");
+    assert_eq!(answer.header("x-consul-knownleader"), "true");
+    Ok(answer.text())
+}
+
+/// Reads until `server` has answered in each mode from its own state. Every answer must be `value`.
+fn wait_until_it_answers(server: &Server, value: &str) {
+    for mode in MODES {
+        let before = server.metric(ANSWERED);
+        wait_for("a follower answers a read itself", || {
+            assert_eq!(get(server, mode)?, value);
+            check(server.metric(ANSWERED) > before, || {
+                format!("{} were forwarded", server.metric(FORWARDED))
+            })
+        });
+    }
+}
+
+#[test]
+fn followers_read_every_acknowledged_write_on_their_fronts() {
+    let group = Group::formed(3, &["-executors=4"]);
+    let (leader, followers) = (group.wait_for_leader(), group.followers());
+    let mut round = 0;
+    wait_for("each follower answers 100 reads itself", || {
+        for writer in 0..3 {
+            for (at, mode) in followers.iter().flat_map(|at| MODES.map(|it| (*at, it))) {
+                round += 1;
+                put(&group[writer], &round.to_string());
+                assert_eq!(get(&group[at], mode)?, round.to_string());
+            }
+        }
+        let answered: Vec<_> = (followers.iter().map(|at| group[*at].metric(ANSWERED))).collect();
+        check(answered.iter().all(|count| *count >= 100.0), || {
+            format!("{answered:?}")
+        })
+    });
+
+    // A blocking query is parked at the leader.
+    let follower = &group[followers[0]];
+    let seen = follower.http().get("/v1/kv/key").unwrap();
+    let path = format!("/v1/kv/key?raw&index={}", seen.header("x-consul-index"));
+    let (http, parked) = (follower.http(), group[leader].metric("curia.waiters"));
+    let blocked = thread::spawn(move || http.get(&path).unwrap().text());
+    wait_for("the leader parks the query", || {
+        let now = group[leader].metric("curia.waiters");
+        check(now > parked, || format!("{now} wait there"))
+    });
+    put(&group[leader], "changed");
+    assert_eq!(blocked.join().unwrap(), "changed");
+}
+
+#[test]
+fn reads_wait_for_the_next_leader_while_the_leader_is_paused() {
+    let mut group = Group::formed(3, &["-executors=4"]);
+    let (leader, followers) = (group.wait_for_leader(), group.followers());
+    put(&group[leader], "before");
+    wait_until_it_answers(&group[followers[0]], "before");
+    let forwarded = group[followers[0]].metric(FORWARDED);
+    group[leader].pause();
+    thread::scope(|scope| {
+        for mode in MODES {
+            let http = group[followers[0]].http();
+            let path = format!("/v1/kv/key?raw{mode}");
+            scope.spawn(move || assert_eq!(http.get(&path).unwrap().text(), "before"));
+        }
+    });
+    wait_for("the reads count as forwarded", || {
+        let now = group[followers[0]].metric(FORWARDED);
+        check(now > forwarded, || format!("{now}"))
+    });
+    put(&group[followers[1]], "after");
+    group[leader].resume();
+    wait_until_it_answers(&group[leader], "after");
+}
+
+/// The old leader still reaches one follower, and the other three have gone on.
+#[test]
+fn a_follower_that_is_cut_off_with_its_leader_answers_nothing() {
+    let Some(network) = Network::enter() else {
+        return;
+    };
+    let group = Group::formed(5, &["-set=performance.rpc_hold_timeout=300ms"]);
+    let (leader, followers) = (group.wait_for_leader(), group.followers());
+    let (follower, majority) = (&group[followers[0]], &followers[1..]);
+    put(&group[leader], "before");
+    wait_until_it_answers(follower, "before");
+    for at in majority {
+        network.cut(group[leader].ip, group[*at].ip);
+        network.cut(follower.ip, group[*at].ip);
+    }
+    put(&group[majority[0]], "after");
+    for mode in MODES {
+        let failure = get(follower, mode).unwrap_err();
+        assert!(failure.contains("No cluster leader"), "{failure}");
+    }
+    let stale = follower.http().get("/v1/kv/key?raw&stale").unwrap();
+    assert_eq!(stale.text(), "before");
+    network.heal();
+    wait_until_it_answers(follower, "after");
+}
