@@ -2,7 +2,8 @@
 //!
 //! A lookup is one probe and one comparison, where the tree visits four nodes. The index is split by
 //! bits of the hash into about a thousand small tables, so growth moves a thousandth of the rows at a
-//! time. It stores each row's hash, so moving a row does not read it. The tables get unequal shares of
+//! time. It stores half of each row's hash, so moving a row does not read it, and the row's position in the
+//! tree, so replacing it needs no search there. The tables get unequal shares of
 //! the rows, the first twice as many as the last: equal tables would all double within a few percent of
 //! growth, and then all be half empty.
 //!
@@ -14,17 +15,27 @@ use ahash::RandomState;
 use arrayvec::ArrayVec;
 use hashbrown::{HashTable, hash_table::Entry};
 
-use crate::{prefetch::prefetch, tree::Keyed};
+use crate::{
+    prefetch::prefetch,
+    tree::{Keyed, Position},
+};
 
 /// Number of tables. At 10,000,000 rows the growth of one moves 10,000 rows (about 100 µs).
 const PARTS: usize = 1024;
 /// Keys whose cache misses [`PointIndex::probe`] overlaps.
-const PROBED_TOGETHER: usize = 32;
+pub(crate) const PROBED_TOGETHER: usize = 32;
 
 #[derive(Debug)]
 struct Slot<T> {
-    hash: u64,
+    hash: u32,
+    position: Position,
     row: T,
+}
+
+/// The hash within a part. `hashbrown` places by the lowest bits and tags by the highest.
+#[inline]
+fn wide(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
 }
 
 /// Finds rows by their exact key.
@@ -49,7 +60,14 @@ impl<T: Keyed> PointIndex<T> {
         }
     }
 
-    /// `hashbrown` places by the lowest bits and tags by the highest; the part is chosen by others.
+    /// The number of a key's part, and its hash there.
+    #[inline]
+    fn locate(&self, key: &[u8]) -> (usize, u32) {
+        let hash = self.hasher.hash_one(key);
+        (Self::part(hash), hash as u32)
+    }
+
+    /// The part is chosen by bits that are not used within it.
     fn part(hash: u64) -> usize {
         // u(2 + u)/3 for a uniform u from 0 to 1 has a density that falls from 3/2 to 3/4.
         let uniform = (hash >> 32) & 0xffff;
@@ -59,39 +77,64 @@ impl<T: Keyed> PointIndex<T> {
 
     /// The row of this key.
     pub fn get(&self, key: &[u8]) -> Option<&T> {
-        let hash = self.hasher.hash_one(key);
-        let slot = self.parts[Self::part(hash)]
-            .find(hash, |slot| slot.hash == hash && slot.row.key() == key)?;
-        Some(&slot.row)
+        let (part, hash) = self.locate(key);
+        let same = |slot: &Slot<T>| slot.hash == hash && slot.row.key() == key;
+        Some(&self.parts[part].find(wide(hash), same)?.row)
     }
 
-    /// Calls `each` with the rows that probably have these keys, without reading any row.
-    pub(crate) fn probe(&self, keys: &[&[u8]], mut each: impl FnMut(&T)) {
-        for keys in keys.chunks(PROBED_TOGETHER) {
-            // Short loops, so that the processor has the loads of several keys in flight.
-            let hash = |key: &&[u8]| {
-                let hash = self.hasher.hash_one(*key);
-                let part = &self.parts[Self::part(hash)];
-                prefetch(std::ptr::from_ref(part).cast(), size_of_val(part));
-                (hash, part)
-            };
-            let hashes: ArrayVec<_, PROBED_TOGETHER> = keys.iter().map(hash).collect();
-            let slots: ArrayVec<_, PROBED_TOGETHER> = (hashes.iter())
-                .filter_map(|(hash, part)| part.iter_hash(*hash).next())
-                .inspect(|slot| prefetch(std::ptr::from_ref(*slot).cast(), size_of::<Slot<T>>()))
-                .collect();
-            slots.iter().for_each(|slot| each(&slot.row));
-        }
+    /// For each of at most [`PROBED_TOGETHER`] keys, the row that probably has it. Reads no row.
+    pub(crate) fn probe(
+        &self,
+        keys: &[&[u8]],
+    ) -> ArrayVec<Option<(&T, Position)>, PROBED_TOGETHER> {
+        // Short loops, so that the processor has the loads of several keys in flight.
+        let locate = |key: &&[u8]| {
+            let (part, hash) = self.locate(key);
+            let part = &self.parts[part];
+            prefetch(std::ptr::from_ref(part).cast(), size_of_val(part));
+            (part, wide(hash))
+        };
+        let parts: ArrayVec<_, PROBED_TOGETHER> = keys.iter().map(locate).collect();
+        let slots: ArrayVec<_, PROBED_TOGETHER> = (parts.iter())
+            .map(|(part, hash)| {
+                let slot = part.iter_hash(*hash).next()?;
+                prefetch(std::ptr::from_ref(slot).cast(), size_of::<Slot<T>>());
+                Some(slot)
+            })
+            .collect();
+        let found = slots
+            .iter()
+            .map(|slot| slot.map(|it| (&it.row, it.position)));
+        found.collect()
     }
 
     /// Inserts a row; returns the row it replaced.
     pub fn insert(&mut self, row: T) -> Option<T> {
-        let hash = self.hasher.hash_one(row.key());
+        self.insert_with(row, |_| Position::default())
+    }
+
+    /// [`Self::insert`]. `place` gets the row that is replaced with its position, and returns that of `row`.
+    #[inline]
+    pub(crate) fn insert_with(
+        &mut self,
+        row: T,
+        place: impl FnOnce(Option<(&T, Position)>) -> Position,
+    ) -> Option<T> {
+        let (part, hash) = self.locate(row.key());
         let same = |slot: &Slot<T>| slot.hash == hash && slot.row.key() == row.key();
-        match self.parts[Self::part(hash)].entry(hash, same, |slot| slot.hash) {
-            Entry::Occupied(mut slot) => Some(std::mem::replace(&mut slot.get_mut().row, row)),
-            Entry::Vacant(place) => {
-                place.insert(Slot { hash, row });
+        match self.parts[part].entry(wide(hash), same, |slot| wide(slot.hash)) {
+            Entry::Occupied(slot) => {
+                let slot = slot.into_mut();
+                slot.position = place(Some((&slot.row, slot.position)));
+                Some(std::mem::replace(&mut slot.row, row))
+            }
+            Entry::Vacant(vacant) => {
+                let position = place(None);
+                vacant.insert(Slot {
+                    hash,
+                    position,
+                    row,
+                });
                 None
             }
         }
@@ -99,20 +142,17 @@ impl<T: Keyed> PointIndex<T> {
 
     /// Removes the row with this key.
     pub fn remove(&mut self, key: &[u8]) -> Option<T> {
-        let hash = self.hasher.hash_one(key);
-        let part = &mut self.parts[Self::part(hash)];
-        let slot = part
-            .find_entry(hash, |slot| slot.hash == hash && slot.row.key() == key)
-            .ok()?;
+        let (part, hash) = self.locate(key);
+        let same = |slot: &Slot<T>| slot.hash == hash && slot.row.key() == key;
+        let slot = self.parts[part].find_entry(wide(hash), same).ok()?;
         Some(slot.remove().0.row)
     }
 
     /// Removes the row with this key if `unwanted` returns true for it.
     pub fn remove_if(&mut self, key: &[u8], unwanted: impl FnOnce(&T) -> bool) {
-        let hash = self.hasher.hash_one(key);
-        let part = &mut self.parts[Self::part(hash)];
+        let (part, hash) = self.locate(key);
         let same = |slot: &Slot<T>| slot.hash == hash && slot.row.key() == key;
-        if let Ok(slot) = part.find_entry(hash, same)
+        if let Ok(slot) = self.parts[part].find_entry(wide(hash), same)
             && unwanted(&slot.get().row)
         {
             slot.remove();

@@ -68,6 +68,8 @@ const DIGEST_BYTES: usize = 8;
 
 /// Most bytes of a row that are prefetched. The processor follows a longer copy by itself.
 const PREFETCH_BYTES_MAX: usize = 512;
+/// The header, a usual key and the first bytes of the value, in which two values mostly differ.
+const START_BYTES: usize = 144;
 
 const FLAGS: usize = 0;
 const CREATE_INDEX: usize = 8;
@@ -201,6 +203,13 @@ impl KvRow {
             start,
             RC_HEADER_BYTES + self.0.len().min(PREFETCH_BYTES_MAX),
         );
+    }
+
+    /// Prefetches what a write reads of the row that it replaces.
+    #[inline]
+    pub(crate) fn prefetch_start(&self) {
+        let start = self.0.as_ptr().wrapping_sub(RC_HEADER_BYTES);
+        prefetch(start, RC_HEADER_BYTES + self.0.len().min(START_BYTES));
     }
 
     /// A weak handle, by which a test sees whether the row is still referenced.

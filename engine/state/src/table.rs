@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 pub use crate::secondary::Found;
 use crate::{
     index::{IndexDef, IndexError, Key, Keys, Lookup},
-    point::{DiscardedPart, PointIndex},
+    point::{DiscardedPart, PROBED_TOGETHER, PointIndex},
     row::Row,
     secondary::Secondary,
     tree::{Cursor, Graveyard, Keyed, Tree, TreeBuilder, View},
@@ -96,11 +96,19 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Prefetches what writing these keys will read. `row` prefetches a row.
-    pub(crate) fn prefetch(&self, keys: &[&[u8]], row: impl FnMut(&D::Row)) {
-        if let Some(point) = &self.point {
-            point.probe(keys, row);
+    pub(crate) fn prefetch(&self, keys: &[&[u8]], mut row: impl FnMut(&D::Row)) {
+        let Some(point) = &self.point else { return };
+        for keys in keys.chunks(PROBED_TOGETHER) {
+            let found = point.probe(keys);
+            for (held, position) in found.iter().flatten() {
+                row(held);
+                self.rows.prefetch_at(*position);
+            }
+            let searched = keys.iter().zip(&found).filter(|(_, found)| {
+                !found.is_some_and(|(held, at)| self.rows.at(at).is_some_and(|it| it.is(held)))
+            });
+            self.rows.prefetch(searched.map(|(key, _)| *key));
         }
-        self.rows.prefetch(keys);
     }
 
     /// Number of rows.
@@ -171,10 +179,17 @@ impl<D: TableDef> Table<D> {
                 .iter_mut()
                 .for_each(|secondary| secondary.apply(row.key()));
         }
-        if let Some(point) = &mut self.point {
-            point.insert(row.clone());
-        }
-        self.rows.insert(row);
+        let (Some(point), rows) = (&mut self.point, &mut self.rows) else {
+            self.rows.insert(row);
+            return Ok(());
+        };
+        point.insert_with(row.clone(), |replaced| match replaced {
+            Some((held, position)) if rows.at(position).is_some_and(|it| it.is(held)) => {
+                rows.replace_at(position, row);
+                position
+            }
+            _ => rows.put(row).1,
+        });
         Ok(())
     }
 

@@ -93,7 +93,7 @@ impl<'s> Txn<'s> {
     #[doc(hidden)]
     #[inline]
     pub fn prefetch_keys(&self, keys: &[&[u8]]) {
-        self.store.tables.kvs.prefetch(keys, KvRow::prefetch);
+        self.store.tables.kvs.prefetch(keys, KvRow::prefetch_start);
     }
 
     /// Inserts or replaces a row. On an error nothing is changed.

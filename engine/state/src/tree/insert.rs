@@ -7,7 +7,7 @@
 use std::rc::Rc;
 
 use super::{
-    Keyed, Tree,
+    Keyed, Position, Tree,
     node::{
         CHILDREN_MAX, Fence, Inner, LEAF_ROWS_MAX, Leaf, Link, fences, separator, shared_length,
     },
@@ -20,6 +20,8 @@ struct Placed<T> {
     replaced: Option<T>,
     /// Summary of the replaced row.
     gone: Summary,
+    /// Where the row is, unless there was a split.
+    position: Position,
     /// The upper half, if there was not enough room.
     split: Option<Split<T>>,
 }
@@ -32,12 +34,17 @@ struct Split<T> {
 impl<T: Keyed> Tree<T> {
     /// Inserts a row; returns the row it replaced.
     pub fn insert(&mut self, row: T) -> Option<T> {
+        self.put(row).0
+    }
+
+    /// [`Self::insert`], which also returns where the row probably is.
+    pub(crate) fn put(&mut self, row: T) -> (Option<T>, Position) {
         self.release_after_write();
         let Some(root) = &mut self.root else {
             let rows = std::iter::once(row).collect();
             self.root = Some(Link::leaf(Leaf::new(rows, 0)));
             self.len = 1;
-            return None;
+            return (None, Position::default());
         };
         let came = Summary::of(&row);
         let placed = place(root, row, came, None, None);
@@ -54,7 +61,7 @@ impl<T: Keyed> Tree<T> {
             ));
         }
         self.len += usize::from(placed.replaced.is_none());
-        placed.replaced
+        (placed.replaced, placed.position)
     }
 }
 
@@ -83,13 +90,16 @@ fn place_below<T: Keyed>(
     let Placed {
         replaced,
         gone,
+        position,
         split,
     } = place(&mut inner.children[at], row, came, child_low, child_high);
+    let position = position.under(at);
     inner.amend(at, came, gone);
     let Some(split) = split else {
         return Placed {
             replaced,
             gone,
+            position,
             split: None,
         };
     };
@@ -100,6 +110,7 @@ fn place_below<T: Keyed>(
         return Placed {
             replaced,
             gone,
+            position,
             split: None,
         };
     }
@@ -120,6 +131,7 @@ fn place_below<T: Keyed>(
     Placed {
         replaced,
         gone,
+        position,
         split: Some(Split {
             separator: between,
             right: Link::inner(right),
@@ -139,6 +151,7 @@ fn place_in_leaf<T: Keyed>(
             return Placed {
                 gone: Summary::of(&replaced),
                 replaced: Some(replaced),
+                position: Position::default().under(at),
                 split: None,
             };
         }
@@ -149,6 +162,7 @@ fn place_in_leaf<T: Keyed>(
         return Placed {
             replaced: None,
             gone: Summary::NONE,
+            position: Position::default().under(at),
             split: None,
         };
     }
@@ -171,6 +185,7 @@ fn place_in_leaf<T: Keyed>(
     Placed {
         replaced: None,
         gone: Summary::NONE,
+        position: Position::default(),
         split: Some(Split {
             separator,
             right: Link::leaf(right),

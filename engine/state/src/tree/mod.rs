@@ -24,6 +24,7 @@ mod cut;
 mod graveyard;
 mod insert;
 mod node;
+mod position;
 mod remove;
 mod summary;
 mod view;
@@ -34,6 +35,7 @@ mod tests;
 pub use build::TreeBuilder;
 pub use graveyard::Graveyard;
 use node::Link;
+pub(crate) use position::Position;
 pub use view::{Cursor, View};
 
 /// Rows that a write frees from the graveyard beyond its own work: enough that a steady stream of
@@ -97,9 +99,9 @@ impl<T: Keyed> Tree<T> {
     }
 
     /// Prefetches the leaves of these keys.
-    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         if let Some(root) = self.root.as_ref().filter(|_| self.len >= PREFETCH_ROWS_MIN) {
-            keys.iter().for_each(|key| root.prefetch(key));
+            keys.for_each(|key| root.prefetch(key));
         }
     }
 
