@@ -31,6 +31,7 @@ mod token;
 mod transfer;
 mod txn;
 mod watch;
+mod written;
 
 pub use command::{Command, KvCommand, KvVerb, encode_propose_frame};
 pub use credit::Credit;
@@ -48,6 +49,8 @@ pub use members::{ClusterStatus, Member, PeerStatus};
 pub use peer_set::{Departed, PeerSet, PeerSetChange, PeerSetStatus};
 pub use placement::{shard_of, spans_shards};
 pub use query::{Query, QueryBody, ReadMode, Wait};
+#[doc(hidden)]
+pub use raft_batch::RaftFrameEncoder;
 pub use raft_batch::{RaftEnvelope, decode_raft_frame, encode_raft_frame};
 pub use record::{RecordCommand, RecordKind};
 pub use reply::{

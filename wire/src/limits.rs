@@ -80,5 +80,5 @@ pub const REPLY_BYTES_MAX: usize = 1024 * 1024;
 pub const REPLY_WINDOW_PIECES: usize = 2;
 /// Append messages in flight to one peer before the leader waits for a response.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 256;
-/// Payload of the entries applied in one run, bytes.
+/// Payload of the committed entries that may wait for a later turn to be applied, about, bytes.
 pub const APPLY_BYTES_MAX: usize = 4 * 1024 * 1024;

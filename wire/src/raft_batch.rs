@@ -55,10 +55,65 @@ pub fn encode_raft_frame(
     messages: &[RaftEnvelope],
     out: &mut BytesMut,
 ) {
+    encode_frames(builder, None, shard, messages, out);
+}
+
+/// Encodes the Raft frames of one server. A leader sends the same entries to each follower: their headers and
+/// checksums are computed for the first, and copied for the others.
+#[derive(Default)]
+pub struct RaftFrameEncoder {
+    builder: Builder,
+    headers: Headers,
+}
+
+impl RaftFrameEncoder {
+    /// As [`encode_raft_frame`], with the same bytes.
+    pub fn encode(&mut self, shard: ShardId, messages: &[RaftEnvelope], out: &mut BytesMut) {
+        encode_frames(
+            &mut self.builder,
+            Some(&mut self.headers),
+            shard,
+            messages,
+            out,
+        );
+    }
+}
+
+/// The entry headers of the last append.
+#[derive(Default)]
+struct Headers {
+    /// Its shard, term, preceding index and offset in the blob. A leader never replaces an entry, so these and
+    /// the number of entries determine the headers.
+    of: (ShardId, u64, u64, usize),
+    headers: Vec<fb::EntryHeader>,
+}
+
+impl Headers {
+    fn of(&mut self, shard: ShardId, append: &Message, mut offset: usize) -> &[fb::EntryHeader] {
+        let of = (shard, append.term, append.index, offset);
+        if (self.of, self.headers.len()) != (of, append.entries.len()) {
+            self.of = of;
+            self.headers.clear();
+            self.headers.extend(append.entries.iter().map(|entry| {
+                offset += entry.data.len();
+                build_entry(entry, offset - entry.data.len())
+            }));
+        }
+        &self.headers
+    }
+}
+
+fn encode_frames(
+    builder: &mut Builder,
+    mut headers: Option<&mut Headers>,
+    shard: ShardId,
+    messages: &[RaftEnvelope],
+    out: &mut BytesMut,
+) {
     let mut rest = messages;
     while !rest.is_empty() {
         let (frame, behind) = rest.split_at(frame_of(rest));
-        encode_frame(builder, shard, frame, out);
+        encode_frame(builder, headers.as_deref_mut(), shard, frame, out);
         rest = behind;
     }
 }
@@ -76,6 +131,7 @@ fn frame_of(messages: &[RaftEnvelope]) -> usize {
 
 fn encode_frame(
     builder: &mut Builder,
+    mut headers: Option<&mut Headers>,
     shard: ShardId,
     messages: &[RaftEnvelope],
     out: &mut BytesMut,
@@ -85,7 +141,15 @@ fn encode_frame(
     let built: Vec<_> = messages
         .iter()
         .map(|envelope| {
-            let message = build_message(builder, envelope, offset);
+            let message = &envelope.message;
+            let is_append = message.get_msg_type() == MessageType::MsgAppend;
+            let entries = (!message.entries.is_empty()).then(|| match &mut headers {
+                Some(headers) if is_append => {
+                    builder.create_vector(headers.of(shard, message, offset))
+                }
+                _ => build_entries(builder, envelope, offset),
+            });
+            let message = build_message(builder, envelope, entries);
             offset += envelope.blob_bytes();
             message
         })
@@ -99,21 +163,24 @@ fn encode_frame(
     head.encode(builder.finished_data(), entries.map(|e| &e.data[..]), out);
 }
 
-/// Builds one message whose entries begin at `offset` of the blob.
+type EntryHeaders = flatbuffers::WIPOffset<flatbuffers::Vector<'static, fb::EntryHeader>>;
+
+/// Builds the headers of entries that begin at `offset` of the blob.
+fn build_entries(builder: &mut Builder, envelope: &RaftEnvelope, offset: usize) -> EntryHeaders {
+    // The builder writes back to front and asks for the last entry first.
+    let mut stop = offset + envelope.blob_bytes();
+    builder.create_vector_from_iter(envelope.message.entries.iter().map(|entry| {
+        stop -= entry.data.len();
+        build_entry(entry, stop)
+    }))
+}
+
 fn build_message(
     builder: &mut Builder,
     envelope: &RaftEnvelope,
-    offset: usize,
+    entries: Option<EntryHeaders>,
 ) -> flatbuffers::WIPOffset<fb::RaftMessage<'static>> {
     let message = &envelope.message;
-    let entries = (!message.entries.is_empty()).then(|| {
-        // The builder writes back to front and asks for the last entry first.
-        let mut stop = offset + envelope.blob_bytes();
-        builder.create_vector_from_iter(message.entries.iter().map(|entry| {
-            stop -= entry.data.len();
-            build_entry(entry, stop)
-        }))
-    });
     let context = codec::put_some(builder, &message.context);
     let snapshot = (message.get_msg_type() == MessageType::MsgSnapshot)
         .then(|| build_snapshot(builder, message.get_snapshot()));
@@ -259,4 +326,44 @@ fn read_snapshot(payload: &Bytes, wire: &fb::SnapshotDescriptor<'_>) -> Snapshot
     conf.learners_next = ids(wire.learners_next());
     conf.auto_leave = wire.auto_leave();
     snapshot
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An append of entries whose content follows from their shard, term and index, as in a log.
+    fn append(shard: u16, term: u64, after: u64, count: u64, to: u64) -> RaftEnvelope {
+        let mut envelope = RaftEnvelope::default();
+        let message = &mut envelope.message;
+        message.set_msg_type(MessageType::MsgAppend);
+        (message.to, message.term, message.index) = (to, term, after);
+        let entries = (after + 1..=after + count).map(|index| Entry {
+            index,
+            term,
+            data: format!("{shard} {term} {index}").into(),
+            ..Entry::default()
+        });
+        message.set_entries(entries.collect());
+        envelope
+    }
+
+    #[test]
+    fn the_encoder_reuses_headers_only_for_the_same_entries() {
+        let mut encoder = RaftFrameEncoder::default();
+        for (shard, messages) in [
+            (0, vec![append(0, 1, 5, 3, 2)]),
+            (0, vec![append(0, 1, 5, 3, 3)]),
+            (1, vec![append(1, 1, 5, 3, 3)]),
+            (1, vec![append(1, 2, 5, 3, 3)]),
+            (1, vec![append(1, 2, 6, 3, 3)]),
+            (1, vec![append(1, 2, 6, 4, 3)]),
+            (1, vec![append(1, 2, 6, 4, 3), append(1, 2, 6, 4, 3)]),
+        ] {
+            let (mut cached, mut plain) = (BytesMut::new(), BytesMut::new());
+            encoder.encode(ShardId(shard), &messages, &mut cached);
+            encode_raft_frame(&mut Builder::new(), ShardId(shard), &messages, &mut plain);
+            assert_eq!(cached, plain);
+        }
+    }
 }

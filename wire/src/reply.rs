@@ -11,7 +11,7 @@ use crate::{
     codec::{self, Builder},
     frame::{FrameHead, FrameKind},
     generated::wire as fb,
-    limits,
+    limits, written,
 };
 
 const WHAT: &str = "reply";
@@ -263,9 +263,12 @@ impl Reply {
     ///
     /// If it is longer than [`limits::FRAME_BYTES_MAX`]: long answers go out in pieces.
     pub fn encode_frame(&self, shard: ShardId, request: RequestId, out: &mut BytesMut) {
+        let head = FrameHead::new(FrameKind::Reply, shard, request);
+        if let Some(payload) = written::encode(self) {
+            return head.encode(&payload, std::iter::empty(), out);
+        }
         codec::with_scratch(|builder| {
             self.build(builder);
-            let head = FrameHead::new(FrameKind::Reply, shard, request);
             head.encode(builder.finished_data(), std::iter::empty(), out);
         });
     }

@@ -28,4 +28,6 @@ pub use configuration::Configuration;
 pub use election::{ElectionTimer, TickFeeder};
 pub use entries::{EntryStore, SnapshotDescriptor, WantedEntries};
 pub use lease::{LEASE_TICK_NS_MAX, QuorumClock};
-pub use replica::{Fork, Outgoing, Output, ProposeError, Replica, ReplicaConfig, RoleChange};
+pub use replica::{
+    Fork, Outgoing, Output, ProposeError, RUN_BYTES_MAX, Replica, ReplicaConfig, RoleChange,
+};

@@ -10,7 +10,8 @@ use raft::eraftpb::{ConfState, Entry, HardState as RaftHardState, Message, Messa
 use wire::{Index, Member, PeerSet, RaftEnvelope, ServerId, ShardId, Term, Uuid, limits};
 
 use super::{
-    Configuration, EntryStore, LEASE_TICK_NS_MAX, Output, ProposeError, Replica, ReplicaConfig,
+    Configuration, EntryStore, LEASE_TICK_NS_MAX, Output, ProposeError, RUN_BYTES_MAX, Replica,
+    ReplicaConfig,
 };
 
 const SHARD: ShardId = ShardId(0);
@@ -199,11 +200,11 @@ fn proposals_beyond_uncommitted_bytes_max_are_refused_until_some_are_committed()
 }
 
 #[test]
-fn a_committed_run_holds_at_most_apply_bytes_max() {
+fn a_committed_run_holds_at_most_run_bytes_max() {
     let mut rig = Rig::new(1);
     rig.drain();
-    let entry = Bytes::from(vec![0; 256 << 10]);
-    let mut commands = vec![entry; 3 * limits::APPLY_BYTES_MAX / (256 << 10)];
+    let entry = Bytes::from(vec![0; 1024]);
+    let mut commands = vec![entry; 3 * RUN_BYTES_MAX / 1024];
     let entries = commands.len();
     rig.replica.propose(&mut commands).unwrap();
     let (mut runs, mut committed) = (0, 0);
@@ -212,7 +213,7 @@ fn a_committed_run_holds_at_most_apply_bytes_max() {
         let mut out = Output::default();
         rig.replica.drain(rig.now, &mut rig.log, &mut out);
         let bytes: usize = out.committed.iter().map(|entry| entry.data.len()).sum();
-        assert!(bytes <= limits::APPLY_BYTES_MAX, "a run of {bytes} bytes");
+        assert!(bytes <= RUN_BYTES_MAX, "a run of {bytes} bytes");
         if let Some(last) = out.committed.last() {
             runs += 1;
             committed += out.committed.len();
@@ -461,4 +462,37 @@ fn nobody_stands_for_election_before_an_image_is_durable() {
     };
     assert!(!stands());
     assert!(stands(), "it is durable now");
+}
+
+#[test]
+fn appends_gather_during_a_write_until_it_ends_a_tick_passes_or_the_commit_is_told() {
+    type End = fn(&mut Rig, curia_io::LogOp);
+    let ends: [End; 3] = [
+        |rig, write| drop(rig.log.done(rig.now, rig.disk.execute(write))),
+        |rig, _| rig.replica.tick(false),
+        |rig, _| rig.replica.tell_commit(),
+    ];
+    let sent = |rig: &mut Rig| -> Vec<usize> {
+        let mut out = Output::default();
+        rig.replica.drain(rig.now, &mut rig.log, &mut out);
+        let lengths = out.send.iter().map(|it| it.envelope.message.entries.len());
+        lengths.filter(|entries| *entries > 0).collect()
+    };
+    let propose = |rig: &mut Rig| {
+        let mut commands = vec![Bytes::from_static(b"command")];
+        rig.replica.propose(&mut commands).unwrap();
+        sent(rig)
+    };
+    for end in ends {
+        let mut rig = Rig::new(2);
+        rig.lead();
+        assert_eq!(propose(&mut rig), [1], "nothing waits for an idle disk");
+        let mut ops = Vec::new();
+        rig.log.take_ops(rig.now, &mut ops);
+        for _ in 0..3 {
+            assert_eq!(propose(&mut rig), [0; 0]);
+        }
+        end(&mut rig, ops.remove(0));
+        assert_eq!(sent(&mut rig), [3]);
+    }
 }

@@ -12,7 +12,7 @@ pub(crate) use admission::Share;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 pub(crate) use compaction::descriptor;
-use curia_consensus::{Output, ProposeError, Replica, RoleChange, WantedEntries};
+use curia_consensus::{Output, ProposeError, RUN_BYTES_MAX, Replica, RoleChange, WantedEntries};
 use curia_fault::{buggify, mutant};
 use curia_fsm::{FEATURE_LEVEL, Fsm, Outcome, Watch};
 use curia_query::CatalogCache;
@@ -430,13 +430,15 @@ impl Shard {
         !self.output.committed.is_empty()
     }
 
-    /// Applies what is committed, and answers what may be answered.
+    /// Applies what is committed, and answers what may be answered. Of a short backlog it applies one run and asks
+    /// for another turn, so that answers leave and completions are seen between the runs.
     pub fn advance(&mut self, now_ns: u64, log: &mut Log, effects: &mut Effects) {
         if let Some(fork) = self.replica.fork() {
             effects.fatal = Some(self.describe_fork(fork));
         }
         loop {
-            if !self.output.committed.is_empty() {
+            let run = self.output.committed.len() as u64;
+            if run > 0 {
                 let mut committed = std::mem::take(&mut self.output.committed);
                 self.apply(now_ns, &committed, effects);
                 committed.clear();
@@ -444,6 +446,10 @@ impl Shard {
             }
             self.advance_transfer(now_ns);
             if !self.replica.has_ready() || effects.fatal.is_some() {
+                break;
+            }
+            if (1..=run * RUNS_DEFERRED_MAX).contains(&self.replica.unapplied()) {
+                effects.again = true;
                 break;
             }
             self.drain(now_ns, log, effects);
@@ -766,6 +772,9 @@ fn unreadable(shard: ShardId, wanted: &WantedEntries, error: &LogError) -> Notic
 
 /// Woken or late blocking queries answered in one turn: bounds the time it takes.
 pub const WOKEN_PER_TURN_MAX: usize = 1024;
+/// Runs of committed entries that a turn may leave to later ones. A follower that applies more slowly than it
+/// receives would otherwise fill its memory.
+const RUNS_DEFERRED_MAX: u64 = (wire::limits::APPLY_BYTES_MAX / RUN_BYTES_MAX) as u64;
 /// Turns between checks for rows to free; a check visits dozens of lists.
 const TURNS_WITHOUT_RELEASE: u8 = 32;
 /// Rows of dropped views freed in each turn: bounds the time it takes.

@@ -69,6 +69,14 @@ impl Log {
             && self.space() == Space::Ok
     }
 
+    /// Whether the open batch is short and waits for a write in flight.
+    pub fn gathers(&self) -> bool {
+        let short = |open: &Batch| open.disk_bytes() < self.config.second_write_bytes_min as u64;
+        !self.in_flight.is_empty()
+            && self.closed.is_empty()
+            && self.open.as_ref().is_some_and(short)
+    }
+
     /// The next batch, when the device may take it.
     fn next_to_issue(&mut self) -> Option<Batch> {
         if self.in_flight.len() >= self.config.writes_in_flight_max {

@@ -5,6 +5,7 @@
 //! period after a start in which the server grants no vote.
 
 mod fork;
+mod gather;
 mod peers;
 mod ready;
 mod transfer;
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use curia_fault::{buggify, mutant};
 use curia_wal::HardState;
 pub use fork::Fork;
+use gather::Gathered;
 use raft::{
     Config, RawNode, StateRole,
     eraftpb::{Entry, EntryType, HardState as RaftHardState, Message, MessageType},
@@ -25,6 +27,10 @@ use crate::{
     Configuration, ElectionTimer, EntryStore, LEASE_TICK_NS_MAX, QuorumClock, WantedEntries,
     lease::lease_ns,
 };
+
+/// Payload of the committed entries that one drain hands out, bytes; a longer entry comes alone. Applying them
+/// takes about as long as a write to a fast disk.
+pub const RUN_BYTES_MAX: usize = 32 * 1024;
 
 /// Timing and limits of a replica. Ticks are fed by the caller.
 #[derive(Clone, Debug)]
@@ -122,6 +128,8 @@ pub struct Replica {
     unpersisted: VecDeque<Unpersisted>,
     /// Messages that wait for the disk.
     held: Vec<Outgoing>,
+    /// Appends that leave when the batch with their entries is written.
+    gathered: Gathered,
     /// A snapshot that the state machine holds and whose checkpoint is not durable yet.
     installed: Option<Index>,
     /// Newest (term, vote) that was put into a batch.
@@ -199,11 +207,7 @@ impl Replica {
             // the leader another for the response.
             skip_bcast_commit: true,
             max_uncommitted_size: config.uncommitted_bytes_max,
-            max_committed_size_per_ready: buggify!(
-                AppliedSingly,
-                1,
-                limits::APPLY_BYTES_MAX as u64
-            ),
+            max_committed_size_per_ready: buggify!(AppliedSingly, 1, RUN_BYTES_MAX as u64),
             ..Config::default()
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -245,6 +249,7 @@ impl Replica {
             echoes: Vec::new(),
             unpersisted: VecDeque::new(),
             held: Vec::new(),
+            gathered: Gathered::default(),
             installed: None,
             promised: (0, 0),
             hard_state_lsn: Lsn(0),
@@ -305,6 +310,7 @@ impl Replica {
     /// follower does not campaign.
     pub fn tick(&mut self, disk_stalled: bool) {
         self.tell_commit();
+        self.gathered.hurry();
         // A sole voter has no successor: its clients wait for its disk either way.
         let alone = self.voters == [self.config.id.0];
         if disk_stalled && !alone {
@@ -474,7 +480,7 @@ impl Replica {
         }
     }
 
-    /// Proposes a batch; on success the entries have the returned consecutive indexes.
+    /// Proposes a batch; on success it is taken, and the entries have the returned consecutive indexes.
     pub fn propose(
         &mut self,
         commands: &mut Vec<Bytes>,
@@ -482,18 +488,22 @@ impl Replica {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
-        if buggify!(BacklogFull) {
+        // raft-rs's own rule, which it applies only after it has taken the commands.
+        let bytes: usize = commands.iter().map(Bytes::len).sum();
+        let backlog = self.node.raft.uncommitted_size();
+        let fits = (bytes + backlog) as u64 <= self.config.uncommitted_bytes_max;
+        if (!fits && bytes > 0 && backlog > 0) || buggify!(BacklogFull) {
             return Err(ProposeError::Backlog);
         }
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.config.id.0;
         let entries: Vec<Entry> = commands
-            .iter()
+            .drain(..)
             .map(|data| {
                 let mut entry = Entry::default();
                 entry.set_entry_type(EntryType::EntryNormal);
-                entry.data = data.clone();
+                entry.data = data;
                 entry
             })
             .collect();
@@ -502,7 +512,6 @@ impl Replica {
         let result = self.node.step(message);
         self.after_input(0);
         result.map_err(|_| ProposeError::Backlog)?;
-        commands.clear();
         Ok(first..self.last_index().0 + 1)
     }
 
@@ -522,6 +531,12 @@ impl Replica {
     /// Whether a drain would find anything.
     pub fn has_ready(&self) -> bool {
         self.node.has_ready() || self.peers_unsaved
+    }
+
+    /// Number of committed entries that are durable here and not applied.
+    pub fn unapplied(&self) -> u64 {
+        let log = &self.node.raft.raft_log;
+        log.committed.min(log.persisted).saturating_sub(log.applied)
     }
 
     /// Records that the state machine has applied up to `index`. For an installed snapshot, raft-rs is

@@ -1,7 +1,7 @@
 //! Processes raft-rs's `Ready` and holds messages back until their state is durable.
 //!
-//! Entries and hard state go into the log's open batch. A leader's messages are sent immediately (Raft
-//! thesis §10.2.1); all others wait.
+//! Entries and hard state go into the log's open batch. A leader's appends leave when it begins to write that
+//! batch (Raft thesis §10.2.1, and [`super::gather`]); all other messages wait until it is durable.
 //!
 //! Invariant: each message names the batch that holds the state it promises, and is held until that batch
 //! is durable.
@@ -64,6 +64,7 @@ impl Replica {
                 break;
             }
         }
+        self.gathered.release(log.gathers(), &mut out.send);
         self.release(log.durable_lsn(), out);
     }
 
@@ -111,10 +112,17 @@ impl Replica {
             self.name_term_start(&mut message);
             for message in split_append(message) {
                 let outgoing = self.outgoing(now_ns, message, echo, self.hard_state_lsn);
-                // A sole voter leads before its new term is durable.
-                match outgoing.requires <= log.durable_lsn() {
-                    true => out.send.push(outgoing),
-                    false => self.held.push(outgoing),
+                if outgoing.requires > log.durable_lsn() {
+                    // A sole voter leads before its new term is durable.
+                    self.held.push(outgoing);
+                } else if outgoing.envelope.message.get_msg_type() == MessageType::MsgAppend {
+                    // Without new entries it tells the commit index, or lets a follower catch up.
+                    if !entries {
+                        self.gathered.hurry();
+                    }
+                    self.gathered.push(outgoing);
+                } else {
+                    out.send.push(outgoing);
                 }
             }
         }

@@ -305,6 +305,8 @@ async fn turns(
         event_loop.answer(&mut effects.answers);
         if std::mem::take(&mut effects.again) {
             event_loop.post(Event::Wake);
+            // This turn's answers leave, and completions arrive, before the next.
+            curia_runtime::reactor::let_others_run().await;
         }
         if stopping && core.is_shut_down() {
             break Ok(());

@@ -1,15 +1,14 @@
 //! Encodes a turn's Raft messages into the connections to the peers.
 
 use curia_shard::Effects;
-use flatbuffers::FlatBufferBuilder;
-use wire::{RaftEnvelope, encode_raft_frame};
+use wire::{RaftEnvelope, RaftFrameEncoder};
 
 use crate::transport::peers::PeerPool;
 
 /// Keeps its buffers from turn to turn.
 #[derive(Default)]
 pub(super) struct RaftFrames {
-    builder: FlatBufferBuilder<'static>,
+    encoder: RaftFrameEncoder,
     batch: Vec<RaftEnvelope>,
 }
 
@@ -25,8 +24,8 @@ impl RaftFrames {
             while let Some((_, _, next)) = messages.next_if(|(t, s, _)| (*t, *s) == (to, shard)) {
                 self.batch.push(next);
             }
-            let (builder, batch) = (&mut self.builder, &self.batch);
-            peers.send(to, |out| encode_raft_frame(builder, shard, batch, out));
+            let (encoder, batch) = (&mut self.encoder, &self.batch);
+            peers.send(to, |out| encoder.encode(shard, batch, out));
         }
     }
 }

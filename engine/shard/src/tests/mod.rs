@@ -6,6 +6,7 @@
 //! as "nothing happened" is on none, and all states are equal. A failure prints its seed;
 //! `SEED=n cargo test -p curia-shard --lib` replays it, and `SEEDS=n` tries the first `n`.
 
+mod apply;
 mod blocking;
 mod follower_reads;
 mod full;
