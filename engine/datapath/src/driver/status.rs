@@ -187,12 +187,13 @@ impl StatusCache {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let shared = &mut *shared;
         let metrics = shared.metrics.entry(self.executor).or_default();
-        let mut elections = 0;
+        let (mut elections, mut led) = (0, 0);
         let (mut waiters, mut woken) = (0, 0);
         let (mut kept, mut kept_bytes) = (0, 0);
         for (shard, member) in core.members() {
             let replica = member.replica();
             elections += replica.elections();
+            led += u16::from(replica.is_leader());
             waiters += member.watches().len();
             woken += member.watches().woken_total();
             kept += member.history().len();
@@ -245,6 +246,7 @@ impl StatusCache {
         let log = core.log_stats();
         let counters = [
             ("curia.raft.elections", elections as f64),
+            ("curia.raft.shards_led", f64::from(led)),
             ("curia.crossing.batches", self.crossed.get().0 as f64),
             ("curia.crossing.calls", self.crossed.get().1 as f64),
             ("curia.waiters", waiters as f64),

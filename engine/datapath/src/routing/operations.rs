@@ -9,6 +9,9 @@ use wire::{Failure, FailureKind, FrameKind, ShardId};
 use super::router::{Router, stopping};
 use crate::reply::forwarded::{Attempt, WriteResult, written};
 
+/// The feature level from which every server takes a transfer for any shard.
+const ALL_SHARDS_LEVEL: u32 = 4;
+
 /// The request in the payload of an operation's frame.
 pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
     match Operation::decode(payload) {
@@ -35,6 +38,32 @@ impl Router {
             Box::pin(async move { Self(inner).hold_operation(shard, &operation).await })
         });
         carried.await.unwrap_or_else(|| Err(stopping()))
+    }
+
+    /// Has the leaders of all shards carry out an operation without a result. Returns the first failure.
+    pub(super) async fn carry_to_all_shards(
+        &self,
+        operation: &Operation,
+    ) -> Result<Bytes, Failure> {
+        // First alone, because it refuses a wrong request for all.
+        self.carry_operation(ShardId(0), operation).await?;
+        if self.feature_level() < ALL_SHARDS_LEVEL {
+            return Ok(Bytes::new());
+        }
+        let carry = |shard| {
+            let (router, operation) = (self.clone(), operation.clone());
+            glommio::spawn_local(
+                async move { router.carry_operation(ShardId(shard), &operation).await },
+            )
+        };
+        let mut result = Ok(());
+        for (shard, task) in (1..).zip((1..self.shards()).map(carry).collect::<Vec<_>>()) {
+            result = result.and(task.await.map(drop).map_err(|failure| Failure {
+                message: format!("shard {shard}: {}", failure.message),
+                ..failure
+            }));
+        }
+        result.map(|()| Bytes::new())
     }
 
     /// On the shard's executor.

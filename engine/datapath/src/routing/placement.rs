@@ -7,6 +7,7 @@ use curia_fsm::{
     records::RecordOp,
     txn_catalog::{MixedOp, MixedTxn},
 };
+use curia_membership::operator::Operation;
 use curia_query::{RecordQuery, spanning::prefix_of};
 use curia_shard::Request;
 use wire::{
@@ -42,6 +43,7 @@ impl Placement {
         }
         let wanted = match request {
             Request::Write(command) => self.of_command(command)?,
+            Request::Operator(it) if matches!(**it, Operation::Transfer(_)) => return Ok(()),
             Request::Operator(_) => ShardId(0),
             Request::Read(query) if self.is_for_any_shard(query) => return Ok(()),
             Request::Read(query) => self.of_query(query)?,

@@ -461,7 +461,10 @@ impl Gateway for Router {
     }
 
     async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
-        self.carry_operation(ShardId(0), &operation).await
+        match operation {
+            Operation::Transfer(Some(_)) => self.carry_to_all_shards(&operation).await,
+            _ => self.carry_operation(ShardId(0), &operation).await,
+        }
     }
 
     async fn join(&self, address: &str) -> Result<(), JoinError> {
