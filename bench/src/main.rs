@@ -41,6 +41,10 @@ enum Mode {
     Membership(bench::measure::commands::membership::Options),
     /// Measure: two builds or two settings of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
+    /// Measure: CPU time per request and thread with many executors, alternating with a baseline.
+    Cores(bench::measure::commands::cores::Options),
+    /// Measure: the rate by number of cores per server, on a machine that has them.
+    Curve(bench::measure::commands::curve::Options),
     /// Measure: the rate with TLS on every connection, alternating with the rate without.
     Tls(bench::measure::commands::tls::Options),
     /// Measure: the memory and throughput cost of blocked queries.
@@ -87,6 +91,8 @@ fn main() -> ExitCode {
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
+        Mode::Cores(options) => bench::measure::commands::cores::run(options),
+        Mode::Curve(options) => bench::measure::commands::curve::run(options),
         Mode::Tls(options) => bench::measure::commands::tls::run(options),
         Mode::Waiters(options) => bench::measure::commands::waiters::run(options),
         Mode::Clients(options) => bench::measure::commands::clients::run(options),

@@ -6,7 +6,13 @@
 //! omits threads that have exited. Context switches are counted only per task, so those of a task that
 //! exits between two samples are lost. That is acceptable for servers, whose threads are long-lived.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::Path,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use crate::{Context, Error, Result};
 
@@ -80,6 +86,30 @@ pub fn own_cpu_ns() -> u64 {
     cpu_ns(std::process::id() as i32).expect("this process runs")
 }
 
+/// The share of one core that `cpu_ns` gains during `window`.
+pub fn cpu_percent(window: Duration, cpu_ns: impl Fn() -> Result<u64>) -> Result<f64> {
+    let (begun, before) = (Instant::now(), cpu_ns()?);
+    sleep(window);
+    Ok(100.0 * (cpu_ns()? - before) as f64 / begun.elapsed().as_nanos() as f64)
+}
+
+/// The name and CPU time in nanoseconds of each live thread of `pid`, by thread id.
+pub fn threads(pid: i32) -> Result<BTreeMap<i32, (String, u64)>> {
+    let read = |task: &Path| {
+        let schedstat = fs::read_to_string(task.join("schedstat")).ok()?;
+        let name = fs::read_to_string(task.join("comm")).ok()?;
+        let ns = schedstat.split(' ').next()?.parse().ok()?;
+        Some((name.trim_end().to_owned(), ns))
+    };
+    let threads = of_tasks(pid, read)?;
+    if threads.is_empty() {
+        return Err(Error::Environment(format!(
+            "/proc/{pid}/task/*/schedstat cannot be read: use a kernel with CONFIG_SCHED_INFO"
+        )));
+    }
+    Ok(threads)
+}
+
 /// Raises this process's descriptor limit to the maximum, since each blocking query needs a connection.
 /// Returns the limit.
 pub(crate) fn raise_descriptor_limit() -> usize {
@@ -101,19 +131,20 @@ pub(crate) fn raise_descriptor_limit() -> usize {
 }
 
 fn switches(pid: i32) -> Result<BTreeMap<i32, u64>> {
+    of_tasks(pid, |task| {
+        Some(switches_in(&fs::read_to_string(task.join("status")).ok()?))
+    })
+}
+
+/// What `read` finds in the directory of each task. It finds nothing for a task that has just ended.
+fn of_tasks<T>(pid: i32, read: impl Fn(&Path) -> Option<T>) -> Result<BTreeMap<i32, T>> {
     let dir = format!("/proc/{pid}/task");
     let tasks = fs::read_dir(&dir).context(|| format!("list the tasks of process {pid}"))?;
-    let mut found = BTreeMap::new();
-    for task in tasks.flatten() {
-        let Some(id) = task.file_name().to_str().and_then(|n| n.parse().ok()) else {
-            continue;
-        };
-        // A task that ended since the listing has no switches to tell.
-        if let Ok(status) = fs::read_to_string(task.path().join("status")) {
-            found.insert(id, switches_in(&status));
-        }
-    }
-    Ok(found)
+    let entry = |task: fs::DirEntry| {
+        let id = task.file_name().to_str()?.parse().ok()?;
+        Some((id, read(&task.path())?))
+    };
+    Ok(tasks.flatten().filter_map(entry).collect())
 }
 
 fn switches_in(status: &str) -> u64 {

@@ -8,4 +8,5 @@ pub mod floor;
 pub mod load;
 pub mod plot;
 pub mod subject;
+pub mod threads;
 pub mod usage;

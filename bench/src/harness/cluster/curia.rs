@@ -105,13 +105,11 @@ pub fn status(node: &Node, nodes: &[Node], timeout: Duration) -> Result<Status> 
 pub struct Metrics(Value);
 
 impl Metrics {
-    /// The value of the gauge `name`; `None` if the server has none of that name.
+    /// The value of the gauge or counter `name`; `None` if the server has none of that name.
     pub fn get(&self, name: &str) -> Option<f64> {
-        self.0["Gauges"]
-            .as_array()?
-            .iter()
-            .find(|gauge| gauge["Name"] == name)?["Value"]
-            .as_f64()
+        let kinds = ["Gauges", "Counters"].into_iter();
+        let mut all = kinds.filter_map(|kind| self.0[kind].as_array()).flatten();
+        all.find(|metric| metric["Name"] == name)?["Value"].as_f64()
     }
 }
 
@@ -160,6 +158,7 @@ impl Dialect for KvDialect {
         match (op, response.status) {
             (Op::Put, 200) if response.body == b"true" => Verdict::Done,
             (Op::Get, 200) if !response.body.is_empty() => Verdict::Done,
+            (_, 429) => Verdict::Refused,
             (_, status) => {
                 let body = String::from_utf8_lossy(&response.body);
                 let reason: String = body.chars().take(80).collect();

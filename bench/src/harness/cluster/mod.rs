@@ -4,10 +4,12 @@
 //! measured disk, and its output in a file there. Ports are the same on every address, so a run
 //! picks an address block of its own instead of guessing free ports.
 
+pub(crate) mod client_agent;
 pub mod consul;
 pub mod curia;
 pub mod etcd;
 pub mod operator;
+pub mod pki;
 mod usage;
 
 use std::{
@@ -89,10 +91,15 @@ impl Product {
         }
     }
 
+    /// The executable.
+    pub fn binary(&self) -> &Path {
+        let (Self::Curia(binary) | Self::Consul(binary) | Self::Etcd(binary)) = self;
+        binary
+    }
+
     /// The first line of the executable's `--version`.
     pub fn version(&self) -> String {
-        let (Self::Curia(binary) | Self::Consul(binary) | Self::Etcd(binary)) = self;
-        let mut command = Command::new(binary);
+        let mut command = Command::new(self.binary());
         let output = command
             .arg("--version")
             .env("CHECKPOINT_DISABLE", "1")
@@ -216,6 +223,11 @@ impl Cluster {
             arguments: Vec::new(),
             scratch,
         })
+    }
+
+    /// Sets the flags of the curia servers that start from now on.
+    pub fn set_flags(&mut self, flags: &curia::Flags) {
+        self.flags = flags.clone();
     }
 
     /// Adds a command-line argument for the servers that start from now on.
@@ -450,6 +462,19 @@ impl Cluster {
             }
         }
         Error::Server(text)
+    }
+}
+
+/// Polls until `attempt` has a result. Its errors count only when the time is up.
+pub fn wait_until<T>(what: &str, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+    let deadline = Instant::now() + READY_MAX;
+    loop {
+        match attempt() {
+            Ok(Some(result)) => return Ok(result),
+            _ if Instant::now() < deadline => std::thread::sleep(PROBE_EVERY),
+            Ok(None) => return Err(Error::Server(format!("not {what} within {READY_MAX:?}"))),
+            Err(error) => return Err(error),
+        }
     }
 }
 

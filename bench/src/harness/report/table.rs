@@ -25,6 +25,11 @@ impl Table {
         self.rows.push(cells);
     }
 
+    /// Whether it has no rows.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// Removes columns in which every cell says "not measured".
     pub fn drop_empty_columns(&mut self) {
         for column in (0..self.columns.len()).rev() {

@@ -2,6 +2,8 @@
 
 pub mod clients;
 pub mod compare;
+pub mod cores;
+pub mod curve;
 pub mod discovery;
 pub mod dns;
 pub mod failover;

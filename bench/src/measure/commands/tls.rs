@@ -3,23 +3,17 @@
 //! Two clusters receive the same load in turns, as in `curia-bench pairs`. One of them verifies certificates
 //! in both directions, between its servers and from the load generator, and has a cluster key.
 
-use std::{fs, path::Path, process::Command};
-
 use clap::Args;
-use curia_tls::{
-    Connector,
-    cluster_key::ClusterKey,
-    pem::{self, FileError, Identity},
-};
+use curia_tls::Connector;
 use serde_json::json;
 
 use super::pairs::{COLUMNS, cells, turns};
 use crate::{
-    Context, Error, Result,
+    Error, Result,
     harness::{
         cluster::{
-            Product,
             curia::{KvDialect, SERVER_PORT},
+            pki::Pki,
         },
         command::{Common, CuriaBinary, CuriaFlags, LadderOptions, Progress, ShapeOptions},
         guard::Scratch,
@@ -69,7 +63,9 @@ pub fn run(options: &Options) -> Result<()> {
     let mut report = options.common.report("tls", &site);
     let mut progress = Progress::new();
     let files = Scratch::create(site.data_dir(), "tls", false)?;
-    let (config_flag, connector) = prepare(&product, files.path())?;
+    let pki = Pki::create(product.binary(), files.path())?;
+    let config_flag = pki.config_flag("server", json!({"ports": {"https": HTTPS_PORT}}))?;
+    let connector = pki.connector()?;
     let mut secured = options.server.flags.clone();
     secured.0.push(config_flag);
     let mut subjects = Vec::new();
@@ -115,50 +111,6 @@ pub fn run(options: &Options) -> Result<()> {
          of the load generator with TLS, which shares the processors with the servers.",
     );
     options.common.finish(&report)
-}
-
-/// Creates certificates and a configuration in `dir`. Returns the servers' flag and the clients' connector.
-fn prepare(product: &Product, dir: &Path) -> Result<(String, Connector)> {
-    let (Product::Curia(binary) | Product::Consul(binary) | Product::Etcd(binary)) = product;
-    let binary = fs::canonicalize(binary).context(|| format!("find {}", binary.display()))?;
-    for command in [
-        "tls ca create",
-        "tls cert create -server",
-        "tls cert create -cli",
-    ] {
-        let output = Command::new(&binary)
-            .args(command.split(' '))
-            .current_dir(dir)
-            .output();
-        let output = output.context(|| format!("run curia {command}"))?;
-        if !output.status.success() {
-            let why = String::from_utf8_lossy(&output.stderr);
-            return Err(Error::Server(format!("curia {command}: {why}")));
-        }
-    }
-    let ca_file = dir.join("consul-agent-ca.pem");
-    let config = json!({
-        "ports": {"https": HTTPS_PORT},
-        "encrypt": ClusterKey::generate(),
-        "tls": {"defaults": {
-            "ca_file": ca_file,
-            "cert_file": dir.join("dc1-server-consul-0.pem"),
-            "key_file": dir.join("dc1-server-consul-0-key.pem"),
-            "verify_incoming": true,
-            "verify_outgoing": true,
-            "verify_server_hostname": true,
-        }},
-    });
-    let file = dir.join("tls.json");
-    fs::write(&file, config.to_string()).context(|| format!("write {}", file.display()))?;
-    let unusable = |error: FileError| Error::Server(error.to_string());
-    let [cert, key] = ["dc1-cli-consul-0.pem", "dc1-cli-consul-0-key.pem"].map(|it| dir.join(it));
-    let identity = Identity::load(&cert, &key).map_err(unusable)?;
-    let connector = Connector::new(
-        pem::authorities(&ca_file).map_err(unusable)?,
-        Some(identity),
-    );
-    Ok((format!("-config-file={}", file.display()), connector))
 }
 
 fn encrypted_load(

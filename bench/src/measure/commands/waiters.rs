@@ -23,7 +23,7 @@ use crate::{
     Context, Result,
     harness::{
         cluster::curia,
-        command::{Common, CuriaBinary, Progress, ShapeOptions},
+        command::{Common, CuriaBinary, CuriaFlags, Progress, ShapeOptions},
         process::{raise_descriptor_limit, resident_bytes},
         report::table::{Table, number},
     },
@@ -49,6 +49,8 @@ pub struct Options {
     common: Common,
     #[command(flatten)]
     curia: CuriaBinary,
+    #[command(flatten)]
+    server: CuriaFlags,
     #[command(flatten)]
     shape: ShapeOptions,
     /// Servers.
@@ -125,8 +127,9 @@ pub fn run(options: &Options) -> Result<()> {
     let kinds = [(Protocol::Native, options.native), (Protocol::Http, http)];
     for (protocol, count) in kinds.into_iter().filter(|(_, count)| *count > 0) {
         // Servers of their own: memory that the first kind left behind is not the second's.
-        let mut subject = Subject::start(
+        let mut subject = Subject::start_with(
             options.curia.product()?,
+            &options.server.flags,
             Protocol::Native,
             options.servers,
             options.shape.shape(),

@@ -75,7 +75,7 @@ impl<S: Session> Connection<S> {
     }
 
     /// Finds out how a connection attempt ended, once the socket reports anything, and greets.
-    pub fn establish<P: Sessions<Session = S>>(&mut self, protocol: &P) {
+    pub fn establish<P: Sessions<Session = S>>(&mut self, protocol: &P, number: usize) {
         let Some(stream) = self
             .stream
             .as_ref()
@@ -88,7 +88,7 @@ impl<S: Session> Connection<S> {
             self.state = State::Down;
         } else if stream.peer_addr().is_ok() {
             let _ = stream.set_nodelay(true);
-            let mut session = protocol.session(self.address);
+            let mut session = protocol.numbered_session(self.address, number);
             let is_greeted = session.greet(&mut self.out);
             self.awaits_handshake = is_greeted && self.tls.is_some();
             self.state = match is_greeted && self.tls.is_none() {

@@ -8,8 +8,9 @@ use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use wire::{
-    Frame, FrameDecoder, FrameKind, Hello, Index, KvCommand, KvVerb, Query, QueryBody, ReadMode,
-    Reply, ReplyBody, RequestId, Role, ShardId, Token, encode_propose_frame, limits, shard_of,
+    FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, KvCommand, KvVerb, Query, QueryBody,
+    ReadMode, Reply, ReplyBody, RequestId, Role, ShardId, Token, encode_propose_frame, limits,
+    shard_of,
 };
 
 use super::{
@@ -34,6 +35,8 @@ impl Sessions for Frames {
             decoder: FrameDecoder::new(limits::FRAME_BYTES_MAX),
             greeted: false,
             shards: 1,
+            lane: 0,
+            lanes: 0,
         }
     }
 
@@ -42,11 +45,39 @@ impl Sessions for Frames {
     }
 }
 
+/// The native protocol for this many shards, each on an executor of its own. As in the client library, a key is
+/// sent on a connection to its shard's executor, if the keys are [placed](super::Ledger::place_on_shards) and the
+/// number of slots is a multiple of the shards.
+#[derive(Clone, Copy, Debug)]
+pub struct ShardedFrames(pub u16);
+
+impl Sessions for ShardedFrames {
+    type Session = FrameSession;
+
+    fn session(&self, host: SocketAddr) -> FrameSession {
+        self.numbered_session(host, 0)
+    }
+
+    fn numbered_session(&self, host: SocketAddr, number: usize) -> FrameSession {
+        FrameSession {
+            lane: (number % usize::from(self.0)) as u16,
+            lanes: self.0,
+            ..Frames.session(host)
+        }
+    }
+
+    fn connections(&self, in_flight: usize) -> usize {
+        (Frames.connections(in_flight)).next_multiple_of(self.0.into())
+    }
+}
+
 /// One connection.
 pub struct FrameSession {
     decoder: FrameDecoder,
     greeted: bool,
     shards: u16,
+    lane: u16,
+    lanes: u16,
 }
 
 impl FrameSession {
@@ -72,6 +103,8 @@ impl Session for FrameSession {
             protocol: limits::PROTOCOL_VERSION,
             role: Role::Client,
             name: "curia-bench".into(),
+            lane: self.lane,
+            lanes: self.lanes,
             ..Hello::default()
         };
         Self::push(FrameKind::Hello, RequestId(0), hello.encode(), out);
@@ -159,6 +192,7 @@ fn judge(op: Op, reply: Reply) -> Verdict {
         (Op::Put, ReplyBody::Written { ok: true, .. }) => Verdict::Done,
         (Op::Get, ReplyBody::Rows(rows)) if rows.len() == 1 => Verdict::Done,
         (Op::Get, ReplyBody::Rows(_)) => Verdict::Failed("key not found".into()),
+        (_, ReplyBody::Failed(failure)) if failure.kind == FailureKind::Busy => Verdict::Refused,
         (_, ReplyBody::Failed(failure)) => Verdict::Failed(format!("{:?}", failure.kind)),
         (_, other) => Verdict::Failed(
             format!("unexpected reply {other:?}")
@@ -171,7 +205,7 @@ fn judge(op: Op, reply: Reply) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use wire::{Command, Failure, FailureKind, KvRow};
+    use wire::{Command, Failure, KvRow};
 
     use super::*;
 

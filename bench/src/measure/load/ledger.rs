@@ -52,6 +52,8 @@ pub struct Ledger {
     random: u64,
     fill_next: Option<u32>,
     prefixes: NonZeroU8,
+    /// By shard: two letters that make a first path segment of that shard.
+    shard_letters: Vec<[u8; 2]>,
 }
 
 impl Ledger {
@@ -74,6 +76,7 @@ impl Ledger {
             random: 0x9E37_79B9_7F4A_7C15,
             fill_next: None,
             prefixes: NonZeroU8::MIN,
+            shard_letters: Vec::new(),
         })
     }
 
@@ -81,6 +84,16 @@ impl Ledger {
     /// first write.
     pub fn set_prefixes(&mut self, prefixes: NonZeroU8) {
         self.prefixes = prefixes;
+    }
+
+    /// Puts key `k` into shard `k` mod `shards`, of at most 64. Call it before the first write.
+    pub fn place_on_shards(&mut self, shards: u16) {
+        let letters = |shard| {
+            let mut all = (b'a'..=b'z').flat_map(|a| (b'a'..=b'z').map(move |b| [a, b]));
+            all.find(|&[a, b]| wire::shard_of(&[b'b', b'e', b'n', a, b], shards).0 == shard)
+                .expect("each shard has one of 676 segments")
+        };
+        self.shard_letters = (0..shards).map(letters).collect();
     }
 
     /// Sizes.
@@ -178,7 +191,9 @@ impl Ledger {
     pub fn key(&self, key: u32, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(b"bench/");
-        if self.prefixes > NonZeroU8::MIN {
+        if let Some(shard) = (key as usize).checked_rem(self.shard_letters.len()) {
+            out[start + 3..start + 5].copy_from_slice(&self.shard_letters[shard]);
+        } else if self.prefixes > NonZeroU8::MIN {
             // Hashed, because a slot writes only the keys of one residue class.
             let prefix = (key.wrapping_mul(0x9E37_79B9) >> 16) % u32::from(self.prefixes.get());
             out[start + 3] = b'a' + (prefix / 16) as u8;
@@ -284,6 +299,24 @@ mod tests {
         let mut out = Vec::new();
         l.value(ticket, &mut out);
         out
+    }
+
+    #[test]
+    fn placed_keys_go_to_the_shards_in_turn() {
+        let shape = Shape {
+            key_bytes: 64,
+            value_bytes: 16,
+            keys: 200,
+        };
+        for shards in [1, 2, 8, 64] {
+            let mut ledger = Ledger::new(shape).unwrap();
+            ledger.place_on_shards(shards);
+            for key in 0..200 {
+                let mut name = Vec::new();
+                ledger.key(key.into(), &mut name);
+                assert_eq!(wire::shard_of(&name, shards).0, key % shards);
+            }
+        }
     }
 
     #[test]

@@ -23,7 +23,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-pub use frames::Frames;
+pub use frames::{Frames, ShardedFrames};
 pub use grpc::EtcdGrpc;
 use hdrhistogram::Histogram;
 pub use http::{Dialect, Http};
@@ -43,6 +43,11 @@ pub const DRAIN_MAX: Duration = Duration::from_secs(15);
 /// An empty latency histogram: nanoseconds, 3 significant digits.
 pub fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3).expect("constant bounds are valid")
+}
+
+fn record(histogram: &mut Histogram<u64>, latency: Duration) {
+    let ns = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
+    histogram.saturating_record(ns.max(1));
 }
 
 /// What a request does.
@@ -95,6 +100,8 @@ pub struct Rung {
 pub struct Outcome {
     /// Latency of every request that succeeded, nanoseconds.
     pub latency: Histogram<u64>,
+    /// Latency of every request that a limit refused, nanoseconds. These count as failed too.
+    pub refusals: Histogram<u64>,
     /// From the first request sent to the last answer.
     pub elapsed: Duration,
     /// What failed, by reason, and how often.
@@ -105,6 +112,7 @@ impl Default for Outcome {
     fn default() -> Self {
         Self {
             latency: new_histogram(),
+            refusals: new_histogram(),
             elapsed: Duration::ZERO,
             errors: BTreeMap::new(),
         }
@@ -129,8 +137,13 @@ impl Outcome {
 
     /// Records one success.
     pub fn success(&mut self, latency: Duration) {
-        let ns = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
-        self.latency.saturating_record(ns.max(1));
+        record(&mut self.latency, latency);
+    }
+
+    /// Records one refusal.
+    pub fn refusal(&mut self, latency: Duration) {
+        record(&mut self.refusals, latency);
+        self.failure("refused at a limit");
     }
 
     /// Records one failure.
@@ -145,8 +158,8 @@ impl Outcome {
 
     /// Adds another slice of the same rung.
     pub fn merge(&mut self, other: &Outcome) {
-        self.latency
-            .add(&other.latency)
+        (self.latency.add(&other.latency))
+            .and_then(|()| self.refusals.add(&other.refusals))
             .expect("all histograms have the same bounds");
         self.elapsed += other.elapsed;
         for (reason, n) in &other.errors {

@@ -27,7 +27,9 @@ use crate::{Context, Error, Result};
 
 /// Pause before a broken connection is made again.
 pub const RECONNECT_AFTER: Duration = Duration::from_millis(10);
-/// How long the first connections of a rung may take.
+/// Connections that are opened at once at the start of a rung, so that a listen queue does not overflow.
+const CONNECTS_AT_ONCE: usize = 256;
+/// How long those may take.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Longest sleep, so that watchers are called in time.
 const TICK: Duration = Duration::from_millis(5);
@@ -104,12 +106,20 @@ impl<P: Sessions> Mux<P> {
                 let _ = self.poll.registry().deregister(&mut stream);
             }
         }
-        while self.connections.len() < n {
-            self.connections.push(Connection::new(self.addresses[0]));
-        }
         self.slots.clear();
         self.slots.resize_with(slots, Slot::default);
         self.free.clear();
+        loop {
+            let count = n.min(self.connections.len() + CONNECTS_AT_ONCE);
+            (self.connections).resize_with(count, || Connection::new(self.addresses[0]));
+            self.await_connections()?;
+            if count == n {
+                return Ok(());
+            }
+        }
+    }
+
+    fn await_connections(&mut self) -> Result<()> {
         let deadline = Instant::now() + CONNECT_MAX;
         let mut events = Events::with_capacity(1024);
         loop {
@@ -129,7 +139,7 @@ impl<P: Sessions> Mux<P> {
             for event in events.iter() {
                 let i = event.token().0;
                 let connection = &mut self.connections[i];
-                connection.establish(&self.protocol);
+                connection.establish(&self.protocol, i);
                 let greeted = connection.greet();
                 if connection.flush().is_err() || greeted.is_err() {
                     connection.reset(self.poll.registry());
@@ -300,6 +310,7 @@ impl<P: Sessions> Mux<P> {
                 }
                 run.watch.acknowledged(sent, now);
             }
+            Verdict::Refused => run.outcome.refusal(now - sent),
             Verdict::Failed(reason) => run.failed(&reason, ticket),
         }
     }
@@ -321,7 +332,7 @@ impl<P: Sessions> Mux<P> {
         let i = event.token().0;
         let connection = &mut self.connections[i];
         if connection.state == State::Connecting {
-            connection.establish(&self.protocol);
+            connection.establish(&self.protocol, i);
         }
         if event.is_writable()
             && connection.has_output()

@@ -14,6 +14,8 @@ use super::{Consistency, Op};
 pub enum Verdict {
     /// Done as asked.
     Done,
+    /// Refused because a limit was reached, and certainly not done.
+    Refused,
     /// Not done, or not known to be; with a short reason that groups alike failures.
     Failed(String),
 }
@@ -41,6 +43,11 @@ pub trait Sessions {
 
     /// State for a new connection to `host`.
     fn session(&self, host: SocketAddr) -> Self::Session;
+
+    /// The same for the `number`-th connection, if connections differ.
+    fn numbered_session(&self, host: SocketAddr, _number: usize) -> Self::Session {
+        self.session(host)
+    }
 
     /// How many connections carry `in_flight` requests; slot `i` uses connection `i` mod that.
     fn connections(&self, in_flight: usize) -> usize;

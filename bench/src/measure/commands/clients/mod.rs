@@ -3,8 +3,8 @@
 //! Real client processes give the memory, the CPU time and the times to detect a failure. Simulated clients on
 //! real connections give the load on the servers, and show whether a leader's death marks any as failed.
 
-mod agent;
 mod fleet;
+mod lock;
 
 use std::{
     net::Ipv4Addr,
@@ -16,11 +16,11 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 
-use self::{agent::ClientAgent, fleet::Fleet};
+use self::fleet::Fleet;
 use crate::{
     Error, Result,
     harness::{
-        cluster::{Cluster, Node, Product, curia, operator},
+        cluster::{Cluster, Node, Product, client_agent::ClientAgent, curia, operator, wait_until},
         command::{Common, CuriaBinary, Progress},
         guard::Scratch,
         process,
@@ -32,8 +32,6 @@ use crate::{
 const SERVERS: usize = 3;
 /// Timeout of one request.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
-/// How long a condition is waited for.
-const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for the work of a start to end before CPU time is measured.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -124,14 +122,14 @@ fn real_clients(
     };
     let start = |name, offset: u32| {
         let ip = Ipv4Addr::from_bits(server.ip.to_bits() + SERVERS as u32 + offset);
-        let agent = ClientAgent::start(binary, name, ip, server, home.path())?;
+        let agent = ClientAgent::start(binary, name, ip, server, home.path(), &[])?;
         agent.lock().map(|()| agent)
     };
     let (mut restarted, mut killed) = (start("restarted", 0)?, start("killed", 1)?);
     let (stopped, cut_off) = (start("stopped", 2)?, start("cut-off", 3)?);
 
     progress.say("an idle client");
-    row.idle_cpu_percent = cpu_percent(window, || process::cpu_ns(killed.pid()))?;
+    row.idle_cpu_percent = process::cpu_percent(window, || process::cpu_ns(killed.pid()))?;
     row.idle_resident_bytes = process::resident_bytes(killed.pid())?;
 
     progress.say("kill, stop, cut off and restart clients");
@@ -161,7 +159,7 @@ fn real_clients(
         sleep(POLL_INTERVAL);
     }
     if let Some((victim, _)) = victims.iter().find(|(_, seconds)| seconds.is_none()) {
-        let name = victim.name;
+        let name = &victim.name;
         return Err(Error::Violation(format!(
             "the client {name} still holds its lock after {OBSERVED:?}"
         )));
@@ -187,7 +185,7 @@ fn simulated_clients(
     progress.say(format!("start {} clients", row.clients));
     let leader = cluster.wait_ready()?;
     let witness = cluster.nodes()[(leader + 1) % SERVERS].clone();
-    row.servers_alone_cpu_percent = cpu_percent(window / 2, || cluster.cpu_ns())?;
+    row.servers_alone_cpu_percent = process::cpu_percent(window / 2, || cluster.cpu_ns())?;
     let _fleet = Fleet::start(row.clients, witness.at(curia::SERVER_PORT))?;
     wait_until("all clients alive", || {
         sleep(10 * POLL_INTERVAL);
@@ -198,7 +196,7 @@ fn simulated_clients(
 
     progress.say(format!("{} idle clients", row.clients));
     let before = last_index(&witness)?;
-    row.servers_cpu_percent = cpu_percent(window, || cluster.cpu_ns())?;
+    row.servers_cpu_percent = process::cpu_percent(window, || cluster.cpu_ns())?;
     let idle_index = last_index(&witness)?;
     row.log_entries = idle_index - before;
 
@@ -233,29 +231,9 @@ fn last_index(server: &Node) -> Result<u64> {
     index.map(|index| index as u64).ok_or_else(missing)
 }
 
-/// The share of one core that `cpu_ns` gains during `window`.
-fn cpu_percent(window: Duration, cpu_ns: impl Fn() -> Result<u64>) -> Result<f64> {
-    let (begun, before) = (Instant::now(), cpu_ns()?);
-    sleep(window);
-    Ok(100.0 * (cpu_ns()? - before) as f64 / begun.elapsed().as_nanos() as f64)
-}
-
 fn document(agent: &Node, path: &str) -> Result<Value> {
     let body = operator::request(agent, "GET", path, REQUEST_MAX)?;
     serde_json::from_slice(&body).map_err(|error| Error::Server(format!("{path}: {error}")))
-}
-
-/// Polls until `attempt` has a result. Its errors count only when the time is up.
-fn wait_until<T>(what: &str, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
-        match attempt() {
-            Ok(Some(result)) => return Ok(result),
-            _ if Instant::now() < deadline => sleep(POLL_INTERVAL),
-            Ok(None) => return Err(Error::Server(format!("not {what} within {WAIT_MAX:?}"))),
-            Err(error) => return Err(error),
-        }
-    }
 }
 
 fn table(row: &Row) -> Table {

@@ -66,6 +66,7 @@ impl Writer {
                 match curia::KvDialect.judge(Op::Put, &response) {
                     Verdict::Done => Ok(()),
                     Verdict::Failed(reason) => Err(reason),
+                    Verdict::Refused => Err("429".into()),
                 }
             }
         }

@@ -1,0 +1,131 @@
+//! Runs one real client agent for a benchmark.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::{Ipv4Addr, TcpListener},
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use super::{
+    Node,
+    curia::{HTTP_PORT, SERVER_PORT},
+    operator, wait_until,
+};
+use crate::{Context, Error, Result, harness::guard::ChildGuard};
+
+const ATTACH_TRIES_MAX: usize = 60;
+const REQUEST_MAX: Duration = Duration::from_secs(10);
+
+/// A `curia agent` process without `-server`.
+pub(crate) struct ClientAgent {
+    pub(crate) name: String,
+    pub(crate) node: Node,
+    command: Command,
+    child: Option<ChildGuard>,
+}
+
+impl ClientAgent {
+    /// Starts a client at `ip` that joins `server`, with its data below `home`.
+    pub(crate) fn start(
+        binary: &Path,
+        name: &str,
+        ip: Ipv4Addr,
+        server: &Node,
+        home: &Path,
+        flags: &[String],
+    ) -> Result<Self> {
+        let node = Node {
+            position: 0,
+            ip,
+            data_dir: home.join(name),
+        };
+        let mut command = Command::new(binary);
+        command
+            .arg("agent")
+            .arg(format!("-node={name}"))
+            .arg(format!("-bind={ip}"))
+            .arg(format!("-client={ip}"))
+            .arg(format!("-retry-join={}", server.ip))
+            .arg(format!("-data-dir={}", node.data_dir.display()))
+            .arg("-log-level=err")
+            .args(flags)
+            .stdin(Stdio::null());
+        let mut agent = Self {
+            name: name.into(),
+            node,
+            command,
+            child: None,
+        };
+        agent.restart()?;
+        Ok(agent)
+    }
+
+    /// Starts the process, after [`Self::kill`].
+    pub(crate) fn restart(&mut self) -> Result<()> {
+        let child = ChildGuard::spawn(&mut self.command);
+        self.child = Some(child.context(|| format!("start the client {}", self.name))?);
+        Ok(())
+    }
+
+    /// Restarts the client until it is attached to `server`. A client chooses its server at random.
+    pub(crate) fn attach_to(&mut self, server: &Node) -> Result<()> {
+        for _ in 0..ATTACH_TRIES_MAX {
+            let chosen = wait_until("a client agent with one server", || {
+                operator::request(&self.node, "GET", "/v1/catalog/nodes", REQUEST_MAX)?;
+                let servers = self.servers()?;
+                Ok(servers.first().copied().filter(|_| servers.len() == 1))
+            })?;
+            if chosen == server.ip {
+                return Ok(());
+            }
+            self.kill();
+            // The kernel closes the sockets of a killed process's rings a little later.
+            wait_until("the sockets of a killed client closed", || {
+                let is_free = TcpListener::bind(self.node.at(HTTP_PORT)).is_ok();
+                Ok((is_free && self.servers()?.is_empty()).then_some(()))
+            })?;
+            self.restart()?;
+        }
+        Err(Error::Server(format!(
+            "{} did not choose {} in {ATTACH_TRIES_MAX} starts",
+            self.name,
+            server.name()
+        )))
+    }
+
+    /// The servers that the client has connections to.
+    fn servers(&self) -> Result<BTreeSet<Ipv4Addr>> {
+        const ESTABLISHED: &str = "01";
+        let table = fs::read_to_string("/proc/net/tcp").context(|| "read /proc/net/tcp".into())?;
+        let address = |text: &str| {
+            let (ip, port) = text.split_once(':')?;
+            let ip = Ipv4Addr::from(u32::from_str_radix(ip, 16).ok()?.to_ne_bytes());
+            Some((ip, u16::from_str_radix(port, 16).ok()?))
+        };
+        let server = |line: &str| {
+            let mut fields = line.split_whitespace().skip(1);
+            let ((own, _), (ip, port)) = (address(fields.next()?)?, address(fields.next()?)?);
+            (own == self.node.ip && port == SERVER_PORT && fields.next()? == ESTABLISHED)
+                .then_some(ip)
+        };
+        Ok(table.lines().filter_map(server).collect())
+    }
+
+    /// `kill -9`.
+    pub(crate) fn kill(&mut self) {
+        self.child = None;
+    }
+
+    /// SIGSTOP.
+    pub(crate) fn pause(&self) {
+        // SAFETY: a plain system call on a child that has not been reaped.
+        unsafe { libc::kill(self.pid(), libc::SIGSTOP) };
+    }
+
+    pub(crate) fn pid(&self) -> i32 {
+        self.child.as_ref().expect("the client runs").pid()
+    }
+}

@@ -1,0 +1,224 @@
+//! What the rows of `cores` share: starting sides, sampling them in turns, and the tables.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use super::side::{Figures, Sample, Sampled, Side};
+use crate::{
+    Error, Result,
+    harness::{
+        cluster::{Product, curia::Flags},
+        command::{Common, CuriaBinary, Progress, ShapeOptions, Site},
+        guard::Scratch,
+        report::{
+            Report,
+            table::{Table, number, optional},
+        },
+    },
+    measure::{
+        load::{Consistency, Op, Rung, Until},
+        subject::{Protocol, Subject},
+    },
+};
+
+/// Slices per sample. The order of the sides is reversed after each.
+const ROUNDS: u32 = 4;
+/// Threads that the table of threads lists for each side.
+const THREADS_SHOWN: usize = 4;
+
+/// Options that all rows use.
+#[derive(Args, Debug)]
+pub(super) struct Shared {
+    #[command(flatten)]
+    pub(super) common: Common,
+    #[command(flatten)]
+    curia: CuriaBinary,
+    #[command(flatten)]
+    pub(super) shape: ShapeOptions,
+    /// Seconds of load for each side of a row, besides a quarter as much of warm-up.
+    #[arg(long, default_value_t = 3.0)]
+    pub(super) seconds: f64,
+}
+
+/// One run of the subcommand.
+pub(super) struct Run<'a> {
+    pub(super) options: &'a Shared,
+    pub(super) curia: Product,
+    pub(super) site: Site,
+    pub(super) report: Report,
+    pub(super) progress: Progress,
+    costs: Table,
+    threads: Table,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(options: &'a Shared) -> Result<Self> {
+        if !(options.seconds > 0.0 && options.seconds <= 3600.0) {
+            let why = "--seconds must be above 0 and at most 3600";
+            return Err(Error::Usage(why.into()));
+        }
+        let (curia, site) = (options.curia.product()?, options.common.site()?);
+        let mut report = options.common.report("cores", &site);
+        report.about("Servers, client agents and the load generator share these cores.");
+        let columns = [
+            "row",
+            "side",
+            "per s",
+            "p50 ms",
+            "busiest thread",
+            "all servers",
+            "client agents",
+            "generator",
+            "calls per batch",
+            "busiest per batch",
+            "rate ÷ first",
+            "first ÷ busiest",
+            "all ÷ first",
+        ];
+        let title = "µs of CPU time per request, and ratios to the first side of each row";
+        Ok(Self {
+            options,
+            curia,
+            site,
+            report,
+            progress: Progress::new(),
+            costs: Table::new(title, &columns),
+            threads: Table::new("The busiest threads", &["row", "side", "µs per request"]),
+        })
+    }
+
+    /// Starts the `nth` of the clusters that run at once, without keys. The side is named after its build
+    /// and its flags.
+    pub(super) fn start(
+        &mut self,
+        nth: usize,
+        (build, product): (&str, &Product),
+        flags: &str,
+        servers: usize,
+        protocol: Protocol,
+    ) -> Result<Side> {
+        let flags: Flags = flags.parse().map_err(Error::Usage)?;
+        let name = format!("{build}, {flags}");
+        self.progress.say(format!("start {name}"));
+        let (shape, place) = (self.options.shape.shape(), self.site.place().beside(nth));
+        let subject =
+            Subject::start_with(product.clone(), &flags, protocol, servers, shape, &place)?;
+        Ok(Side::new(name, subject, self.scratch()?))
+    }
+
+    pub(super) fn scratch(&self) -> Result<Scratch> {
+        Scratch::create(self.site.data_dir(), "agents", self.site.keep_data)
+    }
+
+    /// One slice of load.
+    pub(super) fn rung(&self, op: Op, in_flight: usize) -> Rung {
+        let seconds = self.options.seconds / f64::from(ROUNDS);
+        Rung {
+            op,
+            consistency: Consistency::Default,
+            in_flight,
+            until: Until::Time(Duration::from_secs_f64(seconds)),
+        }
+    }
+
+    /// Warms the sides up, and samples them in turns. Every request must succeed.
+    pub(super) fn in_turns(
+        &mut self,
+        row: &str,
+        sides: &mut [&mut dyn Sampled],
+        rung: &Rung,
+    ) -> Result<Vec<(Sample, u64)>> {
+        let mut sums: Vec<(Sample, u64)> = sides.iter().map(|_| Default::default()).collect();
+        let mut order = Vec::from_iter(0..sides.len());
+        for round in 0..=ROUNDS {
+            self.progress.say(format!("{row}, slice {round}"));
+            for &at in &order {
+                let sample = sides[at].sample(rung)?;
+                if sample.outcome.failed() > 0 {
+                    let (side, errors) = (at + 1, &sample.outcome.errors);
+                    let why = format!("{row}: requests to side {side} failed: {errors:?}");
+                    return Err(Error::Server(why));
+                }
+                let (sum, with_warm_up) = &mut sums[at];
+                *with_warm_up += sample.outcome.succeeded();
+                if round > 0 {
+                    sum.merge(sample);
+                }
+            }
+            order.reverse();
+        }
+        Ok(sums)
+    }
+
+    /// Samples the sides in turns, and records their figures as the row `row`.
+    pub(super) fn compare(&mut self, row: &str, sides: &mut [Side], rung: &Rung) -> Result<()> {
+        let before: Vec<_> = sides.iter_mut().map(Side::crossings).collect();
+        let mut sampled: Vec<_> = sides.iter_mut().map(|it| it as &mut dyn Sampled).collect();
+        let samples = self.in_turns(row, &mut sampled, rung)?;
+        let first = samples[0].0.figures();
+        for ((side, (sample, requests)), before) in sides.iter_mut().zip(samples).zip(before) {
+            let crossed = (side.crossings().zip(before))
+                .map(|(now, then)| [0, 1].map(|at| (now[at] - then[at]) / requests as f64))
+                .filter(|[_, batches]| *batches > 0.0);
+            self.record(row, &side.name, &sample.figures(), &first, crossed);
+        }
+        Ok(())
+    }
+
+    /// Records one side. `crossed` has the calls and the batches between executors, per request.
+    pub(super) fn record(
+        &mut self,
+        row: &str,
+        side: &str,
+        own: &Figures,
+        first: &Figures,
+        crossed: Option<[f64; 2]>,
+    ) {
+        self.costs.row(vec![
+            row.into(),
+            side.into(),
+            number(own.rate),
+            number(own.p50_ms),
+            number(own.busiest_us),
+            number(own.servers_us),
+            optional(own.agents_us),
+            number(own.generator_us),
+            optional(crossed.map(|[calls, batches]| calls / batches)),
+            optional(crossed.map(|[_, batches]| own.busiest_us / batches)),
+            number(own.rate / first.rate),
+            number(first.busiest_us / own.busiest_us),
+            number(own.servers_us / first.servers_us),
+        ]);
+        let shown = own.threads_us.iter().take(THREADS_SHOWN);
+        let shown = Vec::from_iter(shown.map(|(label, us)| format!("{label} {}", number(*us))));
+        let shown = shown.join(", ");
+        self.progress.line(format!("{row}; {side}: {shown}"));
+        self.threads.row(vec![row.into(), side.into(), shown]);
+        let [calls, batches] = [0, 1].map(|at| crossed.map(|both| both[at]));
+        self.report.raw(&json!({
+            "row": row,
+            "side": side,
+            "figures": own,
+            "crossing_calls_per_request": calls,
+            "crossing_batches_per_request": batches,
+        }));
+    }
+
+    /// Prints the tables of the rows that were measured, and writes the report unless `result` is an error.
+    pub(super) fn finish(mut self, result: Result<()>) -> Result<()> {
+        self.progress.clear();
+        if !self.costs.is_empty() {
+            self.costs.drop_empty_columns();
+            self.report.table(self.costs);
+            self.report.table(self.threads);
+            self.report.note(
+                "The busiest thread's time bounds the rate that more cores could give. It is not a \
+                 measured rate: `curia-bench curve` measures that.",
+            );
+        }
+        result?;
+        self.options.common.finish(&self.report)
+    }
+}
