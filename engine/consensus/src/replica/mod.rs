@@ -419,6 +419,10 @@ impl Replica {
             MessageType::MsgHeartbeatResponse | MessageType::MsgAppendResponse
         );
         let changes = self.changes_in(&message);
+        // Unacknowledged, an invalid change is never committed.
+        if !(changes.iter()).all(|((index, _), change)| peers::is_valid_change(*index, change)) {
+            return;
+        }
         // An error means that the message is of no use to raft, not that something is wrong.
         let _ = self.node.step(message);
         self.note_changes(changes);

@@ -30,6 +30,23 @@ pub(super) fn change_in(entry: &Entry, peers: &PeerSet) -> Option<PeerSetChange>
     (change.next.epoch == peers.epoch).then_some(change)
 }
 
+/// Whether each majority of one set intersects each majority of the other, because at most one vote differs.
+fn differs_in_one_voter_at_most(previous: &PeerSet, next: &PeerSet) -> bool {
+    let only_in = |one: &PeerSet, other: &PeerSet| {
+        let voters = one.voters();
+        voters.filter(|it| !other.is_voter(it.raft_id)).count()
+    };
+    only_in(previous, next) + only_in(next, previous) <= 1
+}
+
+/// Whether [`Replica::propose_change`] can have made this the entry at `index`.
+pub(super) fn is_valid_change(index: u64, change: &PeerSetChange) -> bool {
+    let PeerSetChange { previous, next } = change;
+    next.index.0 == index
+        && next.is_newer_than(previous)
+        && differs_in_one_voter_at_most(previous, next)
+}
+
 impl Replica {
     /// The newest peer set that this replica knows to be committed.
     #[doc(hidden)]
@@ -58,9 +75,14 @@ impl Replica {
         assert!(next.is_voter(self.config.id), "a leader keeps its vote");
         next.index = Index(self.last_index().0 + 1);
         let (index, previous) = (next.index, self.peers.clone());
+        let change = PeerSetChange { previous, next };
+        assert!(
+            is_valid_change(index.0, &change),
+            "a change keeps cluster and epoch, and gives or takes one vote at most: {change:?}"
+        );
         let mut entry = Entry::default();
         entry.set_entry_type(EntryType::EntryConfChangeV2);
-        entry.data = PeerSetChange { previous, next }.encode();
+        entry.data = change.encode();
         // Not through `MsgPropose`, which replaces a change that it refuses by an empty entry and reports success.
         let raft = &mut self.node.raft;
         if !raft.append_entry(&mut [entry]) {
@@ -176,6 +198,11 @@ impl Replica {
         self.configuration = Configuration::of(&peers);
         self.show_own_address();
         let conf_state = self.configuration.conf_state();
+        let mut counted = self.node.raft.prs().conf().to_conf_state().voters;
+        let mut voters = conf_state.voters.clone();
+        counted.sort_unstable();
+        voters.sort_unstable();
+        assert_eq!(counted, voters, "raft-rs counts the peer set's voters");
         self.node.mut_store().set_conf_state(conf_state);
         self.may_campaign |= !peers.is_recovering();
         self.peers = peers;

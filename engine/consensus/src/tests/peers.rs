@@ -163,6 +163,34 @@ fn a_replica_is_never_two_changes_behind_its_log() {
 }
 
 #[test]
+fn an_append_with_an_invalid_change_is_neither_logged_nor_acknowledged() {
+    let first = set(0, &[1, 2, 3], &[4, 5]);
+    let valid = set(2, &[1, 2, 3, 4], &[5]);
+    let mut misplaced = change(&first, &set(9, &[1, 2, 3, 4], &[5]));
+    misplaced.index = 2;
+    for (entry, is_valid) in [
+        (change(&first, &valid), true),
+        (change(&first, &set(2, &[1, 2, 3, 4, 5], &[])), false),
+        (change(&first, &set(2, &[1, 2, 4], &[3, 5])), false),
+        (change(&set(7, &[1, 2, 3], &[4, 5]), &valid), false),
+        (misplaced, false),
+    ] {
+        let mut rig = Rig::of(first.clone());
+        rig.take(2, append(2, vec![entry]));
+        assert_eq!(rig.sent().len(), usize::from(is_valid));
+        assert_eq!(rig.replica.last_index() == Index(2), is_valid);
+        assert_eq!(rig.replica.peer_set(), &first);
+    }
+}
+
+#[test]
+#[should_panic(expected = "one vote at most")]
+fn a_leader_never_proposes_a_change_of_two_voters() {
+    let mut rig = Rig::elected_by(set(0, &[1, 2, 3], &[4]), &[2]);
+    let _ = rig.replica.propose_change(set(0, &[1, 2, 4], &[3]));
+}
+
+#[test]
 fn changes_of_an_earlier_epoch_have_no_effect() {
     let mut recovered = set(0, &[1, 2], &[]);
     recovered.epoch = 7;
