@@ -30,6 +30,7 @@
 //! |16 | next batch's header    | as in row 6, and written by a later start than what lies before it | any | the batch *before* is corrupt: lost write |
 //! |17 | as in rows 8 and 10    |                              | one whose header is damaged | corrupt: lost write |
 //! |18 | as in rows 8 and 10    |                              | one of a later start has this place's number, or a lower one | corrupt: lost write |
+//! |19 | next batch's header    | as in rows 1 and 2, and it closes its segment | one of a later start, in this segment, names it durable | corrupt: lost write |
 //!
 //! Row 16: a device that loses a write may return what an earlier start of the server wrote there, and
 //! that batch may be intact and have the right number. The following batch reveals the loss.
@@ -39,6 +40,9 @@
 //!
 //! Row 18: as row 16, but the earlier start's batch is shorter than the lost one and leads to a wrong
 //! position.
+//!
+//! Row 19: as row 16, but the earlier start's batch leads to the next segment, past the batch that would
+//! reveal the loss.
 
 use std::fmt;
 
@@ -80,6 +84,8 @@ pub(crate) enum Body {
     /// As `Spliced`; and it names its predecessor durable, which was of a later start than the batch
     /// that is there.
     Reverted,
+    /// Whole, and it closes its segment; but a later start wrote another batch here, and more behind it.
+    Replaced,
     /// No sector is damaged, but some were never written, or were overwritten by the torn attempt
     /// of a later start.
     Unfinished,
@@ -145,7 +151,7 @@ pub(crate) fn judge(head: Head, later: Later) -> Verdict {
         (Head::Next(Body::Overwritten), _) => Verdict::Corrupt(Cause::Overwritten),
         (Head::Next(Body::Malformed), _) => Verdict::Corrupt(Cause::Malformed),
         (Head::Next(Body::Spliced), _) => Verdict::Spliced,
-        (Head::Next(Body::Reverted), _) => Verdict::Corrupt(Cause::LostWrite),
+        (Head::Next(Body::Reverted | Body::Replaced), _) => Verdict::Corrupt(Cause::LostWrite),
         (Head::Next(Body::Unfinished), Later::Names) => Verdict::Corrupt(Cause::LostWrite),
         (Head::Next(Body::Unfinished), Later::Unnamed | Later::Nothing) => Verdict::Torn,
         (Head::Older, Later::Names) => Verdict::Corrupt(Cause::LostWrite),

@@ -17,8 +17,8 @@ use curia_io::{
 use crate::{
     CorruptAt, LogError, LogIdentity,
     format::{
-        BatchHeader, CheckpointBody, FORMAT_VERSION, HEADER_BYTES, NotAHeader, Place, RecordKind,
-        Records, fold,
+        BatchHeader, CheckpointBody, FLAG_CLOSES, FORMAT_VERSION, HEADER_BYTES, NotAHeader, Place,
+        RecordKind, Records, fold,
     },
     scan::{Scan, is_newer},
     sector_cursor::physical,
@@ -222,7 +222,7 @@ impl<'a> Walk<'a> {
     }
 
     /// What is at the place of the next batch: the evidence, the header if it is whole, the
-    /// digest if all of it is.
+    /// digest if its records are.
     fn examine(&mut self) -> Result<(Head, Option<BatchHeader>, Option<u64>), LogError> {
         let place = self.place;
         if !self.scan.files.contains_key(&place.segment) {
@@ -242,12 +242,33 @@ impl<'a> Walk<'a> {
                 } else if header.stamp != sector.stamp || !expected {
                     Head::OutOfPlace
                 } else {
-                    let (body, digest) = self.body(&header)?;
+                    let (mut body, digest) = self.body(&header)?;
+                    if digest.is_some() && self.was_replaced(&header)? {
+                        body = Body::Replaced;
+                    }
                     return Ok((Head::Next(body), Some(header), digest));
                 }
             }
         };
         Ok((head, None, None))
+    }
+
+    /// Whether a later start went on in the segment that this batch closes, and names a batch of its number
+    /// durable. The walk would leave the segment without seeing that.
+    fn was_replaced(&mut self, header: &BatchHeader) -> Result<bool, LogError> {
+        let mut place = header.place;
+        place.offset += header.disk_bytes();
+        while header.flags & FLAG_CLOSES != 0 && self.scan.has(place, BLOCK_BYTES as u64) {
+            let sector = self.scan.sector(place, 0)?;
+            if sector.is_some_and(|it| it.head && it.stamp.incarnation > header.stamp.incarnation) {
+                let later = decode(&mut self.scan, &self.identity, place)?;
+                if later.place == place && later.durable >= header.stamp.lsn {
+                    return Ok(true);
+                }
+            }
+            place.offset += BLOCK_BYTES as u64;
+        }
+        Ok(false)
     }
 
     /// Whether an intact sector of the block proves that no write of the whole block finished.
@@ -288,7 +309,12 @@ impl<'a> Walk<'a> {
         let first = place.offset / SECTOR_BYTES as u64;
         for (no, bytes) in batch.chunks_exact(SECTOR_BYTES).enumerate() {
             match sector::verify(bytes, key, first + no as u64) {
-                None if no * SECTOR_BYTES >= records_end => padding = true,
+                None if no * SECTOR_BYTES >= records_end => {
+                    // Padding is zeros, so its check is known, and the next batch is still compared with this one.
+                    let (mut zeros, no) = ([0; SECTOR_BYTES], first + no as u64);
+                    let check = sector::seal(&mut zeros, key, no, header.stamp, false);
+                    (digest, padding) = (fold(digest, check), true);
+                }
                 None => damaged = true,
                 Some(sector) if sector.stamp == header.stamp => digest = fold(digest, sector.check),
                 Some(sector)
@@ -300,7 +326,8 @@ impl<'a> Walk<'a> {
                 Some(_) => unfinished = true,
             }
         }
-        // The first batch after a start does not know a predecessor whose padding was damaged.
+        // The first batch after a start names no predecessor if that was corrupt or, up to release 0.2, had
+        // damaged padding.
         let unknown =
             header.previous_digest == 0 && header.stamp.incarnation > self.last.incarnation;
         let chained =
@@ -320,7 +347,8 @@ impl<'a> Walk<'a> {
             () if padding => Body::PaddingDamaged,
             () => Body::Whole,
         };
-        Ok((body, (body == Body::Whole).then_some(digest)))
+        let counts = matches!(body, Body::Whole | Body::PaddingDamaged);
+        Ok((body, counts.then_some(digest)))
     }
 
     /// Everything behind the place of the next batch, up to a batch that names it durable.
@@ -449,8 +477,9 @@ fn is_well_formed(batch: &[u8], header: &BatchHeader) -> bool {
     })
 }
 
-/// The first segment that may hold something needed: what the newest head says that a later one
-/// proves durable. Without such a pair all files are walked.
+/// The first segment that may hold something needed: what the newest head says that a later one of the same
+/// start proves durable. Another start may have dropped that head, and given its number to another batch.
+/// Without such a pair all files are walked.
 fn first_needed(scan: &mut Scan<'_>, identity: &LogIdentity) -> Result<SegmentNo, LogError> {
     let files: Vec<SegmentNo> = scan.files.keys().copied().collect();
     let Some(lowest) = files.first().copied() else {
@@ -466,7 +495,11 @@ fn first_needed(scan: &mut Scan<'_>, identity: &LogIdentity) -> Result<SegmentNo
                 if header.place != place {
                     continue;
                 }
-                if later.is_some_and(|later| later.durable >= header.stamp.lsn) {
+                let proves = |later: BatchHeader| {
+                    later.stamp.incarnation == header.stamp.incarnation
+                        && later.durable >= header.stamp.lsn
+                };
+                if later.is_some_and(proves) {
                     return Ok(header.oldest.max(lowest));
                 }
                 later = Some(header);

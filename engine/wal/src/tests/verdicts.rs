@@ -7,7 +7,7 @@ use curia_io::{
 
 use super::*;
 use crate::{
-    format::RECORD_HEADER_BYTES,
+    format::{FLAG_CLOSES, RECORD_HEADER_BYTES},
     verdict::{Body, Head, Later, judge},
 };
 
@@ -214,6 +214,7 @@ fn the_table_covers_every_combination() {
             [Corrupt(Cause::Overwritten); 3],
         ),
         (Head::Next(Body::Reverted), [Corrupt(Cause::LostWrite); 3]),
+        (Head::Next(Body::Replaced), [Corrupt(Cause::LostWrite); 3]),
         (Head::Next(Body::Malformed), [Corrupt(Cause::Malformed); 3]),
         (Head::Next(Body::Spliced), [Spliced; 3]),
         (
@@ -581,6 +582,92 @@ fn row_16_a_lost_write_that_shows_a_whole_batch_of_an_earlier_start() {
         }
         assert_eq!(rig.range(S0, 4, 5).len(), 2);
     }
+}
+
+/// Entry 3 of term 1 is in batch 3, which the second start does not see. That writes entries 3 to 5 of term 2,
+/// and the device loses the first of these writes.
+fn with_an_earlier_batch_exposed(flags: u16) -> MemDisk {
+    let mut rig = batches(2);
+    rig.append(S0, 3, 1, &data(3, 1, 900));
+    rig.log.close(flags);
+    rig.run();
+    let earlier = sectors(&rig.disk, 2 * BLOCK, 8);
+    put_sectors(&rig.disk, 2 * BLOCK, &blank(2 * BLOCK, 8));
+    let mut rig = rig.restart().0;
+    for index in 3..=5 {
+        rig.append(S0, index, 2, &data(index, 2, 900));
+        rig.run();
+    }
+    put_sectors(&rig.disk, 2 * BLOCK, &earlier);
+    rig.disk
+}
+
+fn only_the_exposed_batch_is_lost(disk: &MemDisk) {
+    refused_alone(disk, 2 * BLOCK, Cause::LostWrite);
+    let (rig, recovered) = with_peers(disk);
+    let shard = &recovered.shards[&S0];
+    assert!(shard.hard_state_in_doubt, "it may have held a vote");
+    let gaps: Vec<_> = shard.gaps.iter().map(|gap| (gap.last, gap.next)).collect();
+    assert_eq!(gaps, [(Some(Index(3)), Some((Index(4), Term(2))))]);
+    assert_eq!(rig.range(S0, 4, 5).len(), 2);
+}
+
+#[test]
+fn row_16_also_where_the_padding_of_the_earlier_batch_is_damaged() {
+    let disk = with_an_earlier_batch_exposed(0);
+    disk.flip(&first(), (2 * BLOCK + 5 * 512 + 100) * 8);
+    only_the_exposed_batch_is_lost(&disk);
+}
+
+/// The next segment is blank, so the log would seem to end before all that the second start wrote.
+#[test]
+fn row_19_a_lost_write_that_shows_an_earlier_batch_which_closes_its_segment() {
+    only_the_exposed_batch_is_lost(&with_an_earlier_batch_exposed(FLAG_CLOSES));
+}
+
+/// The head was dropped with the torn checkpoint before it, by which it gives up the first two segments.
+#[test]
+fn an_exposed_head_of_an_earlier_start_does_not_say_which_segments_are_needed() {
+    let config = LogConfig {
+        second_write_bytes_min: 0,
+        ..small()
+    };
+    let fill_segment = |rig: &mut Rig, index| {
+        rig.append(S0, index, 1, &data(index, 1, 900));
+        rig.log.close(FLAG_CLOSES);
+        rig.run();
+    };
+    let mut rig = Rig::new(config.clone());
+    fill_segment(&mut rig, 1);
+    rig.append(S0, 2, 1, &data(2, 1, 900));
+    rig.run();
+    rig.log
+        .put_checkpoint(S0, checkpoint(hard_state(1, 0, 2), 2, 1));
+    rig.log.close(FLAG_CLOSES);
+    rig.append(S0, 3, 1, &data(3, 1, 900));
+    let is_head = |op: &LogOp| matches!(op, LogOp::Write { offset: 0, .. });
+    let head = rig.ops().into_iter().find(is_head).expect("two writes");
+    rig.disk.execute(head);
+    let third = SegmentNo(3).file_name();
+    let earlier = rig.disk.contents(&third)[..BLOCK_BYTES].to_vec();
+    let (mut rig, recovered) = rig.restart();
+    assert_eq!(recovered.shards[&S0].last_index, Index(2));
+    // Committed entries cannot have been replaced by the batch that is lost.
+    rig.log.put_hard_state(S0, hard_state(1, 0, 3), false);
+    fill_segment(&mut rig, 3);
+    rig.append(S0, 4, 1, &data(4, 1, 900));
+    rig.run();
+    (5..=6).for_each(|index| fill_segment(&mut rig, index));
+    rig.disk
+        .edit(&third, |file| file[..BLOCK_BYTES].copy_from_slice(&earlier));
+    let (rig, recovered) = Rig::reopen(rig.disk, config, false).unwrap();
+    let gaps = recovered.shards[&S0].gaps.iter();
+    let gaps: Vec<_> = gaps.map(|gap| (gap.first, gap.last)).collect();
+    assert_eq!(gaps, [(Index(4), Some(Index(4)))]);
+    assert_eq!(
+        (rig.range(S0, 1, 3).len(), rig.range(S0, 5, 6).len()),
+        (3, 2)
+    );
 }
 
 /// The position after the shorter batch is blank, but what follows must not be dropped as torn.
