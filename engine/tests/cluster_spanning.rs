@@ -63,13 +63,16 @@ fn listed(answer: &Answer) -> Vec<String> {
     answer.json().as_array().unwrap().iter().map(name).collect()
 }
 
+/// Blocked queries of the session outbox: one for each shard but the first.
+const OUTBOX_WAITERS: f64 = 3.0;
+
 /// Runs a blocking query, and `change` once it waits in all shards.
 fn woken_by(group: &Group, at: usize, path: &str, change: impl FnOnce()) -> Answer {
     let wait_for_waiters = |wanted: f64| {
         wait_for("the number of blocked queries", || {
             let running = group.servers.iter().filter(|it| it.is_running());
             let found: f64 = running.map(|it| it.metric("curia.waiters")).sum();
-            check(found == wanted, || found.to_string())
+            check(found == wanted + OUTBOX_WAITERS, || found.to_string())
         });
     };
     let seen = index(&get(&group[at], path));
@@ -199,7 +202,8 @@ fn a_blocking_query_wakes_for_any_shard_and_outlives_a_leader() {
     let waiting =
         thread::spawn(move || http.get(&format!("/v1/kv/app?keys&index={seen}&wait=10m")));
     wait_for("a blocked query", || {
-        check(group[leader].metric("curia.waiters") > 0.0, String::new)
+        let waiters = group[leader].metric("curia.waiters");
+        check(waiters > OUTBOX_WAITERS, String::new)
     });
     group.servers[leader].kill();
     let key = format!("{}/last", key_in(0));

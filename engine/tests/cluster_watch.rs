@@ -468,7 +468,8 @@ fn watches_cross_executors_and_not_shards() {
             metric(server, "curia.http.watches"),
             metric(server, "curia.waiters"),
         );
-        check((watches, waiters) == (0.0, 0.0), || {
+        // The session outbox waits on behalf of the second shard.
+        check((watches, waiters) == (0.0, 1.0), || {
             format!("{watches} watches, {waiters} waiters")
         })
     });

@@ -49,6 +49,7 @@ mod cluster_queries;
 mod cluster_quiet;
 mod cluster_restore;
 mod cluster_sessions;
+mod cluster_shard_sessions;
 mod cluster_spanning;
 mod cluster_storage;
 mod cluster_tls;

@@ -52,7 +52,7 @@ impl fmt::Display for Loss {
             }
             Self::FromPeer => ("skipped nodes, services and checks imported from peers", ""),
             Self::Session => (
-                "skipped sessions and released their locks, because a cluster of several shards has no sessions",
+                "skipped sessions and released their locks, because several shards need feature level 4 for them; upgrade all servers, and restore again",
                 "",
             ),
             Self::OverLimit(kind) => ("skipped records that exceed curia's size limits: ", kind),

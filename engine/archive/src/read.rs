@@ -23,6 +23,7 @@ use curia_fsm::{
     level::TEMPLATED_POLICIES,
     queries::QUERY_NAME_BYTES_MAX,
     restore::{stage, try_out},
+    sessions::shards,
 };
 use curia_state::{
     IndexRow, KvRow,
@@ -630,7 +631,7 @@ impl Found {
         if given.id.len() > limits::SESSION_BYTES_MAX {
             return Err(format!("session id {:?} is too long", given.id));
         }
-        if self.target.shards > 1 {
+        if self.target.shards > 1 && self.target.feature_level < shards::LEVEL {
             self.losses.add(Loss::Session);
             self.skipped.insert(digest::<Sessions>(&[&given.id]));
             return Ok(());

@@ -167,11 +167,11 @@ fn lock(
         return Outcome::Done { ok: false };
     }
     let id = std::str::from_utf8(kv.session).ok();
-    let Some(session) = id.and_then(|id| sessions::get(txn.tables(), id)) else {
+    let Some(id) = id.and_then(|id| sessions::holder_id(txn.tables(), id)) else {
         let session = session_text(kv.session);
         return Outcome::Refused(format!("invalid session \"{session}\""));
     };
-    let id = session.id.clone().into_bytes();
+    let id = id.into_bytes();
     let lock_index = match &held {
         None => 1,
         Some(held) if held.session() == id => held.lock_index(),

@@ -14,6 +14,7 @@ use crate::{
     replication,
     replication::Replication,
     restore::piecewise,
+    sessions::shards,
     txn_catalog::MixedOp,
 };
 
@@ -46,6 +47,9 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
     };
     if Replication::decode(&record).is_some() {
         return Some((replication::LEVEL, "Replication between datacenters"));
+    }
+    if shards::Step::decode(&record).is_some() {
+        return Some((shards::LEVEL, "A session in a cluster of several shards"));
     }
     if piecewise::Step::decode(&record).is_some() {
         return Some((piecewise::LEVEL, "A restore into a staged state"));

@@ -397,6 +397,9 @@ fn apply(
             if let Some(command) = replication::Replication::decode(&record) {
                 return Ok(replication::apply(txn, index, command));
             }
+            if let Some(step) = sessions::shards::Step::decode(&record) {
+                return Ok(sessions::shards::apply(txn, index, step));
+            }
             let outcome = level::apply(txn, &record).map_err(unknown)?;
             access::note_tokens(txn, index);
             Ok(outcome)

@@ -194,11 +194,15 @@ pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireE
 }
 
 /// Like [`check_sent`], for a command that another server has checked and forwarded. Also accepts ignorable
-/// commands, restore steps and the confirmation of replication.
+/// commands, restore steps, steps of the session outbox and the confirmation of replication.
 pub fn check(bytes: &[u8]) -> Result<(), WireError> {
     let command = Command::decode(bytes)?;
     if let Command::Record(record) = &command
         && let Some(Replication::Follow { .. }) = Replication::decode(record)
+    {
+        return Ok(());
+    }
+    if matches!(&command, Command::Record(record) if sessions::shards::Step::decode(record).is_some())
     {
         return Ok(());
     }

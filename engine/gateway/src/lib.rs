@@ -13,6 +13,7 @@ pub mod key_stream;
 pub mod metrics;
 pub mod rate_limit;
 pub mod route_table;
+pub mod session_outbox;
 pub mod txn_answer;
 
 use std::{collections::BTreeMap, future::Future, net::IpAddr, sync::Arc};
@@ -198,7 +199,7 @@ pub trait Gateway: Clone + 'static {
     ) -> impl Future<Output = Result<Written, Failure>>;
 
     /// As [`write`](Self::write), for an encoded command about records, which live in the system
-    /// shard. `SpansShards` for what works in a cluster of one shard only.
+    /// shard. With several shards, the creation or destruction of a session returns once all have applied it.
     fn record(&self, command: Bytes) -> impl Future<Output = Result<Written, Failure>>;
 
     /// As [`record`](Self::record), for anti-entropy. A client agent sends along `tokens`, those of the

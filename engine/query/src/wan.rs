@@ -20,12 +20,13 @@ use wire::{Index, WireError};
 use crate::{
     Document, RecordQuery, Subject, TooLong, append, json,
     list::{Made, Rows},
+    outbox::{self, OUTBOX_MARKER, OutboxQuery},
     prepared,
     prepared::{Definition, Execution},
 };
 
 /// The first byte of an encoded [`WanQuery`].
-const MARKER: u8 = 0xc1;
+pub(crate) const MARKER: u8 = 0xc1;
 
 /// A query on behalf of another datacenter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,6 +154,8 @@ pub enum ShardQuery {
     Record(RecordQuery),
     /// One that only servers send.
     Wan(WanQuery),
+    /// One about the session outbox, which only servers send.
+    Outbox(OutboxQuery),
 }
 
 impl ShardQuery {
@@ -162,11 +165,14 @@ impl ShardQuery {
         let [MARKER, body @ ..] = bytes else {
             return RecordQuery::decode(bytes).map(Self::Record);
         };
-        let query = rmp_serde::from_slice(body).map_err(|error| WireError::Malformed {
+        let query = match bytes.strip_prefix(&OUTBOX_MARKER) {
+            Some(body) => rmp_serde::from_slice(body).map(Self::Outbox),
+            None => rmp_serde::from_slice(body).map(Self::Wan),
+        };
+        query.map_err(|error| WireError::Malformed {
             what: "question",
             why: error.to_string(),
-        });
-        query.map(Self::Wan)
+        })
     }
 
     /// Whose changes can change the result.
@@ -174,6 +180,7 @@ impl ShardQuery {
         match self {
             Self::Record(query) => query.subject(),
             Self::Wan(query) => query.subject(),
+            Self::Outbox(_) => outbox::subject(),
         }
     }
 
@@ -183,6 +190,7 @@ impl ShardQuery {
         match self {
             Self::Record(query) => query.index(tables),
             Self::Wan(query) => query.index(tables),
+            Self::Outbox(query) => query.index(tables),
         }
     }
 }

@@ -436,6 +436,7 @@ impl Executor {
             self.keep_entries();
             self.keep_clients();
             self.federate();
+            glommio::spawn_local(self.router.clone().send_session_outbox()).detach();
             log::info!(
                 target: "agent.server",
                 "serving: cluster={} servers={} quorum={} shards={}",

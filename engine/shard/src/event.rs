@@ -25,7 +25,7 @@ use crate::{
 pub struct Ticket(pub u64);
 
 /// What a client may ask of a shard.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Request {
     /// An encoded command.
     Write(Bytes),

@@ -585,6 +585,7 @@ fn evaluate(
                 }
                 ShardQuery::Record(question) => question.begin(tables),
                 ShardQuery::Wan(question) => question.begin(tables),
+                ShardQuery::Outbox(question) => question.begin(tables),
             };
             (index, ReadBody::Document(document?))
         }

@@ -104,7 +104,11 @@ pub fn judge(history: &LockHistory) -> Result<usize, String> {
     Ok(judge_owners(history)? + judge_ends(history)?)
 }
 
-fn judge_owners(history: &LockHistory) -> Result<usize, String> {
+/// The part of [`judge`] about the holders of locks.
+///
+/// # Errors
+/// As there.
+pub fn judge_owners(history: &LockHistory) -> Result<usize, String> {
     let mut taken: BTreeMap<usize, Vec<(LockAnswer, usize)>> = BTreeMap::new();
     for op in &history.operations {
         if let (LockCall::Acquire(lock), Some(said)) = (op.call, op.answer)

@@ -45,6 +45,8 @@ pub enum Body {
     Lock(usize, usize, Bytes),
     /// A step of a restorer, as it is encoded.
     Restore(usize, Bytes),
+    /// A call of a sender of the session outbox.
+    Outbox(super::lock_shards::Caller, Request),
     /// A query of a reader.
     Read(usize, Query),
     /// A command of the simulator's own.
@@ -59,6 +61,7 @@ impl Body {
                 matches!(wanted.call, Call::Get { .. } | Call::GetStale { .. })
             }
             Self::Read(..) => true,
+            Self::Outbox(_, request) => matches!(request, Request::Read(_)),
             Self::Lock(..) | Self::Restore(..) | Self::Command(_) => false,
         }
     }
@@ -135,7 +138,7 @@ impl Clients {
 
     /// Whether every operation was called, and none is under way. Readers read on.
     pub fn are_done(&self, plan: &Plan) -> bool {
-        let reads = |asking: &Asking| matches!(asking.body, Body::Read(..));
+        let reads = |asking: &Asking| matches!(asking.body, Body::Read(..) | Body::Outbox(..));
         self.have_called(plan) && self.asking.values().all(reads)
     }
 
@@ -154,6 +157,7 @@ impl Clients {
                 Body::Operation(_, no, wanted) => format!("operation {no} {:?}", wanted.call),
                 Body::Lock(_, no, _) => format!("operation {no} of the lockers"),
                 Body::Restore(at, _) => format!("a step of restorer {at}"),
+                Body::Outbox(caller, _) => format!("{caller:?}"),
                 Body::Read(at, query) => format!("reader {at} {query:?}"),
                 Body::Command(_) => "a command of the simulator's".to_owned(),
             })
@@ -254,6 +258,7 @@ impl World {
                 self.restorers.asks(*at, ticket);
                 Request::Write(command.clone())
             }
+            Body::Outbox(_, request) => request.clone(),
             Body::Read(_, query) => Request::Read(query.clone()),
             Body::Command(command) => Request::Write(command.clone()),
         };
@@ -308,6 +313,11 @@ impl World {
                         let index = index.0;
                         Some(Answer::Done { ok, index })
                     }
+                    (&Body::Outbox(caller, _), reply) => {
+                        self.clients.asking.remove(&no);
+                        self.outbox_answered(caller, Some(reply));
+                        return Ok(());
+                    }
                     (Body::Read(at, query), reply) => {
                         let (at, mode) = (*at, query.mode);
                         self.clients.asking.remove(&no);
@@ -323,7 +333,8 @@ impl World {
                 self.end(no, None)?
             }
             Err(failure) => {
-                if let Body::Operation(..) | Body::Lock(..) | Body::Restore(..) = &asking.body
+                if let Body::Operation(..) | Body::Lock(..) | Body::Restore(..) | Body::Outbox(..) =
+                    &asking.body
                     && let Some(answer) = Wanted::refusal(&failure)
                 {
                     self.end(no, Some(answer))?;
@@ -408,6 +419,10 @@ impl World {
             }
             Body::Restore(at, _) => {
                 self.restored(at, answer);
+                return Ok(());
+            }
+            Body::Outbox(caller, _) => {
+                self.outbox_answered(caller, None);
                 return Ok(());
             }
             Body::Read(at, query) => return self.was_read(at, query.mode, None),

@@ -19,6 +19,7 @@ use wire::{Command, KvCommand, KvVerb, ShardId};
 
 use super::{
     clients::Body,
+    lock_shards::Senders,
     plan::{MS, Plan},
     random::Draw,
     workload::NODE,
@@ -29,7 +30,7 @@ use crate::verify::checker::{
     locks::{LockAnswer, LockCall, LockHistory, LockOperation, Terms},
 };
 
-/// How many locks there are.
+/// How many locks their shard has.
 pub const LOCKS: usize = 3;
 /// TTLs that sessions have, ms.
 const TTLS_MS: [u64; 4] = [100, 200, 500, 1000];
@@ -52,6 +53,8 @@ pub struct Lockers {
     pub history: LockHistory,
     /// Requests of each operation.
     pub tickets: Vec<(usize, Ticket)>,
+    /// The senders of the session outbox, if there are [other shards](super::lock_shards).
+    pub senders: Senders,
     lockers: Vec<Locker>,
     draw: Draw,
 }
@@ -96,6 +99,7 @@ impl Lockers {
                 ..LockHistory::default()
             },
             tickets: Vec::new(),
+            senders: Senders::new(),
             lockers,
             draw,
         }
@@ -108,9 +112,9 @@ impl Lockers {
     }
 
     /// What a locker asks for next.
-    fn choose(&mut self, at: usize) -> (usize, LockCall) {
+    fn choose(&mut self, at: usize, locks: usize) -> (usize, LockCall) {
         let draw = &mut self.draw;
-        let lock = draw.below(LOCKS as u64) as usize;
+        let lock = draw.below(locks as u64) as usize;
         match (self.lockers[at].session, draw.below(100)) {
             (Some(session), 0..30) => (session, LockCall::Acquire(lock)),
             (Some(session), 30..42) => (session, LockCall::Release(lock)),
@@ -153,11 +157,10 @@ impl Lockers {
 impl World {
     /// A locker asks for its next thing, for as long as clients do.
     pub(super) fn lock(&mut self, at: usize) {
-        let (Some(shard), false) = (self.lockers.shard, self.clients.have_called(&self.plan))
-        else {
+        if self.clients.have_called(&self.plan) {
             return;
-        };
-        let (session, call) = self.lockers.choose(at);
+        }
+        let (session, call) = self.lockers.choose(at, self.plan.locks());
         let bytes = self.lockers.encode(session, call);
         let operations = &mut self.lockers.history.operations;
         operations.push(LockOperation {
@@ -169,7 +172,7 @@ impl World {
         let body = Body::Lock(at, operations.len() - 1, bytes);
         let aim = self.lockers.lockers[at].aim;
         let patience_ns = self.lockers.draw.within(200 * MS, 1000 * MS);
-        self.ask_for(shard.0, aim, body, patience_ns);
+        self.ask_for(self.plan.shard_for(call), aim, body, patience_ns);
     }
 
     /// What became of it; `None` if nobody knows, or nothing did.

@@ -15,6 +15,7 @@
 //! | [`clients`], [`workload`] | client requests and their responses |
 //! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
 //! | [`readers`], [`spanning`] | listings and watches, in one shard and across shards, and checks of their results |
+//! | [`lock_shards`], [`outbox_trial`] | locks in other shards than their sessions; the same through restores and outage recoveries |
 //! | [`restorers`], [`restore_model`] | snapshot archive restores, and checks of their rows, indexes and locks |
 //! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | fault injection, and limits on what it may destroy |
 //! | [`operator`] | joins, removals, wipes, moves and leadership transfers |
@@ -35,10 +36,12 @@ mod counts;
 mod fault_atlas;
 mod frames;
 mod leases;
+mod lock_shards;
 mod lockers;
 mod nemesis;
 mod network;
 mod operator;
+mod outbox_trial;
 mod peer_checks;
 pub mod plan;
 mod queue;

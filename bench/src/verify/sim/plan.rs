@@ -181,7 +181,9 @@ pub struct Plan {
     pub shards: u16,
     /// The lockers' shard, behind the clients', if there are any.
     pub lock_shard: Option<u16>,
-    /// The restorers' shard, behind all others, if there are any.
+    /// Up to 2 more shards, behind all others, whose keys the lockers also lock.
+    pub other_lock_shards: u16,
+    /// The restorers' shard, behind the lockers', if there are any.
     pub restore_shard: Option<ShardId>,
     /// Whether there are readers of listings and changes.
     pub reads: bool,
@@ -262,8 +264,8 @@ pub struct Limits {
 pub const SERVERS_MAX: usize = 7;
 /// Most servers that a world ever has. Each data directory has a place of its own, also after a wipe.
 pub const PLACES_MAX: usize = 16;
-/// Most shards of a world: three of the clients, the lockers' and the restorers'.
-pub const SHARDS_MAX: usize = 5;
+/// Most shards of a world: three of the clients, three of the lockers, and the restorers'.
+pub const SHARDS_MAX: usize = 7;
 /// Length of a raft tick, ns.
 pub const TICK_NS: u64 = 10 * MS;
 /// Least ticks before an election.
@@ -319,6 +321,8 @@ impl Plan {
             servers,
             shards,
             lock_shard,
+            other_lock_shards: lock_shard
+                .map_or(0, |_| *Draw::new(wish.seed, 89).pick(&[0, 0, 1, 2])),
             restore_shard: company.chance(100).then_some(behind_all),
             reads,
             clients: clients as u32,
@@ -348,7 +352,8 @@ impl Plan {
 
     /// All shards, the lockers' and the restorers' among them.
     pub fn all_shards(&self) -> u16 {
-        self.shards + u16::from(self.lock_shard.is_some()) + u16::from(self.restore_shard.is_some())
+        let lockers = u16::from(self.lock_shard.is_some()) + self.other_lock_shards;
+        self.shards + lockers + u16::from(self.restore_shard.is_some())
     }
 
     /// Whether the lease clock counts all the time that passes once faults have stopped: servers agree

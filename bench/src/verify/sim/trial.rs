@@ -18,7 +18,7 @@ use super::{
     server::{Server, Stage, place_of},
     world::{Happening, World},
 };
-use crate::verify::checker::{Answer, History, indexed, indexed::Place, locks, wgl};
+use crate::verify::checker::{Answer, History, indexed, indexed::Place, wgl};
 
 /// Longest time with faults, ns of virtual time: what is left to be asked for is asked in peace.
 pub const TORMENT_NS_MAX: u64 = 12_000 * MS;
@@ -53,7 +53,7 @@ pub fn run(wish: &Wish) -> Result<Outcome, Broken> {
     buggify::arm(plan.seed, &plan.rare);
     mutant::choose(wish.mutant);
     let mut world = World::new(plan);
-    let result = world.run();
+    let result = super::outbox_trial::run(wish.seed).and_then(|()| world.run());
     mutant::choose(None);
     buggify::arm(0, &[]);
     result.map_err(|broken| {
@@ -133,6 +133,7 @@ impl World {
         self.clients.are_done(&self.plan)
             && self.overdue().is_none()
             && self.tenure.alive().is_empty()
+            && self.left_of_sessions(first).is_none()
             && self.uninformed().next().is_none()
             && self.unconverged().is_none()
             && first.members().all(|(shard, member)| {
@@ -181,6 +182,7 @@ impl World {
                 }
                 continue;
             };
+            positions.extend(self.left_of_sessions(core));
             for (shard, member) in core.members() {
                 let replica = member.replica();
                 positions.push(format!(
@@ -249,7 +251,9 @@ impl World {
             return Ok(());
         };
         let lockers = &self.lockers;
-        let told = locks::judge(&lockers.history).map_err(|why| format!("locks: {why}"))?;
+        let told = self
+            .judge_lockers()
+            .map_err(|why| format!("locks: {why}"))?;
         let recorded = self.recorder.shard(shard);
         let decided = |ticket: curia_shard::Ticket| recorded.decided(ticket.0);
         let calm_ns = self.calm_ns.filter(|_| self.plan.keeps_time());

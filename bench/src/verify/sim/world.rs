@@ -308,6 +308,7 @@ impl World {
                 let next = self.now_ns + period + late;
                 self.queue.at(next, Happening::Tick(at, boot));
                 self.check_bounds(at)?;
+                self.send_outbox(at);
                 if self.servers[at].paused_until_ns <= self.now_ns {
                     let core = self.servers[at].core.as_ref().expect("it is up");
                     self.leases.ticked(at, core, &self.chains)?;

@@ -181,9 +181,13 @@ fn the_rows_of_several_shards_merge_into_one_archive() {
 }
 
 #[test]
-fn a_cluster_of_several_shards_gets_no_sessions() {
+fn a_cluster_of_several_shards_gets_sessions_from_the_level_of_the_outbox() {
     let state = b"\x81\xa9LastIndex\x05\x03\x81\xa2ID\xa1a";
     let records = converted(state, LEVEL, 2).unwrap().0.records;
     assert!(records.staged.is_empty());
     assert!(records.notes[0].starts_with("skipped sessions"));
+    let state = b"\x81\xa9LastIndex\x05\x03\x82\xa2ID\xa1a\xa4Node\xa1n";
+    let level = curia_fsm::sessions::shards::LEVEL;
+    let records = converted(state, level, 2).unwrap().0.records;
+    assert!(!records.staged.is_empty() && records.notes.is_empty());
 }

@@ -292,6 +292,9 @@ impl StatusCache {
         let leads = member.replica().is_leader();
         let timed = if leads { sessions::with_ttl(tables) } else { 0 };
         metrics.insert("consul.session_ttl.active", timed as f64);
+        if let Some(outbox) = sessions::shards::outbox::get(tables) {
+            metrics.insert("curia.session_outbox.pending", outbox.pending() as f64);
+        }
         let Some((is_healthy, may_fail)) = member.health() else {
             metrics.remove(healthy);
             metrics.remove(tolerance);

@@ -6,6 +6,7 @@ pub mod http;
 pub(crate) mod operations;
 mod placement;
 pub mod router;
+mod sessions;
 mod spanning;
 pub mod token_refresh;
 pub mod upstream;

@@ -15,7 +15,7 @@ use wire::{
     shard_of, spans_shards,
 };
 
-use super::spanning::deleted_prefix;
+use super::{sessions::is_outbox_call, spanning::deleted_prefix};
 
 /// Most bytes of a key that an error message quotes.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -50,7 +50,10 @@ impl Placement {
         };
         // Each shard restores its own part of an archive, and deletes its own keys of a prefix.
         let is_for_any = |command| is_restore(command) || deleted_prefix(command, self.0).is_some();
-        if wanted == shard || matches!(request, Request::Write(command) if is_for_any(command)) {
+        if wanted == shard
+            || matches!(request, Request::Write(command) if is_for_any(command))
+            || is_outbox_call(request)
+        {
             return Ok(());
         }
         let shards = self.0;
@@ -80,13 +83,6 @@ impl Placement {
                     RecordOp::Txn(txn) => self.of_mixed_txn(&txn),
                     _ => Ok(ShardId(0)),
                 }
-            }
-            Command::Record(record) if record.kind == RecordKind::Session => {
-                let why = format!(
-                    "sessions span shards, which a cluster of {} shards does not support",
-                    self.0
-                );
-                Err(Failure::new(FailureKind::SpansShards, why))
             }
             _ => Ok(ShardId(0)),
         }

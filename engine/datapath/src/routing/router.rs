@@ -68,7 +68,7 @@ pub(super) struct Inner {
     /// 0 until the cluster is known. Where a key belongs is a guess until then, and nothing is
     /// asked of a guessed shard.
     shards: Cell<u16>,
-    hold: Duration,
+    pub(super) hold: Duration,
     info: ServerInfo,
     control: OnceCell<Box<dyn Control>>,
     client_agents: ClientAgents,
@@ -298,7 +298,7 @@ impl Router {
         }
     }
 
-    async fn try_write(&self, shard: ShardId, command: Bytes) -> Attempt<WriteResult> {
+    pub(super) async fn try_write(&self, shard: ShardId, command: Bytes) -> Attempt<WriteResult> {
         let event_loop = &self.0.event_loop;
         if event_loop.leader(shard).here {
             let response = event_loop.call(shard, Request::Write(command)).await;
@@ -364,6 +364,10 @@ impl Router {
             }
             _ => shard,
         };
+        if self.awaits_shards(shard, &command) {
+            // In a box, so that other writes keep no room for it.
+            return Box::pin(self.change_session(command)).await;
+        }
         self.hold(shard, || self.try_write(shard, command.clone()))
             .await
     }

@@ -249,6 +249,12 @@ impl Dispatcher {
             });
             return Ok(());
         }
+        let awaits_shards =
+            is_client && matches!(&request, Request::Write(it) if router.awaits_shards(shard, it));
+        if awaits_shards {
+            spawn(waiting, forward(router.clone(), request, sink));
+            return Ok(());
+        }
         let here = router.leads_here(shard);
         let stale = matches!(&request, Request::Read(query) if query.mode == wire::ReadMode::Stale);
         if (here || stale || frame.flags & FLAG_NO_FORWARD != 0) && !is_for_router(&request) {

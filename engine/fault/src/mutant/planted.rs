@@ -139,6 +139,12 @@ mutants! {
     RestoreKeepsKeys: "a restore is complete", "A restore leaves the keys behind the archive's last one.";
     RestoreFreesLocks: "lock-delay", "A restore takes a lock from a session that continues, without its lock-delay.";
     ReapLowersPart: "indexes never fall", "A part of a sum falls at a reap.";
+    OutboxAppliedTwice: "no lock is left behind", "A shard applies a message of the session outbox that it has applied before.";
+    OutboxOutOfOrder: "no lock is left behind", "A shard applies a batch of the session outbox in reverse order.";
+    EndLostAtElection: "no lock is left behind", "A new leader of shard 0 forgets the messages that not all shards have applied.";
+    EndLostInRecovery: "no lock is left behind", "The numbers of the session outbox ignore the recovery epoch.";
+    EndLostBetweenSwitches: "no lock is left behind", "A shard that has switched to a restore keeps the archive's holders although shard 0 gives up.";
+    SetReleasesRestoredLocks: "no lock is released early", "A full set of sessions from before the switch of shard 0 releases the archive's locks.";
     TombstoneNotWritten: "indexes never fall", "A deletion leaves no tombstone.";
 }
 

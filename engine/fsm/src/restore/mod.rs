@@ -195,7 +195,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Resu
     Ok(true)
 }
 
-fn is_under_way(tables: &Tables, id: &str) -> bool {
+pub(crate) fn is_under_way(tables: &Tables, id: &str) -> bool {
     let first = tables.restore_pieces.get(&0u64.to_be_bytes());
     first.is_some_and(|first| first.restore == id)
 }

@@ -12,6 +12,7 @@
 
 mod clock;
 mod health;
+pub mod shards;
 
 use std::collections::VecDeque;
 
@@ -88,6 +89,12 @@ pub fn get<'t>(tables: &'t Tables, id: &str) -> Option<&'t RecordRow<Session>> {
     tables.sessions.get(key.as_bytes())
 }
 
+/// The id of a session that may lock this shard's keys, as its record spells it.
+pub(crate) fn holder_id(tables: &Tables, id: &str) -> Option<String> {
+    let own = get(tables, id).map(|session| session.id.clone());
+    own.or_else(|| Some(shards::inbox::known(tables, id)?.id))
+}
+
 /// Whether two ids name the same session: case-insensitive, like [`get`].
 pub(crate) fn is_same(ours: &[u8], theirs: &[u8]) -> bool {
     let lower = |id: &[u8]| {
@@ -142,6 +149,7 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
     if session.ttl_ms > 0 && txn.feature_level() >= clock::TWO_TTLS_LEVEL {
         session.await_tick_after(lease_clock_moved(tables));
     }
+    shards::outbox::created(txn, index, &session)?;
     bind(txn, &session)?;
     txn.touch::<SessionChecks>(index);
     put::<Sessions, _>(txn, session.clone())?;
@@ -214,6 +222,7 @@ fn remove(txn: &mut Txn<'_>, index: Index, id: &str) -> Vec<RecordRow<Check>> {
         return Vec::new();
     };
     txn.remove::<Sessions>(session.key());
+    shards::outbox::ended(txn, index, session);
     txn.touch::<Sessions>(index);
     for bound in found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(&session.id)];

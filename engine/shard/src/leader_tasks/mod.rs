@@ -50,6 +50,8 @@
 //! slower commits the clock runs slow for all sessions: up to a quarter of the TTL it keeps three quarters
 //! of its pace. `tests/slow.rs` tests both bounds.
 
+pub mod outbox;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;

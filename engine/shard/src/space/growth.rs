@@ -8,7 +8,7 @@ use curia_fsm::{
     records::RecordOp,
     replication::Replication,
     restore::{RestoreStep, piecewise::Step},
-    sessions::SessionVerb,
+    sessions::{SessionVerb, shards},
 };
 use wire::{Command, KvVerb, TxnVerb};
 
@@ -42,6 +42,10 @@ impl Growth {
                     true => Self::Shrinks,
                     false => Self::Grows,
                 }
+            }
+            // Ends of sessions must reach a shard that is full, and shard 0 has admitted the creations.
+            Ok(Command::Record(record)) if shards::Step::decode(&record).is_some() => {
+                return Self::Keeps;
             }
             Ok(Command::Record(record)) => match Step::decode(&record) {
                 // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.

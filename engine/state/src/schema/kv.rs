@@ -25,15 +25,20 @@ pub const KVS_ID: FunctionalIndex<KvRow, [u8]> = FunctionalIndex {
     }),
 };
 
-/// `kvs.session`: the session that holds the key, if one does.
+/// `kvs.session`: the session that holds the key, if one does. A query for the empty prefix visits all held keys.
 pub const KVS_SESSION: FunctionalIndex<KvRow, [u8]> = FunctionalIndex {
     name: "session",
-    attributes: SOME,
+    attributes: crate::index::Attributes {
+        prefix: true,
+        ..SOME
+    },
     read: |session, out| {
         out.raw(session);
     },
     write: Write::One(|row, out| !out.raw(row.session()).as_bytes().is_empty()),
-    prefix: None,
+    prefix: Some(|prefix, out| {
+        out.raw(prefix);
+    }),
 };
 
 impl TableDef for Kvs {

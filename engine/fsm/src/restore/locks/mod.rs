@@ -20,7 +20,7 @@ use curia_fault::mutant;
 use curia_state::{KvRow, RecordRow, Txn, index::Key, records::Session, schema::Kvs, tree::View};
 use wire::{Index, KvRowRef};
 
-use crate::sessions;
+use crate::sessions::{self, shards::inbox};
 
 /// The feature level from which a restore follows these rules.
 pub(super) const LEVEL: u32 = 4;
@@ -36,7 +36,7 @@ struct Lock {
     key: Vec<u8>,
     /// 0 if the key does not exist.
     lock_index: u64,
-    holder: Option<RecordRow<Session>>,
+    holder: Option<Session>,
 }
 
 impl Locks {
@@ -53,10 +53,15 @@ impl Locks {
             locks.extend(held.iter().map(|row| Lock {
                 key: row.key().to_vec(),
                 lock_index: row.lock_index(),
-                holder: Some(session.clone()),
+                holder: Some(Session::clone(session)),
             }));
             true
         }) {}
+        locks.extend(inbox::locks(tables).into_iter().map(|(row, holder)| Lock {
+            key: row.key().to_vec(),
+            lock_index: row.lock_index(),
+            holder: Some(holder),
+        }));
         let mut delays = tables.lock_delays.view().cursor();
         while delays.scan(|delay| {
             let row = tables.kvs.get(&delay.key);
@@ -79,7 +84,7 @@ impl Locks {
         for lock in &self.locks {
             let restored = txn.get::<Kvs>(&lock.key).cloned();
             let keeps_holder =
-                (restored.as_ref()).is_some_and(|row| self.is_last_holder(lock, row));
+                (restored.as_ref()).is_some_and(|row| self.is_last_holder(txn, lock, row));
             if let Some(holder) = lock.holder.as_ref().filter(|_| !keeps_holder) {
                 sessions::delay_lock(txn, holder, &lock.key);
             }
@@ -101,13 +106,14 @@ impl Locks {
     }
 
     /// Whether the holder that the archive names is the last one that the key had before the restore.
-    fn is_last_holder(&self, lock: &Lock, restored: &KvRow) -> bool {
+    fn is_last_holder(&self, txn: &Txn<'_>, lock: &Lock, restored: &KvRow) -> bool {
         if let Some(holder) = &lock.holder {
             return sessions::is_same(holder.id.as_bytes(), restored.session());
         }
         // A lock-delay does not name its session. That session has ended, and the key was not locked after it.
-        let mut named = Key::default();
-        named.lower(&String::from_utf8_lossy(restored.session()));
-        self.sessions.get(named.as_bytes()).is_none() && lock.lock_index <= restored.lock_index()
+        let (id, mut named) = (String::from_utf8_lossy(restored.session()), Key::default());
+        self.sessions.get(named.lower(&id).as_bytes()).is_none()
+            && inbox::known(txn.tables(), &id).is_none()
+            && lock.lock_index <= restored.lock_index()
     }
 }

@@ -119,9 +119,13 @@ impl Loader<'_> {
         // the session record spells it.
         let holder = std::str::from_utf8(given.session()).ok();
         let holder = holder.filter(|id| !id.is_empty());
-        let holder = holder.and_then(|id| sessions::get(self.txn.tables(), id));
+        let holder = holder.and_then(|id| match sessions::shards::inbox::follows(self.live) {
+            // The archive's sessions go to shard 0, whose next full set decides.
+            true => Some(id),
+            false => sessions::get(self.txn.tables(), id).map(|session| &*session.id),
+        });
         let wanted = KvRowRef {
-            session: holder.map_or(&b""[..], |session| session.id.as_bytes()),
+            session: holder.unwrap_or_default().as_bytes(),
             ..given.as_ref()
         };
         let live = self.live.kvs.get(key);

@@ -130,6 +130,7 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
     for session in rows(&tables.sessions.view(), is_endless) {
         sessions::end(txn, to, &session);
     }
+    sessions::shards::after_switch(txn, to, &progress.id);
     if progress.keeps_indexes {
         note(txn, to, REPLACED_INDEX, (from.0 - 1).to_string()).expect("it is short");
     }

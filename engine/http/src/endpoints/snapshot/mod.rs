@@ -259,7 +259,13 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             feature_level: target.feature_level,
         };
         let written = steps.run(staged).await?;
-        let ended = warnings::ended_sessions(&gateway, sessions, written.index).await;
+        let mut ended = warnings::ended_sessions(&gateway, sessions, written.index).await;
+        if let Err(failure) = steps::sessions_delivered(&gateway, target.feature_level).await {
+            ended.push(format!(
+                "the restored sessions cannot lock keys of every shard yet: {}",
+                failure.message
+            ));
+        }
         Ok((written, warnings::logged(&ended)))
     })
     .detach();

@@ -12,8 +12,9 @@ use curia_fsm::{
         PIECE_BYTES, RestoreStep,
         piecewise::{self, LOAD_BYTES, Step},
     },
+    sessions::shards,
 };
-use curia_gateway::{Gateway, Written};
+use curia_gateway::{Gateway, Written, session_outbox};
 use glommio::timer::sleep;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 use xxhash_rust::xxh3::Xxh3;
@@ -41,6 +42,14 @@ pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpEr
         sleep(PAUSE).await;
     }
     Ok(gateway.feature_level())
+}
+
+/// Waits until every shard knows the sessions of shard 0, if the cluster has a session outbox.
+pub(super) async fn sessions_delivered<G: Gateway>(gateway: &G, level: u32) -> Result<(), Failure> {
+    match gateway.info().shards > 1 && level >= shards::LEVEL {
+        true => session_outbox::delivered(gateway, PATIENCE).await,
+        false => Ok(()),
+    }
 }
 
 /// The newest index of a shard.
@@ -87,6 +96,8 @@ impl<G: Gateway> Steps<G> {
     }
 
     async fn piecewise(&self, mut staged: Staged) -> Result<Written, HttpError> {
+        // A shard keeps the holders of the archive's keys only if it follows the sessions of shard 0.
+        sessions_delivered(&self.gateway, self.feature_level).await?;
         let sizes = staged.bytes_left();
         let mut cluster_index = 0;
         if sizes.len() > 1 {

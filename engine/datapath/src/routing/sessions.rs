@@ -1,0 +1,180 @@
+//! Carries the sessions of shard 0 to the other shards, and answers their creation and destruction after that.
+//!
+//! [`OutboxSender`] decides what is sent. A cluster of one shard uses nothing of this file.
+
+use std::{
+    cell::RefCell,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use curia_fsm::{
+    records::RecordOp,
+    sessions::{
+        SessionVerb,
+        shards::{LEVEL, Step, outbox::BATCH_SESSIONS_MAX},
+    },
+};
+use curia_gateway::{AnswerBody, Gateway, session_outbox::delivered};
+use curia_query::outbox::OUTBOX_MARKER;
+use curia_shard::{
+    Request,
+    leader_tasks::outbox::{Call, CallOutcome, OutboxSender},
+};
+use glommio::timer::sleep;
+use wire::{
+    Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, RecordKind, ShardId, Wait,
+};
+
+use super::router::Router;
+use crate::reply::forwarded::WriteResult;
+
+/// Between two checks of leadership or of the feature level, and the pause after a failed call.
+const POLL: Duration = Duration::from_millis(50);
+/// How long a request waits for a new cluster to raise its feature level.
+const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+/// Between two reads of an idle shard's cursor, ms.
+const IDLE_WAIT_MS: u32 = 5_000;
+
+/// The sender of one term of leadership; `None` once that has ended.
+type SharedSender = Rc<RefCell<Option<OutboxSender>>>;
+
+/// Whether a request is one of the outbox's sender, which addresses every shard.
+pub(super) fn is_outbox_call(request: &Request) -> bool {
+    match request {
+        Request::Write(command) => {
+            matches!(Command::decode(command), Ok(Command::Record(it)) if Step::decode(&it).is_some())
+        }
+        Request::Read(query) => {
+            matches!(&query.body, QueryBody::Record(it) if it.starts_with(&OUTBOX_MARKER))
+        }
+        Request::Operator(_) => false,
+    }
+}
+
+fn creates_or_destroys(command: &[u8]) -> bool {
+    match Command::decode(command) {
+        Ok(Command::Record(record)) if record.kind == RecordKind::Session => {
+            matches!(RecordOp::decode(&record), Ok(RecordOp::Session(it)) if it.op != SessionVerb::Renew)
+        }
+        _ => false,
+    }
+}
+
+impl Router {
+    /// Whether the answer to a command must wait for the other shards.
+    #[inline]
+    pub(crate) fn awaits_shards(&self, shard: ShardId, command: &[u8]) -> bool {
+        self.shards() > 1 && shard == ShardId(0) && creates_or_destroys(command)
+    }
+
+    /// Carries out a command that [awaits the shards](Self::awaits_shards).
+    pub(super) async fn change_session(&self, command: Bytes) -> Result<WriteResult, Failure> {
+        self.require_level().await?;
+        let attempt = || self.try_write(ShardId(0), command.clone());
+        let written = self.hold(ShardId(0), attempt).await?;
+        let known = delivered(self, self.0.hold).await;
+        known.map(|()| written).map_err(|failure| {
+            let why = format!(
+                "the session's change is committed, and may not have reached every shard: {}",
+                failure.message
+            );
+            Failure::new(FailureKind::OutcomeUnknown, why)
+        })
+    }
+
+    async fn require_level(&self) -> Result<(), Failure> {
+        if self.feature_level() >= LEVEL {
+            return Ok(());
+        }
+        // This server knows the level only after a leader is elected.
+        let status = Query {
+            mode: ReadMode::Default,
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::Status,
+        };
+        self.hold_read(ShardId(0), status).await?;
+        let until = Instant::now() + LEVEL_PATIENCE;
+        while self.feature_level() < LEVEL {
+            if Instant::now() >= until {
+                let why = format!(
+                    "a session in a cluster of {} shards needs feature level {LEVEL}, and the cluster is at level {}; \
+                     upgrade and start all servers, or remove those that are gone",
+                    self.shards(),
+                    self.feature_level()
+                );
+                return Err(Failure::new(FailureKind::Refused, why));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Sends the session outbox whenever this server leads shard 0. Returns at once with one shard.
+    pub async fn send_session_outbox(self) {
+        while self.shards() > 1 {
+            if let Some(epoch) = self.epoch_to_send_in() {
+                let sender =
+                    OutboxSender::new(self.shards(), epoch, BATCH_SESSIONS_MAX, IDLE_WAIT_MS);
+                let sender = Rc::new(RefCell::new(Some(sender)));
+                self.start_calls(&sender);
+                while self.epoch_to_send_in() == Some(epoch) {
+                    sleep(POLL).await;
+                }
+                sender.take();
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// The recovery epoch, if this server is to send. An unconfirmed recovery may be repeated with the same epoch.
+    fn epoch_to_send_in(&self) -> Option<u64> {
+        if !self.leads_here(ShardId(0)) || self.feature_level() < LEVEL {
+            return None;
+        }
+        self.0.event_loop.directory().with(|directory| {
+            let peers = directory.system().filter(|it| !it.is_recovering());
+            peers.map(|it| it.epoch)
+        })
+    }
+
+    fn start_calls(&self, sender: &SharedSender) {
+        let calls = sender.borrow_mut().as_mut().map(OutboxSender::calls);
+        for Call { about, to, request } in calls.into_iter().flatten() {
+            let (router, sender) = (self.clone(), Rc::clone(sender));
+            let call = async move {
+                let outcome = router.call_shard(to, request).await;
+                let outcome = outcome.unwrap_or_else(|failure| {
+                    log::debug!(target: "agent.server", "session outbox: shard {to}: {}", failure.message);
+                    CallOutcome::Failed
+                });
+                if matches!(outcome, CallOutcome::Failed) {
+                    sleep(POLL).await;
+                }
+                if let Some(sender) = &mut *sender.borrow_mut() {
+                    sender.answered(about, outcome);
+                }
+                router.start_calls(&sender);
+            };
+            glommio::spawn_local(call).detach();
+        }
+    }
+
+    async fn call_shard(&self, shard: ShardId, request: Request) -> Result<CallOutcome, Failure> {
+        Ok(match request {
+            Request::Write(command) => CallOutcome::Written(self.write(shard, command).await?.ok),
+            Request::Read(query) => {
+                let answer = self.hold_read(shard, query).await?;
+                match answer.body {
+                    AnswerBody::Document(json) => {
+                        CallOutcome::Document(answer.index, json.whole().await?)
+                    }
+                    _ => CallOutcome::Failed,
+                }
+            }
+            Request::Operator(_) => unreachable!("the sender changes no peer set"),
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! Applies the outbox's messages and full sets in a shard other than 0, and keeps the sessions that it knows.
+//!
+//! Invariant: every holder of a key is a known session, except from the switch of a restore until the end of the
+//! next full set that was made after that restore.
+
+use std::collections::BTreeSet;
+
+use curia_fault::mutant;
+use curia_state::{
+    KvRow, Tables, Txn,
+    records::Session,
+    schema::{KVS_SESSION, Kvs, SystemMetadatas},
+};
+use wire::{Index, KvRowRef};
+
+use super::{Cursor, Holder, Message, key_of, load, parse, store};
+use crate::sessions::{found, keys_of, let_go, search};
+
+/// The lock-delay of a holder that the shard has never known, ns: Consul's default.
+pub const UNKNOWN_LOCK_DELAY_NS: u64 = 15 * 1_000_000_000;
+
+/// System metadata key of the [`Cursor`].
+const CURSOR: &str = "session-cursor";
+/// Primary key of [`CURSOR`].
+const CURSOR_KEY: &[u8] = b"session-cursor\0";
+/// Prefix of the system metadata keys of the known sessions.
+const KNOWN: &str = "known-session/";
+
+/// The shard's cursor.
+pub fn cursor(tables: &Tables) -> Cursor {
+    load(tables, CURSOR_KEY).unwrap_or_default()
+}
+
+/// Whether this shard follows the sessions of shard 0.
+pub(crate) fn follows(tables: &Tables) -> bool {
+    tables.system_metadata.get(CURSOR_KEY).is_some()
+}
+
+/// A session that this shard knows.
+pub fn known(tables: &Tables, id: &str) -> Option<Holder> {
+    load(tables, &known_key(id))
+}
+
+fn known_key(id: &str) -> Vec<u8> {
+    [KNOWN.as_bytes(), &key_of(id)].concat()
+}
+
+/// Every held key with its holder, known or not. Empty unless this shard [`follows`].
+pub(crate) fn locks(tables: &Tables) -> Vec<(KvRow, Session)> {
+    if !follows(tables) {
+        return Vec::new();
+    }
+    let with_holder = |row: KvRow| {
+        let id = String::from_utf8_lossy(row.session());
+        let holder = known(tables, &id).unwrap_or_else(|| Holder {
+            id: id.into_owned(),
+            deletes: false,
+            lock_delay: UNKNOWN_LOCK_DELAY_NS,
+        });
+        (row, holder.into_session())
+    };
+    let held = found(|each| search(tables.kvs.find_prefix(&KVS_SESSION, b"", each)));
+    held.into_iter().map(with_holder).collect()
+}
+
+/// Applies the messages that follow the cursor. True if the cursor then covers all of them.
+pub(super) fn take_messages(
+    txn: &mut Txn<'_>,
+    index: Index,
+    (epoch, first): (u64, u64),
+    mut messages: Vec<Message>,
+) -> bool {
+    let mut cursor = cursor(txn.tables());
+    let applied = cursor.applied(epoch);
+    let Some(repeated) = applied.and_then(|number| (number + 1).checked_sub(first)) else {
+        return false;
+    };
+    let new = (messages.len() as u64).saturating_sub(repeated);
+    if !mutant!(OutboxAppliedTwice) {
+        messages.drain(..messages.len() - new as usize);
+    }
+    if mutant!(OutboxOutOfOrder) {
+        messages.reverse();
+    }
+    for message in messages {
+        match message {
+            Message::Created(holder) => learn(txn, index, &holder),
+            Message::Ended(holder) => end(txn, index, holder),
+        }
+    }
+    if new > 0 {
+        cursor.number += new;
+        store(txn, index, CURSOR.to_owned(), &cursor);
+    }
+    true
+}
+
+/// Makes `sessions` the known ones from the id `after` to the end of the page.
+pub(super) fn take_page(
+    txn: &mut Txn<'_>,
+    index: Index,
+    to: &Cursor,
+    after: Option<&str>,
+    sessions: Vec<Holder>,
+) {
+    let live: BTreeSet<_> = sessions.iter().map(|it| known_key(&it.id)).collect();
+    let last = to.set_after.as_deref().map(known_key);
+    let mut rows = txn.tables().system_metadata.view().prefix(KNOWN.as_bytes());
+    if let Some(after) = after {
+        rows.seek(&[&known_key(after)[..], &[0]].concat());
+    }
+    while let Some(row) = rows.take(1).first() {
+        let holder: Holder = parse(row);
+        let key = known_key(&holder.id);
+        if last.as_ref().is_some_and(|last| key > *last) {
+            break;
+        }
+        if !live.contains(&key) {
+            end(txn, index, holder);
+        }
+    }
+    for holder in &sessions {
+        learn(txn, index, holder);
+    }
+    store(txn, index, CURSOR.to_owned(), to);
+    if to.set_after.is_none() && to.restore.is_none() {
+        settle_locks(txn, index);
+    }
+}
+
+/// Releases the keys of unknown holders. An archive may spell a holder in another case than its session does, and
+/// locks are looked up by the session's spelling.
+fn settle_locks(txn: &mut Txn<'_>, index: Index) {
+    for (row, holder) in locks(txn.tables()) {
+        if known(txn.tables(), &holder.id).is_none() {
+            let_go(txn, index, &holder, &row);
+        } else if row.session() != holder.id.as_bytes() {
+            let respelled = KvRowRef {
+                session: holder.id.as_bytes(),
+                modify_index: index,
+                ..row.as_ref()
+            };
+            txn.put::<Kvs>(KvRow::new(respelled, &mut Vec::new()))
+                .expect("no index of kvs can refuse a row");
+            txn.touch::<Kvs>(index);
+        }
+    }
+}
+
+fn learn(txn: &mut Txn<'_>, index: Index, holder: &Holder) {
+    if known(txn.tables(), &holder.id).as_ref() != Some(holder) {
+        store(txn, index, format!("{KNOWN}{}", holder.id), holder);
+    }
+}
+
+fn end(txn: &mut Txn<'_>, index: Index, holder: Holder) {
+    txn.remove::<SystemMetadatas>(&known_key(&holder.id));
+    let session = holder.into_session();
+    for row in keys_of(txn.tables(), &session) {
+        let_go(txn, index, &session, &row);
+    }
+}
+
+pub(super) fn after_switch(txn: &mut Txn<'_>, index: Index, id: &str) {
+    if let Some(mut cursor) = load::<Cursor>(txn.tables(), CURSOR_KEY) {
+        cursor.restore = Some(id.to_owned());
+        store(txn, index, CURSOR.to_owned(), &cursor);
+    }
+}

@@ -1,0 +1,221 @@
+//! Tells the other shards of a cluster about the sessions of shard 0, so that their keys can be locked.
+//!
+//! ```text
+//!   shard 0                                         every other shard
+//!   create, end ─► outbox ── Messages, or Set ────► known sessions, cursor ─► locks
+//!                    ▲                                                │
+//!                    └───────────────── Trim ─────────────────────────┘
+//! ```
+//!
+//! The leader of shard 0 proposes these [`Step`]s (`curia_shard::leader_tasks::outbox`). A shard takes only what
+//! continues from its [`Cursor`], so any step may be repeated, lost or late. Applying a step reads no other shard.
+//!
+//! Outbox, cursor and known sessions are rows of the system metadata, with JSON values. They therefore survive a
+//! restore, and a cluster of one shard, which never opens an outbox, has no row of them.
+
+pub mod inbox;
+pub mod outbox;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use curia_state::{
+    Tables, Txn,
+    index::Key,
+    records::{Session, SystemMetadata},
+    schema::SystemMetadatas,
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use wire::{Command, Index, RecordCommand};
+
+use crate::{Outcome, level, records::packed};
+
+/// The feature level from which a cluster of several shards has sessions.
+pub const LEVEL: u32 = 4;
+
+/// What a shard needs to know of a session to release its locks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct Holder {
+    /// The session's id, as its record spells it.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Whether its keys are deleted when it ends.
+    pub deletes: bool,
+    /// Its lock-delay, ns.
+    pub lock_delay: u64,
+}
+
+impl Holder {
+    fn of(session: &Session) -> Self {
+        Self {
+            id: session.id.clone(),
+            deletes: session.behavior == "delete",
+            lock_delay: session.lock_delay,
+        }
+    }
+
+    fn into_session(self) -> Session {
+        Session {
+            id: self.id,
+            behavior: if self.deletes { "delete" } else { "release" }.to_owned(),
+            lock_delay: self.lock_delay,
+            ..Session::default()
+        }
+    }
+}
+
+/// A message of the outbox.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Message {
+    /// The session was created.
+    Created(Holder),
+    /// The session has ended.
+    Ended(Holder),
+}
+
+/// How far a shard has followed the outbox. The default is that of a shard that has not begun.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct Cursor {
+    /// The recovery epoch that `number` belongs to.
+    pub epoch: u64,
+    /// The last message that is applied, or that a full set stands for.
+    pub number: u64,
+    /// While a full set is incomplete: the last session id of its pages so far.
+    pub set_after: Option<String>,
+    /// A restore that this shard has switched to. Its keys may have holders that shard 0 does not have yet.
+    pub restore: Option<String>,
+}
+
+impl Cursor {
+    /// The last message of `epoch` whose effect the shard has in full.
+    pub fn applied(&self, epoch: u64) -> Option<u64> {
+        (self.epoch == epoch && self.set_after.is_none()).then_some(self.number)
+    }
+}
+
+/// A command of the leader of shard 0. The result `false` means that the shard's cursor is not the expected one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
+pub enum Step {
+    /// To shard 0: opens the outbox, or empties one of another epoch. Every shard then needs a full set.
+    Open {
+        /// The recovery epoch.
+        epoch: u64,
+    },
+    /// To shard 0: drops the messages that all shards have applied.
+    Trim {
+        /// The recovery epoch.
+        epoch: u64,
+        /// The last of them.
+        through: u64,
+    },
+    /// To another shard: consecutive messages.
+    Messages {
+        /// The recovery epoch.
+        epoch: u64,
+        /// The number of the first.
+        first: u64,
+        /// The messages.
+        messages: Vec<Message>,
+    },
+    /// To another shard: a page of the full set of live sessions. The shard ends the others in the page's range.
+    Set {
+        /// The cursor that the shard must have.
+        from: Cursor,
+        /// Its cursor afterwards. The range ends with `to.set_after`, if there is one.
+        to: Cursor,
+        /// The range starts after this id; `None` on the first page.
+        after: Option<String>,
+        /// The live sessions in the range.
+        sessions: Vec<Holder>,
+    },
+}
+
+/// The body of a step, which tells it from the other commands of its kind.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct Body<S> {
+    session_outbox: S,
+}
+
+impl Step {
+    /// The encoded [`Command`].
+    pub fn encode(&self) -> Bytes {
+        let body = &packed(&Body {
+            session_outbox: self,
+        });
+        let kind = level::KIND;
+        Command::Record(RecordCommand { kind, body }).encode()
+    }
+
+    /// The step in a command, if it is one.
+    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
+        let body = (command.kind == level::KIND).then_some(command.body)?;
+        let body: Body<Self> = rmp_serde::from_slice(body).ok()?;
+        Some(body.session_outbox)
+    }
+}
+
+/// Applies a step at `index`.
+pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: Step) -> Outcome {
+    if txn.feature_level() < LEVEL {
+        return Outcome::Refused(format!(
+            "sessions in several shards need feature level {LEVEL}"
+        ));
+    }
+    let ok = match step {
+        Step::Open { epoch } => outbox::open(txn, index, epoch),
+        Step::Trim { epoch, through } => outbox::trim(txn, index, epoch, through),
+        Step::Messages {
+            epoch,
+            first,
+            messages,
+        } => inbox::take_messages(txn, index, (epoch, first), messages),
+        Step::Set {
+            from,
+            to,
+            after,
+            sessions,
+        } => {
+            let is_expected = inbox::cursor(txn.tables()) == from;
+            if is_expected {
+                inbox::take_page(txn, index, &to, after.as_deref(), sessions);
+            }
+            is_expected
+        }
+    };
+    Outcome::Done { ok }
+}
+
+/// Records that this shard has switched to the state of the restore `id`.
+pub(crate) fn after_switch(txn: &mut Txn<'_>, index: Index, id: &str) {
+    outbox::after_switch(txn, index);
+    inbox::after_switch(txn, index, id);
+}
+
+/// The primary key of a session id, or of the name of a row.
+fn key_of(name: &str) -> Vec<u8> {
+    Key::default().lower(name).as_bytes().to_vec()
+}
+
+fn parse<T: DeserializeOwned>(row: &SystemMetadata) -> T {
+    serde_json::from_str(&row.value).expect("written by `store`")
+}
+
+fn load<T: DeserializeOwned>(tables: &Tables, primary_key: &[u8]) -> Option<T> {
+    let row = tables.system_metadata.get(primary_key)?;
+    Some(parse(row))
+}
+
+fn store(txn: &mut Txn<'_>, index: Index, name: String, value: &impl Serialize) {
+    let row = SystemMetadata {
+        key: name,
+        value: serde_json::to_string(value).expect("plain data"),
+        create_index: index.0,
+        modify_index: index.0,
+    };
+    txn.put_record::<SystemMetadatas, _>(row)
+        .expect("a short row that no index refuses");
+}

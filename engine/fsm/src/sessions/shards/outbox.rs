@@ -1,0 +1,222 @@
+//! The outbox of shard 0: numbered messages about sessions, and the rule for what a shard gets next.
+//!
+//! Invariant: within an epoch, a number stands for one set of live sessions. Where that set changes without
+//! messages, a number is skipped, and the gap makes every shard take a full set.
+
+use curia_fault::mutant;
+use curia_state::{
+    Tables, Txn,
+    records::Session,
+    schema::{Change, RowChange, SystemMetadatas},
+};
+use serde::{Deserialize, Serialize};
+use wire::Index;
+
+use super::{Cursor, Holder, Message, Step, key_of, load, store};
+use crate::restore;
+
+/// Messages that wait for a shard, from which no session is created. An end is never refused.
+pub const OUTBOX_MESSAGES_MAX: u64 = 16_384;
+/// Most messages, or sessions of a full set, in one command.
+pub const BATCH_SESSIONS_MAX: usize = 512;
+
+/// System metadata key of the [`Outbox`].
+const OUTBOX: &str = "session-outbox";
+/// Primary key of [`OUTBOX`].
+const OUTBOX_KEY: &[u8] = b"session-outbox\0";
+/// Prefix of the system metadata keys of the messages.
+const MESSAGES: &str = "session-outbox/";
+
+/// The state of the outbox. The default is that of one that is not open.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct Outbox {
+    /// The recovery epoch.
+    pub epoch: u64,
+    /// The last number in use.
+    pub last: u64,
+    /// Index of the command that took that number.
+    pub last_index: u64,
+    /// The last number that all shards have applied.
+    pub delivered: u64,
+}
+
+impl Outbox {
+    /// The value of `delivered` from which all shards know the sessions of this moment. Opening takes number 1.
+    pub fn awaited(&self) -> u64 {
+        self.last.max(1)
+    }
+
+    /// The numbers that not all shards have applied.
+    pub fn pending(&self) -> u64 {
+        self.last - self.delivered
+    }
+
+    /// Takes the next number, and stores the outbox.
+    fn advance(&mut self, txn: &mut Txn<'_>, index: Index) {
+        (self.last, self.last_index) = (self.last + 1, index.0);
+        store(txn, index, OUTBOX.to_owned(), self);
+    }
+
+    /// Drops all messages and skips a number.
+    fn skip(mut self, txn: &mut Txn<'_>, index: Index) {
+        txn.remove_prefix::<SystemMetadatas>(MESSAGES.as_bytes());
+        self.advance(txn, index);
+    }
+}
+
+/// The outbox, if it is open.
+pub fn get(tables: &Tables) -> Option<Outbox> {
+    load(tables, OUTBOX_KEY)
+}
+
+/// Index of the last change of the outbox.
+pub fn modify_index(tables: &Tables) -> Index {
+    let row = tables.system_metadata.get(OUTBOX_KEY);
+    Index(row.map_or(0, |row| row.modify_index))
+}
+
+/// Whether this is a change of the outbox.
+pub fn is_change(change: &Change) -> bool {
+    matches!(change, Change::SystemMetadatas(RowChange::Put { new, .. }) if new.key == OUTBOX)
+}
+
+fn message_name(number: u64) -> String {
+    format!("{MESSAGES}{number:016x}")
+}
+
+fn message(tables: &Tables, number: u64) -> Option<Message> {
+    load(tables, &key_of(&message_name(number)))
+}
+
+/// Appends the message of a new session. Fails if the outbox is full.
+pub(crate) fn created(txn: &mut Txn<'_>, index: Index, session: &Session) -> Result<(), String> {
+    let Some(outbox) = get(txn.tables()) else {
+        return Ok(());
+    };
+    if outbox.pending() >= OUTBOX_MESSAGES_MAX {
+        return Err(format!(
+            "no session can be created: {OUTBOX_MESSAGES_MAX} changes of sessions have not reached every shard; \
+             check that each shard has a leader, and try again"
+        ));
+    }
+    append(txn, index, outbox, &Message::Created(Holder::of(session)));
+    Ok(())
+}
+
+/// Appends the message of a session's end.
+pub(crate) fn ended(txn: &mut Txn<'_>, index: Index, session: &Session) {
+    if let Some(outbox) = get(txn.tables()) {
+        append(txn, index, outbox, &Message::Ended(Holder::of(session)));
+    }
+}
+
+fn append(txn: &mut Txn<'_>, index: Index, mut outbox: Outbox, message: &Message) {
+    outbox.advance(txn, index);
+    store(txn, index, message_name(outbox.last), message);
+}
+
+pub(super) fn open(txn: &mut Txn<'_>, index: Index, epoch: u64) -> bool {
+    match get(txn.tables()) {
+        Some(outbox) if outbox.epoch == epoch && mutant!(EndLostAtElection) => {
+            let last = outbox.delivered.max(1);
+            store(txn, index, OUTBOX.to_owned(), &Outbox { last, ..outbox });
+        }
+        Some(outbox) if outbox.epoch == epoch => {}
+        outbox => {
+            let outbox = outbox.unwrap_or_default();
+            Outbox { epoch, ..outbox }.skip(txn, index);
+        }
+    }
+    true
+}
+
+pub(super) fn trim(txn: &mut Txn<'_>, index: Index, epoch: u64, through: u64) -> bool {
+    let Some(mut outbox) = get(txn.tables()).filter(|it| it.epoch == epoch) else {
+        return false;
+    };
+    let through = through.min(outbox.last);
+    if through > outbox.delivered {
+        for number in outbox.delivered + 1..=through {
+            txn.remove::<SystemMetadatas>(&key_of(&message_name(number)));
+        }
+        outbox.delivered = through;
+        store(txn, index, OUTBOX.to_owned(), &outbox);
+    }
+    true
+}
+
+/// A switch replaces the sessions without ending those that it drops.
+pub(super) fn after_switch(txn: &mut Txn<'_>, index: Index) {
+    if let Some(outbox) = get(txn.tables()) {
+        outbox.skip(txn, index);
+    }
+}
+
+/// The step that a shard with this cursor needs next, with at most `most` sessions.
+///
+/// If the cursor names a restore, `tables` must be at least as new as the cursor: a restore that is not in progress
+/// here then is completed or given up, since shard 0 opens it before any shard switches.
+pub fn next(tables: &Tables, epoch: u64, cursor: &Cursor, most: usize) -> Option<Step> {
+    let outbox = get(tables).filter(|it| it.epoch == epoch)?;
+    let most = most.clamp(1, BATCH_SESSIONS_MAX);
+    let is_same_epoch = cursor.epoch == epoch;
+    if is_same_epoch && cursor.number > outbox.last {
+        return None;
+    }
+    let is_pending = |id: &String| {
+        restore::is_under_way(tables, id) && !mutant!(SetReleasesRestoredLocks)
+            || mutant!(EndLostBetweenSwitches)
+    };
+    let restore = cursor.restore.clone().filter(is_pending);
+    let first = cursor.number + 1;
+    let has_gap = first <= outbox.last && message(tables, first).is_none();
+    if !is_same_epoch || has_gap || restore != cursor.restore {
+        let to = Cursor {
+            epoch,
+            number: outbox.last,
+            set_after: None,
+            restore,
+        };
+        return Some(page(tables, cursor, to, None, most));
+    }
+    if cursor.set_after.is_some() {
+        let after = cursor.set_after.clone();
+        return Some(page(tables, cursor, cursor.clone(), after, most));
+    }
+    let numbers = (first..=outbox.last).take(most);
+    let messages: Vec<_> = numbers.map_while(|it| message(tables, it)).collect();
+    (!messages.is_empty()).then_some(Step::Messages {
+        epoch,
+        first,
+        messages,
+    })
+}
+
+/// A page of the full set. Later pages may be newer than `to.number`: the messages after it then repeat changes.
+fn page(
+    tables: &Tables,
+    from: &Cursor,
+    mut to: Cursor,
+    after: Option<String>,
+    most: usize,
+) -> Step {
+    let mut rows = tables.sessions.view().cursor();
+    if let Some(after) = &after {
+        rows.seek(&[&key_of(after)[..], &[0]].concat());
+    }
+    let mut sessions = Vec::new();
+    while sessions.len() < most
+        && let Some(session) = rows.take(1).first()
+    {
+        sessions.push(Holder::of(session));
+    }
+    let has_more = !rows.take(1).is_empty();
+    to.set_after = sessions.last().filter(|_| has_more).map(|it| it.id.clone());
+    Step::Set {
+        from: from.clone(),
+        to,
+        after,
+        sessions,
+    }
+}
