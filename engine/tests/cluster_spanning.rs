@@ -3,7 +3,6 @@
 use std::{
     io::{Read, Write},
     net::TcpStream,
-    process::Command,
     thread,
     time::{Duration, Instant},
 };
@@ -12,14 +11,18 @@ use engine::client::{ClientOptions, blocking::Client};
 use serde_json::{Value, json};
 use wire::{ReadMode, shard_of};
 
-use crate::cluster::{
-    PATIENCE,
-    acl::{self, ROOT},
-    check,
-    group::{Group, STEADY},
-    http::Answer,
-    server::Server,
-    wait_for,
+use crate::{
+    cli_support::{Running, curia, finish},
+    cluster::{
+        PATIENCE,
+        acl::{self, ROOT},
+        check,
+        group::{Group, STEADY},
+        http::Answer,
+        server::Server,
+        wait_for,
+    },
+    cluster_clients::client,
 };
 
 const SHARDED: [&str; 3] = ["-shards=4", "-executors=2", STEADY];
@@ -128,22 +131,6 @@ fn listings_and_pages_are_merged_in_key_order_by_every_server() {
         assert_eq!(names.value, folders);
     }
 
-    let export = Command::new(env!("CARGO_BIN_EXE_curia"))
-        .args([
-            "kv",
-            "export",
-            &format!("-http-addr={}", group[1].http_address()),
-        ])
-        .output()
-        .unwrap();
-    let exported: Vec<Value> = serde_json::from_slice(&export.stdout).unwrap();
-    assert!(
-        exported
-            .iter()
-            .map(|it| it["key"].as_str().unwrap())
-            .eq(&keys)
-    );
-
     let refused = get(&group[0], "/v1/kv/app?watch");
     assert!(refused.status == 400 && refused.text().contains("prefix \"app\""));
     let activity = get(&group[0], "/v1/operator/raft/activity").json();
@@ -213,6 +200,40 @@ fn a_blocking_query_wakes_for_any_shard_and_outlives_a_leader() {
 }
 
 #[test]
+fn the_command_line_exports_watches_and_deletes_all_shards_through_a_client_agent() {
+    let group = Group::formed(1, &SHARDED);
+    fill(&group[0]);
+    let agent = client(&group, 4, "a", 0, &[]);
+    let command = |args: &[&str]| {
+        let mut command = curia(args);
+        command.env("CONSUL_HTTP_ADDR", agent.http_address().to_string());
+        command
+    };
+    let page = get(&agent, "/v1/kv/?recurse&limit=7");
+    assert_eq!(listed(&page), keys()[..7]);
+    assert_eq!(page.header("x-curia-next"), keys()[6]);
+    assert_eq!(index(&page), index(&get(&group[0], "/v1/kv/?keys")));
+
+    let export = finish(command(&["kv", "export"]), "");
+    let exported: Vec<Value> = serde_json::from_str(&export.out).expect(&export.err);
+    let exported = exported.iter().map(|it| it["key"].as_str().unwrap());
+    assert!(exported.eq(&keys()));
+
+    let watch = command(&["watch", "-type=keyprefix", "-prefix=app", "cat"]);
+    let watch = Running::start(watch, group.home().join("watch.log"));
+    watch.wait_for_output(&key_in(0));
+    for shard in 0..4 {
+        let key = format!("{}/new", key_in(shard));
+        agent.put_through_elections(&format!("/v1/kv/{key}"), b"");
+        watch.wait_for_output(&key);
+    }
+    let delete = finish(command(&["kv", "delete", "-recurse", "app"]), "");
+    assert_eq!(delete.code, Some(0), "{}", delete.err);
+    watch.wait_for_output("\nnull\n");
+    assert_eq!(listed(&get(&agent, "/v1/kv/?keys")), ["other/x"]);
+}
+
+#[test]
 fn a_slow_reader_of_a_large_listing_costs_little_memory_and_sees_its_beginning() {
     const VALUE_BYTES: usize = 256 * 1024;
     const KEYS: usize = 192;
@@ -269,18 +290,21 @@ fn a_token_lists_and_deletes_only_what_it_may_in_every_shard() {
         .iter()
         .map(|key| format!("key {key:?} {{ policy = \"write\" }}\n"));
     let token = acl::bearer(server, "some", &rules.collect::<String>());
-    for form in ["recurse", "keys"] {
-        let all = acl::get(server, &format!("/v1/kv/?{form}"), &token);
-        assert_eq!(listed(&all), visible);
-        assert_eq!(all.header("x-consul-results-filtered-by-acls"), "true");
-        let page = acl::get(server, &format!("/v1/kv/?{form}&limit=3"), &token);
-        assert_eq!(listed(&page), visible[..3]);
-    }
     let folders: Vec<_> = visible.iter().map(|key| key.replace("/a", "/")).collect();
-    assert_eq!(
-        listed(&acl::get(server, "/v1/kv/?keys&separator=/", &token)),
-        folders
-    );
+    let agent_token = format!("-set=acl.tokens.agent={ROOT}");
+    let agent = client(&group, 4, "a", 0, &["-set=acl.enabled=true", &agent_token]);
+    for asked in [server, &agent] {
+        for form in ["recurse", "keys"] {
+            let all = acl::get(asked, &format!("/v1/kv/?{form}"), &token);
+            assert_eq!(listed(&all), visible);
+            assert_eq!(all.header("x-consul-results-filtered-by-acls"), "true");
+            let page = acl::get(asked, &format!("/v1/kv/?{form}&limit=3"), &token);
+            assert_eq!(listed(&page), visible[..3]);
+        }
+        let names = acl::get(asked, "/v1/kv/?keys&separator=/", &token);
+        assert_eq!(listed(&names), folders);
+        assert_eq!(acl::delete(asked, "/v1/kv/app?recurse", &token).status, 403);
+    }
     let mut client = native(server, &token);
     let rows = client.list(b"app", ReadMode::Default).unwrap();
     assert!(rows.filtered && rows.value.iter().map(|row| &row.key).eq(&visible));
@@ -290,10 +314,6 @@ fn a_token_lists_and_deletes_only_what_it_may_in_every_shard() {
     );
 
     assert!(client.delete_tree(b"app").is_err());
-    assert_eq!(
-        acl::delete(server, "/v1/kv/app?recurse", &token).status,
-        403
-    );
     assert_eq!(listed(&acl::get(server, "/v1/kv/?keys", ROOT)), keys());
     assert!(native(server, ROOT).delete_tree(b"app").unwrap().ok);
     assert_eq!(listed(&acl::get(server, "/v1/kv/?keys", ROOT)), ["other/x"]);
@@ -338,6 +358,7 @@ fn no_index_falls_from_one_shard_to_eight_and_back() {
             "none?keys",
             "app-3/?recurse",
             "app-3/none",
+            "app-4/?keys",
             "none/?keys",
         ]
         .map(|path| index(&get(server, &format!("/v1/kv/{path}"))))
@@ -345,6 +366,17 @@ fn no_index_falls_from_one_shard_to_eight_and_back() {
     let mut source = Group::formed(1, &[STEADY]);
     fill(&source[0]);
     for (step, shards) in [8, 8, 1].into_iter().enumerate() {
+        // Deletions take the index of one listing above that of every row.
+        for _ in 0..10 {
+            source[0].put_through_elections("/v1/kv/app-4/gone", b"");
+            assert!(
+                source[0]
+                    .http()
+                    .delete("/v1/kv/app-4/gone")
+                    .unwrap()
+                    .is_true()
+            );
+        }
         let (before, rows) = (
             indexes(&source[0]),
             get(&source[0], "/v1/kv/?recurse").json(),

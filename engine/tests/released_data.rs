@@ -3,7 +3,7 @@
 //! The release's own answers to a list of reads are packed with it. This build must give the same, before and
 //! after a restart at its own feature level.
 
-use std::{fs, fs::File, path::Path};
+use std::{collections::BTreeSet, fs, fs::File, path::Path};
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
@@ -60,6 +60,12 @@ fn opens(release: &str, shards: usize) {
     let later = wait_for("the new key", || get(server, root, "kv/later/key"));
     assert_eq!(later[0]["Value"], "d3JpdHRlbg==");
     assert_same_answers(server, &answers);
+    // With several shards, release 0.2 refuses this listing.
+    let all = wait_for("all keys", || get(server, root, "kv/?keys"));
+    let all: Vec<String> = serde_json::from_value(all).unwrap();
+    let holding = (all.iter()).map(|key| wire::shard_of(key.as_bytes(), shards as u16).0);
+    assert_eq!(BTreeSet::from_iter(holding).len(), shards);
+    assert!(all.is_sorted() && all.iter().any(|key| key == "later/key"));
     // The agent registers this with the token that the release has stored.
     wait_for("the agent's service in the catalog", || {
         let found = get(server, root, "catalog/service/local-new")?;
