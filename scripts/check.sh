@@ -98,6 +98,7 @@ stage ui scripts/test-ui "$curia"
 finish benches
 finish install-clients
 stage clients scripts/clients
+stage clients-sharded env CURIA_TEST_SHARDS=4 scripts/clients
 finish mutants
 finish simulator
 finish track || {
