@@ -870,3 +870,62 @@ fn a_server_of_another_cluster_is_not_used() {
     assert!(error.to_string().contains("is of cluster"), "{error}");
     assert_eq!(*seen.lock().unwrap(), ["got a"]);
 }
+
+/// Writes 64 keys to a server with these numbers in its Hello. Returns the shard of each write with the `lane` and
+/// `lanes` of its connection, and the number of connections.
+fn lanes_used(shards: u16, lanes: u16) -> (Vec<[u16; 3]>, usize) {
+    let server = FakeServer::bind();
+    let address = server.address;
+    let (seen, writes) = mpsc::channel();
+    let closed = Arc::new(AtomicUsize::new(0));
+    let ended = Arc::clone(&closed);
+    let accepted = server.serve(move |_, mut talk| {
+        let hello = wire::Hello {
+            shards,
+            lanes,
+            ..talk.hello(Some(address), &[address])
+        };
+        let theirs = talk.greet(&hello);
+        while let Some(asked) = talk.asked() {
+            seen.send([asked.shard.0, theirs.lane, theirs.lanes])
+                .unwrap();
+            talk.written(asked.request, 1);
+        }
+        ended.fetch_add(1, Ordering::SeqCst);
+    });
+    let connections = on_executor(async move || {
+        let client = Client::connect(options(&[address])).await.unwrap();
+        for key in 0..64 {
+            let key = format!("{key}/k");
+            assert!(client.put(key.as_bytes(), b"v", PLAIN).await.unwrap().ok);
+        }
+        drop(client);
+        // The executor still runs, so only the client can have closed them.
+        let connections = accepted.load(Ordering::SeqCst);
+        let began = std::time::Instant::now();
+        while closed.load(Ordering::SeqCst) < connections {
+            assert!(began.elapsed().as_secs() < 30, "a connection stays open");
+            glommio::timer::sleep(Duration::from_millis(5)).await;
+        }
+        connections
+    });
+    (writes.try_iter().collect(), connections)
+}
+
+#[test]
+fn a_key_goes_to_the_executor_of_its_shard() {
+    let (writes, connections) = lanes_used(8, 3);
+    assert_eq!((writes.len(), connections), (64, 4));
+    for [shard, lane, lanes] in writes {
+        assert_eq!((lane, lanes), (shard % 3, 3));
+    }
+}
+
+#[test]
+fn one_shard_or_one_executor_needs_one_connection() {
+    for (shards, lanes) in [(1, 8), (8, 1), (8, 0)] {
+        let (writes, connections) = lanes_used(shards, lanes);
+        assert_eq!((writes.len(), connections), (64, 1));
+        assert!(writes.iter().all(|[_, _, lanes]| *lanes == 0));
+    }
+}

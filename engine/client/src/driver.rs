@@ -42,10 +42,8 @@ const LEADER_ASKED_EVERY: Duration = Duration::from_secs(1);
 const RECEIVES_PER_TURN: usize = 16;
 
 /// Runs until the client is closed. Signals `ready` at the first successful connection.
-pub(crate) async fn drive(shared: Rc<Shared>, ready: oneshot::Sender<()>) {
-    let seed = getrandom::u32().unwrap_or(1);
-    let mut route = Route::new(&shared.options.seeds, seed);
-    let mut ready = Some(ready);
+pub(crate) async fn drive(shared: Rc<Shared>, mut ready: Option<oneshot::Sender<()>>) {
+    let mut route = shared.state.borrow().route.clone();
     while !shared.state.borrow().closed {
         let address = match route.next(Instant::now()) {
             Step::Dial(address) => address,
@@ -100,7 +98,9 @@ async fn connect(
     };
     let mut state = shared.state.borrow_mut();
     state.session.open();
-    state.shards = hello.shards;
+    (state.shards, state.lanes) = (hello.shards, hello.lanes);
+    state.route = route.clone();
+    state.route.settled();
     Ok((stream, hello, leads))
 }
 

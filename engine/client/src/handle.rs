@@ -3,9 +3,12 @@
 //! A call encodes its frame directly from the caller's bytes into the session's buffer, wakes the driver
 //! and waits. The driver runs once per executor turn, however many calls were made, so their frames go
 //! out in one send.
+//!
+//! With several shards the client has a connection to each executor of the server that has shards (a *lane*),
+//! so that no request crosses executors there. The first connection then only follows the cluster's members.
 
 use std::{
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     fmt,
     rc::Rc,
     task::{Poll, Waker},
@@ -24,11 +27,12 @@ use wire::{
 use crate::{
     ClientError, ClientOptions, ClientTls, PutOptions, Read, Written, driver, requests,
     requests::{Encoded, Request, Write},
+    route::Route,
     session::{Outcome, Session},
 };
 
-/// A client of the native protocol, bound to the executor that connected it. Clones share the connection;
-/// dropping the last clone closes it.
+/// A client of the native protocol, bound to the executor that connected it. Clones share the connections;
+/// dropping the last clone closes them.
 #[derive(Clone)]
 pub struct Client {
     handle: Rc<Handle>,
@@ -47,21 +51,50 @@ impl fmt::Debug for Client {
 
 /// Stops the client's tasks when the last clone is dropped.
 struct Handle {
+    /// The first connection.
     shared: Rc<Shared>,
+    /// Each is opened by its first request. Their number never changes, so a shard's requests keep their order.
+    lanes: Box<[OnceCell<Rc<Shared>>]>,
+    admission: Semaphore,
+}
+
+impl Handle {
+    /// The connection for the requests of `shard`.
+    fn connection(&self, shard: ShardId) -> &Shared {
+        let lanes = self.lanes.len() as u16;
+        if lanes < 2 {
+            return &self.shared;
+        }
+        let lane = shard.0 % lanes;
+        self.lanes[usize::from(lane)].get_or_init(|| {
+            let Shared {
+                options,
+                tls,
+                state,
+            } = &*self.shared;
+            let hello = Hello {
+                lane,
+                lanes,
+                ..options.hello()
+            };
+            let route = state.borrow().route.clone();
+            Shared::start(options.clone(), tls.clone(), &hello, route, None)
+        })
+    }
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
         self.shared.close();
+        (self.lanes.iter().filter_map(OnceCell::get)).for_each(|lane| lane.close());
     }
 }
 
-/// State shared by the client and its tasks. Never borrowed across an await.
+/// State of one connection, shared by the client and its tasks. Never borrowed across an await.
 pub(crate) struct Shared {
     pub(crate) options: ClientOptions,
     pub(crate) tls: Option<ClientTls>,
     pub(crate) state: RefCell<State>,
-    admission: Semaphore,
 }
 
 pub(crate) struct State {
@@ -72,6 +105,10 @@ pub(crate) struct State {
     sweeper: Option<Waker>,
     /// Shards of the cluster; known once connected.
     pub(crate) shards: u16,
+    /// Executors with shards of the server connected last.
+    pub(crate) lanes: u16,
+    /// The servers known at the last connect, which a new lane starts from.
+    pub(crate) route: Route,
     /// The last connection failure, for error messages.
     pub(crate) last: String,
     /// The server has been silent for too long.
@@ -110,6 +147,34 @@ pub(crate) fn tell(caller: oneshot::Sender<Outcome>, outcome: Outcome) {
 }
 
 impl Shared {
+    /// Starts the tasks of a connection that introduces itself with `hello`.
+    fn start(
+        options: ClientOptions,
+        tls: Option<ClientTls>,
+        hello: &Hello,
+        route: Route,
+        ready: Option<oneshot::Sender<()>>,
+    ) -> Rc<Self> {
+        let shared = Rc::new(Self {
+            state: RefCell::new(State {
+                session: Session::new(hello, options.answer_bytes_max),
+                driver: None,
+                sweeper: None,
+                shards: 0,
+                lanes: 0,
+                route,
+                last: "no server was tried yet".into(),
+                hung: false,
+                closed: false,
+            }),
+            options,
+            tls,
+        });
+        glommio::spawn_local(driver::drive(Rc::clone(&shared), ready)).detach();
+        glommio::spawn_local(sweep(Rc::clone(&shared))).detach();
+        shared
+    }
+
     fn close(&self) {
         let mut state = self.state.borrow_mut();
         state.closed = true;
@@ -142,36 +207,31 @@ impl Client {
 
     async fn start(options: ClientOptions, tls: Option<ClientTls>) -> Result<Self, ClientError> {
         options.check()?;
-        let shared = Rc::new(Shared {
-            state: RefCell::new(State {
-                session: Session::new(&options.hello(), options.answer_bytes_max),
-                driver: None,
-                sweeper: None,
-                shards: 0,
-                last: "no server was tried yet".into(),
-                hung: false,
-                closed: false,
-            }),
-            admission: Semaphore::new(options.bytes_in_flight_max as u64),
-            options,
-            tls,
-        });
-        let client = Self {
-            handle: Rc::new(Handle {
-                shared: Rc::clone(&shared),
-            }),
-            token: Token::none(),
-        };
+        let (hello, seed) = (options.hello(), getrandom::u32().unwrap_or(1));
+        let route = Route::new(&options.seeds, seed);
         let (ready, connected) = oneshot::channel();
-        glommio::spawn_local(driver::drive(Rc::clone(&shared), ready)).detach();
-        glommio::spawn_local(sweep(Rc::clone(&shared))).detach();
+        let admission = Semaphore::new(options.bytes_in_flight_max as u64);
+        let shared = Shared::start(options, tls, &hello, route, Some(ready));
+        let mut handle = Handle {
+            shared: Rc::clone(&shared),
+            lanes: Box::default(),
+            admission,
+        };
         let options = &shared.options;
         let late = async {
             sleep(options.connect_timeout).await;
             Err(oneshot::Canceled)
         };
         match connected.or(late).await {
-            Ok(()) => Ok(client),
+            Ok(()) => {
+                let state = shared.state.borrow();
+                let lanes = 0..state.lanes.min(state.shards);
+                handle.lanes = lanes.map(|_| OnceCell::new()).collect();
+                Ok(Self {
+                    handle: Rc::new(handle),
+                    token: Token::none(),
+                })
+            }
             Err(oneshot::Canceled) => Err(ClientError::NoServer {
                 tried: options.seed_names(),
                 after: options.connect_timeout,
@@ -180,7 +240,7 @@ impl Client {
         }
     }
 
-    /// A clone on the same connection whose requests carry `token` instead of [`ClientOptions::token`].
+    /// A clone on the same connections whose requests carry `token` instead of [`ClientOptions::token`].
     #[must_use]
     pub fn with_token(&self, token: impl Into<Token>) -> Self {
         Self {
@@ -282,16 +342,19 @@ impl Client {
     }
 
     async fn request<R: Request>(&self, request: &R) -> Result<Reply, ClientError> {
-        let shared = &self.handle.shared;
+        let (shared, admission) = (
+            self.handle.connection(request.shard()),
+            &self.handle.admission,
+        );
         let timeout = shared.options.request_timeout;
         let mut now = Instant::now();
         let deadline = now + timeout;
         let units = shared.options.units(request.bytes());
-        let _permit = match shared.admission.try_acquire_permit(units) {
+        let _permit = match admission.try_acquire_permit(units) {
             Ok(permit) => permit,
             Err(_) => {
                 let admitted = async {
-                    let permit = shared.admission.acquire_permit(units).await;
+                    let permit = admission.acquire_permit(units).await;
                     permit.map_err(|_| ClientError::Closed)
                 };
                 let late = async {

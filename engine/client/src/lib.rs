@@ -2,6 +2,7 @@
 //!
 //! The client keeps many requests in flight on one connection to the leader, and sends those of one
 //! executor turn together. It finds the leader by itself and reconnects when the connection is lost.
+//! With several shards it has such a connection to each executor that has shards.
 //!
 //! The documentation of `engine::client` has an example.
 //!

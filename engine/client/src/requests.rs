@@ -49,6 +49,8 @@ pub struct PutOptions {
 pub(crate) trait Request {
     /// Whether the request may change the state.
     const IS_WRITE: bool;
+    /// The shard that its frame names.
+    fn shard(&self) -> ShardId;
     /// An upper bound on the frame's size, bytes.
     fn bytes(&self) -> usize;
     /// Appends the request's frame, including `token`, to `out`.
@@ -80,6 +82,10 @@ impl<'a> Write<'a> {
 
 impl Request for Write<'_> {
     const IS_WRITE: bool = true;
+
+    fn shard(&self) -> ShardId {
+        self.shard
+    }
 
     fn bytes(&self) -> usize {
         FRAME_OVERHEAD_BYTES + self.command.key.len() + self.command.value.len()
@@ -143,6 +149,10 @@ impl Encoded<false> {
 
 impl<const WRITE: bool> Request for Encoded<WRITE> {
     const IS_WRITE: bool = WRITE;
+
+    fn shard(&self) -> ShardId {
+        self.shard
+    }
 
     fn bytes(&self) -> usize {
         FRAME_OVERHEAD_BYTES + self.payload.len()

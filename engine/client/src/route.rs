@@ -42,7 +42,7 @@ pub(crate) enum Verdict {
     Unusable(String),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Route {
     seeds: Vec<SocketAddr>,
     members: Vec<SocketAddr>,

@@ -123,8 +123,8 @@ impl Conversation {
         }
     }
 
-    /// Takes the client's Hello and answers it.
-    pub fn greet(&mut self, hello: &Hello) {
+    /// Answers the client's Hello, and returns it.
+    pub fn greet(&mut self, hello: &Hello) -> Hello {
         let first = self.frame().expect("a Hello");
         assert_eq!(first.kind, FrameKind::Hello);
         let theirs = Hello::decode(&first.payload).unwrap();
@@ -133,6 +133,7 @@ impl Conversation {
             (Role::Client, limits::PROTOCOL_VERSION)
         );
         self.say(FrameKind::Hello, RequestId(0), hello.encode());
+        theirs
     }
 
     /// Greets as the leader.

@@ -42,6 +42,10 @@ struct Ask<const WRITE: bool> {
 impl<const WRITE: bool> Request for Ask<WRITE> {
     const IS_WRITE: bool = WRITE;
 
+    fn shard(&self) -> ShardId {
+        ShardId(0)
+    }
+
     fn bytes(&self) -> usize {
         self.padding
     }
