@@ -455,3 +455,17 @@ fn stored(server: &Server) -> Vec<Vec<u8>> {
     let files = files.chain([server.data.join("identity.json")]);
     files.map(|file| fs::read(file).unwrap()).collect()
 }
+
+#[test]
+fn a_transfer_to_a_named_server_moves_all_shards() {
+    let group = Group::healthy(3, &[STEADY, "-shards=4", "-executors=2"]);
+    for to in [&group[0], &group[2]] {
+        let path = format!("/v1/operator/raft/transfer-leader?id={}", to.node_id());
+        // Repeated, because the feature level may not have been raised yet.
+        wait_for("one leader of all shards", || {
+            let answer = group[1].http().post(&path, b"").expect("an answer");
+            let led = to.metric("curia.raft.shards_led");
+            check(led == 4.0, || format!("{led} shards: {}", answer.text()))
+        });
+    }
+}

@@ -48,6 +48,7 @@ mod cluster_pause;
 mod cluster_queries;
 mod cluster_quiet;
 mod cluster_restore;
+mod cluster_revocation;
 mod cluster_sessions;
 mod cluster_shard_sessions;
 mod cluster_spanning;

@@ -9,6 +9,11 @@ pub const ROOT: &str = "a1b2c3d4-0000-4000-8000-000000000001";
 
 /// A group with ACLs on, nothing allowed by default, and [`ROOT`] for everything.
 pub fn guarded(size: usize, more: Value) -> Group {
+    guarded_with(size, more, &[])
+}
+
+/// The same with these flags for each server.
+pub fn guarded_with(size: usize, more: Value, flags: &[&str]) -> Group {
     let mut acl = json!({
         "enabled": true,
         "default_policy": "deny",
@@ -17,7 +22,7 @@ pub fn guarded(size: usize, more: Value) -> Group {
     for (name, value) in more.as_object().into_iter().flatten() {
         acl[name] = value.clone();
     }
-    let group = configured(size, &json!({ "acl": acl }));
+    let group = configured_with(size, &json!({ "acl": acl }), flags);
     for server in &group.servers {
         wait_for("the initial management token", || {
             let answer = server.http().get(&with("/v1/acl/token/self", ROOT));
@@ -29,11 +34,16 @@ pub fn guarded(size: usize, more: Value) -> Group {
 }
 
 pub fn configured(size: usize, config: &Value) -> Group {
+    configured_with(size, config, &[])
+}
+
+fn configured_with(size: usize, config: &Value, flags: &[&str]) -> Group {
     let mut group = Group::empty();
     let file = group.home().join("config.json");
     std::fs::write(&file, config.to_string()).expect("the test's directory is writable");
+    let file = format!("-config-file={}", file.display());
     for _ in 0..size {
-        group.add(size, &[&format!("-config-file={}", file.display())]);
+        group.add(size, &[&[file.as_str()], flags].concat());
     }
     group.start_all();
     group.wait_for_leader();

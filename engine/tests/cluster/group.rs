@@ -16,6 +16,9 @@ const ADDRESSES_PER_TEST: u8 = 8;
 /// Tests whose addresses differ in the last octet only.
 const BLOCKS: u32 = 255 / ADDRESSES_PER_TEST as u32;
 
+/// The executors of the servers whose test chooses no number; 1 if it is not set.
+const EXECUTORS_VARIABLE: &str = "CURIA_TEST_EXECUTORS";
+
 /// For tests that need one leader throughout: it may stand still for more than a second. The first
 /// election takes that much longer.
 pub const STEADY: &str = "-set=performance.raft_multiplier=3";
@@ -86,6 +89,7 @@ impl Group {
     pub fn add_plain(&mut self, flags: &[String]) -> &mut Server {
         let at = self.servers.len();
         let (name, ip) = (format!("s{}", at + 1), self.ip(at));
+        let executors = std::env::var(EXECUTORS_VARIABLE).unwrap_or_else(|_| "1".to_owned());
         let mut all = vec![
             "-server".to_owned(),
             format!("-node={name}"),
@@ -94,7 +98,7 @@ impl Group {
             "-http-port=8500".to_owned(),
             "-server-port=8300".to_owned(),
             format!("-data-dir={}", self.home.join(&name).display()),
-            "-executors=1".to_owned(),
+            format!("-executors={executors}"),
             "-log-level=debug".to_owned(),
         ];
         // A few small segments, or a hundred servers would spend the test on zero-filling.
