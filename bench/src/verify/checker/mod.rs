@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`history`] | client calls, their times and their responses |
 //! | [`file`] | histories as files of JSON lines |
+//! | [`shards`] | the histories of the shards in a history |
 //! | [`wgl`] | the complete checker: searches for an order that explains every response |
 //! | [`indexed`] | the linear-time checker: uses the log indexes that responses carry |
 //! | [`locks`] | sessions and locks, with TTLs and lock-delays |
@@ -18,6 +19,7 @@ pub mod file;
 pub mod history;
 pub mod indexed;
 pub mod locks;
+pub mod shards;
 pub mod wgl;
 
 pub use history::{Answer, Call, History, Operation, Row, Step};

@@ -14,12 +14,15 @@ use crate::{Error, Result, verify::checker};
 pub struct Options {
     /// The history, as JSON lines.
     file: PathBuf,
+    /// Shards of the cluster that the history is from.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    shards: u16,
 }
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     let history = checker::file::read(&options.file)?;
-    let findings = checker::all(&history);
+    let findings = checker::shards::judge(&history, options.shards);
     println!(
         "{} operations, {} objects, {} undecided, {} violations",
         history.operations.len(),

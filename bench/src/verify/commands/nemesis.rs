@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use clap::Args;
+use clap::{Args, value_parser};
 use serde::Serialize;
 
 use crate::{
@@ -74,6 +74,12 @@ pub struct Options {
     /// Number of concurrent clients.
     #[arg(long, default_value_t = 8)]
     clients: usize,
+    /// Executors of each server [default: one for each shard].
+    #[arg(long, value_parser = value_parser!(u16).range(1..=64))]
+    executors: Option<u16>,
+    /// Shards of the cluster. Keys and locks are spread over all of them.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=64))]
+    shards: u16,
 }
 
 /// What came of one size.
@@ -115,6 +121,9 @@ pub fn run(options: &Options) -> Result<()> {
     println!("seed {seed}");
     let mut report = options.common.report("reliability/nemesis", &site);
     report.about("Servers, clients and judges share these cores.");
+    let executors = options.executors.unwrap_or(options.shards);
+    report.setting("executors", executors.to_string());
+    report.setting("shards", options.shards.to_string());
     let mut rows = Vec::new();
     let mut broken = None;
     let place = Place::enter();
@@ -155,6 +164,8 @@ pub fn run(options: &Options) -> Result<()> {
             kills: share(options.kills),
             seconds: share(options.seconds),
             clients: options.clients,
+            executors,
+            shards: options.shards,
             network: site.network(),
             faults,
         };
@@ -232,6 +243,8 @@ struct Run {
     kills: u64,
     seconds: u64,
     clients: usize,
+    executors: u16,
+    shards: u16,
     network: [u8; 3],
     faults: Vec<Fault>,
 }
@@ -243,12 +256,15 @@ impl Run {
         let needs = |needs: &[Need]| self.faults.iter().any(|f| needs.contains(&f.need()));
         let recording = needs(&[Need::Recorder]);
         let own_disks = recording || needs(&[Need::Disk, Need::Throttle]);
+        // Each executor with shards has a log.
+        let disk_bytes = DISK_BYTES * usize::from(self.executors.min(self.shards));
         let disk = |place: &Path| match own_disks {
-            true => Disk::create(place, DISK_BYTES, recording).map(Some),
+            true => Disk::create(place, disk_bytes, recording).map(Some),
             false => Ok(None),
         };
         let spare = self.faults.contains(&Fault::GrowShrink);
         let mut servers = Servers::new(&self.binary, home, self.network, self.size, spare, disk)?;
+        (servers.executors, servers.shards) = (self.executors, self.shards);
         let mut torment = Torment::new(place, self.faults.clone(), self.size, self.seed);
         let mut counts = Counts::default();
         let progress = Progress::new();
@@ -305,7 +321,7 @@ impl Run {
         counts: &mut Counts,
         home: &Path,
     ) -> Result<()> {
-        let stage = Stage::new(format!("n{number}/"), servers.addresses());
+        let stage = Stage::new(number, self.shards, servers.addresses());
         let clients = Clients::start(&stage, self.clients, self.seed.wrapping_add(number << 20));
         let tormented = self.cycles(&stage, servers, torment);
         let mut history = History {
@@ -316,19 +332,24 @@ impl Run {
                 let what = format!("an answer that no server should give: {odd}");
                 return Err(Error::Violation(what));
             }
-            let rows = final_checks::wait_equal(servers, &stage.prefix)?;
+            let mut rows = 0;
+            for prefix in &stage.prefixes {
+                rows += final_checks::wait_equal(servers, prefix)?.len();
+            }
             final_checks::read_all(servers, &stage, &mut history)?;
             let mut found = Counts::of(&history);
-            let verdict = final_checks::judge(&history, &mut found);
+            let verdict = final_checks::judge(&history, self.shards, &mut found);
             counts.add(&found);
-            if found.acknowledged == 0 || rows.is_empty() {
+            if found.acknowledged == 0 || rows == 0 {
                 let what = "nothing was acknowledged: the round proves nothing";
                 return Err(Error::Violation(what.into()));
             }
             verdict
         });
-        judged.map_err(|error| final_checks::keep(&error, Some(&history), home))?;
-        forget(servers, &stage.prefix);
+        judged.map_err(|error| final_checks::keep(&error, Some(&history), self.shards, home))?;
+        for prefix in &stage.prefixes {
+            forget(servers, prefix);
+        }
         Ok(())
     }
 

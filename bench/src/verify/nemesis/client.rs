@@ -4,6 +4,7 @@
 //! *generations*: every few faults the clients move on to new keys, so that each object has few enough
 //! operations to be checked completely. A generation has registers (both protocols), pairs that change
 //! in transactions, a tree that is deleted recursively, and locks with their own sessions (HTTP).
+//! With several shards these objects lie in the shards in turn, and every shard has a lock.
 //!
 //! Invariant: each value is written only once, and an operation is recorded before the outcome of the
 //! next is known.
@@ -47,8 +48,8 @@ const ODD_MAX: usize = 20;
 pub struct Stage {
     /// Time zero of the round's history.
     pub began: Instant,
-    /// Prefix of the round's keys.
-    pub prefix: String,
+    /// By shard: the first path segment of the round's keys, with its slash.
+    pub prefixes: Vec<String>,
     addresses: Addresses,
     stop: AtomicBool,
     generation: AtomicU64,
@@ -58,10 +59,16 @@ pub struct Stage {
 
 impl Stage {
     /// For one round.
-    pub fn new(prefix: String, addresses: Addresses) -> Arc<Self> {
+    pub fn new(round: u64, shards: u16, addresses: Addresses) -> Arc<Self> {
+        let prefix = |shard| {
+            let mut candidates = (0..u32::MAX).map(|number| format!("n{round}-{number}/"));
+            candidates
+                .find(|prefix| wire::shard_of(prefix.as_bytes(), shards).0 == shard)
+                .expect("the hash reaches every shard")
+        };
         Arc::new(Self {
             began: Instant::now(),
-            prefix,
+            prefixes: (0..shards).map(prefix).collect(),
             addresses,
             stop: AtomicBool::new(false),
             generation: AtomicU64::new(0),
@@ -207,13 +214,16 @@ impl Client {
         }
     }
 
-    fn key(&self, rest: &str) -> String {
-        format!("{}{}/{rest}", self.stage.prefix, self.generation)
+    /// A key of this generation. Keys with the same `object` are in one shard.
+    fn key(&self, object: usize, rest: &str) -> String {
+        let prefixes = &self.stage.prefixes;
+        let prefix = &prefixes[(object + self.generation as usize) % prefixes.len()];
+        format!("{prefix}{}/{rest}", self.generation)
     }
 
     fn value(&mut self) -> String {
         self.values += 1;
-        format!("{}{}-{}", self.stage.prefix, self.number, self.values)
+        format!("{}{}-{}", self.stage.prefixes[0], self.number, self.values)
     }
 
     fn index(&self, key: &str) -> u64 {
@@ -222,7 +232,7 @@ impl Client {
 
     fn on_register(&mut self) -> Call {
         let register = self.dice.below(REGISTERS);
-        let key = self.key(&format!("r{register}"));
+        let key = self.key(register, &format!("r{register}"));
         let index = self.index(&key);
         match self.dice.below(16) {
             0..4 => Call::Get { key },
@@ -245,8 +255,8 @@ impl Client {
     fn on_pair(&mut self) -> Call {
         let pair = self.dice.below(PAIRS);
         let (a, b) = (
-            self.key(&format!("p{pair}/a")),
-            self.key(&format!("p{pair}/b")),
+            self.key(pair, &format!("p{pair}/a")),
+            self.key(pair, &format!("p{pair}/b")),
         );
         let index = self.index(&a);
         match self.dice.below(8) {
@@ -285,7 +295,7 @@ impl Client {
 
     fn on_tree(&mut self) -> Call {
         let leaf = *self.dice.one_of(&["t/a", "t/b"]);
-        let leaf = self.key(leaf);
+        let leaf = self.key(PAIRS, leaf);
         match self.dice.below(5) {
             0 | 1 => Call::Get { key: leaf },
             2 | 3 => Call::Step(Step::Set {
@@ -293,13 +303,18 @@ impl Client {
                 value: self.value(),
             }),
             _ => Call::Step(Step::DeleteTree {
-                prefix: self.key("t/"),
+                prefix: self.key(PAIRS, "t/"),
             }),
         }
     }
 
     fn on_lock(&mut self) -> Call {
-        let key = self.key(&format!("l{}", self.number % PAIRS));
+        // A session's locks within one shard would join their keys into one large object.
+        let lock = match self.stage.prefixes.len() {
+            1 => self.number % PAIRS,
+            shards => self.dice.below(shards),
+        };
+        let key = self.key(lock, &format!("l{lock}"));
         let Some(session) = self.session.clone() else {
             return Call::CreateSession;
         };

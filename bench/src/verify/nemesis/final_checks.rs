@@ -193,8 +193,8 @@ impl Counts {
 }
 
 /// Lets both checkers read a history; `Err` with what they found.
-pub fn judge(history: &History, counts: &mut Counts) -> Result<()> {
-    let verdict = checker::all(history);
+pub fn judge(history: &History, shards: u16, counts: &mut Counts) -> Result<()> {
+    let verdict = checker::shards::judge(history, shards);
     counts.objects += verdict.objects as u64;
     counts.undecided += verdict.undecided.len() as u64;
     counts.violations += verdict.violations.len() as u64;
@@ -225,7 +225,7 @@ pub fn save_data(servers: &mut Servers, home: &Path) {
 }
 
 /// Adds to a failure where everything about it is.
-pub fn keep(error: &Error, history: Option<&History>, home: &Path) -> Error {
+pub fn keep(error: &Error, history: Option<&History>, shards: u16, home: &Path) -> Error {
     let mut text = match error {
         Error::Violation(text) => text.clone(),
         other => other.to_string(),
@@ -237,7 +237,12 @@ pub fn keep(error: &Error, history: Option<&History>, home: &Path) -> Error {
     if let Some(history) = history {
         let path = home.join("history.jsonl");
         match checker::file::write(history, &path) {
-            Ok(()) => text += &format!("\nto check it again: curia-bench judge {}", path.display()),
+            Ok(()) => {
+                text += &format!(
+                    "\nto check it again: curia-bench judge --shards {shards} {}",
+                    path.display()
+                )
+            }
             Err(error) => text += &format!("\nthe history could not be kept: {error}"),
         }
     }

@@ -236,6 +236,7 @@ fn judge(call: &Call, response: &Response) -> Heard {
             })
         }
         (_, 500) if text.contains("leadership lost while committing log") => Heard::Unknown,
+        (_, 500) if text.contains("may not have reached every shard") => Heard::Unknown,
         (_, 500) if is_promise(text) => Heard::Refused,
         (_, 429 | 503 | 507) => Heard::Refused,
         _ => odd(),
@@ -251,6 +252,7 @@ fn is_promise(text: &str) -> bool {
         "not in the cluster's peer set",
         "was removed from the cluster",
         "repaired",
+        "needs feature level",
     ];
     promises.iter().any(|promise| text.contains(promise))
 }

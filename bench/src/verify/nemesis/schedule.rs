@@ -516,8 +516,12 @@ impl Torment {
 /// Log and snapshot files. A server's identity has no copy on a peer, so it is not damaged.
 fn damageable(data: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for folder in ["log-0", "images"] {
-        let Ok(entries) = fs::read_dir(data.join(folder)) else {
+    let logs = (0..u16::MAX).map(|executor| data.join(format!("log-{executor}")));
+    for folder in logs
+        .take_while(|log| log.exists())
+        .chain([data.join("images")])
+    {
+        let Ok(entries) = fs::read_dir(folder) else {
             continue;
         };
         let paths = entries.flatten().map(|entry| entry.path());

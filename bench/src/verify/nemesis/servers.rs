@@ -83,6 +83,10 @@ pub struct Server {
 /// differ from [`Node::position`], which names the server.
 #[derive(Debug)]
 pub struct Servers {
+    /// Executors of each server.
+    pub executors: u16,
+    /// Shards of the cluster; set before the first start.
+    pub shards: u16,
     binary: PathBuf,
     home: PathBuf,
     nodes: Vec<Node>,
@@ -127,6 +131,8 @@ impl Servers {
             });
         }
         let mut servers = Self {
+            executors: 1,
+            shards: 1,
             binary: binary.to_owned(),
             home: home.to_owned(),
             nodes: Vec::new(),
@@ -242,7 +248,8 @@ impl Servers {
     fn command(&self, position: usize) -> Command {
         let server = &self.all[position];
         let mut plain = curia::command(&self.binary, &server.node, &self.nodes[..self.size]);
-        plain.arg(curia::Flags::ONE_EXECUTOR);
+        plain.arg(format!("-executors={}", self.executors));
+        plain.arg(format!("-shards={}", self.shards));
         plain.args(SMALL_LIMITS).env("RUST_BACKTRACE", "1");
         if server.ahead_s == 0 {
             return plain;
