@@ -307,10 +307,6 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
             "Delete operation not permitted on the anonymous token".into()
         )
     );
-    let method = said(&put(server, "/v1/acl/auth-method", "", "{}"));
-    assert_eq!(method.0, 500);
-    let why = method.1;
-    assert!(why.starts_with("auth methods are not supported"), "{why}");
 }
 
 #[test]

@@ -41,6 +41,7 @@ mod cluster_life;
 mod cluster_link;
 mod cluster_listings;
 mod cluster_load;
+mod cluster_login;
 mod cluster_membership;
 mod cluster_monitor;
 mod cluster_partition;

@@ -14,6 +14,7 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+mod auth_methods;
 mod consul;
 pub mod container;
 mod convert;

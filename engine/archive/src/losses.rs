@@ -17,6 +17,7 @@ pub(super) enum Loss {
     TemplatedPolicies(&'static str),
     InvalidTemplate(&'static str),
     LegacyToken,
+    AuthMethodType,
     Unsupported(&'static str),
     FromPeer,
     Session,
@@ -34,6 +35,10 @@ pub(super) enum Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (text, subject) = match *self {
+            Self::AuthMethodType => (
+                "auth methods that are not of type jwt, which allow no login",
+                "",
+            ),
             Self::UnparsedPolicy => (
                 "ACL policies that cannot be parsed, whose tokens are denied until they are updated",
                 "",

@@ -37,8 +37,9 @@ use curia_state::{
     },
     row::SESSION_BYTES_MAX,
     schema::{
-        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
-        Indexes, Kvs, Nodes, PreparedQueries, Services, Sessions,
+        AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
+        Checks, ConfigEntries, Coordinates, Indexes, Kvs, Nodes, PreparedQueries, Services,
+        Sessions,
     },
     table::TableDef,
     tree::Keyed,
@@ -51,7 +52,7 @@ use wire::{Index, KvRowRef, limits};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    ArchiveError, consul,
+    ArchiveError, auth_methods, consul,
     convert::{
         check_of, fits, node_identities, policy_links, service_identities, service_of,
         templated_policies,
@@ -175,6 +176,17 @@ pub fn convert_for(
             consul::ACL_TOKEN => found.token(rows.value(name)?).map_err(wrong)?,
             consul::ACL_POLICY => found.policy(rows.value(name)?).map_err(wrong)?,
             consul::ACL_ROLE => found.role(rows.value(name)?).map_err(wrong)?,
+            consul::ACL_AUTH_METHOD if target.feature_level >= curia_fsm::login::LEVEL => {
+                let method = rows.value::<auth_methods::Method>(name)?.into_record();
+                if method.method_type != "jwt" {
+                    found.losses.add(Loss::AuthMethodType);
+                }
+                found.record::<AclAuthMethods, _>(method).map_err(wrong)?;
+            }
+            consul::ACL_BINDING_RULE if target.feature_level >= curia_fsm::login::LEVEL => {
+                let rule = rows.value::<auth_methods::Rule>(name)?.into_record();
+                found.record::<AclBindingRules, _>(rule).map_err(wrong)?;
+            }
             consul::CONFIG_ENTRY => found.entry(&rows.raw(name)?).map_err(wrong)?,
             consul::INDEX => {
                 let index: consul::IndexEntry = rows.value(name)?;

@@ -19,8 +19,9 @@ use curia_state::{
         TemplatedPolicy,
     },
     schema::{
-        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
-        InSchema, Indexes, Kvs, Nodes, PreparedQueries, Services, Sessions, Tombstones,
+        AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
+        Checks, ConfigEntries, Coordinates, InSchema, Indexes, Kvs, Nodes, PreparedQueries,
+        Services, Sessions, Tombstones,
     },
     tree::{Cursor, Keyed},
 };
@@ -114,6 +115,12 @@ impl Stream {
             packed::<AclTokens, _>(tables, consul::ACL_TOKEN, |_, held| token(held)),
             packed::<AclPolicies, _>(tables, consul::ACL_POLICY, |_, held| policy(held)),
             packed::<AclRoles, _>(tables, consul::ACL_ROLE, |_, held| role(held)),
+            packed::<AclBindingRules, _>(tables, consul::ACL_BINDING_RULE, |_, held| {
+                super::auth_methods::Rule::new(held)
+            }),
+            packed::<AclAuthMethods, _>(tables, consul::ACL_AUTH_METHOD, |_, held| {
+                super::auth_methods::Method::new(held)
+            }),
             part::<Kvs>(tables, consul::KVS, |_, row, out| key(row.as_ref(), out)),
             part::<Tombstones>(tables, consul::TOMBSTONE, |_, row, out| {
                 let gone = KvRowRef {

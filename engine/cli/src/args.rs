@@ -125,9 +125,6 @@ fn go_bool(name: &str, value: &str) -> Result<bool, String> {
 /// Of Consul's commands that are not here: what is done instead.
 fn instead_of(name: &str) -> Option<&'static str> {
     Some(match name {
-        "auth-method" | "binding-rule" | "login" | "logout" => {
-            "auth methods are not supported; create tokens with `curia acl token create`"
-        }
         "connect" | "intention" | "troubleshoot" => "curia has no service mesh",
         "debug" => "see `curia info`, `curia monitor` and /v1/agent/metrics",
         "exec" => "see `curia event` and `curia watch`",

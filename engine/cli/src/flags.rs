@@ -55,6 +55,8 @@ pub(crate) enum Command {
     Watch(crate::watch::WatchFlags),
     #[command(subcommand)]
     Acl(crate::commands::acl::AclCommand),
+    Login(crate::commands::acl::login::LoginFlags),
+    Logout(crate::commands::acl::login::LogoutFlags),
     #[command(subcommand)]
     Session(crate::commands::session::SessionCommand),
     #[command(subcommand)]

@@ -93,6 +93,8 @@ pub fn run<E: Display>(
         Command::Leave(leave) => membership::leave(&leave),
         Command::ForceLeave(leave) => membership::force_leave(&leave),
         Command::Acl(command) => acl::run(&command),
+        Command::Login(flags) => acl::login::login(&flags),
+        Command::Logout(flags) => acl::login::logout(&flags),
         Command::Session(command) => session::run(&command),
         Command::Catalog(command) => catalog::run(&command),
         Command::Services(command) => services::run(&command),

@@ -51,6 +51,9 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
     if shards::Step::decode(&record).is_some() {
         return Some((shards::LEVEL, "A session in a cluster of several shards"));
     }
+    if crate::login::LoginCommand::decode(&record).is_some() {
+        return Some((crate::login::LEVEL, "An auth method"));
+    }
     if piecewise::Step::decode(&record).is_some() {
         return Some((piecewise::LEVEL, "A restore into a staged state"));
     }

@@ -23,6 +23,7 @@ pub mod config;
 mod digests;
 mod kv;
 pub mod level;
+pub mod login;
 mod lookahead;
 pub mod prefix_part;
 pub mod queries;
@@ -399,6 +400,9 @@ fn apply(
             }
             if let Some(step) = sessions::shards::Step::decode(&record) {
                 return Ok(sessions::shards::apply(txn, index, step));
+            }
+            if let Some(command) = login::LoginCommand::decode(&record) {
+                return Ok(login::apply(txn, index, command));
             }
             let outcome = level::apply(txn, &record).map_err(unknown)?;
             access::note_tokens(txn, index);

@@ -23,6 +23,7 @@ use crate::{
     catalog::{CoordinatesRequest, DeregisterRequest, RegisterRequest},
     config,
     config::ConfigRequest,
+    login::LoginCommand,
     queries,
     queries::QueryRequest,
     replication,
@@ -189,6 +190,11 @@ pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireE
         Command::Record(record) if record.kind == RecordKind::Restore => Err(malformed(
             "archives are restored over HTTP only (PUT /v1/snapshot)".to_owned(),
         )),
+        // A server must have verified the JWT, or validated the method or rule.
+        Command::Record(record) if LoginCommand::decode(&record).is_some() => Err(malformed(
+            "auth methods, binding rules and logins are written over HTTP only (/v1/acl)"
+                .to_owned(),
+        )),
         command => check_known(&command).map(|op| (command, op)),
     }
 }
@@ -214,6 +220,7 @@ fn check_known(command: &Command<'_>) -> Result<Option<RecordOp>, WireError> {
     match command {
         Command::Kv(_) | Command::Txn(_) | Command::Ignorable => Ok(None),
         Command::Record(record) if piecewise::Step::decode(record).is_some() => Ok(None),
+        Command::Record(record) if LoginCommand::decode(record).is_some() => Ok(None),
         Command::Record(record) => match RecordOp::decode(record)? {
             RecordOp::Tombstone(_) => Err(leaders_own("Tombstone")),
             RecordOp::LeaseClock(_) => Err(leaders_own("LeaseClock")),

@@ -97,6 +97,7 @@ impl<G: Gateway> HttpService<G> {
             gzip: Gzip::default(),
             date: Default::default(),
             acl_memo: Default::default(),
+            verifier: crate::handler::verifier::Verifier::new(),
             other_routes: other_routes::<G>,
             upstream: Default::default(),
             wan: Default::default(),

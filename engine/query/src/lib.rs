@@ -34,6 +34,7 @@ pub mod catalog;
 pub mod config;
 pub mod coordinates;
 mod list;
+pub mod login;
 pub mod outbox;
 pub mod prepared;
 pub mod sessions;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use curia_fsm::sessions::shards::outbox::is_change as is_outbox_change;
 use curia_state::{
     records::{Record, RecordRow},
-    schema::{AutopilotConfigs, Change, RowChange},
+    schema::{AclAuthMethods, AclBindingRules, AutopilotConfigs, Change, RowChange},
     table::TableDef,
 };
 
@@ -52,6 +52,8 @@ pub fn touched(change: &Change, each: &mut dyn FnMut(Subject)) {
         Change::AclTokens(change) => rows_of(change, |row| acl::touched_token(row, each)),
         Change::AclPolicies(change) => rows_of(change, |row| acl::touched_policy(row, each)),
         Change::AclRoles(change) => rows_of(change, |row| acl::touched_role(row, each)),
+        Change::AclAuthMethods(_) => each(Subject::table(AclAuthMethods::ID)),
+        Change::AclBindingRules(_) => each(Subject::table(AclBindingRules::ID)),
         Change::AutopilotConfigs(change) => {
             rows_of(change, |_| each(Subject::table(AutopilotConfigs::ID)));
         }

@@ -156,6 +156,8 @@ pub enum ShardQuery {
     Wan(WanQuery),
     /// One about the session outbox, which only servers send.
     Outbox(OutboxQuery),
+    /// One on auth methods, which only servers send too.
+    Login(crate::login::LoginQuery),
 }
 
 impl ShardQuery {
@@ -165,9 +167,10 @@ impl ShardQuery {
         let [MARKER, body @ ..] = bytes else {
             return RecordQuery::decode(bytes).map(Self::Record);
         };
-        let query = match bytes.strip_prefix(&OUTBOX_MARKER) {
-            Some(body) => rmp_serde::from_slice(body).map(Self::Outbox),
-            None => rmp_serde::from_slice(body).map(Self::Wan),
+        let query = match (bytes.strip_prefix(&OUTBOX_MARKER), body) {
+            (Some(body), _) => rmp_serde::from_slice(body).map(Self::Outbox),
+            (None, [MARKER, body @ ..]) => rmp_serde::from_slice(body).map(Self::Login),
+            (None, _) => rmp_serde::from_slice(body).map(Self::Wan),
         };
         query.map_err(|error| WireError::Malformed {
             what: "question",
@@ -181,6 +184,7 @@ impl ShardQuery {
             Self::Record(query) => query.subject(),
             Self::Wan(query) => query.subject(),
             Self::Outbox(_) => outbox::subject(),
+            Self::Login(query) => query.subject(),
         }
     }
 
@@ -191,6 +195,7 @@ impl ShardQuery {
             Self::Record(query) => query.index(tables),
             Self::Wan(query) => query.index(tables),
             Self::Outbox(query) => query.index(tables),
+            Self::Login(query) => query.index(tables),
         }
     }
 }

@@ -586,6 +586,7 @@ fn evaluate(
                 ShardQuery::Record(question) => question.begin(tables),
                 ShardQuery::Wan(question) => question.begin(tables),
                 ShardQuery::Outbox(question) => question.begin(tables),
+                ShardQuery::Login(question) => question.begin(tables),
             };
             (index, ReadBody::Document(document?))
         }

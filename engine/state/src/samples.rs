@@ -502,6 +502,51 @@ impl Sample for AclRoles {
     }
 }
 
+impl Sample for AclAuthMethods {
+    fn samples() -> Vec<Self::Row> {
+        vec![row(AclAuthMethod {
+            name: "Nomad".into(),
+            method_type: "jwt".into(),
+            display_name: "Workloads".into(),
+            description: "tasks".into(),
+            max_token_ttl: 60_000_000_000,
+            token_locality: "local".into(),
+            config: JsonText::parse(r#"{"BoundIssuer":"i"}"#).expect("JSON"),
+            create_index: 5,
+            modify_index: 300,
+        })]
+    }
+    fn changed(method: &Self::Row) -> Self::Row {
+        row(AclAuthMethod {
+            modify_index: 301,
+            ..AclAuthMethod::clone(method)
+        })
+    }
+}
+
+impl Sample for AclBindingRules {
+    fn samples() -> Vec<Self::Row> {
+        vec![row(AclBindingRule {
+            id: uuid(1),
+            description: "services".into(),
+            auth_method: "Nomad".into(),
+            selector: "a in value".into(),
+            bind_type: "templated-policy".into(),
+            bind_name: "builtin/service".into(),
+            bind_vars: templated_policy().template_variables,
+            create_index: 5,
+            modify_index: 300,
+        })]
+    }
+    fn changed(rule: &Self::Row) -> Self::Row {
+        row(AclBindingRule {
+            auth_method: "other".into(),
+            modify_index: 301,
+            ..AclBindingRule::clone(rule)
+        })
+    }
+}
+
 impl Sample for SystemMetadatas {
     fn samples() -> Vec<Self::Row> {
         vec![row(SystemMetadata {

@@ -87,6 +87,7 @@ impl World {
         for before in table::catalog::BEFORE {
             self.root(before, "");
         }
+        self.root(&table::login::BEFORE, "");
     }
 
     /// Sends a request with the management token; it must succeed.

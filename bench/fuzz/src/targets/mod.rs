@@ -12,6 +12,7 @@ mod http_lines;
 mod image;
 mod log_bytes;
 mod log_lives;
+mod logins;
 mod machine;
 mod messages;
 mod rules;
@@ -30,7 +31,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     target("frames", 2048, frames::run),
     target("messages", 2048, messages::run),
     target("bodies", 1024, bodies::run),
@@ -48,6 +49,7 @@ pub const TARGETS: [Target; 17] = [
     target("session", 1024, session::run),
     target("agent_files", 2048, agent_files::run),
     target("archives", 1024, archives::run),
+    target("logins", 2048, logins::run),
 ];
 
 const fn target(name: &'static str, input_bytes_max: usize, run: fn(&[u8])) -> Target {

@@ -9,6 +9,7 @@ pub mod dns;
 pub mod failover;
 pub mod floor;
 pub mod latency;
+pub mod logins;
 pub mod membership;
 pub mod memory;
 pub mod pairs;

@@ -4,7 +4,7 @@
 //! a reference answer, which is parsed and checked before every slice.
 
 mod catalog;
-mod clients;
+pub(crate) mod clients;
 mod scenario;
 
 use std::{

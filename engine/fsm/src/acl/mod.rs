@@ -28,7 +28,7 @@ use curia_state::{
 pub(crate) use policies::{delete as delete_policies, set as set_policies};
 pub(crate) use roles::{delete as delete_roles, set as set_roles};
 use serde::{Deserialize, Serialize};
-pub(crate) use tokens::{bootstrap, delete as delete_tokens, set as set_tokens};
+pub(crate) use tokens::{bootstrap, create_token, delete as delete_tokens, set as set_tokens};
 pub use tokens::{ended as ended_tokens, has_ended};
 use wire::{Index, Uuid};
 
@@ -160,7 +160,7 @@ pub fn role_by_name(tables: &Tables, name: &str) -> Option<RecordRow<AclRole>> {
     found.expect("the query fits its index")
 }
 
-fn id_key(text: &str) -> Option<Key> {
+pub(crate) fn id_key(text: &str) -> Option<Key> {
     let mut key = Key::default();
     key.uuid(Uuid::parse(text)?);
     Some(key)

@@ -58,7 +58,11 @@ pub(crate) fn set(txn: &mut Txn<'_>, index: Index, request: &TokenSet) -> Done {
     Ok(true)
 }
 
-fn create_token(txn: &mut Txn<'_>, index: Index, mut new: AclToken) -> Result<(), String> {
+pub(crate) fn create_token(
+    txn: &mut Txn<'_>,
+    index: Index,
+    mut new: AclToken,
+) -> Result<(), String> {
     if id_key(&new.accessor_id).is_none() {
         return Err("Invalid Token: AccessorID is not a valid UUID".to_owned());
     }

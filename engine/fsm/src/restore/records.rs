@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use curia_state::{
     RecordRow, Tables, Txn,
     records::{
-        AclPolicy, AclRole, AclToken, AutopilotConfig, Check, ConfigEntry, Coordinate, NOT_BEGUN,
-        Node, PreparedQuery, Record, Service, Session, catalog::SERF_HEALTH,
+        AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, AutopilotConfig, Check,
+        ConfigEntry, Coordinate, NOT_BEGUN, Node, PreparedQuery, Record, Service, Session,
+        catalog::SERF_HEALTH,
     },
     row::Row,
     schema::{
-        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
-        InSchema, Nodes, PreparedQueries, Services, Sessions,
+        AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
+        Checks, ConfigEntries, Coordinates, InSchema, Nodes, PreparedQueries, Services, Sessions,
     },
     table::TableDef,
     tree::Keyed,
@@ -71,6 +72,8 @@ records! {
     acl_tokens: AclTokens,
     acl_policies: AclPolicies,
     acl_roles: AclRoles,
+    acl_auth_methods: AclAuthMethods,
+    acl_binding_rules: AclBindingRules,
 }
 
 fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), String> {
@@ -122,6 +125,8 @@ restored! {
     AclToken: |token| &token.accessor_id,
     AclPolicy: |policy| &policy.name,
     AclRole: |role| &role.name,
+    AclAuthMethod: |method| &method.name,
+    AclBindingRule: |rule| &rule.id,
 }
 
 impl Restored for Session {
@@ -170,6 +175,13 @@ where
     D: InSchema<Row = RecordRow<T>>,
     T: Restored,
 {
+    // Below their feature level the index table must not get the rows of these tables.
+    if matches!(D::ID, AclAuthMethods::ID | AclBindingRules::ID)
+        && wanted.is_empty()
+        && D::of(txn.tables()).is_empty()
+    {
+        return Ok(());
+    }
     let mut gone: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
     let mut held = D::of(txn.tables()).view().cursor();
     while held.scan(|old| {

@@ -272,6 +272,8 @@ impl AclResolver {
         if let Some(known) = self.known(gateway.acl_index(), secret) {
             return known;
         }
+        let meter = gateway.meter();
+        let _timer = meter.begin(crate::metrics::Timed::AclResolveToken);
         let resolved = self.resolve(gateway, secret).await;
         resolved.unwrap_or_else(|why| self.while_down(gateway, secret, why))
     }
@@ -341,6 +343,11 @@ impl AclResolver {
             let slot = self.hasher.hash_one(secret);
             self.cache.borrow_mut().remove(&slot);
         }
+    }
+
+    /// On a client agent: a server has acknowledged the logout of this token.
+    pub fn note_logout(&self, secret: &str) {
+        self.lookups.not_found(secret);
     }
 
     /// On a client agent: a server has acknowledged the deletion of the token with this accessor id.

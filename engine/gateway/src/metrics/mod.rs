@@ -58,10 +58,14 @@ pub enum Timed {
     DnsDomainQuery,
     /// A reverse DNS question was resolved.
     DnsPtrQuery,
+    /// A token that was not cached was looked up.
+    AclResolveToken,
+    /// An ACL object was written or deleted, also by a login or logout.
+    AclApply,
 }
 
 /// [`Timed`] by its number, with Consul's names.
-pub static TIMED: [&str; 15] = [
+pub static TIMED: [&str; 17] = [
     "consul.kvs.apply",
     "consul.txn.apply",
     "consul.txn.read",
@@ -77,6 +81,8 @@ pub static TIMED: [&str; 15] = [
     "consul.raft.snapshot.takeSnapshot",
     "consul.dns.domain_query",
     "consul.dns.ptr_query",
+    "consul.acl.ResolveToken",
+    "consul.acl.apply",
 ];
 
 /// Name of the times of requests, whose labels say which.

@@ -98,13 +98,15 @@ fn acl(method: &Method, rest: &str) -> Permission<'static> {
         // One's own: to know its secret is the right.
         "token" if rest == "token/self" => Permission::Anyone,
         "tokens" | "token" | "policies" | "policy" | "roles" | "role" | "auth-methods"
-        | "binding-rules" => of_name(Resource::Acl, "", by_method(method)),
+        | "auth-method" | "binding-rules" | "binding-rule" => {
+            of_name(Resource::Acl, "", by_method(method))
+        }
         // A preview is a POST that changes nothing.
         "templated-policies" | "templated-policy" => of_name(Resource::Acl, "", Access::Read),
         // It works once; the others say the same to everyone, and nothing of anyone.
-        "bootstrap" | "replication" | "login" | "logout" | "auth-method" | "binding-rule" => {
-            Permission::Nothing
-        }
+        "bootstrap" | "replication" => Permission::Nothing,
+        // The JWT, or the token that is deleted, is the credential.
+        "login" | "logout" => Permission::Nothing,
         _ => unlisted(),
     }
 }

@@ -80,18 +80,27 @@ impl<G: Gateway> Call<'_, G> {
 
     /// Takes in the request's body, which says what to do in JSON.
     pub(crate) async fn body(&mut self) -> Result<Bytes, HttpError> {
-        let body = json_text::valid_utf8(self.payload().await?, RECORD_BODY_BYTES_MAX)?;
+        self.body_within(RECORD_BODY_BYTES_MAX).await
+    }
+
+    /// The same for a body of at most `max` bytes.
+    pub(crate) async fn body_within(&mut self, max: usize) -> Result<Bytes, HttpError> {
+        let body = json_text::valid_utf8(self.payload_within(max).await?, max)?;
         tenant::only_in(&body)?;
         Ok(body)
     }
 
     /// Takes in the request's body, whatever it is.
     pub(crate) async fn payload(&mut self) -> Result<Bytes, HttpError> {
+        self.payload_within(RECORD_BODY_BYTES_MAX).await
+    }
+
+    async fn payload_within(&mut self, max: usize) -> Result<Bytes, HttpError> {
         let context = self.context;
-        let announced = self.body.announced(RECORD_BODY_BYTES_MAX)?;
+        let announced = self.body.announced(max)?;
         *self.admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
         self.link.enter(Phase::Body);
-        let body = self.body.read(self.link, RECORD_BODY_BYTES_MAX).await?;
+        let body = self.body.read(self.link, max).await?;
         self.link.enter(Phase::Serving);
         Ok(body)
     }
@@ -337,6 +346,13 @@ fn timed(op: &RecordOp) -> Option<Timed> {
     Some(match op {
         RecordOp::Register(_) => Timed::CatalogRegister,
         RecordOp::Deregister(_) => Timed::CatalogDeregister,
+        RecordOp::AclBootstrap(_)
+        | RecordOp::AclTokenSet(_)
+        | RecordOp::AclTokenDelete(_)
+        | RecordOp::AclPolicySet(_)
+        | RecordOp::AclPolicyDelete(_)
+        | RecordOp::AclRoleSet(_)
+        | RecordOp::AclRoleDelete(_) => Timed::AclApply,
         RecordOp::Session(request) => match request.op {
             SessionVerb::Renew => Timed::SessionRenew,
             _ => Timed::SessionApply,

@@ -58,6 +58,7 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) gzip: Gzip,
     pub(crate) date: Date,
     pub(crate) acl_memo: AclMemo,
+    pub(crate) verifier: super::verifier::Verifier,
     /// Answers every route but those of keys. Behind a pointer, these endpoints are compiled in the crate that
     /// creates the service, which is optimised for size, and not in the one that serves connections.
     pub(crate) other_routes: RouteHandler<G>,
@@ -99,6 +100,12 @@ impl<G: Gateway> Context<G> {
             && let Some(accessor) = parts.uri.path().strip_prefix("/v1/acl/token/")
         {
             resolver.note_deleted(accessor);
+        } else if status == StatusCode::OK
+            && parts.method == Method::POST
+            && parts.uri.path() == "/v1/acl/logout"
+            && let Ok(params) = Params::parse(parts.uri.query())
+        {
+            resolver.note_logout(&self.token(parts, &params));
         }
     }
 

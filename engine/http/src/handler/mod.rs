@@ -8,3 +8,4 @@ pub(crate) mod datacenters;
 pub(crate) mod forward;
 pub(crate) mod rate_limit;
 mod shared_queries;
+pub(crate) mod verifier;

@@ -23,8 +23,9 @@ use curia_state::{
         TemplatedPolicy,
     },
     schema::{
-        ACL_ROLES_POLICIES, ACL_TOKENS_POLICIES, ACL_TOKENS_ROLES, ACL_TOKENS_SERVICE_NAME,
-        AclPolicies, AclRoles, AclTokens, CHECKS_ID, InSchema, SERVICES_ID,
+        ACL_ROLES_POLICIES, ACL_TOKENS_AUTHMETHOD, ACL_TOKENS_POLICIES, ACL_TOKENS_ROLES,
+        ACL_TOKENS_SERVICE_NAME, AclPolicies, AclRoles, AclTokens, CHECKS_ID, InSchema,
+        SERVICES_ID,
     },
     table::TableDef,
 };
@@ -243,13 +244,19 @@ impl AclQuery {
                 service,
                 view,
             } => {
-                let rows = tokens_with(tables, &policy, &role, &service);
+                let rows = match &*auth_method {
+                    "" => tokens_with(tables, &policy, &role, &service),
+                    name => {
+                        Rows::<AclTokens>::under(tables, &ACL_TOKENS_AUTHMETHOD, &[Arg::Text(name)])
+                    }
+                };
                 let is_wanted = move |token: &AclToken| {
                     let mut roles = token.roles.iter();
                     (policy.is_empty() || has_policy(&token.policies, &policy))
                         && (role.is_empty()
                             || roles.any(|link| link.id.eq_ignore_ascii_case(&role)))
-                        && (auth_method.is_empty() || token.auth_method == auth_method)
+                        && (auth_method.is_empty()
+                            || token.auth_method.eq_ignore_ascii_case(&auth_method))
                         && (service.is_empty() || has_service(token, &service))
                 };
                 return Made::of(rows, move |tables, token, out| {

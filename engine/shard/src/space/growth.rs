@@ -47,6 +47,12 @@ impl Growth {
             Ok(Command::Record(record)) if shards::Step::decode(&record).is_some() => {
                 return Self::Keeps;
             }
+            Ok(Command::Record(record))
+                if curia_fsm::login::LoginCommand::decode(&record)
+                    .is_some_and(|it| it.deletes()) =>
+            {
+                Self::Shrinks
+            }
             Ok(Command::Record(record)) => match Step::decode(&record) {
                 // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.
                 Some(Step::Switch { .. }) => Self::Shrinks,

@@ -1,4 +1,4 @@
-//! ACL records: tokens, policies and roles.
+//! ACL records: tokens, policies, roles, auth methods and binding rules.
 //!
 //! Token times are wall-clock times that the creator sets and clients read: ns since 1970, 0 for none.
 //! Expiry is decided before a command enters the log, never while it is applied.
@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::Record;
+use super::{JsonText, Record};
 use crate::{index::Key, schema::uuid_key};
 
 macro_rules! acl_struct {
@@ -193,6 +193,75 @@ acl_struct! {
 }
 
 impl Record for AclRole {
+    fn primary_key(&self, key: &mut Key) {
+        uuid_key(&self.id, key);
+    }
+    fn modify_index(&self) -> Index {
+        Index(self.modify_index)
+    }
+}
+
+acl_struct! {
+    /// An auth method. Consul: `structs.ACLAuthMethod`.
+    AclAuthMethod {
+        /// Unique name, case-insensitive.
+        name: String,
+        /// `jwt`. A restore also stores Consul's other types, which allow no login.
+        #[serde(rename = "Type")]
+        method_type: String,
+        /// Name for user interfaces.
+        display_name: String,
+        /// Human-readable description.
+        description: String,
+        /// Lifetime of its tokens, ns; 0 for unlimited.
+        #[serde(rename = "MaxTokenTTL")]
+        max_token_ttl: i64,
+        /// `global`, or `local` or empty.
+        token_locality: String,
+        /// The configuration of its type.
+        config: JsonText,
+        /// Index of the command that created the record.
+        create_index: u64,
+        /// Index of the last command that changed the record.
+        modify_index: u64,
+    }
+}
+
+impl Record for AclAuthMethod {
+    fn primary_key(&self, key: &mut Key) {
+        key.lower(&self.name);
+    }
+    fn modify_index(&self) -> Index {
+        Index(self.modify_index)
+    }
+}
+
+acl_struct! {
+    /// A rule that gives permissions to the logins that it selects. Consul: `structs.ACLBindingRule`.
+    AclBindingRule {
+        /// UUID as text.
+        #[serde(rename = "ID")]
+        id: String,
+        /// Human-readable description.
+        description: String,
+        /// Name of its auth method.
+        auth_method: String,
+        /// A filter expression on the mapped claims; empty for every login.
+        selector: String,
+        /// `service`, `node`, `role`, `policy` or `templated-policy`.
+        bind_type: String,
+        /// Name of what is bound, with `${value.NAME}` for mapped claims.
+        bind_name: String,
+        /// Variables of a templated policy, likewise.
+        bind_vars: TemplateVariables,
+        /// Index of the command that created the record.
+        create_index: u64,
+        /// Index of the last command that changed the record.
+        modify_index: u64,
+    }
+}
+
+impl Record for AclBindingRule {
     fn primary_key(&self, key: &mut Key) {
         uuid_key(&self.id, key);
     }

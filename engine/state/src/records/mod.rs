@@ -39,8 +39,8 @@ mod system;
 use std::{fmt, ops::Deref, rc::Rc};
 
 pub use acl::{
-    AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink, RoleLink, ServiceIdentity,
-    TemplateVariables, TemplatedPolicy,
+    AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink,
+    RoleLink, ServiceIdentity, TemplateVariables, TemplatedPolicy,
 };
 pub use catalog::{Check, Node, Service, ServiceAddress, Weights};
 pub use config::{AutopilotConfig, ConfigEntry, PreparedQuery, QueryTemplate};

@@ -1,9 +1,9 @@
-//! Declares the tables of tokens, policies and roles.
+//! Declares the tables of tokens, policies, roles, auth methods and binding rules.
 
 use super::{SOME, SOME_MULTI, UNIQUE, UNIQUE_PREFIX};
 use crate::{
     index::{Attributes, DeclaredIndex, Field, FunctionalIndex, Key, Write},
-    records::{AclPolicy, AclRole, AclToken, RecordRow},
+    records::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, RecordRow},
 };
 
 record_table! {
@@ -154,4 +154,37 @@ pub const ACL_ROLES_POLICIES: DeclaredIndex<RecordRow<AclRole>> = DeclaredIndex 
     fields: &[Field::UuidList(|role, each| {
         role.policies.iter().for_each(|link| each(&link.id));
     })],
+};
+
+record_table! {
+    /// ACL auth methods. Consul: `acl-auth-methods`.
+    AclAuthMethods: AclAuthMethod = 23 "acl-auth-methods", by ACL_AUTH_METHODS_ID, and []
+}
+
+/// `acl-auth-methods.id`: the name.
+pub const ACL_AUTH_METHODS_ID: DeclaredIndex<RecordRow<AclAuthMethod>> = DeclaredIndex {
+    name: "id",
+    attributes: UNIQUE_PREFIX,
+    fields: &[Field::Lower(|method| &method.name)],
+};
+
+record_table! {
+    /// ACL binding rules. Consul: `acl-binding-rules`.
+    AclBindingRules: AclBindingRule = 24 "acl-binding-rules", by ACL_BINDING_RULES_ID, and [
+        ACL_BINDING_RULES_AUTHMETHOD
+    ]
+}
+
+/// `acl-binding-rules.id`: the id.
+pub const ACL_BINDING_RULES_ID: DeclaredIndex<RecordRow<AclBindingRule>> = DeclaredIndex {
+    name: "id",
+    attributes: UNIQUE_PREFIX,
+    fields: &[Field::UuidText(|rule| &rule.id)],
+};
+
+/// `acl-binding-rules.authmethod`: the name of its method.
+pub const ACL_BINDING_RULES_AUTHMETHOD: DeclaredIndex<RecordRow<AclBindingRule>> = DeclaredIndex {
+    name: "authmethod",
+    attributes: Attributes::NONE,
+    fields: &[Field::Lower(|rule| &rule.auth_method)],
 };

@@ -356,6 +356,10 @@ tables! {
     usage: Usages,
     /// Pieces of an archive that is being restored.
     restore_pieces: RestorePieces,
+    /// ACL auth methods.
+    acl_auth_methods: AclAuthMethods,
+    /// ACL binding rules.
+    acl_binding_rules: AclBindingRules,
 }
 
 impl Tables {

@@ -6,7 +6,6 @@ const RULE: &str = "acl = \"$A\"";
 const READ: &str = "'acl:read'";
 const WRITE: &str = "'acl:write'";
 const NO_UUID: &str = "lookup: index error: UUID must be 36 characters";
-const NO_METHODS: &str = "auth methods are not supported";
 
 const KEY: Ask = put("/v1/kv/elsewhere", "$N");
 const TOKEN: Ask = put("/v1/acl/token", "{\"Description\": \"d\"}");
@@ -20,12 +19,6 @@ pub fn rows() -> Vec<Row> {
             "Permission denied: ACL bootstrap no longer allowed (reset index: ",
         ),
         row("GET", "/v1/acl/replication", "/v1/acl/replication").gives(200, "\"Enabled\":false"),
-        row("GET", "/v1/acl/auth-methods", "/v1/acl/auth-methods")
-            .gives(200, "[]")
-            .reads(RULE, READ),
-        row("GET", "/v1/acl/binding-rules", "/v1/acl/binding-rules")
-            .gives(200, "[]")
-            .reads(RULE, READ),
         row(
             "GET",
             "/v1/acl/templated-policies",
@@ -52,31 +45,8 @@ pub fn rows() -> Vec<Row> {
         )
         .gives(200, "query_prefix")
         .reads(RULE, READ),
-        row("POST", "/v1/acl/login", "/v1/acl/login").gives(500, NO_METHODS),
-        row("POST", "/v1/acl/logout", "/v1/acl/logout").gives(500, NO_METHODS),
-        row("PUT", "/v1/acl/auth-method", "/v1/acl/auth-method").gives(500, NO_METHODS),
-        row("PUT", "/v1/acl/binding-rule", "/v1/acl/binding-rule").gives(500, NO_METHODS),
     ];
-    // Ansible's `consul_auth_method: state=absent` reads the method first. It needs Consul's 404; a 500
-    // fails the play.
-    for (method, status) in [("GET", 404), ("PUT", 500), ("DELETE", 500)] {
-        rows.push(
-            row(
-                method,
-                "/v1/acl/auth-method/{name}",
-                "/v1/acl/auth-method/x",
-            )
-            .gives(status, NO_METHODS),
-        );
-        rows.push(
-            row(
-                method,
-                "/v1/acl/binding-rule/{id}",
-                "/v1/acl/binding-rule/x",
-            )
-            .gives(status, NO_METHODS),
-        );
-    }
+    rows.extend(super::login::rows());
     rows.extend(tokens());
     rows.extend(policies());
     rows.extend(roles());

@@ -5,4 +5,5 @@ pub mod agent;
 pub mod catalog;
 pub mod cluster;
 pub mod kv;
+pub mod login;
 pub mod queries;

@@ -1,4 +1,4 @@
-//! Operations shared by the token, policy and role commands.
+//! Operations shared by the commands on ACL objects.
 //!
 //! Each is a [`Kind`] of object that is listed, read, created, updated and deleted by the same calls.
 //! Errors are wrapped in Consul's messages.
@@ -99,6 +99,18 @@ pub(super) const ROLE: Kind = Kind {
     one: "/v1/acl/role",
 };
 
+pub(super) const AUTH_METHOD: Kind = Kind {
+    noun: "auth method",
+    all: "/v1/acl/auth-methods",
+    one: "/v1/acl/auth-method",
+};
+
+pub(super) const BINDING_RULE: Kind = Kind {
+    noun: "binding rule",
+    all: "/v1/acl/binding-rules",
+    one: "/v1/acl/binding-rule",
+};
+
 /// Length of a whole id; shorter ones are looked for in a list.
 const ID_LEN: usize = 36;
 
@@ -179,11 +191,21 @@ impl Kind {
         shown: &Shown,
         pretty: impl Fn(&[T], bool) -> String,
     ) -> Result<(), CliError> {
+        self.list_with(&[], shown, pretty)
+    }
+
+    /// Shows those that `query` selects.
+    pub(super) fn list_with<T: DeserializeOwned>(
+        &self,
+        query: &[String],
+        shown: &Shown,
+        pretty: impl Fn(&[T], bool) -> String,
+    ) -> Result<(), CliError> {
         let failed =
             |CliError(why)| CliError(format!("Failed to retrieve the {} list: {why}", self.noun));
         let all = shown
             .client()?
-            .get(self.all, &[])
+            .get(self.all, query)
             .and_then(|reply| reply.success())
             .map_err(failed)?;
         shown.print(&all, |all: &Vec<T>, meta| pretty(all, meta))

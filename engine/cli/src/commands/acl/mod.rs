@@ -1,7 +1,10 @@
-//! `curia acl`: manages tokens, policies and roles, with Consul's messages and output formats.
+//! `curia acl`: manages ACL objects, with Consul's messages and output formats.
 
+mod auth_method;
+mod binding_rule;
 mod grants;
 mod kind;
+pub(crate) mod login;
 mod policy;
 mod role;
 mod show;
@@ -18,7 +21,7 @@ use crate::{
     format::output::say,
 };
 
-/// Manages ACL tokens, policies and roles.
+/// Manages ACL tokens, policies, roles, auth methods and binding rules.
 ///
 /// ACLs are disabled unless the server configuration enables them (acl { enabled = true }). Once
 /// they are enabled, create the first token with `curia acl bootstrap` and pass it in -token or
@@ -34,6 +37,10 @@ pub(crate) enum AclCommand {
     Role(role::RoleCommand),
     #[command(subcommand)]
     TemplatedPolicy(template::TemplateCommand),
+    #[command(subcommand)]
+    AuthMethod(auth_method::MethodCommand),
+    #[command(subcommand)]
+    BindingRule(binding_rule::RuleCommand),
     SetAgentToken(SetAgentToken),
 }
 
@@ -59,6 +66,8 @@ pub(crate) fn run(command: &AclCommand) -> Result<(), CliError> {
         AclCommand::Policy(command) => policy::run(command),
         AclCommand::Role(command) => role::run(command),
         AclCommand::TemplatedPolicy(command) => template::run(command),
+        AclCommand::AuthMethod(command) => auth_method::run(command),
+        AclCommand::BindingRule(command) => binding_rule::run(command),
         AclCommand::SetAgentToken(flags) => set_agent_token(flags),
     }
 }

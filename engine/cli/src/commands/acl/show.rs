@@ -203,6 +203,23 @@ fn line(name: &str, value: &str, width: usize) -> String {
     format!("{:width$}{value}\n", format!("{name}:"))
 }
 
+/// A line for each of these fields that an object has, and with `meta` for its indexes.
+pub(super) fn fields(object: &serde_json::Value, names: &[&str], meta: bool) -> String {
+    let indexes: &[&str] = if meta {
+        &["CreateIndex", "ModifyIndex"]
+    } else {
+        &[]
+    };
+    let lines = names.iter().chain(indexes).filter_map(|name| {
+        let value = object.get(name)?;
+        let text = value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned);
+        Some(line(&name.replace("Index", " Index"), &text, 15))
+    });
+    lines.collect()
+}
+
 fn links(heading: &str, links: &[Link], indent: &str) -> String {
     let mut out = String::new();
     if !links.is_empty() {

@@ -7,8 +7,9 @@ use curia_state::{
     KvRow, RecordRow, Tables, Txn,
     row::Row,
     schema::{
-        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Change, Checks, ConfigEntries,
-        InSchema, Kvs, Nodes, PreparedQueries, RowChange, Services, Sessions,
+        AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
+        Change, Checks, ConfigEntries, InSchema, Kvs, Nodes, PreparedQueries, RowChange, Services,
+        Sessions,
     },
 };
 
@@ -102,6 +103,8 @@ impl<'a> Follower<'a> {
             Change::AclTokens(change) => self.records::<AclTokens, _>(change),
             Change::AclPolicies(change) => self.records::<AclPolicies, _>(change),
             Change::AclRoles(change) => self.records::<AclRoles, _>(change),
+            Change::AclAuthMethods(change) => self.records::<AclAuthMethods, _>(change),
+            Change::AclBindingRules(change) => self.records::<AclBindingRules, _>(change),
             // These have no indexes, or are not taken from the archive.
             Change::Coordinates(_)
             | Change::Tombstones(_)

@@ -6,8 +6,9 @@ use curia_state::{
     IndexRow, KvRow, RecordRow, Store, Tables, Txn,
     row::Row,
     schema::{
-        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
-        InSchema, Indexes, Kvs, Nodes, PreparedQueries, RestorePieces, Services, Sessions,
+        AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
+        Checks, ConfigEntries, Coordinates, InSchema, Indexes, Kvs, Nodes, PreparedQueries,
+        RestorePieces, Services, Sessions,
     },
     table::TableDef,
     tree::Keyed,
@@ -101,6 +102,8 @@ impl Loader<'_> {
             AclTokens::ID => drop(self.record::<AclTokens, _>(bytes)?),
             AclPolicies::ID => drop(self.record::<AclPolicies, _>(bytes)?),
             AclRoles::ID => drop(self.record::<AclRoles, _>(bytes)?),
+            AclAuthMethods::ID => drop(self.record::<AclAuthMethods, _>(bytes)?),
+            AclBindingRules::ID => drop(self.record::<AclBindingRules, _>(bytes)?),
             other => return Err(format!("table {other} is not restored")),
         }
         Ok(())

@@ -7,8 +7,9 @@ use curia_state::{
     RecordRow, Store, Tables, Txn,
     records::{Node, Session},
     schema::{
-        AclPolicies, AclRoles, AclTokens, AutopilotConfigs, Checks, ConfigEntries, Coordinates,
-        Kvs, LockDelays, Nodes, PreparedQueries, Services, SessionChecks, Sessions,
+        AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
+        Checks, ConfigEntries, Coordinates, Kvs, LockDelays, Nodes, PreparedQueries, Services,
+        SessionChecks, Sessions,
     },
     table::TableDef,
     tree::{Keyed, View},
@@ -69,6 +70,12 @@ pub(super) fn prepare(
     }
     for table in REPLACED_TABLES {
         txn.touch_named(table, to);
+    }
+    // Only where these tables are in use: below their feature level the index table must not get their rows.
+    let restored = txn.tables().acl_auth_methods.len() + txn.tables().acl_binding_rules.len();
+    if restored > 0 || crate::login::tables_index(live).0 > 0 {
+        txn.touch::<AclAuthMethods>(to);
+        txn.touch::<AclBindingRules>(to);
     }
     if mutant!(RestoreKeepsKeys) {
         for row in rows(&live.kvs.view(), |row| txn.get::<Kvs>(row.key()).is_none()) {

@@ -4,18 +4,17 @@
 //! Reading the request's own token requires only its secret. Bootstrap needs no token. It works once in the primary
 //! datacenter, and once in any after the file `acl-bootstrap-reset` is written into the data directory of the
 //! server that receives the request.
-//!
-//! Auth methods and `login` are not supported, and the error says so.
 
 mod expanded;
 mod expiry;
 mod ids;
+mod login;
+mod methods;
 pub(crate) mod request;
 mod templates;
 
 use std::path::Path;
 
-use bytes::Bytes;
 use curia_acl::{ANONYMOUS_SECRET, Access, GLOBAL_MANAGEMENT, Resource};
 use curia_fsm::{
     acl::{Bootstrap, PolicyDelete, PolicySet, RoleDelete, RoleSet, TokenDelete, TokenSet},
@@ -63,20 +62,9 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ("token", of) if of.ends_with("/clone") => &[Method::PUT],
         ("policy" | "role", of) if of.starts_with("name/") => &[Method::GET],
         ("token" | "policy" | "role", _) => &[Method::GET, Method::PUT, Method::DELETE],
-        // As in the lists: there is none. Whoever wants one gone is content with that.
-        ("auth-method" | "binding-rule", of)
-            if !of.is_empty() && call.parts.method == Method::GET =>
-        {
-            return Err(HttpError::new(
-                StatusCode::NOT_FOUND,
-                "auth methods are not supported: there are none",
-            ));
-        }
-        ("login" | "logout" | "auth-method" | "binding-rule", _) => {
-            return Err(HttpError::internal(
-                "auth methods are not supported: make tokens with PUT /v1/acl/token",
-            ));
-        }
+        ("auth-method" | "binding-rule", "") => &[Method::PUT],
+        ("auth-method" | "binding-rule", _) => &[Method::GET, Method::PUT, Method::DELETE],
+        ("login" | "logout", "") => &[Method::POST],
         _ => return call.unknown(),
     };
     if let Some(reply) = call.unless(allowed) {
@@ -87,6 +75,8 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ("bootstrap", ..) => bootstrap(call).await,
         ("replication", ..) => super::replication::acl_status(call).await,
         ("token", "self", _) => own_token(call).await,
+        ("login", ..) => Box::pin(login::login(call)).await,
+        ("logout", ..) => Box::pin(login::logout(call)).await,
         (kind, argument, method) => {
             let principal = call.principal().await?;
             match kind {
@@ -96,10 +86,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
                 "templated-policy" | "templated-policies" => {
                     templates::answer(call, argument).await
                 }
-                _ => {
-                    call.body().await?;
-                    Ok(Reply::json(Content::Whole(Bytes::from_static(b"[]"))))
-                }
+                _ => Box::pin(methods::answer(call, kind, argument)).await,
             }
         }
     }

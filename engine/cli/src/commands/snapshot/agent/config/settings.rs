@@ -90,7 +90,7 @@ pub(super) const UNSUPPORTED: &[Unsupported] = &[
         keys: &["login"],
         flags: &["login-auth-method", "login-bearer-token", "login-bearer-token-file", "login-meta"],
         switches: &[],
-        why: "auth methods are not supported; use -token-file or -token",
+        why: "the snapshot agent does not log in; run `curia login` and use -token-file",
     },
     Unsupported {
         keys: &["log.enable_syslog"],

@@ -204,7 +204,7 @@ fn mistakes_are_refused_by_name_and_without_secrets() {
         ("token = hidden", "syntax error"),
         (
             r#"login { bearer_token = "hidden" }"#,
-            "login: auth methods are not",
+            "login: the snapshot agent does not log in",
         ),
         (
             r#"aws_storage { s3_kms_key = "x" }"#,

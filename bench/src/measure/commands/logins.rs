@@ -1,0 +1,249 @@
+//! `curia-bench logins`: measures what frequent logins and logouts cost other clients' authorized reads.
+//!
+//! Two clusters with ACLs receive the same reads in turns. One of them holds many login tokens, and serves logins
+//! and logouts at a fixed rate during its turns.
+
+use std::{
+    net::SocketAddr,
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+use clap::{Args, value_parser};
+use curia_login::signer::TestSigner;
+use serde_json::{Value, json};
+
+use crate::{
+    Error, Result,
+    harness::{
+        command::{Common, CuriaBinary, CuriaFlags, Progress},
+        http::{Connection, get, request},
+        report::table::{Table, number},
+    },
+    measure::discovery::clients::{ANSWER_MAX, Clients},
+};
+
+const ROOT: &str = "b0000000-0000-4000-8000-000000000001";
+/// Logins in flight while the live tokens are created.
+const FILLERS: u32 = 16;
+
+/// Options of the subcommand.
+#[derive(Args, Debug)]
+pub struct Options {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    curia: CuriaBinary,
+    #[command(flatten)]
+    server: CuriaFlags,
+    /// Servers of each cluster. All requests go to the leader.
+    #[arg(long, default_value_t = 1)]
+    servers: usize,
+    /// Live login tokens.
+    #[arg(long, default_value_t = 10_000)]
+    tokens: u32,
+    /// Logins per second, each followed by a logout.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(1..=1000))]
+    rate: u32,
+    /// Reading connections, each with a token of its own.
+    #[arg(long, default_value_t = 64, value_parser = value_parser!(u16).range(1..))]
+    readers: u16,
+    /// Seconds of each turn.
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u32).range(1..=3600))]
+    seconds: u32,
+    /// Pairs of turns, after one to warm up.
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u32).range(1..))]
+    pairs: u32,
+}
+
+/// A connection for everything but the measured reads.
+struct Api(Connection, SocketAddr);
+
+impl Api {
+    fn open(address: SocketAddr) -> Result<Self> {
+        Ok(Self(Connection::open(address, ANSWER_MAX)?, address))
+    }
+
+    /// Repeats a request that is rate-limited, or that precedes the feature level.
+    fn call(&mut self, method: &str, path: &str, token: &str, body: &Value) -> Result<Value> {
+        let (path, body) = (format!("/v1/{path}?token={token}"), body.to_string());
+        let (request, started) = (
+            request(method, &path, self.1, body.as_bytes()),
+            Instant::now(),
+        );
+        loop {
+            let response = self.0.exchange(&request)?;
+            let text = String::from_utf8_lossy(&response.body);
+            if response.status == 200 {
+                return Ok(serde_json::from_str(&text).unwrap_or_default());
+            }
+            let is_temporary = response.status == 429 || text.contains("feature level");
+            if !is_temporary || started.elapsed() > ANSWER_MAX {
+                return Err(Error::Server(format!("{path}: {} {text}", response.status)));
+            }
+            thread::sleep(Duration::from_millis(20));
+            *self = Self::open(self.1)?;
+        }
+    }
+
+    fn secret(&mut self, method: &str, path: &str, body: &Value) -> Result<String> {
+        let token = self.call(method, path, ROOT, body)?;
+        Ok(token["SecretID"].as_str().unwrap_or_default().to_owned())
+    }
+}
+
+/// Runs it.
+pub fn run(options: &Options) -> Result<()> {
+    let (product, site) = (options.curia.product()?, options.common.site()?);
+    let (mut report, mut progress) = (options.common.report("logins", &site), Progress::new());
+    let mut flags = options.server.flags.clone();
+    let root = format!("tokens.initial_management={ROOT}");
+    let settings = ["enabled=true", "default_policy=deny", &root];
+    flags.0.extend(settings.map(|it| format!("-set=acl.{it}")));
+    let mut subjects = Vec::new();
+    for at in 0..2 {
+        progress.say(format!("start cluster {}", at + 1));
+        let mut cluster =
+            site.place()
+                .beside(at)
+                .start(product.clone(), &flags, options.servers)?;
+        let leader = cluster.wait_ready()?;
+        let address = cluster.http_addresses()[leader];
+        subjects.push((address, read_requests(address, options.readers)?, cluster));
+    }
+    progress.say(format!("log in {} times", options.tokens));
+    let login = prepare_logins(subjects[1].0, options.tokens)?;
+
+    let length = Duration::from_secs(options.seconds.into());
+    let mut rows = Vec::new();
+    for pair in 0..=options.pairs {
+        progress.say(format!("pair {pair} of {}", options.pairs));
+        let (mut reads, mut logins) = ([0.0; 2], 0.0);
+        for at in if pair % 2 == 0 { [0, 1] } else { [1, 0] } {
+            let (address, requests, _) = &subjects[at];
+            let (address, login) = (*address, &login);
+            thread::scope(|scope| -> Result<()> {
+                let churn = (at == 1)
+                    .then(|| scope.spawn(move || churn(address, login, options.rate, length)));
+                reads[at] = read(address, requests, length)?;
+                if let Some(churn) = churn {
+                    logins = churn.join().expect("the thread returns its errors")?;
+                }
+                Ok(())
+            })?;
+        }
+        if pair > 0 {
+            report.raw(&json!({"quiet": reads[0], "with_logins": reads[1], "logins": logins}));
+            rows.push([reads[0], reads[1], 100.0 * reads[1] / reads[0], logins]);
+        }
+    }
+    progress.clear();
+    let title = format!(
+        "Authorized key reads by {} tokens, without and with {} live login tokens: medians",
+        options.readers, options.tokens
+    );
+    let columns = [
+        "reads/s without",
+        "reads/s with",
+        "kept, %",
+        "logins and logouts/s",
+    ];
+    let mut table = Table::new(title, &columns);
+    table.row(Vec::from_iter((0..columns.len()).map(|column| {
+        rows.sort_by(|a, b| a[column].total_cmp(&b[column]));
+        number(rows[rows.len() / 2][column])
+    })));
+    report.table(table);
+    options.common.finish(&report)
+}
+
+/// Creates a key and the readers' tokens, and returns each reader's request.
+fn read_requests(address: SocketAddr, readers: u16) -> Result<Vec<Vec<u8>>> {
+    let mut api = Api::open(address)?;
+    api.call("PUT", "kv/key", ROOT, &json!("value"))?;
+    let policy = json!({"Name": "read", "Rules": "key_prefix \"\" { policy = \"read\" }"});
+    api.call("PUT", "acl/policy", ROOT, &policy)?;
+    let token = json!({"Policies": [{"Name": "read"}]});
+    let secrets = (0..readers).map(|_| api.secret("PUT", "acl/token", &token));
+    secrets
+        .map(|secret| Ok(get(&format!("/v1/kv/key?token={}", secret?), address)))
+        .collect()
+}
+
+/// Creates a method, a rule and the live tokens, and returns the body of a login.
+fn prepare_logins(address: SocketAddr, tokens: u32) -> Result<Value> {
+    let (mut api, signer) = (Api::open(address)?, TestSigner::new(1));
+    let config = json!({"JWTValidationPubKeys": [signer.pem()], "JWTSupportedAlgs": ["EdDSA"]});
+    let method = json!({"Name": "m", "Type": "jwt", "Config": config});
+    api.call("PUT", "acl/auth-method", ROOT, &method)?;
+    let rule = json!({"AuthMethod": "m", "BindType": "service", "BindName": "web"});
+    api.call("PUT", "acl/binding-rule", ROOT, &rule)?;
+    let now = SystemTime::UNIX_EPOCH
+        .elapsed()
+        .unwrap_or_default()
+        .as_secs();
+    let jwt = signer.sign(&json!({"iat": now, "exp": now + 7 * 86_400}));
+    let login = json!({"AuthMethod": "m", "BearerToken": jwt});
+    let fill = |first: u32| {
+        let mut api = Api::open(address)?;
+        let mut share = (first..tokens).step_by(FILLERS as usize);
+        share.try_for_each(|_| api.secret("POST", "acl/login", &login).map(drop))
+    };
+    thread::scope(|scope| {
+        let fillers = Vec::from_iter((0..FILLERS).map(|first| scope.spawn(move || fill(first))));
+        (fillers.into_iter()).try_for_each(|it| it.join().expect("the thread returns its errors"))
+    })?;
+    Ok(login)
+}
+
+/// Logs in, uses the token and logs out, `rate` times a second. Returns the rate that was reached.
+fn churn(address: SocketAddr, login: &Value, rate: u32, length: Duration) -> Result<f64> {
+    // Several threads, so that the latency of two durable writes does not limit the rate.
+    const THREADS: u32 = 8;
+    let started = Instant::now();
+    let run = |first: u32| -> Result<u32> {
+        let (mut api, mut done) = (Api::open(address)?, 0);
+        loop {
+            let due = Duration::from_secs(1) * (first + done * THREADS) / rate;
+            if due.max(started.elapsed()) >= length {
+                return Ok(done);
+            }
+            thread::sleep(due.saturating_sub(started.elapsed()));
+            let secret = api.secret("POST", "acl/login", login)?;
+            api.call("GET", "acl/token/self", &secret, &Value::Null)?;
+            api.call("POST", "acl/logout", &secret, &Value::Null)?;
+            done += 1;
+        }
+    };
+    let done: Result<u32> = thread::scope(|scope| {
+        let threads = Vec::from_iter((0..THREADS).map(|first| scope.spawn(move || run(first))));
+        (threads
+            .into_iter()
+            .map(|it| it.join().expect("the thread returns its errors")))
+        .sum()
+    });
+    Ok(f64::from(done?) / length.as_secs_f64())
+}
+
+/// Keeps one read in flight on each connection. Returns the reads per second.
+fn read(address: SocketAddr, requests: &[Vec<u8>], length: Duration) -> Result<f64> {
+    let mut clients = Clients::open(address, requests.len())?;
+    let (started, mut done) = (Instant::now(), 0.0);
+    for (client, request) in requests.iter().enumerate() {
+        clients.send(client, request)?;
+    }
+    while clients.outstanding() > 0 {
+        let answer = clients.answer()?;
+        if answer.summary.status != 200 {
+            return Err(Error::Server(format!(
+                "a read got {}",
+                answer.summary.status
+            )));
+        }
+        done += 1.0;
+        if started.elapsed() < length {
+            clients.send(answer.client, &requests[answer.client])?;
+        }
+    }
+    Ok(done / started.elapsed().as_secs_f64())
+}

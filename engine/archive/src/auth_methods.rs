@@ -1,0 +1,179 @@
+//! Converts auth methods and binding rules from and to the rows of Consul's archives.
+//!
+//! The rows follow the Go structures of Consul 1.21. Methods of every type are kept, so that deleting one deletes
+//! its tokens and an archive takes it back to Consul.
+
+use curia_state::records::{AclAuthMethod, AclBindingRule, JsonText, TemplateVariables};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+use super::values::Json;
+
+/// Consul: `structs.ACLAuthMethod`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Method {
+    name: String,
+    r#type: String,
+    display_name: String,
+    description: String,
+    #[serde(rename = "MaxTokenTTL")]
+    max_token_ttl: i64,
+    token_locality: String,
+    #[serde(deserialize_with = "any_value")]
+    config: Value,
+    create_index: u64,
+    modify_index: u64,
+}
+
+fn any_value<'de, D: Deserializer<'de>>(from: D) -> Result<Value, D::Error> {
+    Json::deserialize(from).map(|json| json.0)
+}
+
+/// Consul: `structs.ACLBindingRule`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Rule {
+    #[serde(rename = "ID")]
+    id: String,
+    description: String,
+    auth_method: String,
+    selector: String,
+    bind_type: String,
+    bind_name: String,
+    bind_vars: Option<Variables>,
+    create_index: u64,
+    modify_index: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Variables {
+    #[serde(alias = "name")]
+    name: String,
+}
+
+impl Method {
+    pub(super) fn new(held: &AclAuthMethod) -> Self {
+        Self {
+            name: held.name.clone(),
+            r#type: held.method_type.clone(),
+            display_name: held.display_name.clone(),
+            description: held.description.clone(),
+            max_token_ttl: held.max_token_ttl,
+            token_locality: held.token_locality.clone(),
+            config: serde_json::from_str(held.config.as_str()).unwrap_or_default(),
+            create_index: held.create_index,
+            modify_index: held.modify_index,
+        }
+    }
+
+    pub(super) fn into_record(self) -> AclAuthMethod {
+        AclAuthMethod {
+            name: self.name,
+            method_type: self.r#type,
+            display_name: self.display_name,
+            description: self.description,
+            max_token_ttl: self.max_token_ttl,
+            token_locality: self.token_locality,
+            config: JsonText::parse(&self.config.to_string()).unwrap_or_default(),
+            create_index: self.create_index,
+            modify_index: self.modify_index,
+        }
+    }
+}
+
+impl Rule {
+    pub(super) fn new(held: &AclBindingRule) -> Self {
+        let name = held.bind_vars.name.clone();
+        Self {
+            id: held.id.clone(),
+            description: held.description.clone(),
+            auth_method: held.auth_method.clone(),
+            selector: held.selector.clone(),
+            bind_type: held.bind_type.clone(),
+            bind_name: held.bind_name.clone(),
+            bind_vars: (!name.is_empty()).then_some(Variables { name }),
+            create_index: held.create_index,
+            modify_index: held.modify_index,
+        }
+    }
+
+    pub(super) fn into_record(self) -> AclBindingRule {
+        let name = self.bind_vars.unwrap_or_default().name;
+        AclBindingRule {
+            id: self.id,
+            description: self.description,
+            auth_method: self.auth_method,
+            selector: self.selector,
+            bind_type: self.bind_type,
+            bind_name: self.bind_name,
+            bind_vars: TemplateVariables { name },
+            create_index: self.create_index,
+            modify_index: self.modify_index,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{Target, convert_for, write::pack};
+
+    /// Written from the Go structures of Consul 1.21; no Consul has produced them.
+    fn fixtures() -> [Value; 2] {
+        let method = json!({
+            "Name": "nomad", "Type": "jwt", "DisplayName": "Nomad", "Description": "d",
+            "MaxTokenTTL": 3_600_000_000_000_i64, "TokenLocality": "local",
+            "Config": {"JWKSURL": "http://127.0.0.1/keys", "BoundAudiences": ["consul.io"]},
+            "CreateIndex": 7, "ModifyIndex": 8,
+        });
+        let rule = json!({
+            "ID": "a0000000-0000-4000-8000-000000000001", "Description": "", "AuthMethod": "nomad",
+            "Selector": "a in value", "BindType": "templated-policy", "BindName": "builtin/service",
+            "BindVars": {"Name": "${value.a}"}, "CreateIndex": 9, "ModifyIndex": 9,
+        });
+        [method, rule]
+    }
+
+    fn recoded<T: serde::de::DeserializeOwned>(value: &impl Serialize) -> T {
+        rmp_serde::from_slice(&rmp_serde::to_vec_named(value).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn rows_are_written_as_they_were_read() {
+        let [method, mut rule] = fixtures();
+        let record = recoded::<Method>(&method).into_record();
+        assert_eq!(recoded::<Value>(&Method::new(&record)), method);
+        for variables in [rule["BindVars"].clone(), Value::Null] {
+            rule["BindVars"] = variables;
+            let record = recoded::<Rule>(&rule).into_record();
+            assert_eq!(recoded::<Value>(&Rule::new(&record)), rule);
+        }
+    }
+
+    #[test]
+    fn a_restore_names_methods_that_will_not_work() {
+        let notes = |method_type: &str, feature_level| {
+            let [mut method, rule] = fixtures();
+            method["Type"] = method_type.into();
+            let mut state = Vec::new();
+            pack(&json!({"LastIndex": 9}), &mut state);
+            for (kind, row) in [(25, rule), (27, method)] {
+                state.push(kind);
+                pack(&row, &mut state);
+            }
+            let target = Target {
+                feature_level,
+                shards: 1,
+            };
+            let converted = convert_for(&state[..], |_, _| Ok(()), 1 << 20, target).unwrap();
+            converted.records.notes.join("\n")
+        };
+        assert_eq!(notes("jwt", 4), "");
+        assert!(notes("kubernetes", 4).contains("not of type jwt"));
+        assert!(notes("jwt", 3).contains("ACLAuthMethod (1)"));
+    }
+}

@@ -1,0 +1,120 @@
+//! `curia login` and `curia logout`: exchange a JWT for a token, and delete that token.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, OpenOptions},
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
+};
+
+use clap::Args;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::auth_method::required;
+use crate::{
+    client::{Client, flags::ClientFlags},
+    error::CliError,
+    format::go_json::{key_value, none},
+};
+
+/// Exchanges a JWT for an ACL token, and writes the token to a file.
+///
+///   curia login -method=nomad -bearer-token-file=jwt -token-sink-file=token
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct LoginFlags {
+    /// Name of the auth method
+    #[arg(long, value_name = "NAME")]
+    method: Option<String>,
+    /// Type of the auth method: jwt
+    #[arg(long = "type", value_name = "TYPE")]
+    method_type: Option<String>,
+    /// File that holds the JWT
+    #[arg(long, value_name = "FILE")]
+    bearer_token_file: Option<String>,
+    /// File to write the token's secret to, readable only by its owner
+    #[arg(long, value_name = "FILE")]
+    token_sink_file: Option<String>,
+    /// Metadata for the token's description; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    meta: Vec<String>,
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Deletes the token in -token or -token-file, which `curia login` must have created.
+///
+///   curia logout -token-file=token
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct LogoutFlags {
+    #[arg(hide = true)]
+    args: Vec<String>,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Deserialize)]
+struct Token {
+    #[serde(rename = "SecretID")]
+    secret: String,
+}
+
+pub(crate) fn login(flags: &LoginFlags) -> Result<(), CliError> {
+    none(&flags.args)?;
+    if let Some(other) = flags
+        .method_type
+        .as_ref()
+        .filter(|it| !matches!(&***it, "" | "jwt"))
+    {
+        return Err(CliError(format!(
+            "Error: -type={other} is not supported; use jwt"
+        )));
+    }
+    let method = required("method", &flags.method)?;
+    let sink = required("token-sink-file", &flags.token_sink_file)?;
+    let file = required("bearer-token-file", &flags.bearer_token_file)?;
+    let jwt = fs::read(file).map_err(|error| error.to_string());
+    let jwt = (jwt.and_then(|bytes| curia_syntax::encoding::decode(&bytes)))
+        .map_err(|why| CliError(format!("Error reading the bearer token from {file}: {why}")))?;
+    let meta = flags.meta.iter().map(|pair| key_value("meta", pair));
+    let meta: BTreeMap<_, _> = meta.collect::<Result<_, _>>()?;
+    let body = json!({"AuthMethod": method, "BearerToken": jwt.trim(), "Meta": meta}).to_string();
+    let client = Client::new(&flags.client)?;
+
+    // Created before the login, so that a bad path leaves no token behind; renamed, so that no reader sees a part.
+    let temporary = format!("{sink}.{}.tmp", std::process::id());
+    let unwritable = |error| CliError(format!("Error writing token to file sink {sink}: {error}"));
+    let created = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temporary);
+    let mut out = created.map_err(unwritable)?;
+    let done = (client.post("/v1/acl/login", &[], body.as_bytes()))
+        .and_then(|reply| reply.json())
+        .map_err(|CliError(why)| CliError(format!("Error logging in: {why}")))
+        .and_then(|Token { secret }| {
+            let written = out
+                .write_all(secret.as_bytes())
+                .and_then(|()| out.sync_all());
+            written
+                .and_then(|()| fs::rename(&temporary, sink))
+                .map_err(unwritable)
+        });
+    if done.is_err() {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&temporary);
+    }
+    done
+}
+
+pub(crate) fn logout(flags: &LogoutFlags) -> Result<(), CliError> {
+    none(&flags.args)?;
+    let reply = Client::new(&flags.client)?.post("/v1/acl/logout", &[], b"");
+    (reply.and_then(|reply| reply.success()).map(drop))
+        .map_err(|CliError(why)| CliError(format!("Error destroying token: {why}")))
+}

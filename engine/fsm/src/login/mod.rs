@@ -1,0 +1,276 @@
+//! Applies the commands on auth methods and binding rules, and stores the token of a login.
+//!
+//! A server validates a method's configuration, a rule's selector and a login's JWT before it proposes the
+//! command, so only servers may send these commands. Invariant: a login's token is stored only if no method or
+//! rule has changed since the server evaluated them.
+
+use bytes::Bytes;
+use curia_state::{
+    RecordRow, Tables, Txn,
+    index::{Arg, Key},
+    records::{AclAuthMethod, AclBindingRule, AclToken},
+    schema::{
+        ACL_BINDING_RULES_AUTHMETHOD, ACL_TOKENS_AUTHMETHOD, AclAuthMethods, AclBindingRules,
+        AclTokens,
+    },
+    table::TableDef,
+    tree::Keyed,
+};
+use serde::{Deserialize, Serialize};
+use wire::{Command, Index, RecordCommand};
+
+use crate::{
+    Outcome, acl, level,
+    records::packed,
+    replication::{self, Kind},
+};
+
+/// The feature level from which there are auth methods.
+pub const LEVEL: u32 = 4;
+
+/// Most tokens that one command deletes with their method, so that no turn takes long.
+pub const DELETED_TOKENS_MAX: usize = 512;
+
+/// Most binding rules of one auth method. Every login evaluates all of them.
+pub const METHOD_RULES_MAX: usize = 1024;
+
+/// The refusal of a login that was evaluated with outdated methods or rules. It can be repeated.
+pub const OUTDATED: &str = "auth methods or binding rules changed during the login; try again";
+
+/// The refusal to delete a method that does not exist.
+pub const NO_METHOD: &str = "Cannot find auth method to delete";
+
+/// A command on auth methods, binding rules or logins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum LoginCommand {
+    /// Creates or replaces a method.
+    SetMethod(AclAuthMethod),
+    /// Deletes a method's rules and up to [`DELETED_TOKENS_MAX`] of its tokens. With the last of them it deletes
+    /// the method, and returns true.
+    DeleteMethod(String),
+    /// Creates or updates a rule.
+    SetRule {
+        /// The rule.
+        rule: AclBindingRule,
+        /// Whether to create the rule. If false, it must exist.
+        create: bool,
+    },
+    /// Deletes the rule with this id. Returns whether it existed.
+    DeleteRule(String),
+    /// Creates a token, without its links to missing roles and policies. Returns false, and creates nothing, if
+    /// the token would have no permissions.
+    Login {
+        /// The token, with links by name.
+        token: AclToken,
+        /// The [`tables_index`] at which the method and its rules were read.
+        index: u64,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct Body<T> {
+    login: T,
+}
+
+impl LoginCommand {
+    /// The encoded [`Command`].
+    pub fn encode(&self) -> Bytes {
+        let (kind, body) = (level::KIND, &packed(&Body { login: self }));
+        Command::Record(RecordCommand { kind, body }).encode()
+    }
+
+    /// Decodes a record command; `None` if it is another one.
+    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
+        if command.kind != level::KIND {
+            return None;
+        }
+        let body: Body<Self> = rmp_serde::from_slice(command.body).ok()?;
+        Some(body.login)
+    }
+
+    /// Whether the command only deletes.
+    pub fn deletes(&self) -> bool {
+        matches!(self, Self::DeleteMethod(_) | Self::DeleteRule(_))
+    }
+}
+
+/// Index of the last change to a method or rule.
+pub fn tables_index(tables: &Tables) -> Index {
+    tables.max_index(&[AclAuthMethods::NAME, AclBindingRules::NAME])
+}
+
+/// A method by its name, case-insensitive.
+pub fn method<'t>(tables: &'t Tables, name: &str) -> Option<&'t RecordRow<AclAuthMethod>> {
+    let mut key = Key::default();
+    key.lower(name);
+    tables.acl_auth_methods.get(key.as_bytes())
+}
+
+/// A rule by its id.
+pub fn rule<'t>(tables: &'t Tables, id: &str) -> Option<&'t RecordRow<AclBindingRule>> {
+    tables.acl_binding_rules.get(acl::id_key(id)?.as_bytes())
+}
+
+/// The rules of a method, ordered by id.
+pub fn rules(tables: &Tables, method: &str) -> Vec<RecordRow<AclBindingRule>> {
+    let (mut rules, query): (_, &[Arg<'_>]) = (Vec::new(), &[Arg::Text(method)]);
+    let table = &tables.acl_binding_rules;
+    let found = table.find(&ACL_BINDING_RULES_AUTHMETHOD, query, |rule| {
+        rules.push(rule.clone());
+        true
+    });
+    found.expect("the query fits its index");
+    rules
+}
+
+/// Applies a command at `index`. A refused command changes nothing.
+pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: LoginCommand) -> Outcome {
+    if txn.feature_level() < LEVEL {
+        return Outcome::Refused(format!("auth methods need feature level {LEVEL}"));
+    }
+    // A login must see the earlier commands of this run, since runs differ between servers.
+    txn.settle();
+    let before = txn.savepoint();
+    let done = match command {
+        LoginCommand::SetMethod(method) => set_method(txn, index, method),
+        LoginCommand::DeleteMethod(name) => delete_method(txn, index, &name),
+        LoginCommand::SetRule { rule, create } => set_rule(txn, index, rule, create),
+        LoginCommand::DeleteRule(id) => Ok(delete_rule(txn, index, &id)),
+        LoginCommand::Login { index: seen, .. } if tables_index(txn.tables()).0 != seen => {
+            Err(OUTDATED.to_owned())
+        }
+        LoginCommand::Login { token, .. } => login(txn, index, token),
+    };
+    match done {
+        Ok(ok) => Outcome::Done { ok },
+        Err(why) => {
+            txn.rollback_to(before);
+            Outcome::Refused(why)
+        }
+    }
+}
+
+fn set_method(txn: &mut Txn<'_>, index: Index, mut new: AclAuthMethod) -> Result<bool, String> {
+    (new.create_index, new.modify_index) = (index.0, index.0);
+    if let Some(held) = method(txn.tables(), &new.name) {
+        if held.method_type != new.method_type {
+            return Err("the Type field of an Auth Method is immutable".to_owned());
+        }
+        // Tokens and rules hold the name as it was first written.
+        new.name.clone_from(&held.name);
+        new.create_index = held.create_index;
+    }
+    let put = txn.put_record::<AclAuthMethods, _>(new);
+    put.map_err(|error| error.to_string())?;
+    txn.touch::<AclAuthMethods>(index);
+    Ok(true)
+}
+
+fn delete_method(txn: &mut Txn<'_>, index: Index, name: &str) -> Result<bool, String> {
+    let held = method(txn.tables(), name).cloned().ok_or(NO_METHOD)?;
+    // Without rules no login adds tokens between the steps.
+    for rule in rules(txn.tables(), name) {
+        delete_rule(txn, index, &rule.id);
+    }
+    // Replicated tokens belong to the primary's method of this name.
+    let keeps_global = primary_of_tokens(txn.tables()).is_some();
+    let (mut tokens, query): (_, &[Arg<'_>]) = (Vec::new(), &[Arg::Text(name)]);
+    let table = &txn.tables().acl_tokens;
+    let found = table.find(&ACL_TOKENS_AUTHMETHOD, query, |token| {
+        if token.local || !keeps_global {
+            tokens.push(token.clone());
+        }
+        tokens.len() <= DELETED_TOKENS_MAX
+    });
+    found.expect("the query fits its index");
+    for token in tokens.iter().take(DELETED_TOKENS_MAX) {
+        txn.remove::<AclTokens>(token.key());
+        txn.touch::<AclTokens>(index);
+    }
+    let is_last = tokens.len() <= DELETED_TOKENS_MAX;
+    if is_last {
+        txn.remove::<AclAuthMethods>(held.key());
+        txn.touch::<AclAuthMethods>(index);
+    }
+    Ok(is_last)
+}
+
+fn set_rule(
+    txn: &mut Txn<'_>,
+    index: Index,
+    mut new: AclBindingRule,
+    create: bool,
+) -> Result<bool, String> {
+    let tables = txn.tables();
+    let Some(method) = method(tables, &new.auth_method) else {
+        let name = &new.auth_method;
+        return Err(format!("cannot find auth method with name {name:?}"));
+    };
+    new.auth_method.clone_from(&method.name);
+    new.create_index = match (rule(tables, &new.id), create) {
+        (Some(_), true) => return Err(format!("binding rule {} exists already", new.id)),
+        (None, false) => return Err(format!("cannot find binding rule {}", new.id)),
+        (Some(held), false) if !held.auth_method.eq_ignore_ascii_case(&method.name) => {
+            return Err("the AuthMethod field of a Binding Rule is immutable".to_owned());
+        }
+        (Some(held), false) => held.create_index,
+        (None, true) if rules(tables, &method.name).len() >= METHOD_RULES_MAX => {
+            return Err(format!(
+                "auth method {:?} has the most binding rules allowed ({METHOD_RULES_MAX}); combine some with \
+                 ${{value.NAME}} in BindName",
+                method.name
+            ));
+        }
+        (None, true) => index.0,
+    };
+    new.modify_index = index.0;
+    let put = txn.put_record::<AclBindingRules, _>(new);
+    put.map_err(|error| error.to_string())?;
+    txn.touch::<AclBindingRules>(index);
+    Ok(true)
+}
+
+fn delete_rule(txn: &mut Txn<'_>, index: Index, id: &str) -> bool {
+    let existed = acl::id_key(id).is_some_and(|key| txn.remove::<AclBindingRules>(key.as_bytes()));
+    if existed {
+        txn.touch::<AclBindingRules>(index);
+    }
+    existed
+}
+
+fn login(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<bool, String> {
+    let tables = txn.tables();
+    if method(tables, &token.auth_method).is_none() {
+        return Err(OUTDATED.to_owned());
+    }
+    if let Some(primary) = primary_of_tokens(tables).filter(|_| !token.local) {
+        return Err(format!(
+            "global tokens are replicated from datacenter {primary}: log in there, or set the method's \
+             TokenLocality to local"
+        ));
+    }
+    (token.roles).retain(|link| acl::role_by_name(tables, &link.name).is_some());
+    (token.policies).retain(|link| acl::policy_by_name(tables, &link.name).is_some());
+    if token.roles.is_empty()
+        && token.policies.is_empty()
+        && token.service_identities.is_empty()
+        && token.node_identities.is_empty()
+        && token.templated_policies.is_empty()
+    {
+        return Ok(false);
+    }
+    acl::create_token(txn, index, token)?;
+    crate::access::note_tokens(txn, index);
+    Ok(true)
+}
+
+/// The datacenter from which global tokens are replicated, if any.
+fn primary_of_tokens(tables: &Tables) -> Option<String> {
+    let source = replication::source(tables).filter(|source| source.covers(Kind::Token));
+    source.map(|source| source.datacenter)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,167 @@
+//! `/v1/acl/login` exchanges a JWT for a token, and `/v1/acl/logout` deletes such a token.
+
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
+
+use curia_fsm::{
+    acl::TokenDelete,
+    login::{LoginCommand, OUTDATED},
+    records::RecordOp,
+    replication::Kind,
+};
+use curia_gateway::{
+    Gateway,
+    auth::{AccessState, ask, forbidden, unix_time_ns},
+};
+use curia_query::AclQuery;
+use curia_state::records::AclToken;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::Value;
+use wire::ReadMode;
+
+use super::{methods, no_token, random_uuid, whole, written};
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome, decode},
+    response::reply::Reply,
+};
+
+/// Longest body of a login, bytes.
+const LOGIN_BYTES_MAX: usize = 64 * 1024;
+/// Longest `Meta` of a login as JSON, bytes. It is stored with the token.
+const META_BYTES_MAX: usize = 4096;
+/// Most evaluations of one login while methods or rules change.
+const ATTEMPTS_MAX: usize = 4;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Login {
+    authmethod: String,
+    bearertoken: String,
+    meta: BTreeMap<String, String>,
+}
+
+pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let context = call.context;
+    let body = call.body_within(LOGIN_BYTES_MAX).await?;
+    // After the body, so that slow senders hold no permit.
+    let permit = context.verifier.admit(Instant::now())?;
+    let request: Login = decode(&body)?;
+    let description = description(&request.meta)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let Some(bindings) = methods::bindings(&mut call, &request.authmethod).await? else {
+            let name = &request.authmethod;
+            return Err(forbidden(format!("ACL not found: auth method {name:?} not found")).into());
+        };
+        let (bindings, datacenter) = (Arc::new(bindings), &context.info.datacenter);
+        let (verifier, jwt) = (&context.verifier, &request.bearertoken);
+        let permissions = verifier
+            .permissions(&permit, &bindings, jwt, datacenter)
+            .await?;
+        let (method, now_ns, accessor) = (&bindings.method, unix_time_ns(), random_uuid()?);
+        let local = method.token_locality != "global";
+        // A restored method, or one from before this datacenter became a secondary.
+        if !local
+            && context
+                .wan
+                .get()
+                .is_some_and(|wan| wan.state.is_secondary())
+        {
+            return Err(HttpError::internal(format!(
+                "auth method {:?} creates global tokens, which only the primary datacenter can; set its \
+                 TokenLocality to local",
+                method.name
+            )));
+        }
+        let token = AclToken {
+            accessor_id: accessor.clone(),
+            secret_id: random_uuid()?,
+            description: description.clone(),
+            local,
+            auth_method: method.name.clone(),
+            expiration_time: match u64::try_from(method.max_token_ttl) {
+                Ok(ttl @ 1..) => now_ns.saturating_add(ttl),
+                _ => 0,
+            },
+            create_time: now_ns,
+            ..permissions
+        };
+        let index = bindings.index;
+        match methods::write(&mut call, &LoginCommand::Login { token, index }).await {
+            Ok(done) if done.ok => {
+                let view = whole();
+                return written(&mut call, AclQuery::Token { accessor, view }).await;
+            }
+            Ok(_) => {
+                let why = "Permission denied: no binding rule gives this JWT an identity or an \
+                           existing role or policy";
+                return Err(forbidden(why).into());
+            }
+            Err(error) if error.text == OUTDATED => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Err(HttpError::internal(OUTDATED))
+}
+
+fn description(meta: &BTreeMap<String, String>) -> Result<String, HttpError> {
+    const CREATED: &str = "token created via login";
+    match curia_query::json(meta) {
+        _ if meta.is_empty() => Ok(CREATED.to_owned()),
+        json if json.len() <= META_BYTES_MAX => {
+            Ok(format!("{CREATED}: {}", String::from_utf8_lossy(&json)))
+        }
+        _ => Err(HttpError::bad(format!(
+            "Meta is over {META_BYTES_MAX} bytes; send less"
+        ))),
+    }
+}
+
+pub(super) async fn logout<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    let context = call.context;
+    call.body_within(LOGIN_BYTES_MAX).await?;
+    let secret = call.secret().into_owned();
+    if secret == curia_acl::ANONYMOUS_SECRET {
+        let why = "Supplied token does not exist: send the token to log out";
+        return Err(HttpError::new(StatusCode::UNAUTHORIZED, why));
+    }
+    let view = whole();
+    let query = AclQuery::TokenSelf { secret, view }.into();
+    let token: Value = ask(&context.gateway, ReadMode::Default, &query).await?;
+    if !token.is_null() && token["AuthMethod"].is_null() {
+        let why = "Permission denied: this token was not created by a login";
+        return Err(forbidden(why).into());
+    }
+    // An unknown token may be a global one that has not been replicated yet.
+    if let Some(wan) = context.wan.get().filter(|_| token["Local"] != true) {
+        use AccessState::*;
+        match wan.access_state(&context.gateway, Kind::Token).await? {
+            Primary | Promoted | Unjoined | Waiting | Restored => {}
+            ClientAttached | ClientCutOff | ClientRestarted => {}
+            PrimaryReplaced | CutOff if token.is_null() => {}
+            PrimaryReplaced => {
+                let why = "The token is unchanged: the primary datacenter is now another cluster; \
+                           run `curia operator replication status`";
+                return Err(HttpError::new(StatusCode::CONFLICT, why));
+            }
+            Starting | Following | CutOff => {
+                wan.state.primary().map_err(HttpError::internal)?;
+                call.body.unread(bytes::Bytes::new());
+                return Err(HttpError::elsewhere(&wan.state.own.primary));
+            }
+        }
+    }
+    let ids = vec![
+        token["AccessorID"]
+            .as_str()
+            .ok_or_else(no_token)?
+            .to_owned(),
+    ];
+    let op = RecordOp::AclTokenDelete(TokenDelete { ids });
+    let index = call.write(&op, "").await?.index;
+    Ok(Reply::written(
+        true,
+        index.0,
+        context.style(call.params.pretty),
+    ))
+}

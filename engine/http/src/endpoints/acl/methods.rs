@@ -1,0 +1,313 @@
+//! `/v1/acl/auth-method…` and `/v1/acl/binding-rule…`: reads, validates, writes and deletes both.
+//!
+//! They belong to their datacenter, so no request is forwarded to the primary.
+
+use bytes::Bytes;
+use curia_fsm::login::{self, LoginCommand};
+use curia_gateway::{AnswerBody, Gateway, Written, json_stream::JsonStream, metrics::Timed};
+use curia_login::{
+    config::{Config, KeySource, check_type},
+    fetch::fetch,
+    rules,
+};
+use curia_query::login::{Bindings, LoginQuery};
+use curia_runtime::worker_thread::WorkerThread;
+use curia_state::records::{AclAuthMethod, AclBindingRule, JsonText, TemplateVariables};
+use curia_syntax::durations::{parse_duration, print_duration};
+use http::{Method, StatusCode};
+use serde::Deserialize;
+use serde_json::Value;
+use wire::{FailureKind, QueryBody};
+
+use super::{expiry::EXPIRES_NS_MIN, ids, not_found, random_uuid};
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome},
+    request::reads::{self, ReadOptions},
+    response::reply::{Meta, Reply},
+};
+
+/// Longest name of an auth method, bytes.
+const NAME_BYTES_MAX: usize = 128;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct MethodBody {
+    name: String,
+    r#type: String,
+    displayname: String,
+    description: String,
+    maxtokenttl: Option<Value>,
+    tokenlocality: String,
+    config: Option<Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RuleBody {
+    id: String,
+    description: String,
+    authmethod: String,
+    selector: String,
+    bindtype: String,
+    bindname: String,
+    bindvars: Variables,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Variables {
+    name: String,
+}
+
+pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>, kind: &str, id: &str) -> Outcome<G> {
+    let (call, method) = (&mut call, id.to_owned());
+    if kind == "binding-rule" && !id.is_empty() {
+        ids::check("binding rule", id)?;
+    }
+    let query = match (kind, call.parts.method.clone()) {
+        ("auth-method", Method::PUT) => return set_method(call, id).await,
+        ("auth-method", Method::DELETE) => return delete_method(call, id).await,
+        ("auth-method", _) => LoginQuery::Method(method),
+        ("auth-methods", _) => LoginQuery::Methods,
+        ("binding-rule", Method::PUT) => return set_rule(call, &id.to_lowercase()).await,
+        ("binding-rule", Method::DELETE) => {
+            let written = write(call, &LoginCommand::DeleteRule(id.to_owned())).await?;
+            return deleted(call, written, "Cannot find binding rule to delete");
+        }
+        ("binding-rule", _) => LoginQuery::Rule(id.to_owned()),
+        _ => LoginQuery::Rules(call.params.get("authmethod").unwrap_or_default().to_owned()),
+    };
+    let options = ReadOptions::parse(&call.params)?;
+    show(call, options, &query).await
+}
+
+async fn read<G: Gateway>(
+    call: &mut Call<'_, G>,
+    options: ReadOptions,
+    query: &LoginQuery,
+) -> Result<(Option<Meta>, JsonStream), HttpError> {
+    call.admit(options.waits())?;
+    let (gateway, body) = (&call.context.gateway, QueryBody::Record(query.encode()));
+    let answer = match reads::read(gateway, call.link, options, body).await {
+        // A leader of an earlier release does not know the query, and has no methods.
+        Err(error) => {
+            if error.status != StatusCode::BAD_REQUEST || gateway.feature_level() >= login::LEVEL {
+                return Err(error);
+            }
+            let is_list = matches!(query, LoginQuery::Methods | LoginQuery::Rules(_));
+            let none: &[u8] = if is_list { b"[]" } else { b"null" };
+            return Ok((None, Bytes::from_static(none).into()));
+        }
+        Ok(answer) => answer,
+    };
+    let meta = Meta::of(&answer);
+    let AnswerBody::Document(text) = answer.body else {
+        return Err(HttpError::internal(
+            "internal error: the result is no document",
+        ));
+    };
+    // After a wait this authorizes the request again.
+    let text = call.acl_filtered(options.waits(), text, None).await?;
+    Ok((Some(meta), text))
+}
+
+async fn show<G: Gateway>(
+    call: &mut Call<'_, G>,
+    options: ReadOptions,
+    query: &LoginQuery,
+) -> Outcome<G> {
+    let (meta, text) = read(call, options, query).await?;
+    let reply = match query {
+        LoginQuery::Methods | LoginQuery::Rules(_) => Reply::json(call.content(text).await?),
+        _ => match (text.whole().await?, query) {
+            (json, _) if json != "null" => Reply::json(call.content(json.into()).await?),
+            (_, LoginQuery::Rule(_)) => Reply::refusal(not_found("binding rule")),
+            _ => Reply::refusal(not_found("auth method")),
+        },
+    };
+    Ok(match meta {
+        Some(meta) => reply.meta(meta),
+        None => reply,
+    })
+}
+
+/// The current result of a query; `None` for a missing object.
+async fn look_up<G: Gateway, T: serde::de::DeserializeOwned>(
+    call: &mut Call<'_, G>,
+    query: LoginQuery,
+) -> Result<Option<T>, HttpError> {
+    let (_, text) = read(call, ReadOptions::default(), &query).await?;
+    serde_json::from_slice(&text.whole().await?)
+        .map_err(|error| HttpError::internal(format!("internal error: {error}")))
+}
+
+/// A method with its rules.
+pub(super) async fn bindings<G: Gateway>(
+    call: &mut Call<'_, G>,
+    name: &str,
+) -> Result<Option<Bindings>, HttpError> {
+    match name.len() <= NAME_BYTES_MAX {
+        true => look_up(call, LoginQuery::Bindings(name.to_owned())).await,
+        false => Ok(None),
+    }
+}
+
+pub(super) async fn write<G: Gateway>(
+    call: &mut Call<'_, G>,
+    command: &LoginCommand,
+) -> Result<Written, HttpError> {
+    call.admit(false)?;
+    let gateway = &call.context.gateway;
+    // A leader of an earlier release could not say this.
+    if gateway.feature_level() < login::LEVEL {
+        return Err(HttpError::internal(format!(
+            "auth methods need feature level {}, which the cluster has not reached: upgrade every server",
+            login::LEVEL
+        )));
+    }
+    let _timer = call.context.meter.begin(Timed::AclApply);
+    let written = gateway.record(command.encode()).await;
+    written.map_err(|failure| match failure.kind {
+        FailureKind::Refused if failure.message == login::NO_METHOD => {
+            HttpError::new(StatusCode::NOT_FOUND, failure.message)
+        }
+        FailureKind::Refused => HttpError::internal(failure.message),
+        _ => failure.into(),
+    })
+}
+
+fn deleted<G: Gateway>(call: &Call<'_, G>, written: Written, missing: &'static str) -> Outcome<G> {
+    let style = call.context.style(call.params.pretty);
+    match written.ok {
+        true => Ok(Reply::written(true, written.index.0, style)),
+        false => Err(HttpError::new(StatusCode::NOT_FOUND, missing)),
+    }
+}
+
+async fn delete_method<G: Gateway>(call: &mut Call<'_, G>, name: &str) -> Outcome<G> {
+    let command = LoginCommand::DeleteMethod(name.to_owned());
+    loop {
+        let written = write(call, &command).await?;
+        if written.ok {
+            return deleted(call, written, login::NO_METHOD);
+        }
+    }
+}
+
+async fn set_method<G: Gateway>(call: &mut Call<'_, G>, named: &str) -> Outcome<G> {
+    let mut body: MethodBody = call.json().await?;
+    if body.name.is_empty() {
+        named.clone_into(&mut body.name);
+    }
+    if !named.is_empty() && body.name != named {
+        return Err(HttpError::bad(
+            "AuthMethod Name in URL and payload do not match",
+        ));
+    }
+    if body.r#type.is_empty()
+        && let Some(held) = bindings(call, &body.name).await?
+    {
+        body.r#type = held.method.method_type;
+    }
+    let invalid = |why| HttpError::internal(format!("Invalid Auth Method: {why}"));
+    let wan = call.context.wan.get();
+    let method =
+        validate(body, wan.is_some_and(|wan| wan.state.is_secondary())).map_err(invalid)?;
+    let config = Config::parse(method.config.as_str()).map_err(invalid)?;
+    if let KeySource::Server(server) = config.keys {
+        let thread = WorkerThread::new("curia-jwks");
+        let fetched = thread.run(move || fetch(&server)).await;
+        (fetched.unwrap_or_else(|error| Err(error.to_string()))).map_err(invalid)?;
+        // The token may have been revoked during the fetch.
+        call.principal = None;
+        call.check_path().await?;
+    }
+    let query = LoginQuery::Method(method.name.clone());
+    write(call, &LoginCommand::SetMethod(method)).await?;
+    show(call, ReadOptions::default(), &query).await
+}
+
+fn validate(body: MethodBody, is_secondary: bool) -> Result<AclAuthMethod, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if !(1..=NAME_BYTES_MAX).contains(&body.name.len()) || !body.name.bytes().all(is_allowed) {
+        return Err(format!(
+            "Name must be 1 to {NAME_BYTES_MAX} letters, digits, '-' and '_'"
+        ));
+    }
+    check_type(&body.r#type)?;
+    match &*body.tokenlocality {
+        "global" if is_secondary => {
+            return Err("TokenLocality 'global' can only be used in the primary datacenter".into());
+        }
+        "" | "local" | "global" => {}
+        _ => return Err("TokenLocality should be one of 'local' or 'global'".into()),
+    }
+    let ttl = match &body.maxtokenttl {
+        None => Some(0),
+        Some(Value::String(text)) if text.is_empty() => Some(0),
+        Some(Value::String(text)) => parse_duration(text),
+        Some(ns) => ns.as_i64(),
+    };
+    let max_token_ttl = ttl
+        .filter(|ns| *ns == 0 || *ns >= EXPIRES_NS_MIN)
+        .ok_or_else(|| {
+            let shortest = print_duration(EXPIRES_NS_MIN);
+            format!("MaxTokenTTL must be a duration of at least {shortest}")
+        })?;
+    let config = body.config.unwrap_or_default().to_string();
+    Ok(AclAuthMethod {
+        name: body.name,
+        method_type: body.r#type,
+        display_name: body.displayname,
+        description: body.description,
+        max_token_ttl,
+        token_locality: body.tokenlocality,
+        config: JsonText::parse(&config).map_err(|error| error.to_string())?,
+        ..AclAuthMethod::default()
+    })
+}
+
+async fn set_rule<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Outcome<G> {
+    let (mut body, create): (RuleBody, _) = (call.json().await?, id.is_empty());
+    if !body.id.is_empty() && !body.id.eq_ignore_ascii_case(id) {
+        return Err(HttpError::bad(
+            "BindingRule ID in URL and payload do not match",
+        ));
+    }
+    if !create && body.authmethod.is_empty() {
+        let held: Option<Value> = look_up(call, LoginQuery::Rule(id.to_owned())).await?;
+        let held =
+            held.ok_or_else(|| HttpError::internal(format!("cannot find binding rule {id}")))?;
+        body.authmethod = held["AuthMethod"].as_str().unwrap_or_default().to_owned();
+    }
+    let invalid = |why| HttpError::internal(format!("Invalid Binding Rule: {why}"));
+    let Some(Bindings { method, .. }) = bindings(call, &body.authmethod).await? else {
+        let name = &body.authmethod;
+        return Err(invalid(format!(
+            "cannot find auth method with name {name:?}"
+        )));
+    };
+    let name = body.bindvars.name;
+    let rule = AclBindingRule {
+        id: if create {
+            random_uuid()?
+        } else {
+            id.to_owned()
+        },
+        description: body.description,
+        auth_method: method.name,
+        selector: body.selector,
+        bind_type: body.bindtype,
+        bind_name: body.bindname,
+        bind_vars: TemplateVariables { name },
+        ..AclBindingRule::default()
+    };
+    check_type(&method.method_type)
+        .and_then(|()| Config::parse(method.config.as_str()))
+        .and_then(|config| rules::check(&rule, &config))
+        .map_err(invalid)?;
+    let query = LoginQuery::Rule(rule.id.clone());
+    write(call, &LoginCommand::SetRule { rule, create }).await?;
+    show(call, ReadOptions::default(), &query).await
+}

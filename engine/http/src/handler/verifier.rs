@@ -1,0 +1,211 @@
+//! Verifies the logins of one executor on worker threads, within limits.
+//!
+//! A login needs no token, so its rate and the number in progress are limited. One thread verifies JWTs and
+//! evaluates rules. Each key server has its own thread, so one that hangs delays no other method.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use curia_gateway::auth::{forbidden, unix_time_ns};
+use curia_login::{
+    config::{Config, KeyServer, KeySource, check_type},
+    fetch::KeyCache,
+    jwt::{self, Refusal},
+    keys::Key,
+    rules,
+};
+use curia_query::login::Bindings;
+use curia_runtime::worker_thread::WorkerThread;
+use curia_state::records::AclToken;
+
+use crate::error::HttpError;
+
+/// Most logins that an executor admits per second, and at once after a pause.
+const LOGINS_PER_SECOND_MAX: u32 = 1000;
+/// Most logins in progress on an executor.
+const LOGINS_AT_ONCE_MAX: usize = 1024;
+/// Most of them that wait for one key server.
+const KEY_WAITERS_MAX: usize = 512;
+/// Most methods whose keys an executor caches; beyond, it empties the cache.
+const CACHED_METHODS_MAX: usize = 256;
+
+/// A login in progress. Queued jobs hold a clone, so a login counts after its client has gone.
+#[derive(Clone, Default)]
+pub(crate) struct Permit(Arc<()>);
+
+struct Fetcher {
+    cache: Arc<KeyCache>,
+    thread: Rc<WorkerThread>,
+    waiters: Permit,
+}
+
+pub(crate) struct Verifier {
+    thread: Rc<WorkerThread>,
+    /// By the name of the method.
+    fetchers: RefCell<BTreeMap<String, Rc<Fetcher>>>,
+    permits: Permit,
+    /// When the admitted logins would have ended at the greatest rate.
+    busy_until: Cell<Instant>,
+}
+
+impl Permit {
+    fn one_of(&self, max: usize) -> Result<Self, HttpError> {
+        match Arc::strong_count(&self.0) <= max {
+            true => Ok(self.clone()),
+            false => Err(too_many(format!("{max} logins are in progress"))),
+        }
+    }
+}
+
+fn too_many(cause: String) -> HttpError {
+    HttpError::busy(format!("rate limit exceeded: {cause}; try again later"))
+}
+
+fn internal(why: impl std::fmt::Display) -> HttpError {
+    HttpError::internal(why.to_string())
+}
+
+impl Verifier {
+    pub(crate) fn new() -> Self {
+        Self {
+            thread: WorkerThread::new("curia-login"),
+            fetchers: RefCell::default(),
+            permits: Permit::default(),
+            busy_until: Cell::new(Instant::now()),
+        }
+    }
+
+    /// Admits a login, or answers 429.
+    pub(crate) fn admit(&self, now: Instant) -> Result<Permit, HttpError> {
+        let second = Duration::from_secs(1);
+        let until = self.busy_until.get().max(now) + second / LOGINS_PER_SECOND_MAX;
+        if until > now + second {
+            return Err(too_many(format!(
+                "over {LOGINS_PER_SECOND_MAX} logins per second"
+            )));
+        }
+        let permit = self.permits.one_of(LOGINS_AT_ONCE_MAX)?;
+        self.busy_until.set(until);
+        Ok(permit)
+    }
+
+    /// A token with the permissions that `jwt` is bound to, and no other field set.
+    pub(crate) async fn permissions(
+        &self,
+        permit: &Permit,
+        bindings: &Arc<Bindings>,
+        jwt: &str,
+        datacenter: &str,
+    ) -> Result<AclToken, HttpError> {
+        let (method, name) = (&bindings.method, &bindings.method.name);
+        let config = check_type(&method.method_type)
+            .and_then(|()| Config::parse(method.config.as_str()))
+            .map_err(|why| internal(format!("auth method {name:?}: {why}")))?;
+        let config = Arc::new(config);
+        let evaluate = async |keys: Arc<[Key]>| {
+            let (permit, bindings, config) = (permit.clone(), bindings.clone(), config.clone());
+            let (jwt, datacenter) = (jwt.to_owned(), datacenter.to_owned());
+            let job = move || {
+                let _permit = permit;
+                let claims = jwt::verify(&jwt, &config, &keys, unix_time_ns() as f64 / 1e9)?;
+                rules::bind(&bindings.rules, &config, &claims, &datacenter)
+                    .map_err(Refusal::Invalid)
+            };
+            self.thread.run(job).await.map_err(internal)
+        };
+        let evaluated = match &config.keys {
+            KeySource::Given(keys) => evaluate(keys[..].into()).await?,
+            KeySource::Server(server) => {
+                let fetcher = self.fetcher(name, server);
+                let cached = match fetcher.cache.fresh(Instant::now()) {
+                    Some(keys) => evaluate(keys).await?,
+                    None => Err(Refusal::Signature),
+                };
+                match cached {
+                    Err(Refusal::Signature) => evaluate(fetcher.refresh(name).await?).await?,
+                    evaluated => evaluated,
+                }
+            }
+        };
+        evaluated.map_err(|why| forbidden(format!("Permission denied: {why}")).into())
+    }
+
+    fn fetcher(&self, method: &str, server: &KeyServer) -> Rc<Fetcher> {
+        let mut fetchers = self.fetchers.borrow_mut();
+        if let Some(known) = fetchers.get(method).filter(|it| it.cache.server == *server) {
+            return Rc::clone(known);
+        }
+        if fetchers.len() >= CACHED_METHODS_MAX {
+            fetchers.clear();
+        }
+        let fetcher = Rc::new(Fetcher {
+            cache: Arc::new(KeyCache::new(server.clone())),
+            thread: WorkerThread::new("curia-jwks"),
+            waiters: Permit::default(),
+        });
+        fetchers.insert(method.to_owned(), Rc::clone(&fetcher));
+        fetcher
+    }
+}
+
+impl Fetcher {
+    async fn refresh(&self, method: &str) -> Result<Arc<[Key]>, HttpError> {
+        let (cache, waiter) = (self.cache.clone(), self.waiters.one_of(KEY_WAITERS_MAX)?);
+        let keys = self.thread.run(move || {
+            let _waiter = waiter;
+            cache.refresh()
+        });
+        // The caller has no token, so only the log names the key server.
+        keys.await.map_err(internal)?.ok_or_else(|| {
+            internal(format!(
+                "cannot fetch the keys of auth method {method:?}; the server's log has the cause"
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logins_are_limited_in_rate_and_number() {
+        let (verifier, mut permits) = (Verifier::new(), Vec::new());
+        let now = Instant::now();
+        let mut admit_all = |now| loop {
+            match verifier.admit(now) {
+                Ok(permit) => permits.push(permit),
+                Err(refusal) => break (permits.len(), refusal.text),
+            }
+        };
+        let (admitted, why) = admit_all(now);
+        assert!(admitted == LOGINS_PER_SECOND_MAX as usize && why.contains("per second"));
+        let later = now + Duration::from_secs(1);
+        let (admitted, why) = admit_all(later);
+        assert!(admitted == LOGINS_AT_ONCE_MAX && why.contains("in progress"));
+        permits.pop();
+        assert!(verifier.admit(later).is_ok());
+    }
+
+    #[test]
+    fn the_key_caches_are_limited_and_follow_their_configuration() {
+        let server = |url: &str| KeyServer {
+            url: url.to_owned(),
+            is_issuer: false,
+            ca_certificates: String::new(),
+        };
+        let verifier = Verifier::new();
+        let first = verifier.fetcher("m", &server("a"));
+        assert!(Rc::ptr_eq(&first, &verifier.fetcher("m", &server("a"))));
+        assert!(!Rc::ptr_eq(&first, &verifier.fetcher("m", &server("b"))));
+        for number in 0..CACHED_METHODS_MAX {
+            verifier.fetcher(&number.to_string(), &server("a"));
+        }
+        assert_eq!(verifier.fetchers.borrow().len(), 1);
+    }
+}

@@ -1,0 +1,181 @@
+//! Parses and validates the `Config` of an auth method of type `jwt`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use curia_syntax::durations::parse_duration;
+use serde_json::{Map, Value};
+
+use crate::keys::{ALGORITHMS, KEYS_MAX, Key};
+
+/// Where a method's public keys come from.
+#[derive(Debug)]
+pub enum KeySource {
+    /// `JWTValidationPubKeys`.
+    Given(Vec<Key>),
+    /// `JWKSURL` or `OIDCDiscoveryURL`.
+    Server(KeyServer),
+}
+
+/// A server that publishes keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyServer {
+    /// URL of the key set, or of the issuer.
+    pub url: String,
+    /// Whether `url` is an issuer, whose discovery document names the key set.
+    pub is_issuer: bool,
+    /// Trusted CA certificates in PEM format; empty for the system's.
+    pub ca_certificates: String,
+}
+
+/// A validated configuration.
+#[derive(Debug)]
+pub struct Config {
+    /// The source of the keys.
+    pub keys: KeySource,
+    pub(crate) algorithms: Vec<String>,
+    pub(crate) audiences: Vec<String>,
+    pub(crate) issuer: String,
+    /// From a claim's name or JSON pointer to its name under `value`.
+    pub(crate) values: BTreeMap<String, String>,
+    /// The same for `list`.
+    pub(crate) lists: BTreeMap<String, String>,
+    pub(crate) expiration_leeway_s: f64,
+    pub(crate) not_before_leeway_s: f64,
+    pub(crate) clock_skew_leeway_s: f64,
+}
+
+/// Refuses every type of auth method but `jwt`.
+pub fn check_type(method_type: &str) -> Result<(), String> {
+    let remedy = match method_type {
+        "jwt" => return Ok(()),
+        "kubernetes" => "use type \"jwt\" with the cluster's OIDCDiscoveryURL or JWKSURL",
+        "oidc" => "use type \"jwt\" with OIDCDiscoveryURL",
+        "aws-iam" => "use type \"jwt\", or create tokens with PUT /v1/acl/token",
+        _ => return Err("Type should be one of: [jwt]".to_owned()),
+    };
+    Err(format!("type {method_type:?} is not supported; {remedy}"))
+}
+
+impl Config {
+    /// Parses a JSON object. As in Consul, names match in any case, and an unknown one is an error.
+    pub fn parse(json: &str) -> Result<Self, String> {
+        let mut fields = Fields(match json {
+            "" => Map::new(),
+            _ => serde_json::from_str(json).map_err(|_| "Config must be a JSON object")?,
+        });
+        let config = Self {
+            keys: key_source(&mut fields)?,
+            algorithms: algorithms(fields.texts("JWTSupportedAlgs")?)?,
+            audiences: fields.texts("BoundAudiences")?,
+            issuer: fields.text("BoundIssuer")?,
+            values: fields.mappings("ClaimMappings")?,
+            lists: fields.mappings("ListClaimMappings")?,
+            expiration_leeway_s: fields.leeway_s("ExpirationLeeway", 150.0)?,
+            not_before_leeway_s: fields.leeway_s("NotBeforeLeeway", 150.0)?,
+            clock_skew_leeway_s: fields.leeway_s("ClockSkewLeeway", 60.0)?,
+        };
+        match fields.0.keys().next() {
+            Some(name) => Err(format!("Config has the unknown or repeated key {name:?}")),
+            None => Ok(config),
+        }
+    }
+}
+
+fn key_source(fields: &mut Fields) -> Result<KeySource, String> {
+    let mut sources = Vec::new();
+    for (url_field, ca_field, is_issuer) in [
+        ("JWKSURL", "JWKSCACert", false),
+        ("OIDCDiscoveryURL", "OIDCDiscoveryCACert", true),
+    ] {
+        let (url, ca_certificates) = (fields.text(url_field)?, fields.text(ca_field)?);
+        if !url.is_empty() {
+            sources.push(KeySource::Server(KeyServer {
+                url,
+                is_issuer,
+                ca_certificates,
+            }));
+        } else if !ca_certificates.is_empty() {
+            return Err(format!("'{ca_field}' needs '{url_field}'"));
+        }
+    }
+    let given = fields.texts("JWTValidationPubKeys")?;
+    if given.len() > KEYS_MAX {
+        return Err(format!("JWTValidationPubKeys has over {KEYS_MAX} keys"));
+    }
+    if !given.is_empty() {
+        let keys: Result<_, _> = given.iter().map(|pem| Key::from_pem(pem)).collect();
+        let keys = keys.map_err(|why| format!("error parsing JWTValidationPubKeys: {why}"))?;
+        sources.push(KeySource::Given(keys));
+    }
+    let only = sources.pop().filter(|_| sources.is_empty());
+    only.ok_or_else(|| {
+        "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set".into()
+    })
+}
+
+fn algorithms(mut given: Vec<String>) -> Result<Vec<String>, String> {
+    if given.is_empty() {
+        return Ok(vec!["RS256".to_owned()]);
+    }
+    // Consul also knows ES512, which `ring` lacks. A list that merely includes it stays usable.
+    if given.iter().any(|name| name != "ES512") {
+        given.retain(|name| name != "ES512");
+    }
+    match given.iter().find(|name| !ALGORITHMS.contains(&&***name)) {
+        None => Ok(given),
+        Some(name) => Err(format!(
+            "JWTSupportedAlgs: {name:?} is not supported; use {}",
+            ALGORITHMS.join(", ")
+        )),
+    }
+}
+
+/// The fields that have not been read yet.
+struct Fields(Map<String, Value>);
+
+impl Fields {
+    fn take(&mut self, name: &str) -> Option<Value> {
+        let key = self.0.keys().find(|key| key.eq_ignore_ascii_case(name));
+        let key = key?.clone();
+        self.0.remove(&key).filter(|value| !value.is_null())
+    }
+
+    fn text(&mut self, name: &str) -> Result<String, String> {
+        let value = self.take(name).unwrap_or_else(|| "".into());
+        serde_json::from_value(value).map_err(|_| format!("{name} must be a string"))
+    }
+
+    fn texts(&mut self, name: &str) -> Result<Vec<String>, String> {
+        match self.take(name) {
+            None => Ok(Vec::new()),
+            Some(Value::String(one)) => Ok(Vec::from_iter((!one.is_empty()).then_some(one))),
+            Some(value) => serde_json::from_value(value)
+                .map_err(|_| format!("{name} must be a list of strings")),
+        }
+    }
+
+    fn mappings(&mut self, name: &str) -> Result<BTreeMap<String, String>, String> {
+        let value = self.take(name).unwrap_or_else(|| Map::new().into());
+        let mappings: BTreeMap<String, String> = serde_json::from_value(value)
+            .map_err(|_| format!("{name} must be an object of strings"))?;
+        let mut targets = BTreeSet::new();
+        match mappings.values().find(|target| !targets.insert(*target)) {
+            Some(target) => Err(format!("{name} maps several claims to {target:?}")),
+            None => Ok(mappings),
+        }
+    }
+
+    /// 0 selects the default, and a negative duration none.
+    fn leeway_s(&mut self, name: &str, default_s: f64) -> Result<f64, String> {
+        let ns = match self.take(name) {
+            None => Some(0.0),
+            Some(Value::String(text)) => parse_duration(&text).map(|ns| ns as f64),
+            Some(value) => value.as_f64(),
+        };
+        let ns = ns.ok_or_else(|| format!("{name} must be a duration such as \"30s\""))?;
+        Ok(match ns == 0.0 {
+            true => default_s,
+            false => ns.max(0.0) / 1e9,
+        })
+    }
+}

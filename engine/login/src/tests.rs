@@ -1,0 +1,212 @@
+//! Tests of configurations, keys, JWTs and binding rules. `golden/openssl.json` has keys and JWTs made by OpenSSL.
+
+use curia_state::records::{AclBindingRule, TemplateVariables};
+use serde_json::{Value, json};
+
+use crate::{
+    config::{Config, KeySource, check_type},
+    jwt::{JWT_BYTES_MAX, Refusal, verify},
+    keys::{ALGORITHMS, KEYS_MAX, Key},
+    rules::{BIND_NAME_BYTES_MAX, bind, check},
+    signer::TestSigner,
+};
+
+const NOW_S: f64 = 1000.0;
+
+fn parse(more: Value) -> Result<Config, String> {
+    let pem = TestSigner::new(1).pem();
+    let mut config = json!({"JWTValidationPubKeys": [pem], "JWTSupportedAlgs": ["EdDSA"]});
+    for (name, value) in more.as_object().unwrap() {
+        config[name] = value.clone();
+    }
+    Config::parse(&config.to_string())
+}
+
+fn refusal(more: Value, jwt: &str) -> String {
+    let config = parse(more).unwrap();
+    let KeySource::Given(keys) = &config.keys else {
+        panic!("the keys are given");
+    };
+    let refusal = verify(jwt, &config, keys, NOW_S).err();
+    refusal.map_or_else(String::new, |why| why.to_string())
+}
+
+#[test]
+fn signatures_by_openssl_verify_with_their_own_key_only() {
+    let made: Vec<Value> = serde_json::from_str(include_str!("../golden/openssl.json")).unwrap();
+    let (config, mut verified) = (parse(json!({"JWTSupportedAlgs": ALGORITHMS})).unwrap(), 0);
+    for holder in &made {
+        let keys = Key::from_set(json!({"keys": [holder["jwk"]]}).to_string().as_bytes()).unwrap();
+        for form in ["pem", "certificate"] {
+            assert_eq!(
+                Key::from_pem(holder[form].as_str().unwrap()).unwrap(),
+                keys[0]
+            );
+        }
+        for signer in &made {
+            for (algorithm, jwt) in signer["jwts"].as_object().unwrap() {
+                let result = verify(jwt.as_str().unwrap(), &config, &keys, NOW_S);
+                assert_eq!(result.is_ok(), signer == holder, "{algorithm}: {result:?}");
+                verified += usize::from(result.is_ok());
+                // The payload with "iat":1001.
+                let changed = jwt.as_str().unwrap().replace("OjEwMDB9.", "OjEwMDF9.");
+                assert_eq!(
+                    verify(&changed, &config, &keys, NOW_S),
+                    Err(Refusal::Signature)
+                );
+            }
+        }
+    }
+    assert_eq!(verified, ALGORITHMS.len() - 1);
+}
+
+#[test]
+fn claims_decide_when_and_for_whom_a_jwt_is_valid() {
+    let (none, bound) = (
+        json!({}),
+        json!({"BoundAudiences": "a", "BoundIssuer": "i"}),
+    );
+    let exact = json!({"clockskewleeway": "-1s"});
+    for (config, claims, why) in [
+        (&none, json!({"exp": 940}), ""),
+        (&none, json!({"exp": 939}), "expired"),
+        (&exact, json!({"exp": 999.5}), "expired"),
+        (&exact, json!({"iat": 850}), ""),
+        (&exact, json!({"iat": 849}), "expired"),
+        (&exact, json!({"exp": 1151}), "not valid yet"),
+        (&none, json!({"nbf": 1061, "exp": 9999}), "not valid yet"),
+        (&none, json!({"iat": 1061, "exp": 9999}), "not valid yet"),
+        (&none, json!({}), "none of iat"),
+        (&none, json!({"iat": 1000, "exp": "never"}), "not a number"),
+        (&none, json!({"iat": 1000, "aud": "a"}), "audience"),
+        (
+            &bound,
+            json!({"iat": 1000, "iss": "i", "aud": ["b", "a"]}),
+            "",
+        ),
+        (
+            &bound,
+            json!({"iat": 1000, "iss": "i", "aud": "b"}),
+            "audience",
+        ),
+        (&bound, json!({"iat": 1000, "iss": "i"}), "audience"),
+        (&bound, json!({"iat": 1000, "aud": "a"}), "issuer"),
+        (&none, json!({"x": "x".repeat(JWT_BYTES_MAX)}), "longer"),
+    ] {
+        let found = refusal(config.clone(), &TestSigner::new(1).sign(&claims));
+        assert!(
+            found.contains(why) && found.is_empty() == why.is_empty(),
+            "{claims}: {found}"
+        );
+    }
+}
+
+#[test]
+fn a_header_cannot_choose_how_it_is_verified() {
+    let both = || json!({"JWTSupportedAlgs": ["EdDSA", "RS256"]});
+    for (header, why) in [
+        (json!({"alg": "none"}), "algorithm"),
+        (json!({"alg": "HS256"}), "algorithm"),
+        (json!({}), "algorithm"),
+        (json!({"alg": "RS256"}), "signature"),
+        (json!({"alg": "EdDSA", "crit": ["b64"]}), "critical"),
+    ] {
+        let jwt = TestSigner::new(1).sign_with(&header, &json!({"iat": 1000}));
+        assert!(refusal(both(), &jwt).contains(why), "{header}");
+        let unsigned = &jwt[..=jwt.rfind('.').unwrap()];
+        assert!(refusal(both(), unsigned).contains(why), "{header}");
+    }
+}
+
+#[test]
+fn an_invalid_configuration_is_refused_by_name() {
+    let many = vec![TestSigner::new(1).pem(); KEYS_MAX + 1];
+    for (more, why) in [
+        (json!({"JWKSURL": "http://127.0.0.1"}), "exactly one"),
+        (json!({"JWTValidationPubKeys": null}), "exactly one"),
+        (json!({"JWTValidationPubKeys": ["x"]}), "PEM"),
+        (json!({"JWTValidationPubKeys": many}), "over 128 keys"),
+        (json!({"JWKSCACert": "x"}), "needs 'JWKSURL'"),
+        (json!({"JWTSupportedAlgs": ["HS256"]}), "HS256"),
+        (json!({"JWTSupportedAlgs": ["ES512"]}), "ES512"),
+        (json!({"BoundAudience": ["a"]}), "BoundAudience"),
+        (json!({"ClaimMappings": {"a": "x", "b": "x"}}), "several"),
+        (json!({"ClockSkewLeeway": "soon"}), "duration"),
+    ] {
+        assert!(parse(more).unwrap_err().contains(why), "{why}");
+    }
+    for name in ["kubernetes", "aws-iam", "oidc"] {
+        assert!(check_type(name).unwrap_err().contains(name));
+    }
+}
+
+fn rule(selector: &str, bind_type: &str, name: &str, variable: &str) -> AclBindingRule {
+    AclBindingRule {
+        selector: selector.into(),
+        bind_type: bind_type.into(),
+        bind_name: name.into(),
+        bind_vars: TemplateVariables {
+            name: variable.into(),
+        },
+        ..AclBindingRule::default()
+    }
+}
+
+#[test]
+fn matching_rules_add_up() {
+    let mappings = json!({
+        "ClaimMappings": {"svc": "s", "/deep/n": "n", "absent": "gone"},
+        "ListClaimMappings": {"groups": "g"},
+    });
+    let config = parse(mappings).unwrap();
+    let rules = [
+        rule("\"s\" in value", "service", "${value.s}", ""),
+        rule("\"gone\" in value", "service", "never", ""),
+        rule(
+            "\"gone\" not in value",
+            "role",
+            "r-${value.gone}${value.n}",
+            "",
+        ),
+        rule("\"true\" in list.g", "node", "n${value.n}", ""),
+        rule("value.n == 7", "policy", "p", ""),
+        rule("", "templated-policy", "builtin/service", "t-${value.s}"),
+    ];
+    rules.iter().for_each(|rule| check(rule, &config).unwrap());
+    let claims = json!({"svc": "Web", "deep": {"n": 7}, "groups": ["a", true]});
+    let token = bind(&rules, &config, &claims, "dc").unwrap();
+    assert_eq!(token.service_identities.len(), 1);
+    let names = [
+        &token.service_identities[0].service_name,
+        &token.roles[0].name,
+        &token.node_identities[0].node_name,
+        &token.policies[0].name,
+        &token.templated_policies[0].template_variables.name,
+    ];
+    assert_eq!(names, ["web", "r-7", "n7", "p", "t-web"]);
+
+    let long = "a".repeat(BIND_NAME_BYTES_MAX + 1);
+    for name in [
+        json!("a\" { }"),
+        json!(""),
+        json!("\u{212a}"),
+        json!([]),
+        json!(long),
+    ] {
+        assert!(
+            bind(&rules[..1], &config, &json!({"svc": name}), "dc").is_err(),
+            "{name}"
+        );
+    }
+    for wrong in [
+        rule("other.x == 1", "service", "a", ""),
+        rule("", "group", "a", ""),
+        rule("", "service", "", ""),
+        rule("", "service", "${value.unmapped}", ""),
+        rule("", "service", "${value.s", ""),
+        rule("", "service", "a", "b"),
+        rule("", "templated-policy", "builtin/service", ""),
+    ] {
+        assert!(check(&wrong, &config).is_err(), "{wrong:?}");
+    }
+}
