@@ -71,7 +71,7 @@ mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,Rest
 stage format cargo fmt --all -- --check
 stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,lint-rustc,quick,campaign} \
   scripts/{package,test-package,track,build-release,record-data} \
-  scripts/{install-seaweedfs,test-ui} scripts/packaging/{postinst,prerm,postrm}
+  scripts/{install-seaweedfs,test-ui,test-move} scripts/packaging/{postinst,prerm,postrm}
 stage install-seaweedfs scripts/install-seaweedfs
 background install-ui scripts/test-ui --install
 # A target folder of its own, or its build would block the other stages' calls of cargo.

@@ -379,8 +379,8 @@ fn every_mistake_is_told_what_is_wrong_and_what_to_do() {
             "-retry-join: \"a b\" is not an address: give HOST or HOST:PORT, several separated by commas",
         ),
         (
-            &["-retry-join=provider=aws tag_key=x"],
-            "-retry-join: \"provider=aws tag_key=x\": cloud auto-join is not supported: give HOST or HOST:PORT",
+            &["-retry-join=exec=/nonexistent key=secret"],
+            "-retry-join: exec=/nonexistent: there is no executable \"/nonexistent\": give the path of a program that prints addresses",
         ),
     ];
     for (args, text) in cases {
@@ -615,7 +615,7 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
     let dir = TempDir::new().unwrap();
     let text = r#"{
         "ui_config": {"enabled": true, "content_path": "/consul/"},
-        "telemetry": {"statsd_address": "127.0.0.1:8125"},
+        "telemetry": {"statsite_address": "127.0.0.1:8125"},
         "acl": {"enabled": false, "policy_ttl": "1s"},
         "verify_incoming": false,
         "connect": {"enabled": true}
@@ -626,7 +626,7 @@ fn consuls_keys_without_meaning_here_are_accepted_with_one_warning_each() {
     let expected: Vec<String> = [
         "acl.policy_ttl",
         "connect",
-        "telemetry.statsd_address",
+        "telemetry.statsite_address",
         "ui_config.content_path",
     ]
     .iter()
@@ -938,6 +938,7 @@ fn membership_and_autopilot_keys_are_read() {
     .unwrap();
     assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     let expected = MembershipOptions {
+        client_failure_timeout: None,
         is_client: false,
         read_replica: true,
         leave_on_terminate: true,

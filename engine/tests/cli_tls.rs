@@ -231,7 +231,7 @@ fn protection_that_would_have_no_effect_is_refused_by_name() {
         ),
         (
             json!({"auto_encrypt": {"allow_tls": true}}),
-            "auto_encrypt: curia does not distribute",
+            "auto_encrypt.allow_tls: a server needs a certificate of its own",
         ),
         (
             json!({"auto_config": {"enabled": true}}),

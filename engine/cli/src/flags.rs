@@ -48,6 +48,7 @@ pub(crate) enum Command {
     Agent(Box<AgentFlags>),
     Validate(ValidateFlags),
     Reload(ReloadFlags),
+    ImportAgent(crate::commands::import_agent::ImportAgent),
     /// Reads and writes keys in the key/value store.
     #[command(subcommand)]
     Kv(crate::commands::kv::KvCommand),

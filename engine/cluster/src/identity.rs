@@ -338,9 +338,17 @@ fn refuse_foreign(path: &Path) -> Result<(), IdentityError> {
     };
     for entry in fs::read_dir(path).map_err(io)? {
         let name = entry.map_err(io)?.file_name();
-        let ours = [LOCK_FILE, NODE_ID_FILE, "lost+found"]
-            .iter()
-            .any(|ours| name == *ours);
+        // The last three are what `curia import-agent` writes. A directory of Consul's own also has `serf`.
+        let ours = [
+            LOCK_FILE,
+            NODE_ID_FILE,
+            "lost+found",
+            "services",
+            "checks",
+            "acl-tokens.json",
+        ]
+        .iter()
+        .any(|ours| name == *ours);
         if !ours && !name.to_string_lossy().ends_with(".tmp") {
             return Err(IdentityError::Foreign(path.to_owned()));
         }

@@ -42,6 +42,7 @@ impl AgentConfig {
             dev,
             bootstrap,
             retry_join,
+            join_programs,
             retry_interval,
             node_name,
             node_id,
@@ -77,12 +78,17 @@ impl AgentConfig {
             pid_file,
             log_level,
             log_json,
+            syslog,
+            watched_paths,
             log_file,
             warnings: _,
         } = new;
         changes.restart("-dev", self.dev != dev);
         changes.restart("bootstrap, bootstrap_expect", self.bootstrap != bootstrap);
-        changes.restart("retry_join", self.retry_join != retry_join);
+        changes.restart(
+            "retry_join",
+            self.retry_join != retry_join || self.join_programs != join_programs,
+        );
         changes.restart("retry_interval", self.retry_interval != retry_interval);
         changes.restart("node_name", self.node_name != node_name);
         changes.restart("node_id", self.node_id != node_id);
@@ -126,6 +132,12 @@ impl AgentConfig {
         );
         changes.restart("autopilot", self.autopilot != autopilot);
         changes.restart("pid_file", self.pid_file != pid_file);
+        changes.restart("enable_syslog, syslog_*", self.syslog != syslog);
+        changes.applied(
+            "auto_reload_config",
+            self.watched_paths.is_empty() != watched_paths.is_empty(),
+        );
+        self.watched_paths = watched_paths;
         changes.restart("log_json", self.log_json != log_json);
         changes.restart("log_file, log_rotate_*", self.log_file != log_file);
 
@@ -137,7 +149,7 @@ impl AgentConfig {
         let mut membership = raft.membership.clone();
         membership.wan.clone_from(wan);
         changes.restart(
-            "read_replica, leave_on_terminate, skip_leave_on_interrupt, rejoin_after_leave, reconnect_timeout",
+            "read_replica, leave_on_terminate, skip_leave_on_interrupt, rejoin_after_leave, reconnect_timeout, client_failure_timeout",
             self.raft.membership != membership,
         );
         let compaction = RaftOptions {
@@ -209,7 +221,7 @@ impl AgentConfig {
         self.acl.security.settings.reload(&acl.security.settings);
         changes.applied("certificates or keys", self.acl.security != before);
         changes.restart(
-            "ports.https, verify_*, encrypt_verify_*, or whether tls and encrypt are set",
+            "ports.https, verify_*, encrypt_verify_*, auto_encrypt, or whether tls and encrypt are set",
             self.acl.security != acl.security,
         );
         acl.security = self.acl.security.clone();

@@ -12,6 +12,7 @@ pub mod definitions;
 pub mod dns;
 pub mod http_limits;
 pub mod http_rules;
+pub mod join_program;
 pub mod options;
 pub mod security;
 pub mod wan;
@@ -136,6 +137,8 @@ pub struct AgentConfig {
     /// `-retry-join`: `host:port` of servers to find the cluster by, in the order given, each once.
     /// The host may be a name and is not resolved here.
     pub retry_join: Vec<String>,
+    /// The entries of `-retry-join` that name a program.
+    pub join_programs: Vec<join_program::JoinProgram>,
     /// `retry_interval`: between two complaints of one of them that cannot be resolved or does not
     /// answer. They are tried more often than that.
     pub retry_interval: Duration,
@@ -215,6 +218,10 @@ pub struct AgentConfig {
     pub log_level: log::LevelFilter,
     /// `log_json`: a line of the log is an object, as Consul's.
     pub log_json: bool,
+    /// `enable_syslog`.
+    pub syslog: Option<options::SyslogOptions>,
+    /// With `auto_reload_config`: the files and directories of the configuration and of TLS.
+    pub watched_paths: Vec<PathBuf>,
     /// `log_file`.
     pub log_file: Option<LogFileOptions>,
     /// What was accepted and deserves a word: to be logged as warnings once logging works.

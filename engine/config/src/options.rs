@@ -75,6 +75,8 @@ pub struct MembershipOptions {
     pub rejoin_after_leave: bool,
     /// `reconnect_timeout`: as the leader, it removes a server that has been silent for this long.
     pub reconnect_timeout: Duration,
+    /// `client_failure_timeout`: as the leader, it marks a client agent as failed after this silence; `None` for the default.
+    pub client_failure_timeout: Option<Duration>,
     /// How it finds the servers of other datacenters.
     pub wan: WanOptions,
 }
@@ -88,6 +90,7 @@ impl Default for MembershipOptions {
             leave_on_interrupt: false,
             rejoin_after_leave: false,
             reconnect_timeout: Duration::from_secs(72 * 3600),
+            client_failure_timeout: None,
             wan: WanOptions::default(),
         }
     }
@@ -177,6 +180,26 @@ pub struct TelemetryOptions {
     pub filter_default: bool,
     /// `prefix_filter`: prefixes and whether metrics with them are shown; the longest one decides.
     pub prefix_filter: Vec<(String, bool)>,
+    /// `statsd_address`, `dogstatsd_addr`.
+    pub sinks: Vec<StatsdSink>,
+}
+
+/// A daemon that gets the metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatsdSink {
+    /// `HOST:PORT` or `unix://PATH`.
+    pub address: String,
+    /// For DogStatsD: `dogstatsd_tags`.
+    pub tags: Option<Vec<String>>,
+}
+
+/// Where log lines are sent with `enable_syslog`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SyslogOptions {
+    /// `syslog_facility`, by its number.
+    pub facility: u8,
+    /// `syslog_socket`.
+    pub socket: PathBuf,
 }
 
 impl Default for TelemetryOptions {
@@ -187,6 +210,7 @@ impl Default for TelemetryOptions {
             metrics_prefix: "consul".into(),
             filter_default: true,
             prefix_filter: Vec::new(),
+            sinks: Vec::new(),
         }
     }
 }

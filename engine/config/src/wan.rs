@@ -14,6 +14,8 @@ pub struct WanOptions {
     pub port: Option<u16>,
     /// `retry_join_wan`: `host:port` of servers, each once.
     pub retry_join: Vec<String>,
+    /// The entries of `retry_join_wan` that name a program.
+    pub join_programs: Vec<crate::join_program::JoinProgram>,
     /// `retry_interval_wan`: between two warnings about one of them.
     pub retry_interval: Duration,
     /// `reconnect_timeout_wan`: a server that has been silent for this long is forgotten.
@@ -26,6 +28,7 @@ impl Default for WanOptions {
             enabled: true,
             port: None,
             retry_join: Vec::new(),
+            join_programs: Vec::new(),
             retry_interval: Duration::from_secs(30),
             reconnect_timeout: Duration::from_secs(72 * 3600),
         }

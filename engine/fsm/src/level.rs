@@ -54,6 +54,12 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
     if crate::login::LoginCommand::decode(&record).is_some() {
         return Some((crate::login::LEVEL, "An auth method"));
     }
+    if crate::cluster_facts::ClusterFact::decode(&record).is_some() {
+        return Some((
+            crate::cluster_facts::LEVEL,
+            "A restore with -grace, or auto_encrypt,",
+        ));
+    }
     if piecewise::Step::decode(&record).is_some() {
         return Some((piecewise::LEVEL, "A restore into a staged state"));
     }

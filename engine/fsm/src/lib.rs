@@ -19,6 +19,7 @@ pub mod access;
 pub mod acl;
 pub mod autopilot;
 pub mod catalog;
+pub mod cluster_facts;
 pub mod config;
 mod digests;
 mod kv;
@@ -403,6 +404,9 @@ fn apply(
             }
             if let Some(command) = login::LoginCommand::decode(&record) {
                 return Ok(login::apply(txn, index, command));
+            }
+            if let Some(fact) = cluster_facts::ClusterFact::decode(&record) {
+                return Ok(fact.apply(txn, index));
             }
             let outcome = level::apply(txn, &record).map_err(unknown)?;
             access::note_tokens(txn, index);

@@ -200,11 +200,14 @@ pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireE
 }
 
 /// Like [`check_sent`], for a command that another server has checked and forwarded. Also accepts ignorable
-/// commands, restore steps, steps of the session outbox and the confirmation of replication.
+/// commands, restore steps, steps of the session outbox, facts of the cluster and the confirmation of replication.
 pub fn check(bytes: &[u8]) -> Result<(), WireError> {
     let command = Command::decode(bytes)?;
     if let Command::Record(record) = &command
-        && let Some(Replication::Follow { .. }) = Replication::decode(record)
+        && (matches!(
+            Replication::decode(record),
+            Some(Replication::Follow { .. })
+        ) || crate::cluster_facts::ClusterFact::decode(record).is_some())
     {
         return Ok(());
     }

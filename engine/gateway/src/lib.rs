@@ -320,6 +320,11 @@ pub trait Gateway: Clone + 'static {
         false
     }
 
+    /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
+    fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>> {
+        async { None }
+    }
+
     /// What this executor's times and counts are written to.
     fn meter(&self) -> Meter {
         Meter::default()

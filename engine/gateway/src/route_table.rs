@@ -73,6 +73,7 @@ pub static ROUTES: &[Served] = &[
     at("/v1/agent/check/update/{id}", PUT),
     at("/v1/agent/check/warn/{id}", PUT),
     at("/v1/agent/checks", GET),
+    at("/v1/agent/connect/ca/roots", GET),
     at("/v1/agent/force-leave/{node}", PUT),
     at("/v1/agent/health/service/id/{id}", GET),
     at("/v1/agent/health/service/name/{name}", GET),

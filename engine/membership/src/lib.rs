@@ -28,7 +28,9 @@ pub mod wan;
 
 pub use change::{Change, Step, describe_changes};
 pub use directory::{Admission, Directory, PeerSets};
-pub use messages::{Details, Disk, Greeting, LinkDetails, Profile, Report};
+pub use messages::{
+    AgentToken, CertificateRequest, Details, Disk, Greeting, LinkDetails, Profile, Report,
+};
 pub use roster::{Progress, Roster, Settings};
 pub use view::{Server, View};
 

@@ -105,6 +105,48 @@ pub struct Details {
     /// The connection is a link for HTTP requests. In an answer: the link is accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<LinkDetails>,
+    /// The connection asks for a client agent's certificate, and ends with the answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_request: Option<CertificateRequest>,
+    /// In that answer: the certificate and its CA's, in PEM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificates: Option<[String; 2]>,
+}
+
+/// A client agent's request for its certificate (`auto_encrypt`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CertificateRequest {
+    /// Its node name.
+    pub node: String,
+    /// Its agent token.
+    pub token: AgentToken,
+    /// The signing request, in PEM.
+    pub request: String,
+}
+
+/// A token that is not printed.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct AgentToken(String);
+
+impl AgentToken {
+    /// The secret.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<String> for AgentToken {
+    fn from(secret: String) -> Self {
+        Self(secret)
+    }
+}
+
+impl std::fmt::Debug for AgentToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("AgentToken(hidden)")
+    }
 }
 
 /// What one end of a link claims to be.

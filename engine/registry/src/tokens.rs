@@ -265,7 +265,8 @@ impl View {
     }
 }
 
-fn encode(set: &Set) -> Vec<u8> {
+/// The contents of the file that holds these tokens.
+pub fn encode(set: &BTreeMap<TokenKind, Secret>) -> Vec<u8> {
     let tokens: BTreeMap<&str, &str> = set
         .iter()
         .map(|(kind, secret)| (kind.name(), secret.expose()))

@@ -3,6 +3,7 @@
 //! The first executor owns the ports, finds the cluster, runs the agent and distributes the connections. An executor
 //! with a log runs the shards on that log, and the others only serve connections.
 
+mod auto_reload;
 mod client;
 pub mod dns;
 mod http_connections;
@@ -41,7 +42,10 @@ use curia_gateway::{ServerInfo, metrics::Counted};
 use curia_http::HttpService;
 use curia_io::{Interest, Readiness};
 use curia_link::wan::Wan;
-use curia_membership::Profile;
+use curia_membership::{
+    Profile,
+    clients::{FAILED_AFTER, Timeouts},
+};
 use curia_registry::{configured::Configured, events::UserEvent};
 use curia_runtime::{
     accept::{Acceptor, accept, accept_clients},
@@ -49,7 +53,8 @@ use curia_runtime::{
     latch::Latch,
     notify::Signal,
     reactor,
-    security::Security,
+    security::{Security, auto_encrypt::AutoEncrypt},
+    worker_thread::WorkerThread,
 };
 use curia_shard::{CompactionBounds, Event};
 use curia_state::records::ConfigEntry;
@@ -59,7 +64,7 @@ use socket2::Socket;
 use wire::{FrameKind, Hello, Member, PeerSet, ShardId, limits};
 
 use crate::{
-    leader::{acl, config_entries},
+    leader::{acl, client_ca::ClientCa, config_entries},
     link_routes::InternalRoutes,
     reload::Reload,
     signals::Signals,
@@ -131,6 +136,9 @@ pub struct Executor {
     has_cluster: Latch,
     /// The config entries that the configuration in force names.
     entries: Rc<RefCell<Vec<ConfigEntry>>>,
+    /// What `auto_reload_config` watches; `reconfigured` rings when it is set.
+    watched_paths: RefCell<Vec<std::path::PathBuf>>,
+    reconfigured: Signal,
     stopping: Latch,
     /// Only on a client agent.
     connector: OnceCell<Connector>,
@@ -201,6 +209,8 @@ impl Executor {
             link_routes,
             clients: Clients::new(config.http.client_connections_max),
             entries: Rc::new(RefCell::new(config.config_entries.clone())),
+            watched_paths: RefCell::new(config.watched_paths.clone()),
+            reconfigured: Signal::default(),
             config,
             reload,
             generation: Cell::new(0),
@@ -279,6 +289,8 @@ impl Executor {
             .detach();
         let _reloading = glommio::spawn_local(Rc::clone(&self).reload_on(signals.reload));
         let _balancing = glommio::spawn_local(Rc::clone(&self).balance_http());
+        let _watching = glommio::spawn_local(Rc::clone(&self).reload_on_change());
+        let _sending = glommio::spawn_local(self.service.clone().send_metrics());
         let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
         let result = match self.router.upstream() {
             Some(upstream) => self.serve_as_client(upstream).await,
@@ -435,6 +447,7 @@ impl Executor {
             }
             self.keep_entries();
             self.keep_clients();
+            self.issue_certificates();
             self.federate();
             glommio::spawn_local(self.router.clone().send_session_outbox()).detach();
             log::info!(
@@ -473,15 +486,34 @@ impl Executor {
 
     /// Tracks the liveness of client agents, and has agents sync after a restore.
     fn keep_clients(&self) {
-        let (router, timeout) = (
-            self.router.clone(),
-            self.config.raft.membership.reconnect_timeout,
-        );
-        glommio::spawn_local(async move { router.client_agents().run(timeout).await }).detach();
+        let (router, options) = (self.router.clone(), &self.config.raft.membership);
+        let timeouts = Timeouts {
+            failed_after: options.client_failure_timeout.unwrap_or(FAILED_AFTER),
+            reaped_after: options.reconnect_timeout,
+        };
+        glommio::spawn_local(async move { router.client_agents().run(timeouts).await }).detach();
         let agent = Rc::clone(self.calls.agent().expect("the agent starts first"));
         let (router, sync_own) = (self.router.clone(), move || agent.resync_now());
         glommio::spawn_local(async move { router.client_agents().follow_restores(sync_own).await })
             .detach();
+    }
+
+    /// Answers client agents that ask for a certificate, with `auto_encrypt.allow_tls`.
+    fn issue_certificates(&self) {
+        let settings = &self.config.security().settings;
+        let AutoEncrypt::Issues(lifetime) = settings.auto_encrypt else {
+            return;
+        };
+        let issuer = Rc::new(ClientCa {
+            router: self.router.clone(),
+            acl_resolver: self.service.acl_resolver(),
+            domain: settings.domain.clone(),
+            lifetime,
+            authority: OnceCell::new(),
+            worker: WorkerThread::new("curia-ca"),
+        });
+        self.port.set_issuer(issuer.clone());
+        glommio::spawn_local(issuer.load(Rc::clone(&self.event_loop))).detach();
     }
 
     /// Takes part in the WAN pool, and replicates from the primary datacenter while this server leads.
@@ -576,6 +608,8 @@ impl Executor {
         self.configure_http(&in_force.config);
         self.configure_dns(&in_force.config);
         (self.greeter.security).configure(&in_force.config.security().settings);
+        (self.watched_paths).replace(in_force.config.watched_paths.clone());
+        self.reconfigured.ring();
         self.clients.set_max(http.client_connections_max);
         *self.entries.borrow_mut() = in_force.config.config_entries.clone();
         if let Some(agent) = self.calls.agent().cloned() {

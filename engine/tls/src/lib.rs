@@ -19,10 +19,12 @@
 //! | `connector` | starts the sessions of a client |
 //! | `policy` | starts an agent's sessions, and decides who may connect |
 //! | `own` | verifies an agent's own certificates |
+//! | [`auto_encrypt`] | issues the certificates of client agents |
 //! | [`expiry`] | when an agent's certificates expire |
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+pub mod auto_encrypt;
 mod chain;
 pub mod cluster_key;
 mod connector;

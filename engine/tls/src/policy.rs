@@ -5,6 +5,9 @@
 //! | native client | certificate | | |
 //! | client agent | certificate | | key |
 //! | server | certificate | a certificate has the datacenter's server name | key |
+//! | request for a certificate (`auto_encrypt`) | TLS | | key |
+//!
+//! A certificate of `auto_encrypt` supports only the claims of a client agent.
 
 use std::sync::Arc;
 
@@ -13,12 +16,16 @@ use rustls::{
 };
 
 use crate::{
+    auto_encrypt::{self, AutoEncrypt},
     connector::Connector,
     pem::Certificate,
     session::Session,
     settings::{Endpoint, Settings},
     verify::{ClientVerifier, Name, has_name, server_name},
 };
+
+const ONLY_CLIENT_AGENTS: &str = "a certificate of auto_encrypt is valid for a client agent only; create one with \
+    `curia tls cert create`";
 
 /// A kind of port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +45,8 @@ pub enum Claim<'a> {
     ClientAgent,
     /// A server of this datacenter.
     Server(&'a str),
+    /// A client agent that asks for its certificate, and for nothing else.
+    CertificateRequest,
 }
 
 /// What the remote side of a connection has proved.
@@ -47,6 +56,8 @@ pub struct Credentials {
     pub certificate: Option<Certificate>,
     /// Whether it knows a cluster key.
     pub has_key: bool,
+    /// Whether the connection has TLS.
+    pub is_encrypted: bool,
 }
 
 /// [`Settings`], prepared for use.
@@ -66,14 +77,16 @@ impl Policy {
             true => Connector::of(&settings.rpc, name),
             false => Connector::of(&settings.rpc, Name::Unchecked),
         };
+        let issues = matches!(settings.auto_encrypt, AutoEncrypt::Issues(_));
         let any_server = Name::ServerIn(settings.domain.clone());
-        let https = server_config(&settings.https, false).map(|mut config| {
+        let https = server_config(&settings.https, false, false).map(|mut config| {
             config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
             config
         });
         Self {
             https: https.map(Arc::new),
-            rpc: server_config(&settings.rpc, settings.verify_server_hostname).map(Arc::new),
+            rpc: server_config(&settings.rpc, settings.verify_server_hostname, issues)
+                .map(Arc::new),
             connectors: (settings.verify_outgoing)
                 .then(|| (connector(Name::Requested), connector(any_server))),
             settings,
@@ -91,9 +104,12 @@ impl Policy {
             Port::Https => &self.https,
             Port::Rpc => &self.rpc,
         };
-        let config = config.clone().ok_or(
-            "TLS was requested, but this agent has no certificate; set cert_file and key_file",
-        )?;
+        let config = config.clone().ok_or(match self.settings.auto_encrypt {
+            AutoEncrypt::Requests { .. } => {
+                "this agent has not got its certificate from a server yet (auto_encrypt)"
+            }
+            _ => "TLS was requested, but this agent has no certificate; set cert_file and key_file",
+        })?;
         let connection = ServerConnection::new(config).map_err(|error| error.to_string())?;
         Ok(Session::new(connection.into()))
     }
@@ -114,7 +130,29 @@ impl Policy {
 
     /// Decides whether the credentials of an incoming connection support its claim. The error is for both sides.
     pub fn authorize(&self, claim: Claim<'_>, credentials: &Credentials) -> Result<(), String> {
-        if self.settings.rpc.verify_incoming && credentials.certificate.is_none() {
+        let is_issued = credentials
+            .certificate
+            .as_ref()
+            .is_some_and(auto_encrypt::is_issued);
+        if is_issued && !matches!(claim, Claim::ClientAgent | Claim::CertificateRequest) {
+            return Err(ONLY_CLIENT_AGENTS.into());
+        }
+        let lacks_certificate =
+            self.settings.rpc.verify_incoming && credentials.certificate.is_none();
+        if claim == Claim::CertificateRequest {
+            if !matches!(self.settings.auto_encrypt, AutoEncrypt::Issues(_)) {
+                return Err(
+                    "this server issues no certificates; set auto_encrypt.allow_tls on all servers"
+                        .into(),
+                );
+            }
+            if !credentials.is_encrypted {
+                return Err("a certificate is requested only with TLS; set ca_file".into());
+            }
+        } else if lacks_certificate && credentials.is_encrypted {
+            return Err("the server requires a client certificate (verify_incoming), and the client presented no \
+                        certificate; set cert_file and key_file, or on a client agent auto_encrypt.tls".into());
+        } else if lacks_certificate {
             return Err(
                 "plain text on a port that requires TLS (verify_incoming); connect with \
                         TLS and a certificate (on an agent, set verify_outgoing)"
@@ -147,12 +185,15 @@ impl Policy {
         credentials.has_key || credentials.certificate.as_ref().is_some_and(is_named)
     }
 
-    /// With `verify_server_hostname`, checks that a certificate is that of a server of `datacenter`.
+    /// Refuses a certificate of `auto_encrypt`. With `verify_server_hostname`, checks that a certificate is that of a server of `datacenter`.
     pub fn check_server_name(
         &self,
         certificate: &Certificate,
         datacenter: &str,
     ) -> Result<(), String> {
+        if auto_encrypt::is_issued(certificate) {
+            return Err(ONLY_CLIENT_AGENTS.into());
+        }
         let name = server_name(datacenter, &self.settings.domain);
         // A dot would let the claimant choose among the labels of its certificate's names.
         let is_named = || !datacenter.contains('.') && has_name(certificate, &name);
@@ -166,14 +207,16 @@ impl Policy {
     }
 }
 
-/// `asks`: a client certificate is requested even if none is required.
-fn server_config(endpoint: &Endpoint, asks: bool) -> Option<ServerConfig> {
+/// `asks`: a client certificate is requested even if none is required. `issues`: the handshake completes without
+/// one, so that it can be requested; [`Policy::authorize`] then refuses all else.
+fn server_config(endpoint: &Endpoint, asks: bool, issues: bool) -> Option<ServerConfig> {
     let certified = Arc::clone(&endpoint.identity.as_ref()?.certified);
     let builder = ServerConfig::builder_with_provider(endpoint.provider())
         .with_protocol_versions(endpoint.versions())
         .expect("the cipher suites of TLS 1.3 are always enabled");
-    let builder = if endpoint.verify_incoming || asks {
-        let verifier = ClientVerifier::new(&endpoint.authorities, endpoint.verify_incoming);
+    let builder = if endpoint.verify_incoming || asks || issues {
+        let verifier =
+            ClientVerifier::new(&endpoint.authorities, endpoint.verify_incoming && !issues);
         builder.with_client_cert_verifier(verifier)
     } else {
         builder.with_no_client_auth()

@@ -12,6 +12,7 @@ use rustls::{
 };
 
 use crate::{
+    auto_encrypt::AutoEncrypt,
     cluster_key::ClusterKey,
     pem::{Certificate, Identity},
 };
@@ -116,6 +117,8 @@ pub struct Settings {
     pub domain: String,
     /// The cluster key, if there is one.
     pub key: Option<KeySettings>,
+    /// `auto_encrypt`.
+    pub auto_encrypt: AutoEncrypt,
 }
 
 impl Default for Settings {
@@ -127,6 +130,7 @@ impl Default for Settings {
             verify_server_hostname: false,
             domain: "consul".into(),
             key: None,
+            auto_encrypt: AutoEncrypt::Off,
         }
     }
 }

@@ -191,8 +191,13 @@ impl Client {
     }
 
     /// PUTs what is too long for memory. A server that does not want it says so before it was sent.
-    pub(crate) fn upload(&self, path: &str, body: &mut dyn Read) -> Result<Reply, CliError> {
-        let request = self.signed(self.agent.put(self.url(path, &[])));
+    pub(crate) fn upload(
+        &self,
+        path: &str,
+        query: &[String],
+        body: &mut dyn Read,
+    ) -> Result<Reply, CliError> {
+        let request = self.signed(self.agent.put(self.url(path, query)));
         let request = request.header("Expect", "100-continue").config();
         let request = request.timeout_recv_response(Some(self.patience)).build();
         self.read(request.send(SendBody::from_reader(body)), self.patience)

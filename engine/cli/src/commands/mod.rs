@@ -8,6 +8,7 @@ pub(crate) mod config_entries;
 mod document_file;
 pub(crate) mod event;
 pub(crate) mod generate;
+pub(crate) mod import_agent;
 pub(crate) mod kv;
 pub(crate) mod lock;
 pub(crate) mod log_tools;

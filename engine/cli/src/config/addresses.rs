@@ -308,7 +308,9 @@ pub(super) fn addresses_to_join<'a>(
     default_port: u16,
 ) -> Result<Vec<String>, ConfigError> {
     let mut addresses: Vec<String> = Vec::new();
-    for Sourced { value, origin } in given {
+    for Sourced { value, origin } in
+        (given.into_iter()).filter(|it| !super::join_programs::is_program(&it.value))
+    {
         // A template may give several addresses, with spaces between.
         let listed = match value.contains("{{") {
             true => {
@@ -321,11 +323,6 @@ pub(super) fn addresses_to_join<'a>(
         for address in listed.split(',').map(str::trim) {
             let address = match with_port(address, default_port) {
                 Some(address) => address,
-                None if address.contains("provider=") => {
-                    return err(format!(
-                        "{origin}: {address:?}: cloud auto-join is not supported: give HOST or HOST:PORT"
-                    ));
-                }
                 None => {
                     return err(format!(
                         "{origin}: {address:?} is not an address: give HOST or HOST:PORT, several \

@@ -156,15 +156,24 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         port => port.max(1),
     };
     let joined = out.or(retry_join(layer, join_port), Vec::new());
-    let can_join = !joined.is_empty() && server_port != 0;
+    let join_programs =
+        super::join_programs::join_programs(layer, "retry_join", join_port, true, out);
+    let can_join = !(joined.is_empty() && join_programs.is_empty()) && server_port != 0;
     let mut membership = membership(layer, &mut bootstrap, can_join, &mut out.warnings);
     membership.wan = wan(layer, server_port, &mut out.warnings);
+    if membership.wan.enabled {
+        membership.wan.join_programs =
+            super::join_programs::join_programs(layer, "retry_join_wan", server_port, false, out);
+    }
+    membership.client_failure_timeout =
+        out.or(super::membership::client_failure_timeout(layer), None);
     let gossip_port = out.or(gossip_port(layer), None);
     let node_name = node_name(layer, &mut out.warnings);
     AgentConfig {
         dev,
         bootstrap,
         retry_join: without_gossip(joined, gossip_port, server_port, &mut out.warnings),
+        join_programs,
         retry_interval: out.or(
             duration(
                 layer.number("retry_interval"),
@@ -220,9 +229,29 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         pid_file: layer.said("pid_file").map(|path| PathBuf::from(path.value)),
         log_level: out.or(log_level(layer), log::LevelFilter::Info),
         log_json: layer.is_on("log_json"),
+        syslog: super::sinks::syslog(layer, &mut out.warnings),
+        watched_paths: watched_paths(layer),
         log_file: log_file(layer, out),
         warnings: Vec::new(),
     }
+}
+
+/// What `auto_reload_config` watches; nothing without it.
+fn watched_paths(layer: &Layer) -> Vec<PathBuf> {
+    let is_of_tls = |key: &&str| {
+        ["ca_file", "ca_path", "cert_file", "key_file"]
+            .iter()
+            .any(|it| key.ends_with(it))
+    };
+    let keys = super::keys::KEYS
+        .iter()
+        .map(|(key, _)| *key)
+        .filter(is_of_tls);
+    let tls = keys
+        .filter_map(|key| layer.said(key))
+        .map(|it| it.value.into());
+    let all = layer.paths.iter().cloned().chain(tls);
+    all.filter(|_| layer.is_on("auto_reload_config")).collect()
 }
 
 /// `advertise_addr_wan`, if it was given.

@@ -146,6 +146,12 @@ const FLAG_HELP: &[(&str, &str, &str)] = &[
     ),
     ("alt-domain", "DOMAIN", "A second domain for DNS queries"),
     (
+        "auto-reload-config",
+        "BOOL",
+        "Reloads when a configuration or TLS file changes",
+    ),
+    ("syslog", "BOOL", "Sends the log to syslog, too"),
+    (
         "dns-port",
         "PORT",
         "Port for DNS queries; -1 disables it [default: 8600]",

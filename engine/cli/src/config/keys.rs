@@ -34,7 +34,7 @@ pub(super) enum Kind {
     Old(&'static str),
     /// Consul's, without meaning here.
     Ignored,
-    /// Consul's ways to distribute certificates, which curia lacks: only accepted when switched off.
+    /// A way of Consul's to distribute certificates that curia lacks: only accepted when switched off.
     Protection,
 }
 
@@ -58,6 +58,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("skip_leave_on_interrupt", Flag),
     ("rejoin_after_leave", Flag),
     ("reconnect_timeout", Duration),
+    ("client_failure_timeout", Duration),
     ("node_name", Text),
     ("node_id", Text),
     ("node_meta", TextMap),
@@ -78,6 +79,10 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("log_rotate_bytes", Number),
     ("log_rotate_duration", Duration),
     ("log_rotate_max_files", Number),
+    ("enable_syslog", Flag),
+    ("syslog_facility", Text),
+    ("syslog_socket", Text),
+    ("auto_reload_config", Flag),
     ("executors", Number),
     ("crossing_batch_max", Number),
     ("shards", Number),
@@ -286,11 +291,11 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("telemetry.circonus_submission_url", Ignored),
     ("telemetry.disable_compat_1.9", Ignored),
     ("telemetry.disable_per_tenancy_usage_metrics", Ignored),
-    ("telemetry.dogstatsd_addr", Ignored),
-    ("telemetry.dogstatsd_tags", Ignored),
+    ("telemetry.dogstatsd_addr", Text),
+    ("telemetry.dogstatsd_tags", Texts),
     ("telemetry.enable_host_metrics", Ignored),
     ("telemetry.retry_failed_connection", Ignored),
-    ("telemetry.statsd_address", Ignored),
+    ("telemetry.statsd_address", Text),
     ("telemetry.statsite_address", Ignored),
     // TLS and the cluster key.
     ("tls", Object),
@@ -341,7 +346,12 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("encrypt_verify_outgoing", Flag),
     ("enable_agent_tls_for_checks", Flag),
     ("auto_config", Protection),
-    ("auto_encrypt", Protection),
+    ("auto_encrypt", Object),
+    ("auto_encrypt.allow_tls", Flag),
+    ("auto_encrypt.cert_ttl", Duration),
+    ("auto_encrypt.tls", Flag),
+    ("auto_encrypt.dns_san", Texts),
+    ("auto_encrypt.ip_san", Texts),
     // What curia has not.
     ("advertise_addr_ipv4", Ignored),
     ("advertise_addr_ipv6", Ignored),
@@ -356,7 +366,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("atlas_join", Ignored),
     ("atlas_token", Ignored),
     ("audit", Ignored),
-    ("auto_reload_config", Ignored),
     ("build_date", Ignored),
     ("cache", Ignored),
     ("check_deregister_interval_min", Ignored),
@@ -376,7 +385,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("discovery_max_stale", Ignored),
     ("enable_central_service_config", Ignored),
     ("enable_debug", Ignored),
-    ("enable_syslog", Ignored),
     ("experiments", Ignored),
     ("federation_state_anti_entropy_sync_interval", Ignored),
     ("gossip_lan", Ignored),
@@ -416,7 +424,6 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("snapshot_agent", Ignored),
     ("sync_coordinate_interval_min", Ignored),
     ("sync_coordinate_rate_target", Ignored),
-    ("syslog_facility", Ignored),
     ("tls_prefer_server_cipher_suites", Ignored),
     ("translate_wan_addrs", Ignored),
     ("ui_content_path", Ignored),
@@ -431,6 +438,12 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
 /// Keys for which a value of the wrong type is a warning. Release 0.1 accepts any value for them, and its
 /// configuration files must keep working.
 pub(super) const LENIENT: &[&str] = &[
+    "auto_reload_config",
+    "enable_syslog",
+    "syslog_facility",
+    "telemetry.dogstatsd_addr",
+    "telemetry.dogstatsd_tags",
+    "telemetry.statsd_address",
     "autopilot.disable_upgrade_migration",
     "autopilot.redundancy_zone_tag",
     "autopilot.upgrade_version_tag",

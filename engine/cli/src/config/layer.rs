@@ -44,6 +44,8 @@ enum Scalar {
 pub(super) struct Layer {
     /// `-dev`, which is no key.
     pub(super) dev: bool,
+    /// The files and directories that were named.
+    pub(super) paths: Vec<std::path::PathBuf>,
     scalars: BTreeMap<&'static str, Sourced<Scalar>>,
     texts: BTreeMap<&'static str, Vec<Sourced<String>>>,
     maps: BTreeMap<&'static str, BTreeMap<String, Sourced<String>>>,
@@ -220,6 +222,8 @@ impl Layer {
                     self.set_value(new, kind, value, &at);
                 }
             }
+            // Releases 0.1 and 0.2 accept any value that switches it off.
+            Kind::Object if key == "auto_encrypt" && off(&value) && !value.is_object() && !value.is_array() => {}
             Kind::Object => {
                 // Several blocks of a name are joined, as several files are.
                 for block in several(value) {
@@ -240,8 +244,8 @@ impl Layer {
             }
             Kind::Protection if off(&value) => {}
             Kind::Protection => self.errors.push(ConfigError(format!(
-                "{at}: curia does not distribute certificates to agents: remove the key, and give each \
-                 agent a cert_file and key_file from `curia tls cert create`"
+                "{at}: curia does not distribute configurations to agents: remove the key, and use auto_encrypt, or \
+                 give each agent a cert_file and key_file from `curia tls cert create`"
             ))),
             kind => self.set_value(key, kind, value, &at),
         }

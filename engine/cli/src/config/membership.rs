@@ -15,7 +15,8 @@ use super::{
 const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// Keys that only a server acts on. Fleets share files between servers and clients, so they are no errors.
-const SERVER_NUMBERS: [&str; 7] = [
+const SERVER_NUMBERS: [&str; 8] = [
+    "client_failure_timeout",
     "executors",
     "shards",
     "reconnect_timeout",
@@ -101,8 +102,18 @@ pub(super) fn membership(
             .map_or(is_client, |skip| !skip.value),
         rejoin_after_leave: layer.is_on("rejoin_after_leave"),
         reconnect_timeout: reconnect_timeout(layer, warnings),
+        client_failure_timeout: None,
         wan: Default::default(),
     }
+}
+
+/// At least a second more than a client that is alive may be silent: a heartbeat's interval and its timeout.
+pub(super) fn client_failure_timeout(layer: &Layer) -> Result<Option<Duration>, ConfigError> {
+    let least = curia_membership::clients::ABSENT_AFTER + Duration::from_secs(1);
+    let given = layer.number("client_failure_timeout");
+    given
+        .map(|given| super::check::duration(Some(given), least, least))
+        .transpose()
 }
 
 /// 0 is the default, as in Consul. So is a value that is too short, because the minimum would remove servers

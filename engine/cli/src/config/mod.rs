@@ -32,6 +32,7 @@ mod entries;
 mod fields;
 pub(crate) mod flags;
 mod interfaces;
+mod join_programs;
 mod keys;
 mod layer;
 mod maintenance;
@@ -39,6 +40,7 @@ mod membership;
 mod options;
 mod scripts;
 mod security;
+mod sinks;
 mod sources;
 mod templates;
 mod tree;
@@ -188,6 +190,7 @@ fn read(named: &[Named], format: Option<Format>, layer: &mut Layer) {
         let errors = sources::read(named, format, &mut warnings, |path: &Path, tree| {
             layer.set_tree(tree, &|key| format!("{}: {key}", path.display()));
         });
+        layer.paths.push(named.path.clone());
         layer.warnings.extend(warnings);
         layer.errors.extend(errors);
     }

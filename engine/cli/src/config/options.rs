@@ -220,6 +220,7 @@ pub(super) fn telemetry(layer: &Layer, out: &mut Findings) -> TelemetryOptions {
             .flag("telemetry.filter_default")
             .is_none_or(|flag| flag.value),
         prefix_filter,
+        sinks: super::sinks::statsd(layer, &mut out.warnings),
     }
 }
 

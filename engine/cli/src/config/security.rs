@@ -7,7 +7,9 @@ use std::{net::SocketAddr, path::Path, time::Duration};
 
 use curia_config::{HttpAddress, security::SecurityOptions};
 use curia_tls::{
-    Endpoint, KeySettings, Settings, cipher_suite,
+    Endpoint, KeySettings, Settings,
+    auto_encrypt::{self, AutoEncrypt},
+    cipher_suite,
     cluster_key::ClusterKey,
     pem::{self, Certificate, Identity},
     verify::{has_name, server_name},
@@ -21,6 +23,9 @@ use super::{
     keys::find,
     layer::{Layer, Sourced},
 };
+
+/// Shortest `auto_encrypt.cert_ttl`.
+const CERT_TTL_MIN: Duration = Duration::from_secs(10);
 
 /// The keys of one kind of port.
 #[derive(Clone, Copy)]
@@ -64,7 +69,8 @@ impl<'a> Section<'a> {
         };
         if let Some(origin) = self.flag("verify_incoming") {
             endpoint.verify_incoming = true;
-            let is_complete = !endpoint.authorities.is_empty() && endpoint.identity.is_some();
+            let has_certificate = endpoint.identity.is_some() || requests_certificate(self.layer);
+            let is_complete = !endpoint.authorities.is_empty() && has_certificate;
             if !is_complete && out.errors.len() == errors_before {
                 out.error(format!(
                     "{origin}: verifying connections needs a CA and a certificate: set ca_file, \
@@ -189,6 +195,7 @@ pub(super) fn security(
         settings.domain = domain.value.trim_matches('.').to_lowercase();
     }
     verify_outgoing(rpc, &mut settings, &mut found);
+    read_auto_encrypt(layer, server_of.is_some(), &mut settings, &mut found);
     if let Some(datacenter) = server_of {
         complete_for_server(datacenter, &mut settings, &mut found);
     }
@@ -208,6 +215,71 @@ pub(super) fn security(
         settings,
         declines_key: layer.text("encrypt").is_some_and(|it| it.value.is_empty()),
     }
+}
+
+/// Whether this is a client agent that gets its certificate from the servers.
+fn requests_certificate(layer: &Layer) -> bool {
+    layer.is_on("auto_encrypt.tls") && super::membership::is_client(layer)
+}
+
+/// Fleets share files between servers and clients, so the other kind's key is no error.
+fn read_auto_encrypt(layer: &Layer, is_server: bool, settings: &mut Settings, out: &mut Findings) {
+    let on = |key| layer.flag(key).filter(|it| it.value).map(|it| it.origin);
+    let (issues, requests) = (on("auto_encrypt.allow_tls"), on("auto_encrypt.tls"));
+    let (own, other) = if is_server {
+        (issues, requests)
+    } else {
+        (requests, issues)
+    };
+    let Some(origin) = own else {
+        let hint = "has no effect here: servers take allow_tls, and client agents tls";
+        return out
+            .warnings
+            .extend(other.map(|origin| format!("{origin}: {hint}")));
+    };
+    if is_server {
+        let lifetime = super::check::duration(
+            layer.number("auto_encrypt.cert_ttl"),
+            auto_encrypt::LIFETIME_DEFAULT,
+            CERT_TTL_MIN,
+        );
+        settings.auto_encrypt = AutoEncrypt::Issues(out.or(lifetime, CERT_TTL_MIN));
+        if settings.rpc.identity.is_none() && out.errors.is_empty() {
+            out.error(format!(
+                "{origin}: a server needs a certificate of its own: set cert_file and key_file"
+            ));
+        }
+        if !layer.is_on("acl.enabled") && !settings.requires_key() {
+            out.warnings.push(format!(
+                "{origin}: anyone who reaches the server port gets a client agent's certificate: enable ACLs, or set encrypt"
+            ));
+        }
+        return;
+    }
+    if settings.rpc.authorities.is_empty() && out.errors.is_empty() {
+        out.error(format!(
+            "{origin}: verifying the servers needs their CA: set ca_file or ca_path"
+        ));
+    }
+    // The agent token is sent only to a verified server.
+    settings.verify_outgoing = true;
+    let (mut names, mut addresses) = (Vec::new(), Vec::new());
+    for Sourced { value, origin } in layer.texts("auto_encrypt.dns_san") {
+        match auto_encrypt::check_name(value, &settings.domain) {
+            Ok(()) => names.push(value.clone()),
+            Err(why) => out.error(format!("{origin}: {why}")),
+        }
+    }
+    for Sourced { value, origin } in layer.texts("auto_encrypt.ip_san") {
+        match value.parse() {
+            Ok(address) => addresses.push(address),
+            Err(_) => out.error(format!("{origin}: {value:?} is not an IP address")),
+        }
+    }
+    if names.len() + addresses.len() > auto_encrypt::NAMES_MAX {
+        out.error(format!("{origin}: {}", auto_encrypt::too_many_names()));
+    }
+    settings.auto_encrypt = AutoEncrypt::Requests { names, addresses };
 }
 
 /// Reports the agent's certificates that others will refuse.
@@ -284,7 +356,10 @@ fn https_listeners(
         return Vec::new();
     };
     let addresses = out.or(https_addresses(layer), Vec::new());
-    if https.text("cert_file").is_some() || https.text("key_file").is_some() {
+    if https.text("cert_file").is_some()
+        || https.text("key_file").is_some()
+        || requests_certificate(layer)
+    {
         if let (Some(origin), Some(http)) = (https.flag("verify_incoming"), exposed_http) {
             out.warnings.push(format!(
                 "{origin}: does not protect plain HTTP at {http}: set ports.http = -1, or \

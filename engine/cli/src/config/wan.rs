@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn unusable_values_are_warnings() {
         let (options, warnings) = read(json!({
-            "retry_join_wan": ["provider=aws tag_key=a", "10.0.0.1", "b:8302"],
+            "retry_join_wan": ["a b", "10.0.0.1", "b:8302"],
             "start_join_wan": 7,
             "retry_interval_wan": "soon",
             "reconnect_timeout_wan": "1s",

@@ -1,6 +1,6 @@
 //! The server's logger, which formats log lines and sends them to their destinations.
 //!
-//! Lines are in Consul's format. They go to standard output, one write each, to the log file if one is
+//! Lines are in Consul's format. They go to standard output, one write each, to the log file and syslog if
 //! configured, and to [`monitor`] subscribers. A slow destination never blocks the server (see `writer`).
 
 use std::{
@@ -9,7 +9,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use curia_config::{AgentConfig, options::LogFileOptions};
+use curia_config::{
+    AgentConfig,
+    options::{LogFileOptions, SyslogOptions},
+};
 use curia_runtime::{monitor, monitor::Form};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
@@ -35,7 +38,12 @@ pub fn open_file(config: &AgentConfig) -> Result<Option<LogFile>, String> {
 /// # Errors
 /// When the threads that write cannot be started.
 pub fn start(config: &AgentConfig, file: Option<LogFile>) -> Result<(), String> {
-    start_with(config.log_level, config.log_json, file)
+    start_all(
+        config.log_level,
+        config.log_json,
+        file,
+        config.syslog.clone(),
+    )
 }
 
 /// As [`start`], for a command that has no server configuration.
@@ -43,6 +51,15 @@ pub(crate) fn start_with(
     level: LevelFilter,
     is_json: bool,
     file: Option<LogFile>,
+) -> Result<(), String> {
+    start_all(level, is_json, file, None)
+}
+
+fn start_all(
+    level: LevelFilter,
+    is_json: bool,
+    file: Option<LogFile>,
+    syslog: Option<SyslogOptions>,
 ) -> Result<(), String> {
     let form = match is_json {
         true => Form::Json,
@@ -61,7 +78,10 @@ pub(crate) fn start_with(
         })
     };
     let file = file.map(write).transpose().map_err(cannot)?;
-    let logger = Logger { form, output, file };
+    let send = |options| LogThread::start("log-syslog", form, super::syslog::sender(options)?);
+    let syslog = syslog.map(send).transpose().map_err(cannot)?;
+    let places = [Some(output), file, syslog].into_iter().flatten().collect();
+    let logger = Logger { form, places };
     // For as long as the process lives. An error means that a logger is there already, which is this one.
     let _ = log::set_logger(Box::leak(Box::new(logger)));
     monitor::set_level(level);
@@ -70,8 +90,7 @@ pub(crate) fn start_with(
 
 struct Logger {
     form: Form,
-    output: LogThread,
-    file: Option<LogThread>,
+    places: Vec<LogThread>,
 }
 
 impl Log for Logger {
@@ -86,19 +105,13 @@ impl Log for Logger {
         let now = SystemTime::now();
         if monitor::is_own(record.level()) {
             let line = monitor::line(self.form, record, now);
-            self.output.push(&line);
-            if let Some(file) = &self.file {
-                file.push(&line);
-            }
+            self.places.iter().for_each(|place| place.push(&line));
         }
         monitor::tell(record, now);
     }
 
     fn flush(&self) {
-        self.output.flush(FLUSH_PATIENCE);
-        if let Some(file) = &self.file {
-            file.flush(FLUSH_PATIENCE);
-        }
+        (self.places.iter()).for_each(|place| place.flush(FLUSH_PATIENCE));
     }
 }
 

@@ -2,4 +2,5 @@
 
 mod file;
 pub mod logger;
+mod syslog;
 mod writer;

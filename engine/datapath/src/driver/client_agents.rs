@@ -7,7 +7,7 @@ use std::{
     cell::{Cell, RefCell},
     rc::{Rc, Weak},
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use ahash::AHashMap;
@@ -17,7 +17,7 @@ use curia_fsm::restore;
 use curia_io::random::random_u64;
 use curia_membership::clients::{
     ABSENT_AFTER, AddressClaim, CLAIMS_LEVEL, CLIENTS_LEVEL, ClusterNews, FLAG_PRESENCE, Liveness,
-    News, Presence, PresenceMessage, Standing, TICK, TICK_MAX, Verdict,
+    News, Presence, PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, Verdict,
 };
 use curia_membership::clients::{ClientNodes, Scan};
 use curia_runtime::{dial::frame, notify::Signal, reactor::let_others_run};
@@ -228,8 +228,8 @@ impl ClientAgents {
     }
 
     /// Runs for as long as the server serves.
-    pub async fn run(&self, reconnect_timeout: Duration) {
-        zip(self.report(), self.fail_silent(reconnect_timeout)).await;
+    pub async fn run(&self, timeouts: Timeouts) {
+        zip(self.report(), self.fail_silent(timeouts)).await;
     }
 
     /// Has this server's clients sync after each snapshot restore, and calls `sync_own` for its own agent.
@@ -277,7 +277,7 @@ impl ClientAgents {
     }
 
     /// Follows the catalog. On the leader, also fails and removes silent clients.
-    async fn fail_silent(&self, reconnect_timeout: Duration) {
+    async fn fail_silent(&self, timeouts: Timeouts) {
         let (mut last, mut scan_at) = (Instant::now(), Instant::now());
         loop {
             if Instant::now() >= scan_at {
@@ -285,8 +285,12 @@ impl ClientAgents {
                 scan_at = Instant::now() + pause.min(SCAN_PAUSE_MAX);
             }
             let passed = std::mem::replace(&mut last, Instant::now()).elapsed();
+            let unix_s = SystemTime::UNIX_EPOCH
+                .elapsed()
+                .unwrap_or_default()
+                .as_secs();
             let tick =
-                |liveness: &mut Liveness| liveness.tick(passed, &self.catalog(), reconnect_timeout);
+                |liveness: &mut Liveness| liveness.tick(passed, &self.catalog(), timeouts, unix_s);
             let verdicts = self.as_leader(tick).unwrap_or_default();
             // Servers below the level have no clients to report.
             if !verdicts.is_empty() && self.event_loop.status_cache.feature_level() >= CLIENTS_LEVEL

@@ -558,6 +558,13 @@ impl Gateway for Router {
         self.control().reload().await
     }
 
+    async fn auto_encrypt_authority(&self) -> Option<String> {
+        let asked = self.channels().ask(0, |first: Rc<EventLoop>| {
+            Box::pin(async move { first.peers.greeter().security.auto_encrypt_authority() })
+        });
+        asked.await?
+    }
+
     fn meter(&self) -> Meter {
         self.0.event_loop.status_cache.meter().clone()
     }

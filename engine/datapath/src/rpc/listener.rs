@@ -15,7 +15,8 @@ use std::{
 };
 
 use bytes::BytesMut;
-use curia_membership::{Greeting, LinkDetails};
+use curia_link::LocalFuture;
+use curia_membership::{CertificateRequest, Details, Greeting, LinkDetails};
 use curia_runtime::{
     dial::DialError,
     fd_limit,
@@ -78,6 +79,12 @@ pub trait BootstrapHandler {
     fn released(&self, proposal: &Bootstrap);
 }
 
+/// Issues the certificates of client agents (`auto_encrypt`).
+pub trait CertificateIssuer {
+    /// The certificate and its CA's in PEM, or why there is none.
+    fn issue(&self, request: CertificateRequest) -> LocalFuture<'_, Result<[String; 2], String>>;
+}
+
 /// The server port of one executor.
 pub struct RpcListener {
     phase: RefCell<Rc<Phase>>,
@@ -87,6 +94,7 @@ pub struct RpcListener {
     /// Only the first executor's are used. Each holds a descriptor of its connection, to close it.
     slots: Arc<Slots<Socket>>,
     refusals: LogThrottle,
+    issuer: RefCell<Option<Rc<dyn CertificateIssuer>>>,
 }
 
 /// Why a connection ended.
@@ -138,6 +146,7 @@ impl RpcListener {
             channels,
             fronts,
             slots: Slots::new(),
+            issuer: RefCell::default(),
             refusals: LogThrottle::new(REFUSALS_PAUSE),
         });
         listener.channels.provide(&listener);
@@ -147,6 +156,29 @@ impl RpcListener {
     /// Changes the phase for connections to come and for what arrives on those that are.
     pub fn enter(&self, phase: Phase) {
         self.phase.replace(Rc::new(phase));
+    }
+
+    /// Answers requests for certificates from now on.
+    pub fn set_issuer(&self, issuer: Rc<dyn CertificateIssuer>) {
+        self.issuer.replace(Some(issuer));
+    }
+
+    /// The answer to a request for a certificate. It tells nothing about the cluster.
+    async fn issue(&self, request: CertificateRequest) -> Greeting {
+        let issuer = self.issuer.borrow().clone();
+        let issued = match issuer {
+            Some(issuer) => issuer.issue(request).await,
+            None => Err(not_serving(&self.phase()).to_owned()),
+        };
+        let details = Details {
+            refusal: issued.as_ref().err().cloned(),
+            certificates: issued.ok(),
+            ..Details::default()
+        };
+        Greeting {
+            details: Some(details),
+            ..Greeting::anonymous()
+        }
     }
 
     pub(super) fn phase(&self) -> Rc<Phase> {
@@ -225,10 +257,14 @@ impl RpcListener {
         let datacenter = (self.greeter.hello)().datacenter;
         let claim = claim(&theirs, &datacenter);
         security.authorize(&mut stream, &caller, claim).await?;
+        let mut encoded = BytesMut::new();
+        if let Some(request) = certificate_request(&theirs) {
+            caller.answer(&self.issue(request.clone()).await.frame(), &mut encoded);
+            return Ok(stream.write_all(&encoded).await?);
+        }
         let (mut answer, is_peer) = self.answer(&theirs).await;
         let link =
             (theirs.link()).map(|link| (link, self.admit_link(&stream, &mut slot, &mut answer)));
-        let mut encoded = BytesMut::new();
         caller.answer(&answer.frame(), &mut encoded);
         stream.write_all(&encoded).await?;
         if hello.protocol != limits::PROTOCOL_VERSION {
@@ -413,10 +449,15 @@ pub fn not_serving(phase: &Phase) -> &'static str {
     }
 }
 
+fn certificate_request(theirs: &Greeting) -> Option<&CertificateRequest> {
+    theirs.details.as_ref()?.certificate_request.as_ref()
+}
+
 /// What a greeting to a server of `datacenter` claims its sender to be. Only a link may come from another
 /// datacenter.
 fn claim<'a>(theirs: &'a Greeting, datacenter: &'a str) -> Claim<'a> {
     match (theirs.link(), theirs.hello.role) {
+        _ if certificate_request(theirs).is_some() => Claim::CertificateRequest,
         (Some(link), _) if link.is_server => Claim::Server(&link.datacenter),
         (Some(_), _) => Claim::ClientAgent,
         (None, Role::Peer | Role::Probe) => Claim::Server(datacenter),

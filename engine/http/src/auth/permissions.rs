@@ -122,6 +122,7 @@ fn agent<'p>(rest: &'p str, node: &'p str) -> Permission<'p> {
     let (what, argument) = rest.split_once('/').unwrap_or((rest, ""));
     match what {
         "self" | "version" | "metrics" | "monitor" => of_name(Resource::Agent, node, Access::Read),
+        "connect" if argument == "ca/roots" => Permission::Nothing,
         "host" => of_name(Resource::Operator, "", Access::Read),
         "join" | "leave" | "token" => of_name(Resource::Agent, node, Access::Write),
         "force-leave" => of_name(Resource::Operator, "", Access::Write),

@@ -35,11 +35,7 @@ pub fn need(
     servers: &[Member],
 ) -> Result<Need, String> {
     let name = &node.node;
-    let name_taken = |holder: NodeId, address: &str| {
-        format!(
-            "Node name {name} is reserved by node {holder} ({address}), which is alive; choose another -node"
-        )
-    };
+    let name_taken = |holder: NodeId, address: &str| name_refusal(name, holder, address);
     let id_taken = |holder: &str, address: &str| {
         format!(
             "node id {id} belongs to node {holder} ({address}), which is alive; give each agent its own -data-dir and -node-id"
@@ -63,6 +59,20 @@ pub fn need(
         (_, Some(held)) if held.is_alive => Err(id_taken(&held.name, &held.address)),
         _ => Ok(Need::Registration),
     }
+}
+
+fn name_refusal(name: &str, holder: NodeId, address: &str) -> String {
+    format!(
+        "Node name {name} is reserved by node {holder} ({address}), which is alive; choose another -node"
+    )
+}
+
+/// Why the node `id` may not have its name, if the catalog's rows under that name show another node as alive.
+pub fn name_conflict(id: NodeId, node: Option<Node>, checks: &[Check]) -> Option<String> {
+    let node = node?;
+    let (holder, name) = (NodeId::parse(&node.id)?, node.node.clone());
+    let address = listed_at(holder, Some(node), checks).filter(|_| holder != id)?;
+    Some(name_refusal(&name, holder, &address))
 }
 
 /// The address at which the catalog's rows under a client's name show the node `id` as alive.

@@ -15,8 +15,8 @@ use curia_state::records::{Check, Node};
 use wire::{NodeId, ServerId, Uuid};
 
 use super::{
-    ABSENT_AFTER, AddressClaim, FAILED_AFTER, PresenceMessage, PresenceReport, RESERVED_FOR,
-    SERVER_LOST_AFTER, TICK_MAX,
+    ABSENT_AFTER, AddressClaim, PresenceMessage, PresenceReport, RESERVED_FOR, SERVER_LOST_AFTER,
+    TICK_MAX,
 };
 use super::{ClientNode, ClientNodes, serf_health};
 
@@ -51,6 +51,15 @@ impl Verdict {
     }
 }
 
+/// When silent clients are failed and removed.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// Silence after which a client is marked as failed; more than [`ABSENT_AFTER`].
+    pub failed_after: Duration,
+    /// Silence after which a failed client is removed.
+    pub reaped_after: Duration,
+}
+
 #[derive(Debug)]
 struct Reporter {
     sequence: u64,
@@ -63,6 +72,8 @@ struct Client {
     silence: Duration,
     /// The modify index of its `serfHealth` at the last tick.
     check_index: u64,
+    /// Whether a server has reported it since its check was last written.
+    has_attached: bool,
 }
 
 /// The last granted claim to a node.
@@ -143,12 +154,13 @@ impl Liveness {
     }
 
     /// Lets time pass, and judges the clients in `catalog`. A verdict is repeated until the catalog shows it.
-    /// A failed client is removed after a silence of `reconnect_timeout`.
+    /// Until `unix_s` is past a restore's grace period, its nodes are failed only if their agents have attached.
     pub fn tick(
         &mut self,
         passed: Duration,
         catalog: &ClientNodes,
-        reconnect_timeout: Duration,
+        timeouts: Timeouts,
+        unix_s: u64,
     ) -> Vec<Verdict> {
         let passed = passed.min(TICK_MAX);
         self.age += passed;
@@ -161,19 +173,29 @@ impl Liveness {
             let client = self.clients.entry(id).or_insert(Client {
                 silence: Duration::ZERO,
                 check_index: 0,
+                has_attached: false,
             });
             let is_rewritten =
                 std::mem::replace(&mut client.check_index, node.check_index) != node.check_index;
             // A check that has been written as passing means a registration or a snapshot restore.
-            if is_present(&self.reporters, id) || is_rewritten && node.is_alive {
+            let is_present = is_present(&self.reporters, id);
+            client.has_attached = is_present || client.has_attached && !is_rewritten;
+            if is_present || is_rewritten && node.is_alive {
                 client.silence = Duration::ZERO;
                 continue;
             }
             client.silence += passed;
             let silence = client.silence.min(self.age);
+            let has_grace =
+                node.is_restored && !client.has_attached && unix_s < catalog.grace_until_s;
             match node.is_alive {
-                true if silence >= FAILED_AFTER => verdicts.push(Verdict::Fail(node.clone())),
-                false if silence >= reconnect_timeout => verdicts.push(Verdict::Reap(node.clone())),
+                _ if has_grace => {}
+                true if silence >= timeouts.failed_after => {
+                    verdicts.push(Verdict::Fail(node.clone()))
+                }
+                false if silence >= timeouts.reaped_after => {
+                    verdicts.push(Verdict::Reap(node.clone()))
+                }
                 _ => {}
             }
         }

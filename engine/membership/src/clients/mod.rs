@@ -9,7 +9,7 @@
 //! and removes them later.
 //!
 //! Invariant: silence counts only while a server was listening. After a change of leader, the loss of a client's
-//! server or a snapshot restore, the client has the whole of [`FAILED_AFTER`] to reach a server.
+//! server or a snapshot restore, the client has the whole of [`Timeouts::failed_after`] to reach a server.
 
 pub mod admission;
 pub mod advice;
@@ -24,7 +24,7 @@ mod tests;
 use std::time::Duration;
 
 pub use known_servers::{Choice, Incarnation, KNOWN_SERVERS_FILE, KnownServers, ServerAnswer};
-pub use liveness::{Liveness, Verdict};
+pub use liveness::{Liveness, Timeouts, Verdict};
 pub use messages::{
     AddressClaim, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport,
     Standing,
@@ -49,7 +49,7 @@ pub const TICK_MAX: Duration = Duration::from_secs(1);
 pub const ABSENT_AFTER: Duration = Duration::from_secs(5);
 /// Time for which a granted [`AddressClaim`] excludes all others, so that its registration can be committed.
 pub const RESERVED_FOR: Duration = Duration::from_secs(2);
-/// Silence after which a client is marked as failed.
+/// Silence after which a client is marked as failed, unless `client_failure_timeout` says otherwise.
 pub const FAILED_AFTER: Duration = Duration::from_secs(8);
 /// Silence between a server and the leader after which the leader discards the server's reports, and the
 /// server sends its clients on.

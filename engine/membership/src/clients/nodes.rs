@@ -12,6 +12,7 @@ use curia_fsm::{
         agents::{agent_health, client_health},
         nodes,
     },
+    cluster_facts::restore_grace_until_s,
     restore::LAST_RESTORE_KEY,
 };
 use curia_state::{
@@ -41,6 +42,8 @@ pub struct ClientNode {
 pub struct ClientNodes {
     by_id: BTreeMap<NodeId, ClientNode>,
     by_name: BTreeMap<String, NodeId>,
+    /// When the grace period of the last restore ends, seconds since 1970; 0 if it has none.
+    pub grace_until_s: u64,
 }
 
 impl ClientNodes {
@@ -74,7 +77,8 @@ pub struct Scan {
 impl Scan {
     /// A value that changes whenever the result of a scan may have changed.
     pub fn version(tables: &Tables) -> (u64, u64) {
-        (tables.nodes.digest(), tables.checks.digest())
+        let nodes = tables.nodes.digest() ^ restore_grace_until_s(tables);
+        (nodes, tables.checks.digest())
     }
 
     /// Starts a scan of the tables as they are now. The members of `peers` are left out, and so are removed
@@ -93,7 +97,10 @@ impl Scan {
             nodes: tables.nodes.view().cursor(),
             servers: servers.map(|server| server.node_id).collect(),
             checks,
-            found: ClientNodes::default(),
+            found: ClientNodes {
+                grace_until_s: restore_grace_until_s(tables),
+                ..ClientNodes::default()
+            },
         }
     }
 

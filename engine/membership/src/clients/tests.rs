@@ -127,7 +127,11 @@ impl World {
             }
         }
         let catalog = self.catalog();
-        for verdict in self.liveness.tick(passed, &catalog, RECONNECT_TIMEOUT) {
+        let timeouts = Timeouts {
+            failed_after: FAILED_AFTER,
+            reaped_after: RECONNECT_TIMEOUT,
+        };
+        for verdict in self.liveness.tick(passed, &catalog, timeouts, 0) {
             self.apply(&verdict.command());
         }
         if (self.now.as_millis()).is_multiple_of(HEARTBEAT_INTERVAL.as_millis()) {

@@ -239,6 +239,7 @@ async fn identify(
     let credentials = Credentials {
         certificate: stream.remote_certificate(),
         has_key: proved.is_some(),
+        is_encrypted: stream.session().is_some(),
     };
     Ok(Caller {
         first,

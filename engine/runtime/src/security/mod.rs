@@ -17,13 +17,13 @@ mod incoming;
 mod outgoing;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     rc::Rc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-pub use curia_tls::Claim;
-use curia_tls::{Policy, Settings, expiry::validities};
+pub use curia_tls::{Claim, auto_encrypt};
+use curia_tls::{Policy, Settings, expiry::validities, pem::Identity};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 pub use handshake::HANDSHAKES_MAX;
@@ -40,6 +40,13 @@ const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The TLS settings and cluster keys in force on one executor.
 pub struct Security {
+    /// As they are configured.
+    settings: RefCell<Settings>,
+    /// The CA of `auto_encrypt` in PEM, and on a client agent the certificate that it has issued.
+    issued: RefCell<Option<(String, Option<Identity>)>>,
+    /// Whether a server has refused a connection since `issued` was set.
+    was_refused: Cell<bool>,
+    /// Of both together.
     policy: RefCell<Rc<Policy>>,
     /// Each port has its own, so that HTTPS clients cannot delay peers.
     https_handshakes: Handshakes,
@@ -51,6 +58,9 @@ impl Security {
     /// Applies validated settings.
     pub fn new(settings: &Settings) -> Rc<Self> {
         Rc::new(Self {
+            settings: RefCell::new(settings.clone()),
+            issued: RefCell::default(),
+            was_refused: Cell::new(false),
             policy: RefCell::new(Rc::new(Policy::new(settings.clone()))),
             https_handshakes: Handshakes::new("tls-https"),
             rpc_handshakes: Handshakes::new("tls-rpc"),
@@ -60,10 +70,43 @@ impl Security {
 
     /// Applies reloaded settings to the connections made from now on.
     pub fn configure(&self, settings: &Settings) {
-        if self.policy().settings() != settings {
-            self.policy.replace(Rc::new(Policy::new(settings.clone())));
+        if self.settings.replace(settings.clone()) != *settings {
+            self.renew_policy();
             self.reloaded.ring();
         }
+    }
+
+    /// Sets the CA of `auto_encrypt`. A server admits the client agents that have its certificates, and a client
+    /// agent presents `own` from now on.
+    pub fn set_auto_encrypt(&self, authority: String, own: Option<Identity>) {
+        self.issued.replace(Some((authority, own)));
+        self.was_refused.set(false);
+        self.renew_policy();
+    }
+
+    /// The certificate of that CA in PEM, once this agent knows it.
+    pub fn auto_encrypt_authority(&self) -> Option<String> {
+        (self.issued.borrow().as_ref()).map(|(authority, _)| authority.clone())
+    }
+
+    /// Whether a server has refused a connection since [`Self::set_auto_encrypt`].
+    pub fn was_refused(&self) -> bool {
+        self.was_refused.get()
+    }
+
+    fn renew_policy(&self) {
+        let mut settings = self.settings.borrow().clone();
+        match &*self.issued.borrow() {
+            None => {}
+            Some((authority, None)) => {
+                (settings.rpc.authorities).extend(auto_encrypt::parse(authority))
+            }
+            Some((_, Some(own))) => {
+                settings.rpc.identity = Some(own.clone());
+                settings.https.identity.get_or_insert_with(|| own.clone());
+            }
+        }
+        self.policy.replace(Rc::new(Policy::new(settings)));
     }
 
     fn policy(&self) -> Rc<Policy> {
@@ -72,7 +115,7 @@ impl Security {
 
     /// The seconds until the first of the agent's certificates expires, and the first of their CAs.
     pub fn gauges(&self) -> Vec<(String, f64)> {
-        let validities = validities(self.policy().settings());
+        let validities = validities(&self.settings.borrow());
         let gauge = |(name, is_authority): (&str, bool)| {
             let of_kind = validities
                 .iter()
@@ -90,7 +133,7 @@ impl Security {
     /// Warns of certificates that have expired or soon will, for as long as the agent runs.
     pub async fn warn_of_expiry(self: Rc<Self>) {
         loop {
-            let validities = validities(self.policy().settings());
+            let validities = validities(&self.settings.borrow());
             let mut pause = EXPIRY_CHECK_INTERVAL;
             for warning in validities.iter().filter_map(|it| it.warning(now_s())) {
                 log::warn!(target: "agent.tls", "{warning}");

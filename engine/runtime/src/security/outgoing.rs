@@ -47,8 +47,39 @@ impl Security {
         datacenter: Option<&str>,
         hello: &Frame,
     ) -> Result<Answered, DialError> {
+        let answered = Self::dial_with(&self.policy(), address, bind, datacenter, hello).await;
+        if let Err(DialError::Refused(_)) = answered {
+            self.was_refused.set(true);
+        }
+        answered
+    }
+
+    /// Sends `hello` to a server without the certificate of `auto_encrypt`, which may have expired, and returns the
+    /// server's Hello.
+    ///
+    /// # Errors
+    /// As [`Self::dial`].
+    pub async fn request_certificate(
+        &self,
+        address: SocketAddr,
+        bind: IpAddr,
+        datacenter: &str,
+        hello: &Frame,
+    ) -> Result<Frame, DialError> {
+        let policy = Policy::new(self.settings.borrow().clone());
+        let answered = Self::dial_with(&policy, address, Some(bind), Some(datacenter), hello);
+        Ok(answered.await?.hello)
+    }
+
+    async fn dial_with(
+        policy: &Policy,
+        address: SocketAddr,
+        bind: Option<IpAddr>,
+        datacenter: Option<&str>,
+        hello: &Frame,
+    ) -> Result<Answered, DialError> {
         let (_, stream) = dial(address, bind).await?;
-        let answered = introduce(&self.policy(), stream, datacenter, hello).await;
+        let answered = introduce(policy, stream, datacenter, hello).await;
         let answered = answered.map_err(|error| match &error {
             DialError::Io(io) if TlsError::of(io).is_some() => DialError::Refused(io.to_string()),
             _ => error,
@@ -75,6 +106,13 @@ async fn introduce(
             Err(DialError::Timeout)
         };
         handshake(&mut stream, session, None).or(late).await?;
+        // Before anything is sent: the CA of `auto_encrypt` may have been put into `ca_file`.
+        if let Some(certificate) = stream
+            .remote_certificate()
+            .filter(curia_tls::auto_encrypt::is_issued)
+        {
+            (policy.check_server_name(&certificate, "")).map_err(DialError::Refused)?;
+        }
     }
     let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
     let (hello, key) = (encoded(hello), policy.settings().key.as_ref());

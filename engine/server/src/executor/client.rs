@@ -22,7 +22,7 @@ use curia_membership::{
     clients::{KNOWN_SERVERS_FILE, KnownServers, advice::AclMode},
 };
 use curia_registry::events::UserEvent;
-use curia_runtime::worker_thread::WorkerThread;
+use curia_runtime::{security::auto_encrypt::AutoEncrypt, worker_thread::WorkerThread};
 use curia_state::records::Node;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
@@ -31,6 +31,7 @@ use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK, STOP_PATIENCE};
 use crate::startup::{
     connector::{Connector, LocalAgent},
     discovery::with_port,
+    enrolment::Enrolment,
     retry_join::{seed, seeds},
     server_search::ServerSearch,
 };
@@ -120,7 +121,18 @@ impl Executor {
             node: config.node_name.clone(),
             datacenter: config.datacenter.clone(),
         };
-        let search = ServerSearch::new(self.greeter.clone(), own, seeds(config));
+        let mut search = ServerSearch::new(self.greeter.clone(), own, seeds(config));
+        if let AutoEncrypt::Requests { names, addresses } =
+            config.security().settings.auto_encrypt.clone()
+        {
+            search.enrolment = Some(Enrolment {
+                greeter: self.greeter.clone(),
+                upstream: Rc::clone(upstream),
+                names,
+                addresses,
+                issued: Cell::new(None),
+            });
+        }
         let known = read_known_servers(&self.place.path);
         let has_file = Rc::new(Cell::new(known.is_some()));
         search.known.replace(known.unwrap_or_default());

@@ -17,7 +17,7 @@ use curia_gateway::{
 use curia_link::{LinkBody, LinkCall};
 use curia_membership::clients::{
     AddressClaim, CLIENTS_LEVEL, News, Standing,
-    admission::{Need, clone_refusal, listed_at, need, registration},
+    admission::{Need, clone_refusal, listed_at, name_conflict, need, registration},
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_state::records::Node;
@@ -155,6 +155,11 @@ impl Claim {
     async fn conflict(&self) -> Option<String> {
         let holder = match self.examine().await {
             Ok((_, Need::Move(holder))) => holder,
+            // The scan of the catalog may be older than the node that has the name.
+            Ok((_, Need::Registration)) => {
+                let rows = self.rows(ReadMode::Stale).await.ok()?;
+                return name_conflict(self.id, rows.node, &rows.checks);
+            }
             Err(failure) if failure.kind == FailureKind::Refused => return Some(failure.message),
             Ok(_) | Err(_) => return None,
         };
@@ -167,11 +172,16 @@ impl Claim {
         Some(clone_refusal(&self.node, &holder))
     }
 
+    /// The catalog's rows under the node's name.
+    async fn rows(&self, mode: ReadMode) -> Result<NodeRows, Failure> {
+        let node = self.node.node.clone();
+        let query = RecordQuery::Agent(AgentQuery::Node { node });
+        ask(&self.routes.router, mode, &query).await
+    }
+
     /// The leader's decision on the node's address. The scan of the catalog may be too old for it.
     async fn ask_leader(&self, was_admitted: bool) -> Result<Result<(), String>, Failure> {
-        let (router, node) = (&self.routes.router, self.node.node.clone());
-        let query = RecordQuery::Agent(AgentQuery::Node { node });
-        let rows: NodeRows = ask(router, ReadMode::Default, &query).await?;
+        let (router, rows) = (&self.routes.router, self.rows(ReadMode::Default).await?);
         let claim = AddressClaim {
             id: self.id.0,
             address: self.node.address.clone(),

@@ -156,7 +156,12 @@ impl Connector {
                 self.start_over.rung().or(self.stay_attached()).await;
             }
         };
-        self.stopped.wait().or(attached).await;
+        (self
+            .stopped
+            .wait()
+            .or(attached)
+            .or(self.search.renew_certificate()))
+        .await;
     }
 
     async fn stay_attached(&self) {

@@ -16,10 +16,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_config::AgentConfig;
+use curia_config::{AgentConfig, join_program::JoinProgram};
 use curia_runtime::{log_throttle::LogThrottle, worker_thread::WorkerThread};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
+
+use super::join_program;
 
 /// Gives the addresses of a `host:port`; may block. Only an error of the kind `NotFound` says that it has none.
 type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
@@ -30,11 +32,13 @@ const SHORT_NAME_PATIENCE: Duration = Duration::from_secs(30);
 
 /// One server to join.
 pub struct Seed {
-    /// `host:port`, as it was given.
+    /// `host:port` as it was given, or the name of a program.
     pub name: String,
     /// That it cannot be resolved or does not answer is said once in each `-retry-interval`.
     pub complaints: LogThrottle,
     resolver: Resolver,
+    /// The program that prints its addresses, and the time between two runs.
+    program: Option<(JoinProgram, Duration)>,
     worker_thread: Rc<WorkerThread>,
     /// A look-up is under way. There is one at a time: behind a silent name server they would pile up.
     is_asked: Cell<bool>,
@@ -43,8 +47,9 @@ pub struct Seed {
 }
 
 impl Seed {
-    fn new(name: &str, complaints: LogThrottle, resolver: Resolver) -> Rc<Self> {
-        Rc::new(Self {
+    fn new(name: &str, complaints: LogThrottle, resolver: Resolver) -> Self {
+        Self {
+            program: None,
             name: name.to_owned(),
             complaints,
             resolver,
@@ -52,7 +57,7 @@ impl Seed {
             is_asked: Cell::new(false),
             made_at: Instant::now(),
             addresses: RefCell::default(),
-        })
+        }
     }
 
     /// What the last look-up that was answered has found; `None` before there was one.
@@ -64,11 +69,13 @@ impl Seed {
         let found = match self.name.parse::<SocketAddr>() {
             Ok(address) => Ok(vec![address]),
             Err(_) => {
-                let (name, resolver) = (self.name.clone(), self.resolver);
-                self.worker_thread
-                    .run(move || resolver(&name))
-                    .await
-                    .flatten()
+                let (name, resolver, program) =
+                    (self.name.clone(), self.resolver, self.program.clone());
+                let look_up = move || match program {
+                    Some((program, interval)) => resolve_printed(&program, interval),
+                    None => resolver(&name),
+                };
+                self.worker_thread.run(look_up).await.flatten()
             }
         };
         if let Err(error) = &found
@@ -82,7 +89,11 @@ impl Seed {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 *self.addresses.borrow_mut() = Some(Vec::new());
             }
-            Err(_) if !self.name.contains('.') && self.made_at.elapsed() > SHORT_NAME_PATIENCE => {
+            Err(_)
+                if self.program.is_none()
+                    && !self.name.contains('.')
+                    && self.made_at.elapsed() > SHORT_NAME_PATIENCE =>
+            {
                 self.addresses.borrow_mut().get_or_insert_default();
             }
             Err(_) => {}
@@ -93,15 +104,49 @@ impl Seed {
 
 /// The seed for a `host:port`. Its problems are logged once in `interval`.
 pub fn seed(name: &str, interval: Duration) -> Rc<Seed> {
-    Seed::new(name, LogThrottle::new(interval), resolve)
+    Rc::new(Seed::new(name, LogThrottle::new(interval), resolve))
 }
 
 /// The servers that the configuration names.
 pub fn seeds(config: &AgentConfig) -> Vec<Rc<Seed>> {
     let names = config.retry_join.iter();
+    let interval = config.retry_interval;
+    let programs = config.join_programs.iter().map(|program| {
+        Rc::new(Seed {
+            program: Some((program.clone(), interval)),
+            ..Seed::new(&program.name, LogThrottle::new(interval), resolve)
+        })
+    });
     names
-        .map(|name| seed(name, config.retry_interval))
+        .map(|name| seed(name, interval))
+        .chain(programs)
         .collect()
+}
+
+/// The addresses that a program prints. A name that does not exist is left out, unless all are.
+pub(crate) fn resolve_printed(
+    program: &JoinProgram,
+    interval: Duration,
+) -> io::Result<Vec<SocketAddr>> {
+    let printed = join_program::addresses(program, interval).map_err(io::Error::other)?;
+    let mut addresses = Vec::new();
+    for name in &printed {
+        match name
+            .parse()
+            .map_or_else(|_| resolve(name), |address| Ok(vec![address]))
+        {
+            Ok(found) => addresses.extend(found),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    match addresses.is_empty() {
+        true => Err(io::Error::new(
+            ErrorKind::NotFound,
+            "the program prints no address",
+        )),
+        false => Ok(addresses),
+    }
 }
 
 /// Asks the system's resolver. The standard library does so, too, but does not tell a name that does not exist
@@ -248,7 +293,7 @@ mod tests {
     fn a_silent_name_server_holds_up_nothing_else() {
         let look_ups = || async {
             let seeds = ["slow:8300", "quick:8300", "10.0.0.3:8300"]
-                .map(|name| Seed::new(name, LogThrottle::new(Duration::ZERO), resolver));
+                .map(|name| Rc::new(Seed::new(name, LogThrottle::new(Duration::ZERO), resolver)));
             let [slow, quick, number] = &seeds;
             until_known(quick, &seeds).await;
             let found = vec![SocketAddr::from(([10, 0, 0, 1], 8300))];
@@ -272,8 +317,13 @@ mod tests {
     #[test]
     fn a_name_server_that_is_away_is_no_answer() {
         let look_ups = || async {
-            let seeds = ["nobody:8300", "somebody:8300"]
-                .map(|name| Seed::new(name, LogThrottle::new(Duration::ZERO), resolver_with_gaps));
+            let seeds = ["nobody:8300", "somebody:8300"].map(|name| {
+                Rc::new(Seed::new(
+                    name,
+                    LogThrottle::new(Duration::ZERO),
+                    resolver_with_gaps,
+                ))
+            });
             let [nobody, somebody] = &seeds;
             let patience = Duration::from_secs(30);
             look_up(&seeds, patience).await;

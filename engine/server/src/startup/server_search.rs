@@ -21,11 +21,19 @@ use glommio::timer::sleep;
 
 use super::{
     discovery::ONLY_SERVERS,
+    enrolment::Enrolment,
     retry_join::{Seed, look_up},
 };
 
 /// Between the dials of two candidates.
 const DIAL_DELAY: Duration = Duration::from_millis(200);
+
+/// Candidates that are dialled one at a time. Further ones, such as the client agents that a join program prints, are
+/// dialled [`DIALS_AT_ONCE`] together.
+const DIALS_APART_MAX: u32 = 8;
+const DIALS_AT_ONCE: u32 = 32;
+/// Between two looks at whether the certificate of `auto_encrypt` is due.
+const RENEWAL_LOOK: Duration = Duration::from_secs(2);
 
 /// A link that has no heartbeat stream yet.
 pub(super) struct Dialled {
@@ -74,6 +82,8 @@ pub struct ServerSearch {
     seeds: RefCell<Vec<Rc<Seed>>>,
     /// The client's cluster and its peer set.
     pub(crate) known: RefCell<KnownServers>,
+    /// With `auto_encrypt`.
+    pub(crate) enrolment: Option<Enrolment>,
 }
 
 impl ServerSearch {
@@ -84,6 +94,22 @@ impl ServerSearch {
             own,
             seeds: RefCell::new(seeds),
             known: RefCell::default(),
+            enrolment: None,
+        }
+    }
+
+    /// Renews the certificate of `auto_encrypt` while the client stays attached. Never returns.
+    pub(super) async fn renew_certificate(&self) {
+        let Some(enrolment) = &self.enrolment else {
+            return std::future::pending().await;
+        };
+        loop {
+            sleep(RENEWAL_LOOK).await;
+            if enrolment.issued.get().is_some() && enrolment.is_due() {
+                let known = self.known.borrow().clone();
+                // A failure is logged, since there is a certificate.
+                let _ = enrolment.ensure(&self.candidates(&known).await).await;
+            }
         }
     }
 
@@ -183,11 +209,17 @@ impl ServerSearch {
         may_be_clients: bool,
         is_wanted: impl Fn(&Dialled) -> bool,
     ) -> Result<Dialled, Round> {
+        if let Some(enrolment) = &self.enrolment
+            && let Err(failures) = enrolment.ensure(candidates).await
+        {
+            let others = Vec::new();
+            return Err(Round { others, failures });
+        }
         let (results, mut finished) = mpsc::unbounded();
         let start = |(position, &address): (u32, &SocketAddr)| {
             let (greeter, own, results) = (self.greeter.clone(), self.own.clone(), results.clone());
             glommio::spawn_local(async move {
-                sleep(position * DIAL_DELAY).await;
+                sleep(position.min(DIALS_APART_MAX + position / DIALS_AT_ONCE) * DIAL_DELAY).await;
                 // Another candidate may have won.
                 let _ = results.unbounded_send((address, dial(&greeter, address, own).await));
             })

@@ -67,7 +67,13 @@ impl Prober {
     /// Joins the servers of `retry_join_wan` and probes the pool, for ever.
     pub(crate) async fn run(self: Rc<Self>, data_dir: PathBuf) {
         for seed in &self.state.options.retry_join {
-            glommio::spawn_local(Rc::clone(&self).retry_join(seed.clone())).detach();
+            glommio::spawn_local(Rc::clone(&self).retry_join(seed.clone(), None)).detach();
+        }
+        for program in &self.state.options.join_programs {
+            glommio::spawn_local(
+                Rc::clone(&self).retry_join(program.name.clone(), Some(program.clone())),
+            )
+            .detach();
         }
         let (state, disk) = (&self.state, WorkerThread::new("curia-wan-file"));
         let (mut saved, mut saved_at) = (pool_file::content(state), Instant::now());
@@ -95,11 +101,26 @@ impl Prober {
     }
 
     /// Also after a success: the seed may be the only way to a datacenter whose servers have all moved.
-    async fn retry_join(self: Rc<Self>, seed: String) {
+    async fn retry_join(
+        self: Rc<Self>,
+        seed: String,
+        program: Option<curia_config::join_program::JoinProgram>,
+    ) {
         let interval = self.state.options.retry_interval;
         let (warnings, resolver) = (LogThrottle::new(interval), WorkerThread::new("curia-names"));
         loop {
-            match self.join_by(&resolver, &seed).await {
+            let joined = match program.clone() {
+                None => self.join_by(&resolver, &seed).await,
+                Some(program) => {
+                    let run =
+                        move || crate::startup::retry_join::resolve_printed(&program, interval);
+                    match resolver.run(run).await.flatten() {
+                        Ok(addresses) => self.join_any(addresses).await,
+                        Err(error) => Err(error.to_string()),
+                    }
+                }
+            };
+            match joined {
                 Ok(()) => sleep(interval.max(PROBE_INTERVAL)).await,
                 Err(why) => {
                     if warnings.speak(Instant::now()).is_some() {
@@ -113,7 +134,7 @@ impl Prober {
 
     async fn join_by(&self, resolver: &Rc<WorkerThread>, name: &str) -> Result<(), String> {
         let name = name.to_owned();
-        let mut addresses: Vec<SocketAddr> = match name.parse() {
+        let addresses: Vec<SocketAddr> = match name.parse() {
             Ok(address) => vec![address],
             Err(_) => {
                 let resolved = resolver.run(move || name.to_socket_addrs()).await.flatten();
@@ -121,6 +142,10 @@ impl Prober {
                 resolved.collect()
             }
         };
+        self.join_any(addresses).await
+    }
+
+    async fn join_any(&self, mut addresses: Vec<SocketAddr>) -> Result<(), String> {
         // A server listens at Consul's gossip port only if it was told to.
         let by_gossip = addresses.iter().filter(|it| it.port() == WAN_GOSSIP_PORT);
         let usual = by_gossip.map(|it| SocketAddr::new(it.ip(), SERVER_PORT));

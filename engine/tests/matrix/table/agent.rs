@@ -33,6 +33,13 @@ fn own() -> Vec<Row> {
         row("GET", "/v1/agent/self", "/v1/agent/self")
             .gives(200, "\"NodeName\":\"s1\"")
             .reads(AGENT, OF_AGENT),
+        // Without auto_encrypt; `cluster_auto_encrypt` has the other case.
+        row(
+            "GET",
+            "/v1/agent/connect/ca/roots",
+            "/v1/agent/connect/ca/roots",
+        )
+        .gives(501, "Service mesh"),
         row("GET", "/v1/agent/version", "/v1/agent/version")
             .gives(200, "\"HumanVersion\"")
             .reads(AGENT, OF_AGENT),

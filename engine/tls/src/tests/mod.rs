@@ -125,6 +125,7 @@ fn a_claim_needs_the_credentials_that_the_settings_require() {
     let shown = |name: Option<&str>, has_key| Credentials {
         certificate: name.map(|name| ca.issue(name, 4000).chain()[0].clone()),
         has_key,
+        ..Credentials::default()
     };
     let tls = ca.settings(Some(ca.issue("server.dc1.consul", 4000)));
     let changed = |settings: &Settings, change: &dyn Fn(&mut Settings)| {
@@ -167,6 +168,7 @@ fn the_certificate_of_a_command_line_makes_no_agent() {
         let credentials = Credentials {
             certificate: Some(ca.issue(name, 4000).chain()[0].clone()),
             has_key: false,
+            ..Credentials::default()
         };
         policy.is_agent("dc1", &credentials)
     };

@@ -25,6 +25,9 @@ pub(crate) struct Restore {
     /// The snapshot file to restore
     #[arg(value_name = "FILE")]
     args: Vec<String>,
+    /// Time for which the snapshot's nodes are not failed unless their agents have attached, such as 30m
+    #[arg(long, value_name = "DURATION")]
+    grace: Option<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -33,10 +36,16 @@ pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
     let file = open(file_of(&flags.args)?)?;
     let bytes = file.metadata().ok().map(|metadata| metadata.len());
     let client = Client::new(&flags.client)?.with_patience(PATIENCE);
+    let query = Vec::from_iter(
+        flags
+            .grace
+            .iter()
+            .map(|grace| crate::client::pair("grace", grace)),
+    );
     let progress = Progress::on_terminal();
     let file = progress.read("Uploading", bytes, file);
     let mut file = file.chain(progress.at_end("Waiting for the servers to restore it"));
-    let reply = client.upload("/v1/snapshot", &mut file);
+    let reply = client.upload("/v1/snapshot", &query, &mut file);
     progress.clear();
     let warnings = reply
         .and_then(|reply| match reply.status {

@@ -49,10 +49,10 @@ const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Gauge {
-    name: String,
-    value: f64,
-    labels: BTreeMap<String, String>,
+pub(super) struct Gauge {
+    pub(super) name: String,
+    pub(super) value: f64,
+    pub(super) labels: BTreeMap<String, String>,
 }
 
 /// A counter or a sample. Consul: `SampledValue`.
@@ -81,7 +81,7 @@ struct Document {
 }
 
 /// Under which names what is shown.
-struct Names<'t> {
+pub(super) struct Names<'t> {
     telemetry: &'t TelemetryOptions,
     /// Empty for none.
     host: String,
@@ -89,9 +89,12 @@ struct Names<'t> {
 
 impl<'t> Names<'t> {
     fn new(telemetry: &'t TelemetryOptions) -> Self {
-        let with_host =
-            !telemetry.prometheus_retention_time.is_zero() && !telemetry.disable_hostname;
-        let host = match with_host {
+        Self::with_host(telemetry, !telemetry.prometheus_retention_time.is_zero())
+    }
+
+    /// Gauges have the host name if `is_wanted`, unless `disable_hostname` is set.
+    pub(super) fn with_host(telemetry: &'t TelemetryOptions, is_wanted: bool) -> Self {
+        let host = match is_wanted && !telemetry.disable_hostname {
             true => fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default(),
             false => String::new(),
         };
@@ -102,7 +105,7 @@ impl<'t> Names<'t> {
     }
 
     /// The name of something that is `name` in this code; `None` for what is not to be shown.
-    fn shown(&self, name: &str, is_gauge: bool) -> Option<String> {
+    pub(super) fn shown(&self, name: &str, is_gauge: bool) -> Option<String> {
         let prefix = &self.telemetry.metrics_prefix;
         let Some(rest) = name.strip_prefix(CONSUL) else {
             return self.passes(name).then(|| name.to_owned());
@@ -124,7 +127,7 @@ impl<'t> Names<'t> {
         longest.map_or(self.telemetry.filter_default, |(_, shown)| *shown)
     }
 
-    fn gauges(&self, gauges: &BTreeMap<String, f64>) -> Vec<Gauge> {
+    pub(super) fn gauges(&self, gauges: &BTreeMap<String, f64>) -> Vec<Gauge> {
         let shown = gauges.iter().filter_map(|(name, value)| {
             // A gauge's label, if it has one, stands behind its name: `name;label=value`.
             let (name, label) = name.split_once(';').unwrap_or((name, ""));
@@ -358,7 +361,7 @@ fn wants_open_metrics(headers: &HeaderMap) -> bool {
 /// `/v1/agent/metrics`.
 pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
     let context = call.context;
-    let source = Source::of(call);
+    let source = Source::of(context);
     let names = Names::new(&source.telemetry);
     if call.params.get("format") != Some("prometheus") && !wants_open_metrics(&call.parts.headers) {
         let document = names.document(&source.gauges(context.metrics()), &source.meters.last());
@@ -382,7 +385,7 @@ pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 /// `/v1/agent/metrics/stream`.
 pub(crate) fn streamed<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.admit_watch()?;
-    let source = Source::of(&call);
+    let source = Source::of(call.context);
     let told = (source, call.lifeline(), false);
     let body = stream::unfold(told, |(source, life, begun)| async move {
         if begun {
@@ -397,15 +400,14 @@ pub(crate) fn streamed<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// Where figures come from.
-struct Source<G> {
+pub(super) struct Source<G> {
     gateway: G,
-    telemetry: TelemetryOptions,
+    pub(super) telemetry: TelemetryOptions,
     meters: Arc<Meters>,
 }
 
 impl<G: Gateway> Source<G> {
-    fn of(call: &Call<'_, G>) -> Self {
-        let context = call.context;
+    pub(super) fn of(context: &crate::handler::context::Context<G>) -> Self {
         Self {
             gateway: context.gateway.clone(),
             telemetry: context.telemetry.borrow().clone(),
@@ -413,7 +415,7 @@ impl<G: Gateway> Source<G> {
         }
     }
 
-    fn gauges(&self, own: Vec<(&'static str, f64)>) -> BTreeMap<String, f64> {
+    pub(super) fn gauges(&self, own: Vec<(&'static str, f64)>) -> BTreeMap<String, f64> {
         let mut gauges = self.gateway.metrics();
         for (name, value) in own.into_iter().chain(memory()) {
             gauges.entry(name.to_string()).or_insert(value);

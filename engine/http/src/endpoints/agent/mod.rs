@@ -8,6 +8,7 @@ mod members;
 mod membership;
 mod metrics;
 mod monitor;
+mod statsd;
 
 use bytes::Bytes;
 use curia_config::acl::Secret;
@@ -47,6 +48,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         )
         | ("health", "service")
         | ("metrics", "stream") => Method::GET,
+        ("connect", _) if argument == "ca/roots" => Method::GET,
         ("service", "register" | "deregister" | "maintenance")
         | ("check", "register" | "deregister" | "pass" | "warn" | "fail" | "update")
         | ("maintenance" | "leave", "")
@@ -97,9 +99,23 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         ("leave", _) => membership::leave(call).await,
         ("force-leave", _) => membership::force_leave(call, argument).await,
         ("metrics", "stream") => metrics::streamed(call),
+        ("connect", _) => ca_roots(call).await,
         ("monitor", _) => monitor::answer(call).await,
         _ => own(call, name).await,
     }
+}
+
+/// The CA of `auto_encrypt`, by which applications verify a client agent's HTTPS port.
+async fn ca_roots<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+    call.admit(false)?;
+    let Some(certificate) = call.context.gateway.auto_encrypt_authority().await else {
+        return call.unknown();
+    };
+    let id = curia_registry::local::content_hash(certificate.as_bytes());
+    let root = serde_json::json!({"ID": id, "Name": "auto_encrypt", "RootCert": certificate, "Active": true});
+    let roots = serde_json::json!({"ActiveRootID": id, "TrustDomain": "", "Roots": [root]});
+    let document = info::document(&roots, call.context.style(call.params.pretty));
+    Ok(Reply::json(Content::Whole(document)).index(1))
 }
 
 fn required(id: &str, missing: &'static str) -> Result<(), HttpError> {

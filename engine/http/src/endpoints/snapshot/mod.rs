@@ -11,6 +11,7 @@
 //!
 //! An archive contains all secrets, so both operations require `acl:write`.
 
+mod grace;
 mod memory;
 mod spool;
 mod steps;
@@ -227,6 +228,7 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     if call.params.freshness()?.mode == ReadMode::Stale {
         return Err(HttpError::internal("stale not allowed for restore"));
     }
+    let grace = call.params.get("grace").map(grace::parse).transpose()?;
     call.admit_archive()?;
     let bytes_max = call.context.limits().archive_bytes_max;
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;
@@ -242,6 +244,11 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         ));
     }
     let id = random_uuid()?;
+    if let Some(grace) = grace {
+        // Before the switch, so that no failure afterwards leaves the nodes without it.
+        grace::set(&call.context.gateway, &id, grace).await?;
+        staged.last_index += grace::INDEX_GAP;
+    }
     log::info!(
         target: "agent.snapshot",
         "restoring an archive: id={} rows_bytes={} restore={id}",
@@ -255,10 +262,14 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         let steps = Steps {
             gateway: gateway.clone(),
             worker: workshop,
-            id,
+            id: id.clone(),
             feature_level: target.feature_level,
         };
         let written = steps.run(staged).await?;
+        if let Some(grace) = grace {
+            // The restore's own time does not count. If this fails, it does.
+            let _ = grace::set(&gateway, &id, grace).await;
+        }
         let mut ended = warnings::ended_sessions(&gateway, sessions, written.index).await;
         if let Err(failure) = steps::sessions_delivered(&gateway, target.feature_level).await {
             ended.push(format!(

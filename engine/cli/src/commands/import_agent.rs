@@ -1,0 +1,306 @@
+//! `curia import-agent`: copies an agent's node id, services, checks and tokens out of Consul's data directory.
+//!
+//! Everything is read and converted before the first file is written.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use curia_config::acl::Secret;
+use curia_io::{Dir, private, replace_file};
+use curia_registry::{
+    local::{CheckDefinition, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE, ServiceDefinition},
+    tokens::{self, TokenKind},
+};
+use serde_json::{Map, Value, json};
+
+use crate::{
+    client::{Client, flags::ClientFlags, path_of},
+    error::CliError,
+    format::output::say,
+};
+
+/// The fields of Consul's `NodeService` and `CheckType` that a registration has under the same name.
+const SERVICE_FIELDS: &str = "Kind ID Tags Address Port SocketPath TaggedAddresses Meta Weights \
+                              EnableTagOverride Proxy Connect Locality";
+const CHECK_FIELDS: &str = "HTTP Header Method Body DisableRedirects TCP TCPUseTLS UDP GRPC GRPCUseTLS H2PING \
+    OSService DockerContainerID AliasNode AliasService TLSServerName TLSSkipVerify Interval Timeout TTL \
+    SuccessBeforePassing FailuresBeforeWarning FailuresBeforeCritical DeregisterCriticalServiceAfter OutputMaxSize";
+
+/// Copies an agent's node ID, services, checks and tokens from Consul's data directory into a new one.
+///
+///   curia import-agent -http-addr=10.0.0.1:8500 /opt/consul /var/lib/curia
+///
+/// Stop Consul's agent first; its directory is only read. Consul stores the status of TTL checks alone.
+/// The others take theirs from the catalog at -http-addr, a curia server that has restored Consul's
+/// snapshot. Without that, they start as they did in Consul, by default critical.
+#[derive(Args, Debug, Default)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct ImportAgent {
+    /// Consul's data directory
+    #[arg(value_name = "CONSUL_DATA_DIR")]
+    from: PathBuf,
+    /// curia's data directory, which must be new or empty
+    #[arg(value_name = "DATA_DIR")]
+    to: PathBuf,
+    /// Leaves out what curia cannot register, instead of writing nothing
+    #[arg(long)]
+    skip_invalid: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Converts one of Consul's files.
+type Convert = fn(&mut Imported, &Value) -> Result<(), String>;
+
+/// The files of a new data directory.
+#[derive(Default)]
+struct Imported {
+    /// By their paths inside it.
+    files: BTreeMap<String, Vec<u8>>,
+    services: usize,
+    checks: BTreeSet<String>,
+    /// The checks whose status Consul does not store, and their node.
+    polled: Vec<String>,
+    node: String,
+    /// Why a file was left out.
+    invalid: Vec<String>,
+}
+
+pub(crate) fn run(flags: &ImportAgent) -> Result<(), CliError> {
+    import(flags).map_err(|why| CliError(format!("Error importing the agent: {why}")))
+}
+
+fn import(flags: &ImportAgent) -> Result<(), String> {
+    let (from, to) = (&flags.from, &flags.to);
+    check_target(from, to)?;
+    let mut imported = Imported::read(from)?;
+    if !imported.invalid.is_empty() && !flags.skip_invalid {
+        let all = imported.invalid.join("\n  ");
+        return Err(format!(
+            "nothing was written; to leave these out, add -skip-invalid:\n  {all}"
+        ));
+    }
+    for why in &imported.invalid {
+        eprintln!("Warning: left out {why}");
+    }
+    if let Err(CliError(why)) = imported.take_statuses(&flags.client) {
+        eprintln!(
+            "Warning: checks other than TTL checks keep their initial status until their first run: {why}; to avoid \
+             that, name a curia server with -http-addr and a token that may read this node"
+        );
+    }
+    (imported.write(to))
+        .map_err(|error| format!("{}: {error}; empty it and try again", to.display()))?;
+    let (services, checks) = (imported.services, imported.checks.len());
+    let mut done = format!(
+        "Imported the node ID into {}, with services={services} checks={checks}",
+        to.display()
+    );
+    if imported.files.contains_key(tokens::FILE) {
+        done += "\nImported the agent's tokens; curia uses them with acl.enable_token_persistence = true";
+    }
+    say(done).map_err(|CliError(why)| why)
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+fn check_target(from: &Path, to: &Path) -> Result<(), String> {
+    let (from, absolute) = (
+        from.canonicalize().map_err(at(from))?,
+        std::path::absolute(to).map_err(at(to))?,
+    );
+    let mut existing = absolute.ancestors().filter_map(|it| it.canonicalize().ok());
+    if existing.next().is_some_and(|it| it.starts_with(&from)) {
+        return Err(format!(
+            "{} lies in Consul's data directory; choose another",
+            to.display()
+        ));
+    }
+    let mut entries = fs::read_dir(to).into_iter().flatten().flatten();
+    match entries.any(|entry| entry.file_name() != "lost+found") {
+        true => Err(format!(
+            "{} is not empty; choose a new directory",
+            to.display()
+        )),
+        false => Ok(()),
+    }
+}
+
+/// The fields of `source` that are named and set. Consul stores all of them, most with a zero value.
+fn set_fields(source: &Value, names: &str) -> Map<String, Value> {
+    fn is_set(value: &Value) -> bool {
+        match value {
+            Value::Null | Value::Bool(false) => false,
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(fields) => fields.values().any(is_set),
+            value => *value != 0 && *value != "",
+        }
+    }
+    // A key of these is the user's, also with an empty value.
+    let is_kept = |name: &&str| {
+        is_set(&source[*name]) || matches!(*name, "Meta" | "Header") && source[*name].is_object()
+    };
+    let names = names.split_whitespace().filter(is_kept);
+    names
+        .map(|name| (name.to_owned(), source[name].clone()))
+        .collect()
+}
+
+fn text<'v>(value: &'v Value, name: &str) -> &'v str {
+    value[name].as_str().unwrap_or_default()
+}
+
+impl Imported {
+    fn read(from: &Path) -> Result<Self, String> {
+        let mut imported = Self::default();
+        let file = from.join("node-id");
+        let id = fs::read_to_string(&file).map_err(at(&file));
+        let id =
+            id.map_err(|why| format!("{why}; give the data_dir of a Consul agent that has run"))?;
+        wire::Uuid::parse(id.trim())
+            .ok_or_else(|| format!("{}: it holds no node ID", file.display()))?;
+        imported
+            .files
+            .insert("node-id".to_owned(), id.trim().into());
+        let kinds: [Convert; 3] = [Self::service, Self::check, Self::status];
+        for (folder, convert) in Place::FOLDERS.iter().map(|it| from.join(it)).zip(kinds) {
+            let entries = match fs::read_dir(&folder) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                entries => entries.map_err(at(&folder))?,
+            };
+            for entry in entries {
+                let path = entry.map_err(at(&folder))?.path();
+                // Consul skips the files that it did not finish, too.
+                if path.is_file() && !path.to_string_lossy().ends_with("tmp") {
+                    imported.take(&path, convert)?;
+                }
+            }
+        }
+        let file = from.join(tokens::FILE);
+        if file.exists() {
+            imported.take(&file, Self::tokens)?;
+        }
+        imported.invalid.sort();
+        Ok(imported)
+    }
+
+    fn take(&mut self, file: &Path, convert: Convert) -> Result<(), String> {
+        let document = serde_json::from_slice(&fs::read(file).map_err(at(file))?);
+        let converted = (document.map_err(|error| format!("it is not JSON: {error}")))
+            .and_then(|it| convert(self, &it));
+        self.invalid.extend(
+            converted
+                .err()
+                .map(|why| format!("{}: {why}", file.display())),
+        );
+        Ok(())
+    }
+
+    fn put(&mut self, place: &Place, mut document: Value) {
+        document["Version"] = 1.into();
+        self.files.insert(place.path(), document.to_string().into());
+    }
+
+    fn service(&mut self, stored: &Value) -> Result<(), String> {
+        let mut service = Value::Object(set_fields(&stored["Service"], SERVICE_FIELDS));
+        service["Name"] = text(&stored["Service"], "Service").into();
+        service["Token"] = text(stored, "Token").into();
+        let named = |why| format!("service {:?}: {why}", text(&service, "ID"));
+        let id = ServiceDefinition::from_value(&service).map_err(named)?.id;
+        self.put(&Place::Service(id), json!({"Service": service}));
+        self.services += 1;
+        Ok(())
+    }
+
+    fn check(&mut self, stored: &Value) -> Result<(), String> {
+        let (row, kind) = (&stored["Check"], &stored["ChkType"]);
+        let id = text(row, "CheckID").to_owned();
+        let mut check = Value::Object(set_fields(kind, CHECK_FIELDS));
+        for name in ["Name", "Notes", "ServiceID", "Status"] {
+            check[name] = text(row, name).into();
+        }
+        (check["ID"], check["Token"]) = (id.clone().into(), text(stored, "Token").into());
+        if let Some(args) = set_fields(kind, "ScriptArgs").remove("ScriptArgs") {
+            check["Args"] = args;
+        }
+        if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE) {
+            check["Type"] = "maintenance".into();
+        } else {
+            CheckDefinition::from_value(&check).map_err(|why| format!("check {id:?}: {why}"))?;
+            self.polled
+                .extend(check["TTL"].is_null().then(|| id.clone()));
+        }
+        text(row, "Node").clone_into(&mut self.node);
+        self.put(&Place::Check(id.clone()), json!({"Check": check}));
+        self.checks.insert(id);
+        Ok(())
+    }
+
+    /// Also of the checks in configuration files.
+    fn status(&mut self, stored: &Value) -> Result<(), String> {
+        let id = text(stored, "CheckID");
+        let expires_s = stored["Expires"].as_u64().ok_or("it has no Expires")?;
+        let status = json!({
+            "CheckID": id, "Status": text(stored, "Status"), "Output": text(stored, "Output"),
+            "Expires": expires_s.saturating_mul(1000),
+        });
+        self.put(&Place::Status(id.to_owned()), status);
+        Ok(())
+    }
+
+    fn tokens(&mut self, stored: &Value) -> Result<(), String> {
+        let mut all = BTreeMap::new();
+        for (name, secret) in stored.as_object().ok_or("it is no JSON object")? {
+            let kind =
+                TokenKind::parse(name).ok_or_else(|| format!("curia has no token {name:?}"))?;
+            let secret = secret.as_str().ok_or("a token is no text")?;
+            all.insert(kind, Secret::new(secret.to_owned()));
+        }
+        (self.files).insert(tokens::FILE.to_owned(), tokens::encode(&all));
+        Ok(())
+    }
+
+    /// Takes the status of the checks that the agent runs from the catalog.
+    fn take_statuses(&mut self, flags: &ClientFlags) -> Result<(), CliError> {
+        if self.polled.is_empty() {
+            return Ok(());
+        }
+        let reply = Client::new(flags)?.get(
+            &path_of("/v1/health/node", &self.node),
+            &["stale".to_owned()],
+        )?;
+        let rows: Vec<Value> = reply.json()?;
+        let mut missing = Vec::new();
+        for id in self.polled.clone() {
+            match rows.iter().find(|row| row["CheckID"] == *id) {
+                Some(row) => {
+                    let status = json!({"CheckID": id, "Status": row["Status"], "Output": text(row, "Output")});
+                    self.put(&Place::Status(id), status);
+                }
+                None => missing.push(id),
+            }
+        }
+        match missing.is_empty() {
+            true => Ok(()),
+            false => Err(CliError(format!("the catalog does not show {missing:?}"))),
+        }
+    }
+
+    fn write(&self, to: &Path) -> io::Result<()> {
+        private::create_dir(to)?;
+        for folder in Place::FOLDERS {
+            private::create_dir(&to.join(folder))?;
+        }
+        for (path, bytes) in &self.files {
+            let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+            replace_file(&Dir::open(&to.join(folder))?, name, bytes)?;
+        }
+        Ok(())
+    }
+}

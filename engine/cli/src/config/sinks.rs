@@ -1,0 +1,60 @@
+//! Validates the keys for syslog, StatsD and DogStatsD.
+//!
+//! An unusable value is a warning, not an error: releases 0.1 and 0.2 start with any value of these keys.
+
+use curia_config::options::{StatsdSink, SyslogOptions};
+
+use super::layer::{Layer, Sourced};
+
+/// By their numbers; a dash has no name.
+const FACILITIES: &str = "KERN USER MAIL DAEMON AUTH SYSLOG LPR NEWS UUCP CRON AUTHPRIV FTP - - - - \
+                          LOCAL0 LOCAL1 LOCAL2 LOCAL3 LOCAL4 LOCAL5 LOCAL6 LOCAL7";
+const LOCAL0: u8 = 16;
+
+pub(super) fn syslog(layer: &Layer, warnings: &mut Vec<String>) -> Option<SyslogOptions> {
+    let Sourced { origin, .. } = layer.flag("enable_syslog").filter(|flag| flag.value)?;
+    let socket = layer
+        .said("syslog_socket")
+        .map_or("/dev/log", |it| it.value);
+    if !std::path::Path::new(socket).exists() {
+        warnings.push(format!(
+            "{origin}: there is no socket {socket}, so lines are lost until there is: start a syslog daemon, or set \
+             syslog_socket"
+        ));
+    }
+    let facility = layer
+        .said("syslog_facility")
+        .map_or(LOCAL0, |Sourced { value, origin }| {
+            let is_named = |name: &str| name != "-" && name.eq_ignore_ascii_case(value);
+            let found = FACILITIES.split_whitespace().position(is_named);
+            found.map(|number| number as u8).unwrap_or_else(|| {
+                warnings.push(format!(
+                    "{origin}: {value:?} is no syslog facility, such as DAEMON; using LOCAL0"
+                ));
+                LOCAL0
+            })
+        });
+    let socket = socket.into();
+    Some(SyslogOptions { facility, socket })
+}
+
+pub(super) fn statsd(layer: &Layer, warnings: &mut Vec<String>) -> Vec<StatsdSink> {
+    let tags = layer.texts("telemetry.dogstatsd_tags").iter();
+    let tags = tags.map(|tag| tag.value.clone()).collect();
+    let keys = [
+        ("telemetry.statsd_address", None),
+        ("telemetry.dogstatsd_addr", Some(tags)),
+    ];
+    let sink = |(key, tags)| {
+        let Sourced { value, origin } = layer.said(key)?;
+        let has_port =
+            (value.rsplit_once(':')).is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        if !has_port && !value.starts_with("unix://") {
+            warnings.push(format!("{origin}: {value:?} is neither HOST:PORT nor unix://PATH; no metrics are sent there"));
+            return None;
+        }
+        let address = value.to_owned();
+        Some(StatsdSink { address, tags })
+    };
+    keys.into_iter().filter_map(sink).collect()
+}

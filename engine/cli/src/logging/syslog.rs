@@ -1,0 +1,60 @@
+//! Sends log lines to the local syslog socket (`enable_syslog`).
+
+use std::{io, os::unix::net::UnixDatagram};
+
+use curia_config::options::SyslogOptions;
+
+/// Longest message, bytes; the rest of a line is cut off.
+const MESSAGE_BYTES_MAX: usize = 8192;
+
+/// A function that sends each line. The socket is named anew each time, so the daemon may restart.
+pub(super) fn sender(options: SyslogOptions) -> io::Result<impl FnMut(&str) + Send> {
+    let socket = UnixDatagram::unbound()?;
+    Ok(move |line: &str| {
+        // Standard output has the lines that cannot be sent.
+        let _ = socket.send_to(message(options.facility, line).as_bytes(), &options.socket);
+    })
+}
+
+/// A message of RFC 3164, with Consul's tag and severities.
+fn message(facility: u8, line: &str) -> String {
+    let level = match line.strip_prefix('{') {
+        Some(json) => json.split_once("\"@level\":\""),
+        None => line.split_once('['),
+    };
+    let severity = match level.and_then(|(_, rest)| rest.bytes().next()) {
+        Some(b'E' | b'e') => 3,
+        Some(b'W' | b'w') => 4,
+        Some(b'D' | b'd') => 6,
+        Some(b'T' | b't') => 7,
+        _ => 5,
+    };
+    let (priority, pid) = (facility * 8 + severity, std::process::id());
+    let mut message = format!("<{priority}>consul[{pid}]: {}", line.trim_end());
+    message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+    message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_level_of_a_line_is_its_severity_and_a_long_line_is_cut() {
+        for (line, priority) in [
+            ("2026-01-01T00:00:00.000Z [ERROR] agent: [WARN]\n", "<131>"),
+            ("2026-01-01T00:00:00.000Z [INFO]  agent: a\n", "<133>"),
+            ("{\"@level\":\"warn\",\"@message\":\"[ERROR]\"}\n", "<132>"),
+        ] {
+            let message = message(16, line);
+            assert!(
+                message.starts_with(priority) && message.ends_with(line.trim_end()),
+                "{message}"
+            );
+        }
+        assert_eq!(
+            message(0, &"x".repeat(MESSAGE_BYTES_MAX)).len(),
+            MESSAGE_BYTES_MAX
+        );
+    }
+}

@@ -1,0 +1,62 @@
+//! The grace period of a restore (`?grace=`), in which a fleet moves from another cluster.
+
+use std::time::{Duration, SystemTime};
+
+use curia_fsm::cluster_facts::{self, ClusterFact};
+use curia_gateway::Gateway;
+use curia_syntax::durations::parse_duration;
+use wire::ShardId;
+
+use crate::error::HttpError;
+
+/// Longest grace period.
+const GRACE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How far the first index after such a restore is above the archive's. A watcher may hold an index that the other
+/// cluster gave out after the archive, and would sleep through changes below it.
+pub(super) const INDEX_GAP: u64 = 1_000_000_000;
+
+/// The value of the parameter.
+pub(super) fn parse(text: &str) -> Result<Duration, HttpError> {
+    let ns = parse_duration(text).and_then(|ns| u64::try_from(ns).ok());
+    (ns.map(Duration::from_nanos)
+        .filter(|grace| *grace <= GRACE_MAX))
+    .ok_or_else(|| {
+        HttpError::bad(format!(
+            "Invalid grace {text:?}: give a duration such as 30m, of at most 168h"
+        ))
+    })
+}
+
+/// Lets the grace period of a restore end `grace` from now.
+pub(super) async fn set<G: Gateway>(
+    gateway: &G,
+    restore: &str,
+    grace: Duration,
+) -> Result<(), HttpError> {
+    if gateway.feature_level() < cluster_facts::LEVEL {
+        return Err(HttpError::bad(format!(
+            "a grace period needs feature level {}; upgrade and start all servers. Nothing was changed",
+            cluster_facts::LEVEL
+        )));
+    }
+    let until = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default() + grace;
+    let (restore, until_s) = (restore.to_owned(), until.as_secs() + 1);
+    let command = ClusterFact::RestoreGrace { restore, until_s }.encode();
+    gateway.write(ShardId(0), command).await?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grace_period_is_a_duration_up_to_its_limit() {
+        assert_eq!(parse("168h").ok(), Some(GRACE_MAX));
+        assert!(
+            ["168h1s", "-1s", "30", ""]
+                .iter()
+                .all(|text| parse(text).is_err())
+        );
+    }
+}

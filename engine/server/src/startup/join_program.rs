@@ -1,0 +1,170 @@
+//! Runs the program of an `exec=` or `provider=` entry, and reads the addresses that it prints.
+//!
+//! All of this blocks, so it runs on a worker thread. No shell is involved.
+
+use std::{
+    io::{self, Read},
+    net::{IpAddr, SocketAddr},
+    os::unix::process::CommandExt,
+    process::{Command, Stdio},
+    sync::{PoisonError, mpsc},
+    thread,
+    time::{Duration, Instant},
+};
+
+use curia_config::{GOSSIP_PORT, join_program::JoinProgram};
+use curia_runtime::inherited;
+use rustix::process::{Pid, Signal, kill_process_group};
+
+/// How long a program may run.
+const RUN_TIME_MAX: Duration = Duration::from_secs(30);
+/// What it may print on each stream, bytes.
+const OUTPUT_BYTES_MAX: usize = 256 * 1024;
+/// Characters of its error output that are logged.
+const ERROR_CHARS_MAX: usize = 300;
+/// Between two looks at whether it has ended.
+const EXIT_LOOK: Duration = Duration::from_millis(10);
+
+/// The `host:port` values of a program's last run. It is run again if that ended more than `interval` ago.
+pub(crate) fn addresses(program: &JoinProgram, interval: Duration) -> Result<Vec<String>, String> {
+    let mut last = (program.last_run.lock()).unwrap_or_else(PoisonError::into_inner);
+    last.take_if(|(ended, _)| ended.elapsed() >= interval);
+    let (_, result) = last.get_or_insert_with(|| {
+        let printed = run(&program.args, RUN_TIME_MAX).map_err(|why| hidden(&why, &program.args));
+        let words = |text: String| {
+            let words = text.split_whitespace();
+            words
+                .map(|it| with_port(it, program.default_port))
+                .collect()
+        };
+        (Instant::now(), printed.map(words))
+    });
+    result.clone()
+}
+
+/// Consul's gossip port stands for the server port, as in the configuration.
+fn with_port(address: &str, port: u16) -> String {
+    let address = (address.strip_suffix(&format!(":{GOSSIP_PORT}")))
+        .filter(|host| !host.contains(':') || host.ends_with(']'))
+        .unwrap_or(address);
+    match address.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) if address.contains(':') => address.to_owned(),
+        Err(_) => format!("{address}:{port}"),
+    }
+}
+
+/// A program's error without its arguments, or the values in them, which it may have echoed.
+fn hidden(why: &str, args: &[String]) -> String {
+    let words = args[1..].iter().flat_map(|arg| arg.split_whitespace());
+    let values = words.map(|word| word.split_once('=').map_or(word, |(_, value)| value));
+    let mut secrets: Vec<_> = values.map(|it| it.trim_matches('"')).collect();
+    secrets.retain(|secret| secret.len() > 3);
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    let hide = |text: String, secret: &&str| text.replace(secret, "<hidden>");
+    let text = secrets.iter().fold(why.to_owned(), hide);
+    text.chars().take(ERROR_CHARS_MAX).collect()
+}
+
+/// What a program prints, if it exits with 0 within `time_max`.
+fn run(args: &[String], time_max: Duration) -> Result<String, String> {
+    let line = inherited::command_line(args);
+    let mut command = Command::new(&line[0]);
+    command.args(&line[1..]).process_group(0);
+    (command.stdin(Stdio::null()).stdout(Stdio::piped())).stderr(Stdio::piped());
+    let cannot = |error: io::Error| format!("cannot run the program: {error}");
+    let mut child = command.spawn().map_err(cannot)?;
+    let (output, errors) = (read(child.stdout.take()), read(child.stderr.take()));
+    let deadline = Instant::now() + time_max;
+    let mut status = child.try_wait();
+    while matches!(status, Ok(None)) && Instant::now() < deadline {
+        thread::sleep(EXIT_LOOK);
+        status = child.try_wait();
+    }
+    // Also what it has left behind, which would keep the pipes open. The group may be empty.
+    let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+    child.wait().map_err(cannot)?;
+    let text = |stream: mpsc::Receiver<Vec<u8>>| {
+        let bytes = stream.recv_timeout(Duration::from_secs(1));
+        bytes.map(|bytes| (bytes.len(), String::from_utf8_lossy(&bytes).into_owned()))
+    };
+    match (status.map_err(cannot)?, text(output)) {
+        (_, Ok((bytes, _))) if bytes > OUTPUT_BYTES_MAX => Err(format!(
+            "the program prints more than {OUTPUT_BYTES_MAX} bytes"
+        )),
+        (None, _) => Err(format!("the program has not ended within {time_max:?}")),
+        (Some(status), Ok((_, output))) if status.success() => Ok(output),
+        (Some(status), Err(_)) if status.success() => {
+            Err("the program has ended, but its output has not".to_owned())
+        }
+        (Some(status), _) => {
+            let (_, errors) = text(errors).unwrap_or_default();
+            Err(format!(
+                "the program has failed with {status}: {}",
+                errors.trim()
+            ))
+        }
+    }
+}
+
+/// Reads a stream on a thread of its own, up to one byte beyond the limit, and then closes it.
+fn read(stream: Option<impl Read + Send + 'static>) -> mpsc::Receiver<Vec<u8>> {
+    let (sender, receiver) = mpsc::channel();
+    // Without the thread, the receiver gets nothing.
+    let _ = thread::Builder::new()
+        .name("curia-join".into())
+        .spawn(move || {
+            let mut bytes = Vec::new();
+            (stream?
+                .take(OUTPUT_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut bytes))
+            .ok()?;
+            sender.send(bytes).ok()
+        });
+    receiver
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn program(args: &[&str]) -> JoinProgram {
+        JoinProgram {
+            name: "exec=test".into(),
+            args: args.iter().map(|arg| (*arg).to_owned()).collect(),
+            default_port: 8300,
+            last_run: Default::default(),
+        }
+    }
+
+    #[test]
+    fn addresses_get_the_server_port() {
+        let echo = program(&["echo", "10.0.0.1 a:1\n\t::1 [::2]:8301 b:8301 ::8301 $HOME"]);
+        let expected = "10.0.0.1:8300 a:1 [::1]:8300 [::2]:8300 b:8300 [::8301]:8300 $HOME:8300";
+        assert_eq!(
+            addresses(&echo, Duration::ZERO).unwrap().join(" "),
+            expected
+        );
+    }
+
+    #[test]
+    fn a_program_runs_once_in_each_interval() {
+        let date = program(&["date", "+%N"]);
+        let first = addresses(&date, Duration::MAX);
+        assert_eq!(addresses(&date.clone(), Duration::MAX), first);
+        assert_ne!(addresses(&date, Duration::ZERO), first);
+    }
+
+    #[test]
+    fn time_and_output_are_limited_and_secrets_are_hidden() {
+        let late = run(&program(&["sleep", "60"]).args, Duration::from_millis(50));
+        assert_eq!(late.unwrap_err(), "the program has not ended within 50ms");
+        let long = addresses(&program(&["yes"]), Duration::ZERO).unwrap_err();
+        assert!(long.contains(&OUTPUT_BYTES_MAX.to_string()), "{long}");
+        let failed = addresses(&program(&["cat", "key=s3cret"]), Duration::ZERO).unwrap_err();
+        assert!(
+            failed.contains("key=<hidden>") && !failed.contains("s3cret"),
+            "{failed}"
+        );
+    }
+}

@@ -1,0 +1,174 @@
+//! Tests of a move from Consul: the grace period of a restore, and `curia import-agent`.
+
+use std::{
+    fs,
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+
+use serde_json::json;
+
+use crate::{
+    cli_support::{curia, finish},
+    cluster::group::{Group, STEADY},
+    cluster_clients::{client, holder, lock, wait_for_serf_health, wait_until},
+};
+
+#[test]
+fn restored_nodes_outlast_their_silence_and_a_leader_until_the_grace_period_ends() {
+    let old = Group::formed(1, &[]);
+    let (mut absent, mut early) = (
+        client(&old, 4, "absent", 0, &[]),
+        client(&old, 5, "early", 0, &[]),
+    );
+    let session = lock(&absent, "lock");
+    wait_for_serf_health(&old[0], "early", "passing");
+    let row = old[0].document("/v1/kv/lock").unwrap();
+    let file = old.home().join("old.snap");
+    fs::write(&file, old[0].http().get("/v1/snapshot").unwrap().body).unwrap();
+    let id = format!("-node-id={}", early.node_id());
+    absent.kill();
+    early.kill();
+
+    let mut new = Group::formed(3, &[STEADY, "-set=client_failure_timeout=6s"]);
+    let address = format!("-http-addr={}", new[0].http_address());
+    let restore = |grace| {
+        finish(
+            curia(&[
+                "snapshot",
+                "restore",
+                &address,
+                grace,
+                file.to_str().unwrap(),
+            ]),
+            "",
+        )
+    };
+    assert!(format!("{:?}", restore("-grace=soon")).contains("Invalid grace"));
+    let began = Instant::now();
+    let done = restore("-grace=35s");
+    assert_eq!(done.code, Some(0), "{done:?}");
+    assert_eq!(new[0].document("/v1/kv/lock").unwrap(), row);
+    new[0].put_through_elections("/v1/kv/next", b"");
+    let next = new[0].document("/v1/kv/next").unwrap();
+    assert!(next[0]["ModifyIndex"].as_u64().unwrap() > 1_000_000_000);
+
+    let leader = new.wait_for_leader();
+    new[leader].stop();
+    let leader = new.wait_for_leader();
+    drop(old);
+    let mut early = client(&new, 5, "early", leader, &[&id]);
+    early.wait_for_log("Synced node info");
+    // Long enough for its server to report it.
+    std::thread::sleep(Duration::from_secs(2));
+    early.kill();
+    wait_for_serf_health(&new[leader], "early", "critical");
+    let holds = holder(&new[leader], "lock") == session;
+    assert!(holds || began.elapsed() > Duration::from_secs(35));
+    wait_for_serf_health(&new[leader], "absent", "critical");
+    assert!(began.elapsed() > Duration::from_secs(35));
+}
+
+/// The files have the fields that Consul 1.7.3 writes.
+#[test]
+fn an_agent_takes_over_the_registrations_and_tokens_in_consuls_directory() {
+    let group = Group::formed(1, &[]);
+    let (from, to) = (group.home().join("consul"), group.home().join("a-4"));
+    fs::create_dir_all(from.join("checks/state")).unwrap();
+    fs::create_dir_all(from.join("services/configs")).unwrap();
+    let (id, expires) = (
+        "0b7f4a52-6c1d-4e0a-9a55-3f1d2c7b8e90",
+        UNIX_EPOCH.elapsed().unwrap().as_secs() + 600,
+    );
+    let check = |id: &str, kind| {
+        let row = json!({"Node": "a", "CheckID": id, "Name": id, "Status": "critical", "ServiceID": "web-1"});
+        json!({"Check": row, "ChkType": kind, "Token": "", "Source": "remote"})
+    };
+    let service = json!({
+        "ID": "web-1", "Service": "web", "Tags": ["v1"], "Address": "", "Meta": {"empty": ""}, "Port": 80,
+        "Weights": {"Passing": 1, "Warning": 1}, "EnableTagOverride": false, "CreateIndex": 0, "ModifyIndex": 0,
+        "Proxy": {"MeshGateway": {}, "Expose": {}}, "Connect": {},
+    });
+    for (name, document) in [
+        (
+            "services/1",
+            json!({"Token": "", "Service": service, "Source": "remote"}),
+        ),
+        (
+            "checks/1",
+            check(
+                "ttl",
+                json!({"TTL": 600_000_000_000u64, "HTTP": "", "Interval": 0, "ScriptArgs": null}),
+            ),
+        ),
+        (
+            "checks/2",
+            check(
+                "tcp",
+                json!({"TCP": group[0].http_address(), "Interval": 3_600_000_000_000u64, "TTL": 0}),
+            ),
+        ),
+        (
+            "checks/3",
+            check(
+                "docker",
+                json!({"DockerContainerID": "c", "ScriptArgs": ["x"], "Interval": 1_000_000_000}),
+            ),
+        ),
+        (
+            "checks/state/1",
+            json!({"CheckID": "ttl", "Output": "fine", "Status": "passing", "Expires": expires}),
+        ),
+        (
+            "acl-tokens.json",
+            json!({"agent": "agent-secret", "agent_master": "recovery-secret"}),
+        ),
+    ] {
+        fs::write(from.join(name), document.to_string()).unwrap();
+    }
+    fs::write(from.join("node-id"), id).unwrap();
+    let restored = json!({
+        "ID": id, "Node": "a", "Address": group.ip(4), "Service": {"ID": "web-1", "Service": "web"},
+        "Check": {"CheckID": "tcp", "Name": "tcp", "Status": "passing", "ServiceID": "web-1"},
+    });
+    group[0].put_through_elections("/v1/catalog/register", restored.to_string().as_bytes());
+    let address = format!("-http-addr={}", group[0].http_address());
+    let import = |flag, to: &std::path::Path| {
+        let done = finish(
+            curia(&[
+                "import-agent",
+                &address,
+                flag,
+                from.to_str().unwrap(),
+                to.to_str().unwrap(),
+            ]),
+            "",
+        );
+        (done.code == Some(0), format!("{done:?}"))
+    };
+    let (_, refusal) = import("-skip-invalid=false", &to);
+    assert!(refusal.contains("checks/3") && !to.exists(), "{refusal}");
+    assert!(
+        import("-skip-invalid", &from.join("new"))
+            .1
+            .contains("lies in Consul's")
+    );
+    let (is_done, said) = import("-skip-invalid", &to);
+    assert!(is_done && said.contains("services=1 checks=2"), "{said}");
+    assert!(import("-skip-invalid", &to).1.contains("is not empty"));
+    let tokens = curia_registry::tokens::Tokens::open(&to, Default::default(), true)
+        .unwrap()
+        .now();
+    assert_eq!(tokens.agent_recovery.unwrap().expose(), "recovery-secret");
+
+    let a = client(&group, 4, "a", 0, &[]);
+    assert_eq!(a.node_id(), id);
+    let checks = a.document("/v1/agent/checks").unwrap();
+    assert_eq!(
+        [&checks["ttl"]["Status"], &checks["tcp"]["Status"]],
+        ["passing"; 2]
+    );
+    wait_until(&group[0], "/v1/health/service/web?passing", |rows| {
+        rows[0]["Service"]["Meta"] == json!({"empty": ""})
+            && rows[0]["Checks"].as_array().unwrap().len() == 3
+    });
+}

@@ -1,0 +1,164 @@
+//! Tests of auto-join, `auto_reload_config`, syslog and StatsD on real processes.
+
+use std::{
+    fs,
+    net::UdpSocket,
+    os::unix::{
+        fs::{PermissionsExt, symlink},
+        net::UnixDatagram,
+    },
+    time::Duration,
+};
+
+use serde_json::json;
+
+use crate::{
+    cli_support::{curia, finish},
+    cluster::{
+        group::Group,
+        pki::{Authority, merged, run},
+        server::Server,
+        wait_for,
+    },
+    cluster_clients::{wait_for_serf_health, wait_until},
+};
+
+const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
+
+#[test]
+fn servers_and_a_client_join_by_a_program_that_fails_at_first() {
+    let mut group = Group::empty();
+    let (script, list) = (group.home().join("addresses"), group.home().join("list"));
+    let text = format!(
+        "#!/bin/sh\necho \"bad $1\" >&2\nexec cat {}\n",
+        list.display()
+    );
+    fs::write(&script, text).unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let join = format!("-retry-join=exec={} key=s3cret", script.display());
+    let flags = [join, "-retry-interval=200ms".to_owned()];
+    for _ in 0..2 {
+        group
+            .add_plain(&[&flags[..], &["-bootstrap-expect=2".to_owned()]].concat())
+            .start();
+    }
+    group[0].wait_for_log("the program has failed with exit status: 1: bad key=<hidden>");
+    let ip = group.ip(2);
+    fs::write(&list, format!("{ip} {}:8301\n{}", group.ip(0), group.ip(1))).unwrap();
+    group.wait_for_leader();
+    let data = format!("-data-dir={}", group.home().join("a").display());
+    let own = [
+        format!("-bind={ip}"),
+        format!("-client={ip}"),
+        data,
+        "-node=a".into(),
+    ];
+    let mut client = Server::new(group.home(), "a", ip, [&flags[..], &own].concat());
+    client.start();
+    wait_for_serf_health(&group[0], "a", "passing");
+    for agent in [&group[0], &client] {
+        let own = agent.document("/v1/agent/self").unwrap().to_string();
+        assert!(!(own + &agent.log_text()).contains("s3cret"));
+    }
+}
+
+#[test]
+fn a_provider_needs_the_program_discover() {
+    let home = tempfile::tempdir().unwrap();
+    let validate = |entries: &[&str]| {
+        let file = home.path().join("a.json");
+        let config = json!({"data_dir": home.path().join("data"), "bind_addr": "127.0.0.1", "retry_join": entries});
+        fs::write(&file, config.to_string()).unwrap();
+        let mut command = curia(&["validate", file.to_str().unwrap()]);
+        command.env("PATH", home.path());
+        let done = finish(command, "");
+        assert!(!format!("{done:?}").contains("s3cret"), "{done:?}");
+        (done.code, format!("{done:?}").contains("go-discover"))
+    };
+    let entry = "provider=aws tag_key=a,b secret_access_key=s3cret";
+    assert_eq!(validate(&[entry]), (Some(1), true));
+    assert_eq!(validate(&[entry, "10.0.0.1"]), (Some(0), true));
+    symlink("/bin/true", home.path().join("discover")).unwrap();
+    assert_eq!(validate(&[entry]), (Some(0), false));
+}
+
+#[test]
+fn changed_files_are_reloaded_and_half_a_pair_keeps_the_old_certificate() {
+    let mut group = Group::empty();
+    let (ca, folder) = (
+        Authority::new(group.home(), "ca"),
+        group.home().join("conf"),
+    );
+    let (own, cli) = (ca.issue("-server"), ca.issue("-cli"));
+    fs::create_dir(&folder).unwrap();
+    let more = json!({"auto_reload_config": true, "ports": {"https": 8501}});
+    group.add(1, &[&format!("-config-dir={}", folder.display())]);
+    group.start_with(&merged(&ca.config(&own), more));
+    let server = &group[group.wait_for_leader()];
+    let target = group.home().join("target");
+    for version in ["1", "2"] {
+        // Replaced through a link, until the server has noticed: it may have begun to watch only just now.
+        wait_for("a reload", || {
+            let next = group.home().join("next");
+            fs::write(&next, json!({"node_meta": {"v": version}}).to_string()).unwrap();
+            fs::rename(&next, &target).unwrap();
+            let _ = symlink(&target, folder.join("meta.json"));
+            let own = &server.document("/v1/catalog/node/s1")?["Node"];
+            (own["Meta"]["v"] == version)
+                .then_some(())
+                .ok_or(own["Meta"].to_string())
+        });
+    }
+    let next = ca.issue("-server -additional-dnsname=next.example");
+    let serves = |name| run(&mut ca.curl(server, name, Some(&cli), "/v1/status/leader")).0;
+    fs::copy(&next.cert, &own.cert).unwrap();
+    server.wait_for_log("configuration not reloaded, nothing has changed");
+    assert!(serves("server.dc1.consul") && !serves("next.example"));
+    fs::copy(&next.key, &own.key).unwrap();
+    wait_for("the new certificate", || {
+        serves("next.example").then_some(()).ok_or(String::new())
+    });
+}
+
+#[test]
+fn log_lines_reach_syslog_and_metrics_reach_both_daemons() {
+    let mut group = Group::new(1, &[]);
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("log");
+    let syslog = UnixDatagram::bind(&path).unwrap();
+    let [statsd, dog] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+    group.start_with(&json!({
+        "enable_syslog": true, "syslog_facility": "daemon", "syslog_socket": path,
+        "telemetry": {
+            "statsd_address": statsd.local_addr().unwrap().to_string(), "disable_hostname": true,
+            "dogstatsd_addr": dog.local_addr().unwrap().to_string(), "dogstatsd_tags": ["env:test"],
+            "metrics_prefix": "p", "prefix_filter": ["-curia"],
+        },
+    }));
+    let mut buffer = [0; 65_536];
+    syslog.set_read_timeout(PATIENCE).unwrap();
+    let mut lines = std::iter::repeat_with(|| {
+        let length = syslog.recv(&mut buffer).unwrap();
+        String::from_utf8_lossy(&buffer[..length]).into_owned()
+    });
+    let line = lines.find(|line| line.contains("agent running")).unwrap();
+    assert!(
+        line.starts_with(&format!("<29>consul[{}]: ", group[0].pid())),
+        "{line}"
+    );
+    // The daemon stops reading here, and the server goes on.
+    group[0].put_through_elections("/v1/kv/k", b"v");
+    wait_until(&group[0], "/v1/kv/k", |rows| rows[0]["Key"] == "k");
+    for (socket, end) in [(statsd, ""), (dog, "|#env:test")] {
+        socket.set_read_timeout(PATIENCE).unwrap();
+        let mut all = String::new();
+        while !(all.contains("p.kvs.apply:")
+            && all.contains(&format!("p.server.isLeader:1|g{end}\n")))
+        {
+            let length = socket.recv(&mut buffer).unwrap();
+            assert!(length <= 1400);
+            all += &(String::from_utf8_lossy(&buffer[..length]) + "\n");
+        }
+        assert!(all.lines().all(|line| line.starts_with("p.")), "{all}");
+    }
+}
