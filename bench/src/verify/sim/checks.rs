@@ -162,7 +162,7 @@ impl World {
             if let Some(ticket) = member.slept_through() {
                 return Err(format!(
                     "shard {shard}: server {at} lets request {} wait, which has slept through a change",
-                    ticket.0
+                    self.servers[at].fronts.client_ticket(ticket).0
                 ));
             }
         }
@@ -237,7 +237,8 @@ impl World {
     /// Who waits for a change is answered when there is one, or when its time is over.
     fn check_answers(&mut self, at: usize, effects: &Effects) -> Result<(), Broken> {
         for answered in &effects.answers {
-            let Some((asked_ns, wait)) = self.checks.asked.remove(&answered.ticket) else {
+            let ticket = self.servers[at].fronts.client_ticket(answered.ticket);
+            let Some((asked_ns, wait)) = self.checks.asked.remove(&ticket) else {
                 continue;
             };
             let Ok(Reply::Read(read)) = &answered.result else {
@@ -253,7 +254,7 @@ impl World {
             if early && read.index <= wait.index {
                 return Err(format!(
                     "server {at}: request {} waits for a change after index {}, and woke for nothing at index {} after {} ms",
-                    answered.ticket.0,
+                    ticket.0,
                     wait.index,
                     read.index,
                     waited_ns / MS

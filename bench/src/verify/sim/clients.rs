@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use curia_shard::{Answered, Event, Reply, Request, Ticket};
-use wire::{FailureKind, Query, ReadMode, ShardId};
+use curia_shard::{Answered, Reply, Request, Ticket};
+use wire::{FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Term, Wait};
 
 use super::{
     plan::{MS, Plan},
@@ -36,6 +36,14 @@ const LONG_PATIENCE_NS: u64 = 60_000 * MS;
 const PAUSE_NS: (u64, u64) = (20 * MS, 160 * MS);
 /// The slowest clock of any plan runs at half the true rate, so that a wait may last for twice as long.
 const SLOWEST: u64 = 2;
+
+/// Of a thousand `default` and `consistent` reads, those that go to any server. A client takes a refusal to the
+/// leader, as a follower's router does.
+const READS_ANYWHERE: u32 = 350;
+/// Of a thousand blocking queries, those whose client hangs up at once.
+const HANG_UPS: u32 = 150;
+/// Between two reads at followers whose logs have diverged, ns.
+const DIVERGED_READ_NS: u64 = MS;
 
 /// What is asked for.
 pub enum Body {
@@ -88,6 +96,8 @@ pub struct Clients {
     next_asking: u64,
     next_client: u32,
     called: u64,
+    /// When the next read may go to a follower whose log has diverged.
+    diverged_read_ns: u64,
     /// What clients saw, by shard.
     pub histories: Vec<History>,
     /// Requests of each operation: (shard, operation, ticket).
@@ -120,6 +130,7 @@ impl Clients {
             next_ticket: 0,
             next_asking: 0,
             called: 0,
+            diverged_read_ns: 0,
             histories: vec![History::default(); usize::from(plan.shards)],
             tickets_of: Vec::new(),
             refused: Vec::new(),
@@ -223,13 +234,61 @@ impl World {
             called_ns: self.now_ns,
             answer: None,
         });
-        let aim = match wanted.mode == ReadMode::Stale || clients.draw.chance(50) {
+        let anywhere = match wanted.call {
+            Call::Get { .. } | Call::GetStale { .. } => READS_ANYWHERE,
+            _ => 50,
+        };
+        let aim = match wanted.mode == ReadMode::Stale || clients.draw.chance(anywhere) {
             true => clients.draw.below(self.servers.len() as u64) as usize,
             false => client.aim,
         };
         let patience_ns = clients.draw.within(PATIENCE_NS.0, PATIENCE_NS.1);
-        let patience_ns = patience_ns + u64::from(wanted.wait.ms) * MS;
+        let patience_ns = match wanted.wait.ms > 0 && clients.draw.chance(HANG_UPS) {
+            true => clients.draw.below(MS / 2),
+            false => patience_ns + u64::from(wanted.wait.ms) * MS,
+        };
         self.ask_for(shard, aim, Body::Operation(at, no, wanted), patience_ns);
+    }
+
+    /// Reads from a follower that still holds entries which its leader has replaced. That state is too brief for
+    /// the clients to meet it often. Only the [checks](super::checks) look at the answer.
+    pub(super) fn read_from_diverged(&mut self, at: usize) {
+        let server = &self.servers[at];
+        if self.calm || self.now_ns < self.clients.diverged_read_ns {
+            return;
+        }
+        let core = server.core.as_ref().expect("it is up");
+        let diverged = core.members().find(|(shard, member)| {
+            let (replica, committed) = (member.replica(), self.recorder.shard(**shard));
+            let last = replica.last_index().min(committed.last());
+            !replica.is_leader()
+                && replica.leader().is_some()
+                && last > replica.commit()
+                && replica.store().term_of(last.0).map(Term) != committed.term_of(last)
+        });
+        let Some((&shard, _)) = diverged else {
+            return;
+        };
+        let clients = &mut self.clients;
+        clients.diverged_read_ns = self.now_ns + DIVERGED_READ_NS;
+        clients.next_ticket += 1;
+        clients.next_asking += 1;
+        let ticket = Ticket(clients.next_ticket);
+        clients.tickets.insert(ticket, clients.next_asking);
+        let query = Query {
+            mode: *clients
+                .draw
+                .pick(&[ReadMode::Default, ReadMode::Consistent]),
+            min_index: Index(0),
+            wait: Wait::default(),
+            body: QueryBody::KvGet {
+                key: Bytes::from_static(b"p0/"),
+            },
+        };
+        self.checks.asked(ticket, self.now_ns, shard, &query);
+        let due_ns = self.now_ns;
+        self.waiting.insert(ticket, Unanswered { at, due_ns });
+        self.accept(at, ticket, shard, Request::Read(query));
     }
 
     /// Sends a request to a server.
@@ -385,24 +444,22 @@ impl World {
         Ok(())
     }
 
-    /// A client waits no longer. Of a read its server is told so, as when a connection closes.
+    /// A client waits no longer. Of a blocking query its server is told so, as when a connection closes.
     pub(super) fn give_up(&mut self, no: u64) -> Result<(), Broken> {
         let Some(asking) = self.clients.asking.get(&no) else {
             return Ok(());
         };
-        let shard = ShardId(asking.shard);
         let answer = match asking.ticket {
             Some(_) => None,
             None => Some(Answer::Refused),
         };
         // In peace nobody is cancelled, so that `overdue` sees a read that was forgotten.
         if !self.calm
-            && let Some(ticket) = asking.ticket.filter(|_| asking.body.is_read())
-            && let Some(request) = self.waiting.remove(&ticket)
+            && let Some(ticket) = asking.ticket
+            && let Some(request) = self.waiting.get(&ticket)
             && self.servers[request.at].core.is_some()
         {
-            let tickets = vec![ticket];
-            self.post(request.at, Event::Cancel { shard, tickets });
+            self.cancel(request.at, ticket);
         }
         self.end(no, answer)
     }

@@ -48,6 +48,8 @@ pub struct Counts {
     pub reads: u64,
     /// `default` and `consistent` reads that a follower answered, and that were checked.
     pub follower_reads: u64,
+    /// Requests that came to a front, and crossed to the shards.
+    pub crossed: u64,
     /// Objects that the complete checker went through.
     pub searched: u64,
     /// Those of which it could not say within its bounds.
@@ -80,6 +82,7 @@ impl Counts {
         self.locks += other.locks;
         self.reads += other.reads;
         self.follower_reads += other.follower_reads;
+        self.crossed += other.crossed;
         self.searched += other.searched;
         self.undecided += other.undecided;
         self.virtual_ns += other.virtual_ns;

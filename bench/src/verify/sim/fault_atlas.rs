@@ -17,6 +17,7 @@
 use std::{collections::VecDeque, ops::Range};
 
 use curia_io::{Disk, SegmentNo, mem::Piece, sector::SECTOR_BYTES};
+use curia_wal::RecoveredShard;
 use wire::{PeerSet, ServerId};
 
 use super::{
@@ -110,6 +111,19 @@ impl Pasts {
 
 /// In so many of a thousand strikes on a server that has snapshots, one of them is hit.
 const IMAGE_HITS: u32 = 250;
+/// Searches for the write with a log's first uncommitted entry in one run, and the writes that each tries. Each try
+/// reads the whole log.
+const SEARCHES_MAX: u32 = 8;
+const SEARCHED_WRITES_MAX: usize = 4;
+/// Of a thousand writes that end with several entries uncommitted, those that a search follows.
+const SEARCHED: u32 = 100;
+
+/// Whether a log lacks the entry after its commit index, and has later ones.
+fn lacks_first_uncommitted(found: &RecoveredShard) -> bool {
+    let first = found.checkpoint.hard_state.commit.0 + 1;
+    !found.hard_state_in_doubt
+        && (found.gaps.iter()).any(|gap| gap.first.0 == first && gap.next.is_some())
+}
 
 impl World {
     /// Whether a server keeps its data, and all shards list it.
@@ -214,6 +228,46 @@ impl World {
             Fault::LostWrite => self.lose_write(at, false),
             Fault::Misdirected => self.lose_write(at, true),
             _ => self.corrupt(at),
+        }
+    }
+
+    /// After a write, sometimes: cuts the power, and corrupts the earlier write that begins with the first entry
+    /// beyond the commit index. That gap begins where a damaged tail would, and random damage hardly ever makes it.
+    pub(super) fn corrupt_first_uncommitted(&mut self, at: usize) {
+        if self.calm || !self.plan.has(Fault::Corrupt) || self.nemesis.searches == SEARCHES_MAX {
+            return;
+        }
+        let core = self.servers[at].core.as_ref().expect("it is up");
+        let is_ahead = core
+            .members()
+            .any(|(_, it)| it.replica().last_index().0 > it.replica().commit().0 + 2);
+        if !is_ahead || !self.nemesis.draw.chance(SEARCHED) || !self.forsake(at) {
+            return;
+        }
+        self.nemesis.searches += 1;
+        let (server, draw) = (&self.servers[at], &mut self.nemesis.draw);
+        let (pasts, offset) = (&server.pasts, draw.within(256, SECTOR_BYTES as u64 - 1));
+        let named = pasts.done.iter().rev().filter(|past| pasts.is_named(past));
+        let mut hits = named.take(SEARCHED_WRITES_MAX).map(|past| {
+            let byte = past.before.range().start as u64 + offset;
+            (past.segment.file_name(), byte * 8)
+        });
+        let hit = hits.find(|(name, bit)| {
+            let copy = server.log_disk.clone();
+            copy.fail_never();
+            if !matches!(copy.length(name), Ok(Some(_))) {
+                return false;
+            }
+            copy.flip(name, *bit);
+            let found = server.after_power_cut(&copy, &self.plan, false);
+            found.is_ok_and(|found| found.shards.values().any(lacks_first_uncommitted))
+        });
+        if let Some((name, bit)) = hit {
+            // Mostly long enough for the others to elect a leader.
+            let for_ns = draw.within(100 * MS, 400 * MS);
+            self.tell(|| format!("server {at} loses its first uncommitted entries in {name}"));
+            self.crash(at, for_ns);
+            self.servers[at].log_disk.flip(&name, bit);
         }
     }
 

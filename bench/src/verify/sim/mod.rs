@@ -12,6 +12,7 @@
 //! | [`server`], [`restart`], [`network`] | one server and its disks; crashes and restarts; the network |
 //! | [`connections`] | greetings and the admission of peers |
 //! | [`frames`] | round trip of messages through the wire encoding |
+//! | [`fronts`] | the batches of calls and answers between the executors of a server |
 //! | [`clients`], [`workload`] | client requests and their responses |
 //! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
 //! | [`readers`], [`spanning`] | listings and watches, in one shard and across shards, and checks of their results |
@@ -35,6 +36,7 @@ mod connections;
 mod counts;
 mod fault_atlas;
 mod frames;
+mod fronts;
 mod leases;
 mod lock_shards;
 mod lockers;

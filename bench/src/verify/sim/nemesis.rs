@@ -47,6 +47,8 @@ pub struct Nemesis {
     pub strikes: u64,
     /// How often by [`Fault::Rot`].
     pub(super) rots: u32,
+    /// How often it has looked for the write with a log's first uncommitted entry.
+    pub(super) searches: u32,
 }
 
 impl Nemesis {
@@ -61,6 +63,7 @@ impl Nemesis {
             next: 0,
             strikes: 0,
             rots: 0,
+            searches: 0,
         }
     }
 

@@ -103,7 +103,12 @@ impl Recorder {
     pub fn turned(&mut self, server: usize, trace: &mut Trace) -> Result<(), Broken> {
         for (shard, ticket, index, term) in trace.proposed.drain(..) {
             let recorded = &mut self.shards[usize::from(shard.0)];
-            recorded.proposed.insert(ticket.0, (index, term));
+            if recorded.proposed.insert(ticket.0, (index, term)).is_some() {
+                return Err(format!(
+                    "shard {shard}: server {server} proposes request {} twice",
+                    ticket.0
+                ));
+            }
             if recorded.places.insert((index, term), ticket.0).is_some() {
                 return Err(format!(
                     "shard {shard}: server {server} gives entry {index} of term {term} to a second request"

@@ -43,8 +43,13 @@ struct Observed {
 
 impl Starting {
     fn is_whole(&self) -> bool {
-        let repair = self.startup.repair();
-        repair.is_some_and(|(_, repair)| repair.is_whole(self.startup.log()))
+        self.whole().is_some()
+    }
+
+    /// The shard under repair and its last entry, once it lacks nothing.
+    fn whole(&self) -> Option<(ShardId, Index)> {
+        let (log, (shard, repair)) = (self.startup.log(), self.startup.repair()?);
+        repair.is_whole(log).then(|| (shard, log.last_index(shard)))
     }
 }
 
@@ -192,11 +197,18 @@ impl World {
             observed.heard.insert(*from);
         }
         let is_answer = matches!(event, Event::EntriesChunk { .. } | Event::ImageChunk { .. });
-        let mut effects = Effects::default();
+        let (whole, mut effects) = (starting.whole(), Effects::default());
         let useful = match starting.startup.take(clock_ns, event, disks, &mut effects) {
             Ok(useful) => useful,
             Err(why) => return self.start_failed(at, &why),
         };
+        if let Some((shard, last)) = whole
+            && starting.startup.log().last_index(shard) < last
+        {
+            return Err(format!(
+                "shard {shard}: server {at} has repaired its log, and then drops entry {last}, which it may have acknowledged"
+            ));
+        }
         let is_whole = starting.is_whole();
         server.is_excused();
         self.send_messages(at, &mut effects);

@@ -23,6 +23,7 @@ use wire::{ClusterId, Hello, Member, NodeId, PeerSet, Role, ServerId, ShardId, U
 use super::{
     connections::Connections,
     fault_atlas::Pasts,
+    fronts::Fronts,
     plan::{ELECTION_TICKS, MS, Plan, TICK_NS},
     random::{Digest, Draw},
     repair::Starting,
@@ -114,6 +115,8 @@ pub struct Server {
     pub image_disk: MemDisk,
     /// The shipped code, while it runs.
     pub core: Option<Core>,
+    /// Its fronts and the requests under way, while it runs.
+    pub fronts: Fronts,
     /// What has happened to it since its last turn.
     pub inbox: Vec<Event>,
     /// Which start this is; what was meant for an earlier one is dropped.
@@ -216,6 +219,7 @@ impl Server {
             log_disk: MemDisk::new(),
             image_disk: MemDisk::new(),
             core: None,
+            fronts: Fronts::new(plan, 0),
             inbox: Vec::new(),
             boot: 1,
             turn_is_due: false,
@@ -404,6 +408,7 @@ impl Server {
             core.throttle_transfers(draw.spread(128 << 10, 4 << 20));
         }
         self.core = Some(core);
+        self.fronts = Fronts::new(plan, self.id.0 << 32 | u64::from(self.boot));
         (self.stopping, self.opened_ns) = (false, clock_ns);
         self.failed_starts = 0;
         // The shards have not been told of the directory yet.

@@ -38,6 +38,8 @@ fn a_few_seeds_crash_lose_install_and_repair() {
     assert!(answered > operations / 2, "only {answered} were answered");
     assert!(counts.judged > operations / 3, "{counts:?}");
     assert!(counts.locks > 10 && counts.reads > 100, "{counts:?}");
+    assert!(counts.crossed > operations / 2, "{counts:?}");
+    assert!(counts.follower_reads > 20, "{counts:?}");
     assert!(counts.restarts > 50, "{counts:?}");
     assert!(counts.faults > 1000, "{counts:?}");
     assert!(counts.repairs > 5, "{counts:?}");

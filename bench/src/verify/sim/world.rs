@@ -19,6 +19,7 @@ use super::{
     clients::Clients,
     counts::Counts,
     frames::Frames,
+    fronts::Crossing,
     leases::Leases,
     lockers::Lockers,
     nemesis::Nemesis,
@@ -123,6 +124,8 @@ pub enum Happening {
     Again(u64),
     /// A request reaches a server.
     Asked(usize, u32, Ticket, ShardId, Box<Request>),
+    /// A step of that front of a server.
+    Cross(usize, u32, u16, Crossing),
     /// An answer reaches its client.
     Heard(Box<Answered>),
     /// The connection broke before the answer came.
@@ -291,6 +294,7 @@ impl World {
                 let written = done.result.is_ok();
                 self.servers[at].pasts.complete(done.token, written);
                 self.post(at, Event::Log(done));
+                self.corrupt_first_uncommitted(at);
             }
             Happening::Logged(at, boot, op) if self.is_up(at, boot) => {
                 let done = self.servers[at].log_disk.execute(op);
@@ -344,24 +348,15 @@ impl World {
             Happening::Again(asking) => self.ask(asking),
             Happening::Asked(at, boot, ticket, shard, request) => {
                 if self.is_up(at, boot) {
-                    let seen = self.recorder.shard(shard);
-                    let clock_ns = self.servers[at].clock_ns(self.now_ns);
-                    let position = self.chains.position(shard, at);
-                    self.checks.arrived(ticket, seen, clock_ns, position);
-                    let request = *request;
-                    self.post(
-                        at,
-                        Event::Request {
-                            ticket,
-                            shard,
-                            request,
-                        },
-                    );
+                    self.accept(at, ticket, shard, *request);
                 } else {
                     // Nobody was there to take it.
                     self.waiting.remove(&ticket);
                     self.queue.at(self.now_ns + MS, Happening::CutOff(ticket));
                 }
+            }
+            Happening::Cross(at, boot, front, what) if self.is_up(at, boot) => {
+                self.cross(at, front, what)
             }
             Happening::Heard(answered) if self.operator.awaits(answered.ticket) => {
                 self.operated(answered.ticket, Some(answered.result))?;
@@ -513,6 +508,9 @@ impl World {
         changed.sort_unstable();
         changed.dedup();
         self.counts.installs += trace.installed.len() as u64;
+        for (_, ticket, ..) in &mut trace.proposed {
+            *ticket = self.servers[at].fronts.client_ticket(*ticket);
+        }
         self.recorder.turned(at, trace)?;
         for (shard, index, peers) in trace.changes.drain(..) {
             let term = self.recorder.shard(shard).term_of(index);
@@ -630,6 +628,7 @@ impl World {
         self.send_messages(at, effects);
         self.submit(at, effects);
         self.answer(at, effects)?;
+        self.read_from_diverged(at);
         let server = &self.servers[at];
         let boot = server.boot;
         let core = server.core.as_ref().expect("it is up");
@@ -770,7 +769,8 @@ impl World {
     fn answer(&mut self, at: usize, effects: &mut Effects) -> Result<(), Broken> {
         let clock_ns = self.servers[at].clock_ns(self.now_ns);
         for answered in effects.answers.drain(..) {
-            let answered = answered.leave(clock_ns);
+            let (own, mut answered) = (answered.ticket, answered.leave(clock_ns));
+            answered.ticket = self.servers[at].fronts.client_ticket(own);
             // Where nobody else writes in the meantime, no history shows it.
             if let (Ok(_), Some(until_ns)) = (&answered.result, answered.lease_until_ns)
                 && until_ns <= clock_ns
@@ -781,11 +781,9 @@ impl World {
                 ));
             }
             self.check_age(at, &answered)?;
-            self.waiting.remove(&answered.ticket);
-            let way_ns = self.time_draw.within(10_000, MS / 2);
-            self.queue
-                .at(self.now_ns + way_ns, Happening::Heard(Box::new(answered)));
+            self.hand_over(at, own, answered)?;
         }
+        self.flush_answers(at);
         Ok(())
     }
 }

@@ -184,6 +184,10 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         Mutant::DoubtForgotten | Mutant::RepairFromAnyLeader => {
             plan.servers > 2 && any(&[Fault::Corrupt, Fault::LostWrite, Fault::Misdirected])
         }
+        Mutant::LateAnswerTaken => plan.servers > 2 && any(&[Fault::Corrupt]),
+        Mutant::LateReadJoinsGroup | Mutant::ReadIndexIgnored => plan.servers > 1,
+        // Only a change of leader replaces entries.
+        Mutant::ReadIndexAsCommit => plan.servers > 2 && any(&Fault::EVENTS),
         // Otherwise the cache holds more than a seed writes.
         Mutant::UnappliedForgotten | Mutant::CacheUnbounded => any(&[Fault::SmallLimits]),
         // Old answers come late nowhere else.

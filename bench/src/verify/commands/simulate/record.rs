@@ -78,6 +78,8 @@ impl Totals {
                 counts.locks,
             ),
             ("listings and told changes judged", counts.reads),
+            ("reads that followers answered", counts.follower_reads),
+            ("requests through fronts", counts.crossed),
             ("objects that the complete judge read", counts.searched),
             ("… of which it could not decide", counts.undecided),
             ("faults (lost messages among them)", counts.faults),
