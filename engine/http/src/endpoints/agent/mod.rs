@@ -109,7 +109,8 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
 async fn ca_roots<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.admit(false)?;
     let Some(certificate) = call.context.gateway.auto_encrypt_authority().await else {
-        return call.unknown();
+        let path = "/v1/agent/connect/ca/roots";
+        return Err(crate::request::unsupported::refusal(path));
     };
     let id = curia_registry::local::content_hash(certificate.as_bytes());
     let root = serde_json::json!({"ID": id, "Name": "auto_encrypt", "RootCert": certificate, "Active": true});
