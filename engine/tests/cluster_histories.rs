@@ -81,6 +81,12 @@ fn a_server_with_a_forked_log_stops_and_keeps_its_data() {
     forgotten.check(&group);
     // The commit index reaches the disk with the next entry.
     forgotten.add(&group[ahead], 1);
+    let term = |server: &Server| -> u64 {
+        let own = wait_for("the term", || server.document("/v1/agent/self"));
+        let term = own["Stats"]["raft"]["term"].as_str().unwrap();
+        term.parse().unwrap()
+    };
+    let forgotten_term = term(&group[ahead]);
     group[copied].kill();
     group[ahead].kill();
 
@@ -89,6 +95,14 @@ fn a_server_with_a_forked_log_stops_and_keeps_its_data() {
     group[copied].start();
     group[absent].start();
     Written::default().add(&group[absent], 3);
+    // Otherwise `ahead` could win an election, and the other two would be the ones that stop.
+    while term(&group[absent]) <= forgotten_term {
+        for server in [copied, absent] {
+            group[server].kill();
+            group[server].start();
+        }
+        Written::default().add(&group[absent], 3);
+    }
     refuses_to_run(&mut group[ahead], FORKED);
     group[copied].wait_for_autopilot("no tolerance", |state| {
         state["Healthy"] == false && state["FailureTolerance"] == 0

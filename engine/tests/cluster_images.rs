@@ -177,10 +177,17 @@ fn the_leader_is_killed_while_a_follower_fetches_its_image() {
     converges(&group, behind);
 }
 
+/// A server that is killed between storing the snapshot and logging that uses it at its next start.
 fn installed(server: &Server) -> bool {
-    server
-        .log_text()
-        .contains("installed the leader's snapshot")
+    let log = server.log_text();
+    let is_stored = |(_, rest): (&str, &str)| {
+        let index: u64 = rest.split_whitespace().next()?.parse().ok()?;
+        let files = std::fs::read_dir(server.data.join("images")).ok()?;
+        let mut names = files.flatten().flat_map(|it| it.file_name().into_string());
+        names.find(|name| name.contains(&format!("-{index:016x}-")) && name.ends_with(".image"))
+    };
+    let fetched = log.rsplit_once("fetching the snapshot at index ");
+    log.contains("installed the leader's snapshot") || fetched.and_then(is_stored).is_some()
 }
 
 fn converges(group: &Group, behind: usize) {
@@ -192,7 +199,7 @@ fn converges(group: &Group, behind: usize) {
         "the newest values are there"
     );
     assert!(
-        installed(&group[behind]),
+        group[behind].log_text().contains("fetching the snapshot"),
         "no image was needed: the test proves nothing"
     );
 }
