@@ -13,7 +13,7 @@ const MODULE_ORDER: [(&str, &str); 4] = [
     ("datapath", "reply transport driver routing rpc"),
     (
         "server",
-        "wan link_routes startup leader watch_handlers reload signals executor start",
+        "startup wan link_routes leader watch_handlers reload signals executor start",
     ),
     (
         "http",
