@@ -6,13 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use arrayvec::ArrayVec;
 use curia_consensus::TickFeeder;
 use curia_wal::{Log, LogStats, Progress};
-use wire::{QueryBody, ShardId};
+use wire::ShardId;
 
 use crate::{
-    event::{Effects, Event, Request},
+    event::{Effects, Event},
     scrub::{ScrubConfig, ScrubStats, Scrubber},
     shard::{Shard, Share},
     snapshots::Snapshots,
@@ -34,9 +33,6 @@ pub const FULL_PATIENCE_NS: u64 = 10_000_000_000;
 
 /// A disk counts as at most this large, bytes, so that no sum overflows.
 const USABLE_BYTES_MAX: u64 = 1 << 60;
-
-/// Events whose rows are prefetched together.
-const PREFETCH_EVENTS: usize = 16;
 
 /// One executor's shards and their log.
 pub struct Core {
@@ -113,12 +109,8 @@ impl Core {
         let now_ns = self.now_ns;
         self.room = LogRoom::of(&self.log);
         self.tick(now_ns, effects);
-        let mut events = events.drain(..);
-        while events.len() > 0 {
-            self.prefetch(events.as_slice());
-            for event in events.by_ref().take(PREFETCH_EVENTS) {
-                self.take(now_ns, event, effects);
-            }
+        for event in events.drain(..) {
+            self.take(now_ns, event, effects);
         }
         if self.is_full() {
             // An event may have brought the next segment.
@@ -141,29 +133,6 @@ impl Core {
             member.advance(now_ns, &mut self.log, effects);
         }
         self.log.take_ops(now_ns, &mut effects.log);
-    }
-
-    /// Prefetches the rows that the next events get from one shard, so that their cache misses overlap.
-    fn prefetch(&self, events: &[Event]) {
-        let mut keys = ArrayVec::<&[u8], PREFETCH_EVENTS>::new();
-        let mut first = None;
-        for event in events.iter().take(PREFETCH_EVENTS) {
-            if let Event::Request {
-                shard,
-                request: Request::Read(query),
-                ..
-            } = event
-                && let QueryBody::KvGet { key } = &query.body
-                && first.get_or_insert(*shard) == shard
-            {
-                keys.push(key);
-            }
-        }
-        if keys.len() > 1
-            && let Some(member) = first.and_then(|shard| self.members.get(&shard))
-        {
-            member.fsm().store().kv_prefetch(&keys);
-        }
     }
 
     /// Gives the shards the state of the disk for their reports, which they all send in the same turn.
