@@ -37,13 +37,6 @@ impl Store {
         }
     }
 
-    /// Prefetches what getting these keys will read.
-    #[doc(hidden)]
-    #[inline]
-    pub fn kv_prefetch(&self, keys: &[&[u8]]) {
-        self.tables.kvs.prefetch(keys, KvRow::prefetch);
-    }
-
     /// The current rows whose keys start with `prefix` and are greater than `start_after` (empty: all), at
     /// most `limit` (0: no limit).
     pub fn kv_list(&self, prefix: &[u8], start_after: &[u8], limit: u64) -> KvList {
