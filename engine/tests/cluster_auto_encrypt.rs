@@ -100,8 +100,12 @@ fn a_client_with_a_token_gets_and_renews_a_certificate_that_outlasts_a_restore()
         200
     );
     wait_for_certificates(&a, 3);
+    let attachments = || a.log_text().matches("attached to server s1").count();
+    let before = attachments();
     group[0].kill();
     group[0].start();
+    // A write on the broken link would have an unknown outcome.
+    wait_for("a new link", || check(attachments() > before, String::new));
     a.put_through_elections("/v1/kv/k", b"w");
     assert_eq!(root_certificate(&group[0]), root);
     assert_eq!(https("web.example"), (true, "w".to_owned()));
