@@ -266,11 +266,17 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             feature_level: target.feature_level,
         };
         let written = steps.run(staged).await?;
-        if let Some(grace) = grace {
-            // The restore's own time does not count. If this fails, it does.
-            let _ = grace::set(&gateway, &id, grace).await;
-        }
+        // Set again, so that the restore's own time does not count.
+        let is_grace_short = match grace {
+            Some(grace) => grace::set(&gateway, &id, grace).await.is_err(),
+            None => false,
+        };
         let mut ended = warnings::ended_sessions(&gateway, sessions, written.index).await;
+        if is_grace_short {
+            let warning = "the grace period may count from the start of the restore, because its end could not be \
+                           stored again; swap the agents that much sooner";
+            ended.push(warning.to_owned());
+        }
         if let Err(failure) = steps::sessions_delivered(&gateway, target.feature_level).await {
             ended.push(format!(
                 "the restored sessions cannot lock keys of every shard yet: {}",
