@@ -1,6 +1,6 @@
 //! Consul's HTTP API.
 //!
-//! hyper's HTTP/1.1 on glommio's sockets, with one service per executor and one task per connection. The
+//! HTTP/1.1, with one service per executor and one task per connection. The
 //! layer is generic over [`Gateway`](curia_gateway::Gateway), its only interface to the cluster; tests
 //! substitute a map. Each folder imports only from the folders listed before it:
 //!
@@ -12,12 +12,13 @@
 //! handler/      what endpoints share: executor context, calls about records, rate limits, cached reads
 //! endpoints/    one module per family below /v1/
 //!
-//! serve         connection -> requests -> responses
-//! serve_link    the same for the requests of a link
-//! dispatch      a request about records -> its endpoint family
-//! error         status codes and error texts
-//! validate      the endpoints' validation, applied to commands of native clients
-//! fuzz          entry points for fuzzers
+//! serve              the service; one request -> its reply
+//! serve_connection   connection -> requests -> responses
+//! serve_link         the same for the requests of a link
+//! dispatch           a request about records -> its endpoint family
+//! error              status codes and error texts
+//! validate           the endpoints' validation, applied to commands of native clients
+//! fuzz               entry points for fuzzers
 //! ```
 //!
 //! Invariants: a request is admitted before its body is read; nothing of a request outlives its response; a
@@ -37,6 +38,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzz;
 mod serve;
+mod serve_connection;
 mod serve_link;
 mod validate;
 

@@ -1,22 +1,17 @@
-//! One executor's HTTP service: reads the requests of each connection and sends the responses.
+//! One executor's HTTP service, and the handling of one request: route, admit, call its endpoint.
 //!
-//! hyper does the parsing and framing. [`answer`] handles one request: route, admit, parse, read the body,
-//! call the gateway. Nothing of a request outlives its response.
+//! Requests of connections and of links all pass [`reply_to`]. Nothing of a request outlives its response.
 
 use std::{
     cell::{Cell, RefCell},
     convert::Infallible,
-    future::{Future, poll_fn},
-    mem::MaybeUninit,
-    pin::Pin,
     rc::Rc,
     sync::Arc,
-    task::Poll,
-    time::{Instant, SystemTime},
+    time::Instant,
 };
 
 use curia_config::{
-    http_limits::{BUFFER_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, HttpLimits, LINGER_BYTES_MAX},
+    http_limits::HttpLimits,
     http_rules::{self, HttpRules},
     options::TelemetryOptions,
 };
@@ -27,10 +22,8 @@ use curia_gateway::{
     route_table::{ROUTES, TIMED_ROUTES},
 };
 use curia_link::{Links, LocalFuture, explain_refusal, wan::Wan};
-use curia_runtime::stream::{Detached, Stream};
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use socket2::Socket;
+use http::{HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
+use hyper::body::Incoming;
 use wire::{Command, Failure};
 
 use crate::{
@@ -38,7 +31,7 @@ use crate::{
     connection::{
         access_log::AccessLogLine,
         admission::{Admitted, Load},
-        socket::{Connection, HyperIo, Phase, Serving},
+        socket::{Connection, Phase, Serving},
         timeouts::Connections,
     },
     dispatch,
@@ -56,7 +49,7 @@ use crate::{
     response::{
         gzip,
         gzip::Gzip,
-        reply::{Content, Reply, ReplyBody, X_CONSUL_DEFAULT_ACL_POLICY, not_allowed},
+        reply::{Content, Hold, Reply, ReplyBody, not_allowed},
     },
     validate,
 };
@@ -89,13 +82,14 @@ impl<G: Gateway> HttpService<G> {
             telemetry: RefCell::new(info.telemetry.clone()),
             info,
             gateway,
-            links: Connections::new(&limits, load.clone()),
+            connections: Connections::new(&limits, load.clone()),
             limits: Cell::new(limits),
             rules: RefCell::default(),
             load,
             stopping: Rc::default(),
             gzip: Gzip::default(),
-            date: Default::default(),
+            sender: Default::default(),
+            uses_only_hyper: Cell::new(false),
             acl_memo: Default::default(),
             verifier: crate::handler::verifier::Verifier::new(),
             other_routes: other_routes::<G>,
@@ -110,15 +104,6 @@ impl<G: Gateway> HttpService<G> {
         self.0.limits.set(limits);
         *self.0.telemetry.borrow_mut() = telemetry;
         *self.0.rules.borrow_mut() = Rc::new(rules);
-    }
-
-    /// Serves one connection to its end: spawn it as a task of its own. Returns the socket instead if the
-    /// connection is [shed](Self::shed).
-    pub fn serve_connection(
-        &self,
-        stream: Stream,
-    ) -> impl Future<Output = Option<Detached>> + 'static {
-        connection(self.0.clone(), stream)
     }
 
     /// Makes this the service of a client agent, which forwards all requests except those about itself.
@@ -138,32 +123,15 @@ impl<G: Gateway> HttpService<G> {
         assert!(self.0.wan.set(wan).is_ok(), "the WAN is set once");
     }
 
+    /// Lets hyper parse all requests, for tests that compare it with the parser of plain ones.
+    #[doc(hidden)]
+    pub fn use_only_hyper(&self) {
+        self.0.uses_only_hyper.set(true);
+    }
+
     /// Gives up the next `count` connections that complete a request, for another executor to serve.
     pub fn shed(&self, count: usize) {
         self.0.load.connections_to_shed.set(count);
-    }
-
-    /// Tells a client that it has too many connections, and ends this one.
-    pub fn turn_away(&self, stream: Stream) -> impl Future<Output = ()> + 'static {
-        let context = self.0.clone();
-        async move {
-            let link = Rc::new(Connection::new(stream, context.links.clock()));
-            let Some(_registered) = context.links.register(&link) else {
-                return;
-            };
-            refuse_connection(&context, &link, CROWDED).await;
-        }
-    }
-
-    /// Tells a client whose connection ends at once that there are too many. Does not wait.
-    pub fn refuse_at_once(&self, socket: &Socket) {
-        let refused = &self.0.load.connections_refused;
-        refused.set(refused.get() + 1);
-        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        // Were its request left unread, a reset would overtake the answer. One that does not hear it
-        // sees its connection end.
-        let _ = socket.recv_with_flags(&mut [MaybeUninit::uninit(); 4096], flags);
-        let _ = socket.send_with_flags(FULL, flags);
     }
 
     /// Holds what a native client sent to the bounds of the endpoints.
@@ -177,7 +145,7 @@ impl<G: Gateway> HttpService<G> {
     }
 
     /// Authorizes the catalog writes of this server's agent.
-    pub fn judge(&self) -> SyncAuthorizer<G> {
+    pub fn sync_authorizer(&self) -> SyncAuthorizer<G> {
         SyncAuthorizer::new(self.0.acl_resolver.clone(), self.0.gateway.clone())
     }
 
@@ -194,7 +162,7 @@ impl<G: Gateway> HttpService<G> {
     /// Ends idle connections now and the others after the answer they wait for.
     pub fn stop(&self) {
         self.0.stopping.begin();
-        self.0.links.cut_idle();
+        self.0.connections.cut_idle();
     }
 
     /// Counters and gauges of this executor's service by name.
@@ -203,146 +171,62 @@ impl<G: Gateway> HttpService<G> {
     }
 }
 
-const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
-    Content-Type: text/plain; charset=utf-8\r\nRetry-After: 1\r\nConnection: close\r\n\
-    Content-Length: 63\r\n\r\n\
-    Too many connections to this server, try again or elsewhere now";
-
-/// In the words of Consul's connection limit.
-const CROWDED: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
-    Content-Type: text/plain\r\nConnection: close\r\nContent-Length: 81\r\n\r\n\
-    Your IP is issuing too many concurrent connections, please rate limit your calls\n";
-
-const LATE: &str = "HTTP/1.1 408 Request Timeout\r\n\
-    Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\
-    Content-Length: 40\r\n\r\n\
-    Request header was not received in time.";
-
-/// The whole answer to a request that hyper could not read, for a reason in its words.
-fn unreadable(status: u16, why: &str) -> String {
-    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
-    let text = match status {
-        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => format!(
-            "Request header too large: at most {HEADER_BYTES_MAX} bytes, request line included, and \
-             {HEADERS_MAX} headers"
-        ),
-        _ => format!("Malformed request: {why}"),
-    };
-    let length = text.len();
-    format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\
-         Content-Length: {length}\r\n\r\n{text}"
-    )
-}
-
-/// Answers a connection that is one too many, and ends it.
-async fn refuse_connection<G: Gateway>(context: &Context<G>, link: &Connection, answer: &[u8]) {
-    let refused = &context.load.connections_refused;
-    refused.set(refused.get() + 1);
-    if link.send(answer).await.is_ok() {
-        link.close(LINGER_BYTES_MAX).await;
-    }
-}
-
-async fn connection<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Option<Detached> {
-    let link = Rc::new(Connection::new(stream, context.links.clock()));
-    let _registered = context.links.register(&link)?;
-    if context.load.connections.get() > context.limits().connections_max {
-        refuse_connection(&context, &link, FULL).await;
-        return None;
-    }
-    let to_shed = &context.load.connections_to_shed;
-    let ended = loop {
-        let service = service_fn(|request: Request<Incoming>| {
-            let (parts, body) = request.into_parts();
-            respond(context.clone(), link.clone(), parts, body)
-        });
-        // hyper's own limit is the same. Setting it would move two arrays to the heap for each request.
-        const _: () = assert!(HEADERS_MAX == 100);
-        let mut served = http1::Builder::new()
-            .title_case_headers(true)
-            .auto_date_header(false)
-            // A client that has sent its request may close its sending side and still get its answer.
-            .half_close(true)
-            .max_buf_size(BUFFER_BYTES_MAX)
-            .max_header_size(HEADER_BYTES_MAX)
-            .header_read_timeout(None)
-            .serve_connection(HyperIo(link.clone()), service);
-        let ended = poll_fn(|cx| match Pin::new(&mut served).poll(cx) {
-            Poll::Pending if to_shed.get() > 0 && link.is_at_rest() => Poll::Ready(None),
-            polled => polled.map(Some),
-        });
-        if let Some(ended) = ended.await {
-            break ended;
-        }
-        to_shed.set(to_shed.get() - 1);
-        let unparsed = served.into_parts().read_buf;
-        match unparsed.is_empty().then(|| link.detach()).flatten() {
-            Some(socket) => return Some(socket),
-            None => link.unread(&unparsed),
-        }
-    };
-    end_connection(&link, ended).await;
-    None
-}
-
-/// Explains to the client why hyper ended its connection, if there is a reason, and closes it.
-async fn end_connection(link: &Connection, ended: hyper::Result<()>) {
-    let mut why = String::new();
-    if let Err(error) = ended {
-        log::debug!(target: "agent.http", "connection ended: error={error}");
-        why = error.to_string();
-    }
-    let answer = match (link.late_in(), link.unreadable()) {
-        (Some(Phase::Header), _) => Some(LATE.into()),
-        (_, Some(status)) => Some(unreadable(status, &why)),
-        _ => None,
-    };
-    if let Some(answer) = answer
-        && link.send(answer.as_bytes()).await.is_err()
-    {
-        return;
-    }
-    link.close(LINGER_BYTES_MAX).await;
-}
-
+/// Answers a request that hyper has parsed.
 pub(crate) async fn respond<G: Gateway>(
     context: Rc<Context<G>>,
-    link: Rc<Connection>,
+    connection: Rc<Connection>,
     parts: Parts,
     body: Incoming,
 ) -> Result<Response<ReplyBody<G::Rows>>, Infallible> {
-    link.enter(Phase::Serving);
-    let serving = Serving(link.clone());
-    let begun = Instant::now();
     let mut body = Upload::new(body, &parts.headers);
-    // Nobody wants what comes with a GET; and while it is unread, nobody hears its client leave.
-    let mut goes_on = parts.method != Method::GET || read_to_its_end(&mut body, &link).await;
+    let (mut reply, hold) = reply_to(&context, &connection, &parts, &mut body).await;
+    // Over a link, the agent that received the request adds the date.
+    if connection.origin().is_none() {
+        let date = reply.headers.entry(header::DATE);
+        date.or_insert_with(|| context.sender.date());
+    }
+    Ok(reply.into_response(hold))
+}
+
+/// Handles one request. The second result must be kept until the reply's body has been produced.
+pub(crate) async fn reply_to<G: Gateway>(
+    context: &Context<G>,
+    connection: &Rc<Connection>,
+    parts: &Parts,
+    body: &mut Upload,
+) -> (Reply<G::Rows>, Hold) {
+    connection.enter(Phase::Serving);
+    let serving = Serving(connection.clone());
+    let begun = Instant::now();
+    // An unread body would hide from a blocking query that its client has gone.
+    let mut goes_on = parts.method != Method::GET || read_to_its_end(body, connection).await;
     let mut admitted = None;
     let rules = context.rules.borrow().clone();
-    let let_in = host::check(&parts).and_then(|()| {
-        http_rules::admit(&rules, &parts.method, parts.uri.path(), || link.client_ip())
-            .or_else(|text| match link.origin() {
-                Some(origin) if origin.is_authenticated => Ok(()),
-                Some(_) => Err(explain_refusal(
-                    &rules,
-                    parts.uri.path(),
-                    link.client_ip(),
-                    text,
-                )),
-                None => Err(text.to_owned()),
-            })
-            .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
+    let let_in = host::check(parts).and_then(|()| {
+        http_rules::admit(&rules, &parts.method, parts.uri.path(), || {
+            connection.client_ip()
+        })
+        .or_else(|text| match connection.origin() {
+            Some(origin) if origin.is_authenticated => Ok(()),
+            Some(_) => Err(explain_refusal(
+                &rules,
+                parts.uri.path(),
+                connection.client_ip(),
+                text,
+            )),
+            None => Err(text.to_owned()),
+        })
+        .map_err(|text| HttpError::new(StatusCode::FORBIDDEN, text))
     });
     let route = path::parse(&parts.method, parts.uri.path());
     let served = routes::place_of(&route);
     let answered = match let_in {
         Ok(()) => {
             answer(
-                &context,
-                &link,
-                &parts,
-                &mut body,
+                context,
+                connection,
+                parts,
+                body,
                 &mut admitted,
                 (route, served),
             )
@@ -356,8 +240,7 @@ pub(crate) async fn respond<G: Gateway>(
             datacenter: Some(to),
             ..
         }) => {
-            let forward =
-                datacenters::forward(&context, to, &link, &parts, &mut body, &mut admitted);
+            let forward = datacenters::forward(context, to, connection, parts, body, &mut admitted);
             Box::pin(forward).await.unwrap_or_else(Reply::refusal)
         }
         Err(refusal) => Reply::refusal(refusal),
@@ -370,12 +253,12 @@ pub(crate) async fn respond<G: Gateway>(
         context.meter.count(Counted::RequestError);
     }
     if let Some(acl_resolver) = &context.acl_resolver {
-        let policy = HeaderValue::from_static(acl_resolver.default_policy());
-        reply = reply.header(X_CONSUL_DEFAULT_ACL_POLICY, policy);
+        let policy = acl_resolver.default_policy();
+        reply.common.set_acl_policy(policy, &mut reply.headers);
     }
     // Over a link, the agent that received the request adds its own.
-    if link.origin().is_none() {
-        reply = reply.header(header::DATE, context.date.at(SystemTime::now()));
+    if connection.origin().is_none() {
+        reply.headers.remove(header::DATE);
         for (name, value) in &rules.response_headers {
             reply.headers.insert(name.clone(), value.clone());
         }
@@ -383,26 +266,24 @@ pub(crate) async fn respond<G: Gateway>(
     if gzip::is_wanted(&reply, &parts.headers) {
         Box::pin(context.gzip.press(&mut reply)).await;
     }
-    // One that was refused for its body does not want to read on.
-    goes_on = goes_on
-        && !reply.headers.contains_key(header::CONNECTION)
-        && read_to_its_end(&mut body, &link).await;
+    // A body that was refused for its length is not read.
+    goes_on = goes_on && !reply.ends_connection() && read_to_its_end(body, connection).await;
     if !goes_on || context.stopping.has_begun() {
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    let line = AccessLogLine::new(&parts, &link, begun, reply.status);
-    Ok(reply.into_response((serving, admitted, line)))
+    let line = AccessLogLine::new(parts, connection, begun, reply.status);
+    (reply, (serving, admitted, line))
 }
 
-/// Takes in what a client sends and nobody wants. False if the connection cannot go on afterwards.
-async fn read_to_its_end(body: &mut Upload, link: &Connection) -> bool {
-    // In a box, so that connections keep no room for what is rare.
-    body.is_over() || Box::pin(body.discard(link)).await
+/// Discards the rest of a body. False if the connection cannot go on afterwards.
+async fn read_to_its_end(body: &mut Upload, connection: &Connection) -> bool {
+    // Boxed, because it is rare and would enlarge every task.
+    body.is_over() || Box::pin(body.discard(connection)).await
 }
 
 pub(crate) async fn answer<G: Gateway>(
     context: &Context<G>,
-    link: &Rc<Connection>,
+    connection: &Rc<Connection>,
     parts: &Parts,
     body: &mut Upload,
     admitted: &mut Option<Admitted>,
@@ -418,7 +299,7 @@ pub(crate) async fn answer<G: Gateway>(
             only = [endpoint.method()];
             &only
         }
-        // Their endpoints know more methods, and each its own.
+        // `dispatch` checks the methods of the other routes.
         _ => std::slice::from_ref(method),
     };
     if let Some(reply) = not_allowed(method, allowed) {
@@ -432,13 +313,14 @@ pub(crate) async fn answer<G: Gateway>(
         && served.is_some_and(|at| ROUTES[at].methods.contains(method))
         && Box::pin(servers.takes(context, parts, &route)).await
     {
-        let relay = forward::relay(context, servers, link, parts, body, admitted);
+        let relay = forward::relay(context, servers, connection, parts, body, admitted);
         return Box::pin(relay).await;
     }
     match route {
-        Route::Kv(key) => kv::answer(context, link, parts, body, admitted, key).await,
+        Route::Kv(key) => kv::answer(context, connection, parts, body, admitted, key).await,
         route => {
-            (context.other_routes)(context, link, parts, body, admitted, (route, served)).await
+            (context.other_routes)(context, connection, parts, body, admitted, (route, served))
+                .await
         }
     }
 }
@@ -446,18 +328,18 @@ pub(crate) async fn answer<G: Gateway>(
 /// Answers every route but those of keys. Each future is boxed, so that none keeps room for another.
 fn other_routes<'a, G: Gateway>(
     context: &'a Context<G>,
-    link: &'a Rc<Connection>,
+    connection: &'a Rc<Connection>,
     parts: &'a Parts,
     body: &'a mut Upload,
     admitted: &'a mut Option<Admitted>,
     (route, served): (Route<'a>, Option<usize>),
 ) -> LocalFuture<'a, Result<Reply<G::Rows>, HttpError>> {
     match route {
-        Route::Txn => Box::pin(txn::answer(context, link, parts, body, admitted)),
+        Route::Txn => Box::pin(txn::answer(context, connection, parts, body, admitted)),
         Route::Family(family, rest) => Box::pin(async move {
             dispatch::answer(
                 context,
-                link,
+                connection,
                 parts,
                 body,
                 admitted,
@@ -531,7 +413,9 @@ fn other<R: RowStream>(
         Route::BadEscape(text) => {
             HttpError::bad(format!("Invalid URL escape {text:?} in the path"))
         }
-        Route::Root if *method == Method::GET => HttpError::new(StatusCode::OK, "curia agent\n"),
+        Route::Root if *method == Method::GET => {
+            return Ok(Reply::text(StatusCode::OK, "curia agent\n".into()));
+        }
         Route::Unknown { v1: true } => unsupported::refusal(uri.path()),
         _ => HttpError::new(
             StatusCode::NOT_FOUND,

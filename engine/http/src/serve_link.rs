@@ -92,7 +92,7 @@ async fn answer<G: Gateway>(
         node: node.map(|node| String::from_utf8_lossy(node.as_bytes()).into_owned()),
         body_timeout: context.limits().body_timeout,
     };
-    let connection = Rc::new(Connection::of_link(origin, context.links.clock()));
+    let connection = Rc::new(Connection::of_link(origin, context.connections.clock()));
     let is_read = parts.method == Method::GET;
     let responding = Box::pin(respond(Rc::clone(&context), connection, parts, body));
     // Cancelling a request drops this future. A write runs to its end regardless, as it does over HTTP/1.

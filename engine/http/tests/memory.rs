@@ -1,4 +1,4 @@
-//! Tests of the memory that a connection uses, when idle and during a long listing.
+//! Tests of the memory that a connection uses, when idle, in a blocking query and during a long listing.
 //!
 //! The allocator counts the bytes, so the figures do not depend on the machine.
 
@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_config::http_limits::{ANSWER_PIECE_BYTES, BUFFER_BYTES_MAX};
-use curia_testing::{Server, eventually, get};
+use curia_testing::{Client, Server, eventually, get, request};
 use wire::{Index, KvRow};
 
 /// Counts the bytes that are allocated and not freed.
@@ -40,28 +40,30 @@ fn live() -> isize {
 }
 
 /// What an idle connection may cost, bytes. Runs of one build differ by a hundred.
-const IDLE_BYTES_MAX: isize = 23 * 1024;
+const IDLE_BYTES_MAX: isize = 7 * 1024;
+/// The same while a blocking query waits on it.
+const PARKED_BYTES_MAX: isize = 8 * 1024;
+
+const CONNECTIONS: usize = 200;
 
 /// One test, since the counter is the process's.
 #[test]
 fn connections_cost_what_is_promised() {
     let server = Server::start();
     server.put("/v1/kv/k", vec![b'x'; 256]);
-    idle(&server, 256, "identity", IDLE_BYTES_MAX);
+    idle(&server, 256, "identity");
     // The compressor is the executor's, not the connection's.
     server
         .client()
         .request("GET", "/v1/agent/self", &[("Accept-Encoding", "gzip")], b"");
-    idle(&server, 2000, "gzip", IDLE_BYTES_MAX);
-    let grown = IDLE_BYTES_MAX + 2 * BUFFER_BYTES_MAX as isize;
-    idle(&server, 500_000, "identity", grown);
+    idle(&server, 2000, "gzip");
+    idle(&server, 500_000, "identity");
+    parked(&server);
     listing(&server);
 }
 
-/// An idle connection costs at most [`IDLE_BYTES_MAX`]: 8 KiB for each of hyper's two buffers, and its tasks.
-/// After large values its read buffer may have grown to its bound, and nothing more is kept.
-fn idle(server: &Server, value_bytes: usize, coding: &str, bound: isize) {
-    const CONNECTIONS: usize = 200;
+/// An idle connection costs at most [`IDLE_BYTES_MAX`], whatever it has carried.
+fn idle(server: &Server, value_bytes: usize, coding: &str) {
     let mut clients: Vec<_> = (0..CONNECTIONS).map(|_| server.client()).collect();
     for client in &mut clients {
         assert_eq!(client.put("/v1/kv/k", vec![b'x'; value_bytes]).status, 200);
@@ -70,17 +72,41 @@ fn idle(server: &Server, value_bytes: usize, coding: &str, bound: isize) {
             assert_eq!(client.request("GET", target, &asked, b"").status, 200);
         }
     }
+    let each = freed_by_closing(server, clients);
+    println!(
+        "an idle connection costs {each} bytes after values of {value_bytes} bytes ({coding})"
+    );
+    assert!(each <= IDLE_BYTES_MAX, "{each}");
+}
+
+/// A blocking query costs at most [`PARKED_BYTES_MAX`], and ends with its connection.
+fn parked(server: &Server) {
+    let written = server.put("/v1/kv/k", "v");
+    let index = written.header("X-Consul-Index").unwrap();
+    let headers = [
+        ("User-Agent", "Go-http-client/1.1"),
+        ("Accept-Encoding", "gzip"),
+    ];
+    let query = request("GET", &format!("/v1/kv/k?index={index}"), &headers, b"");
+    let mut clients: Vec<_> = (0..CONNECTIONS).map(|_| server.client()).collect();
+    clients.iter_mut().for_each(|client| client.send(&query));
+    eventually("all wait", || {
+        server.metric("curia.http.requests_waiting") == CONNECTIONS as f64
+    });
+    let each = freed_by_closing(server, clients);
+    println!("a blocking query costs {each} bytes");
+    assert!(each <= PARKED_BYTES_MAX, "{each}");
+}
+
+/// The server's bytes for each of these connections.
+fn freed_by_closing(server: &Server, clients: Vec<Client>) -> isize {
     let with = live();
     drop(clients);
     eventually("all are closed", || {
         server.metric("curia.http.connections") == 1.0
     });
     // The test's own client has a read buffer of 8 KiB for each.
-    let each = (with - live()) / CONNECTIONS as isize - 8192;
-    println!(
-        "an idle connection costs {each} bytes after values of {value_bytes} bytes ({coding})"
-    );
-    assert!(each <= bound, "{each}");
+    (with - live()) / CONNECTIONS as isize - 8192
 }
 
 /// A listing that its client does not read costs a few pieces, not the listing.

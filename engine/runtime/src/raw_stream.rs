@@ -117,7 +117,12 @@ impl RawStream {
     ) -> Poll<io::Result<usize>> {
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         loop {
-            match self.socket.send_vectored_with_flags(bufs, flags) {
+            let sent = match bufs {
+                // Cheaper than `sendmsg`, which copies a header and a vector into the kernel.
+                [buf] => self.socket.send_with_flags(buf, flags),
+                bufs => self.socket.send_vectored_with_flags(bufs, flags),
+            };
+            match sent {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     ready!(self.writable.poll(self.fd(), cx));
                 }

@@ -325,8 +325,11 @@ impl Executor {
         let data = self.place.path.clone();
         let tokens = Arc::clone(&self.place.tokens);
         let agent = Agent::start(own, data, tokens, Configured::of(config), tell_peers);
-        let anti_entropy =
-            AntiEntropy::new(Rc::clone(&agent), self.router.clone(), self.service.judge());
+        let anti_entropy = AntiEntropy::new(
+            Rc::clone(&agent),
+            self.router.clone(),
+            self.service.sync_authorizer(),
+        );
         glommio::spawn_local(anti_entropy.run()).detach();
         self.calls.settle(agent);
     }

@@ -27,6 +27,8 @@ pub struct State {
     /// Connections that the service is asked to shed at each accept. A shed connection is served again.
     pub connections_to_shed: usize,
     pub connections_shed: usize,
+    /// Read when the server starts: hyper parses all requests, also plain ones.
+    pub uses_only_hyper: bool,
     pub rows: BTreeMap<Vec<u8>, KvRow>,
     pub index: u64,
     /// Last index that changed anything, deletions included.
@@ -106,6 +108,7 @@ impl Default for State {
         Self {
             connections_to_shed: 0,
             connections_shed: 0,
+            uses_only_hyper: false,
             rows: BTreeMap::new(),
             index: 10,
             table_index: 0,

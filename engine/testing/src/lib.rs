@@ -7,6 +7,7 @@
 #![allow(missing_docs, reason = "test support")]
 
 pub mod client;
+pub mod differential;
 pub mod fake;
 pub mod membership;
 mod skip;
@@ -71,6 +72,9 @@ impl Server {
                 ready.send(listener.local_addr().unwrap()).unwrap();
                 let mut acceptor = Acceptor::new(listener).unwrap();
                 let service = HttpService::new(Fake(state.clone()), limits);
+                if state.lock().unwrap().uses_only_hyper {
+                    service.use_only_hyper();
+                }
                 loop {
                     let socket = acceptor.accept().await.unwrap();
                     if stop.load(Ordering::Acquire) {

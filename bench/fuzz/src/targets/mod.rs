@@ -9,6 +9,7 @@ mod filters;
 mod frames;
 mod http_bodies;
 mod http_lines;
+mod http_requests;
 mod image;
 mod log_bytes;
 mod log_lives;
@@ -41,6 +42,7 @@ pub const TARGETS: [Target; 18] = [
     target("image", 1024, image::run),
     target("http_lines", 512, http_lines::run),
     target("http_bodies", 2048, http_bodies::run),
+    target("http_requests", 2048, http_requests::run),
     target("filters", 512, filters::run),
     target("rules_text", 16384, rules_text::run),
     target("rules", 256, rules::run),

@@ -11,9 +11,10 @@ pub fn spawn_connection(
     stream: Stream,
     on_shed: Box<dyn FnOnce(Detached)>,
 ) {
-    let served = service.serve_connection(stream);
+    let service = service.clone();
     glommio::spawn_local(async move {
-        if let Some(connection) = served.await {
+        // Created here: the task would have room for a captured future twice.
+        if let Some(connection) = service.serve_connection(stream).await {
             on_shed(connection);
         }
     })

@@ -37,7 +37,7 @@ impl AccessLogLine {
     #[inline]
     pub(crate) fn new(
         parts: &Parts,
-        link: &Connection,
+        connection: &Connection,
         begun: Instant,
         status: StatusCode,
     ) -> Option<Box<Self>> {
@@ -45,7 +45,7 @@ impl AccessLogLine {
             Box::new(Self {
                 method: parts.method.clone(),
                 url: shown(&parts.uri),
-                from: link.client(),
+                from: connection.client(),
                 begun,
                 status,
             })

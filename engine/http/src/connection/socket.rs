@@ -1,11 +1,9 @@
-//! One client's socket: the adapter between hyper and the executor, and the phase that timeouts use.
+//! One client's socket, its adapter for hyper, and the phase that timeouts use.
 //!
-//! hyper polls [`HyperIo`], a thin adapter. Behind it, [`Connection`] records the connection's current phase
+//! [`Connection`] records the connection's current phase
 //! and when it began. One sweeper task per executor checks all connections a few times a second and shuts
 //! down the sockets that have timed out, which wakes their tasks with an end-of-stream. No request ever
 //! starts a timer or reads a clock.
-//!
-//! Responses are sent with `sendmsg`: header and body in one system call, without copying the body.
 
 use std::{
     cell::{Cell, RefCell},
@@ -24,6 +22,11 @@ use futures_lite::future::poll_fn;
 use hyper::rt::{Read, ReadBufCursor, Write};
 
 use super::request_target;
+
+/// Most bytes of one read that is not hyper's. The buffer is on the stack.
+const READ_BYTES_MAX: usize = 8 * 1024;
+// Or a plain request could have a longer head than hyper accepts.
+const _: () = assert!(READ_BYTES_MAX <= curia_config::http_limits::HEADER_BYTES_MAX);
 
 /// Coarse time: ticks of the sweeper since the service started.
 pub(crate) type Tick = u64;
@@ -196,6 +199,7 @@ impl Connection {
     }
 
     /// Whether a response has been sent completely, and nothing has been read since.
+    #[inline]
     pub(crate) fn is_at_rest(&self) -> bool {
         let kept = self.kept.take();
         let is_drained = kept.is_none();
@@ -208,11 +212,12 @@ impl Connection {
         self.stream().borrow_mut().detach().ok()
     }
 
-    /// Returns the start of a request, so that the next read yields it again.
+    /// Puts bytes back, so that the next read yields them again.
+    #[inline]
     pub(crate) fn unread(&self, bytes: &[u8]) {
         if !bytes.is_empty() {
-            self.kept.set(Some(bytes.into()));
-            self.enter(Phase::Header);
+            let later = self.kept.take().unwrap_or_default();
+            self.kept.set(Some([bytes, &later].concat().into()));
         }
     }
 
@@ -221,8 +226,8 @@ impl Connection {
         matches!(self.phase.get(), Phase::Idle | Phase::Header)
     }
 
-    /// Takes an answer that nobody here gave, and notes its status: while no request is being
-    /// answered, hyper writes only to refuse one that it cannot read.
+    /// Discards a response of hyper's own, and notes its status. Between two requests, hyper writes only to
+    /// refuse one that it cannot parse.
     #[inline]
     fn hold_back(&self, bufs: &[IoSlice<'_>]) -> Option<usize> {
         if self.answering.get() || !self.between_requests() {
@@ -237,12 +242,31 @@ impl Connection {
         Some(bufs.iter().map(|buf| buf.len()).sum())
     }
 
-    /// All that hyper had to write has been written.
+    /// Notes that all output has been written.
     #[inline]
-    fn flushed(&self) {
+    pub(crate) fn flushed(&self) {
         if self.between_requests() {
             self.answering.set(false);
         }
+    }
+
+    /// Reads at most `bytes_max` bytes and passes them to `take`, which also returns how many it has used. The others
+    /// are read again. No bytes mean the end of the input.
+    #[inline]
+    pub(crate) fn poll_read_with<T>(
+        &self,
+        cx: &mut Context<'_>,
+        bytes_max: usize,
+        take: impl FnOnce(&[u8]) -> (T, usize),
+    ) -> Poll<io::Result<T>> {
+        let mut buf = [const { MaybeUninit::uninit() }; READ_BYTES_MAX];
+        let buf = &mut buf[..bytes_max.min(READ_BYTES_MAX)];
+        let read = ready!(self.poll_read(cx, buf))?;
+        // SAFETY: so much was just read into it.
+        let bytes = unsafe { buf[..read].assume_init_ref() };
+        let (taken, used) = take(bytes);
+        self.unread(&bytes[used..]);
+        Poll::Ready(Ok(taken))
     }
 
     /// Reads into the beginning of `buf`, which need not be initialised.
@@ -304,11 +328,14 @@ impl Connection {
         .await;
     }
 
-    /// Sends all of `bytes`.
-    pub(crate) async fn send(&self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            let sent = poll_fn(|cx| self.poll_write(cx, &[IoSlice::new(bytes)])).await?;
-            bytes = &bytes[sent..];
+    /// Sends all of `parts`, in one system call if the kernel has room.
+    pub(crate) async fn send<const N: usize>(&self, parts: [&[u8]; N]) -> io::Result<()> {
+        let mut parts = parts.map(IoSlice::new);
+        let count = parts.iter().rposition(|part| !part.is_empty());
+        let mut parts = &mut parts[..count.map_or(0, |last| last + 1)];
+        while !parts.is_empty() {
+            let sent = poll_fn(|cx| self.poll_write(cx, parts)).await?;
+            IoSlice::advance_slices(&mut parts, sent);
         }
         Ok(())
     }
@@ -321,8 +348,8 @@ impl Connection {
         self.enter(Phase::Linger);
         let mut dropped = 0;
         while !self.ended.get() && dropped < bytes_max {
-            // The scratch space lives on the stack, not in the connection's task.
-            match poll_fn(|cx| self.poll_read(cx, &mut [MaybeUninit::uninit(); 4096])).await {
+            let count = |bytes: &[u8]| (bytes.len(), bytes.len());
+            match poll_fn(|cx| self.poll_read_with(cx, usize::MAX, count)).await {
                 Ok(read) => dropped += read,
                 Err(_) => break,
             }
@@ -331,9 +358,13 @@ impl Connection {
 }
 
 /// What hyper reads from and writes to.
-pub(crate) struct HyperIo(pub(crate) Rc<Connection>);
+pub(crate) struct HyperIo<'c> {
+    pub(crate) connection: &'c Connection,
+    /// Whether hyper's last read found no input.
+    pub(crate) waits_for_input: &'c Cell<bool>,
+}
 
-impl Read for HyperIo {
+impl Read for HyperIo<'_> {
     #[inline]
     fn poll_read(
         self: Pin<&mut Self>,
@@ -341,14 +372,16 @@ impl Read for HyperIo {
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         // SAFETY: nothing is uninitialised in it that was not so before.
-        let read = ready!(self.0.poll_read(cx, unsafe { cursor.as_mut() }))?;
+        let polled = self.connection.poll_read(cx, unsafe { cursor.as_mut() });
+        self.waits_for_input.set(polled.is_pending());
+        let read = ready!(polled)?;
         // SAFETY: so many bytes were just written to its beginning.
         unsafe { cursor.advance(read) };
         Poll::Ready(Ok(()))
     }
 }
 
-impl Write for HyperIo {
+impl Write for HyperIo<'_> {
     #[inline]
     fn poll_write(
         self: Pin<&mut Self>,
@@ -360,7 +393,7 @@ impl Write for HyperIo {
 
     #[inline]
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.flushed();
+        self.connection.flushed();
         Poll::Ready(Ok(()))
     }
 
@@ -379,9 +412,9 @@ impl Write for HyperIo {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.0.hold_back(bufs) {
+        match self.connection.hold_back(bufs) {
             Some(held) => Poll::Ready(Ok(held)),
-            None => self.0.poll_write(cx, bufs),
+            None => self.connection.poll_write(cx, bufs),
         }
     }
 }

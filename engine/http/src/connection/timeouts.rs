@@ -41,7 +41,7 @@ struct Deadlines {
 
 /// A connection's place among the open ones; dropping it gives it up.
 pub(crate) struct Registered {
-    links: Rc<Connections>,
+    connections: Rc<Connections>,
     id: u64,
 }
 
@@ -72,8 +72,8 @@ impl Connections {
         self.clock.clone()
     }
 
-    /// Watches over a connection; `None` when there are too many even to be refused politely.
-    pub(crate) fn register(self: &Rc<Self>, link: &Rc<Connection>) -> Option<Registered> {
+    /// Subjects a connection to the timeouts; `None` when there are too many even to send a refusal.
+    pub(crate) fn register(self: &Rc<Self>, connection: &Rc<Connection>) -> Option<Registered> {
         if self.open.borrow().len() >= self.open_max {
             let refused = &self.load.connections_refused;
             refused.set(refused.get() + 1);
@@ -81,50 +81,50 @@ impl Connections {
         }
         let id = self.next.get();
         self.next.set(id + 1);
-        self.open.borrow_mut().insert(id, link.clone());
+        self.open.borrow_mut().insert(id, connection.clone());
         self.load.connections.set(self.load.connections.get() + 1);
         if !self.sweeping.replace(true) {
-            let links = self.clone();
+            let connections = self.clone();
             glommio::spawn_local(async move {
                 loop {
-                    glommio::timer::sleep(links.deadlines.tick).await;
-                    if !links.sweep() {
-                        break links.sweeping.set(false);
+                    glommio::timer::sleep(connections.deadlines.tick).await;
+                    if !connections.sweep() {
+                        break connections.sweeping.set(false);
                     }
                 }
             })
             .detach();
         }
         Some(Registered {
-            links: self.clone(),
+            connections: self.clone(),
             id,
         })
     }
 
-    /// Advances the clock and cuts off who is late; returns whether anyone is left to watch.
+    /// Advances the clock and disconnects late clients; returns whether any connection is left.
     fn sweep(&self) -> bool {
         let now = self.clock.get() + 1;
         self.clock.set(now);
-        for link in self.open.borrow().values() {
-            self.check(link, now);
+        for connection in self.open.borrow().values() {
+            self.check(connection, now);
         }
         !self.open.borrow().is_empty()
     }
 
-    fn check(&self, link: &Connection, now: Tick) {
+    fn check(&self, connection: &Connection, now: Tick) {
         let late = |since: Tick, allowed: Tick| now - since > allowed;
-        if link
+        if connection
             .write_blocked_since()
             .is_some_and(|since| late(since, self.deadlines.write))
         {
             self.count_late();
-            return link.cut();
+            return connection.cut();
         }
-        let allowed = match link.phase() {
+        let allowed = match connection.phase() {
             Phase::Serving => return,
             Phase::Linger => {
-                if late(link.since(), self.deadlines.linger) {
-                    link.cut();
+                if late(connection.since(), self.deadlines.linger) {
+                    connection.cut();
                 }
                 return;
             }
@@ -132,11 +132,11 @@ impl Connections {
             Phase::Header => self.deadlines.header,
             Phase::Body => self.deadlines.body,
         };
-        if late(link.since(), allowed) && link.late_in().is_none() {
-            if link.phase() != Phase::Idle {
+        if late(connection.since(), allowed) && connection.late_in().is_none() {
+            if connection.phase() != Phase::Idle {
                 self.count_late();
             }
-            link.cut_reading();
+            connection.cut_reading();
         }
     }
 
@@ -146,9 +146,9 @@ impl Connections {
 
     /// Ends the connections that have no request.
     pub(crate) fn cut_idle(&self) {
-        for link in self.open.borrow().values() {
-            if link.phase() == Phase::Idle {
-                link.cut_reading();
+        for connection in self.open.borrow().values() {
+            if connection.phase() == Phase::Idle {
+                connection.cut_reading();
             }
         }
     }
@@ -156,10 +156,10 @@ impl Connections {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        self.links.open.borrow_mut().remove(&self.id);
-        self.links
+        self.connections.open.borrow_mut().remove(&self.id);
+        self.connections
             .load
             .connections
-            .set(self.links.load.connections.get() - 1);
+            .set(self.connections.load.connections.get() - 1);
     }
 }

@@ -27,7 +27,7 @@ use crate::{
         path::{Endpoint, Route},
         reads,
     },
-    response::{date::Date, gzip::Gzip, json::Style, reply::Reply, streams::Stopping},
+    response::{gzip::Gzip, json::Style, reply::Reply, send::Sender, streams::Stopping},
 };
 
 /// The handler of a request with its route and that route's place in the route table.
@@ -51,12 +51,14 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) telemetry: RefCell<TelemetryOptions>,
     pub(crate) load: Rc<Load>,
     pub(crate) meter: Meter,
-    pub(crate) links: Rc<Connections>,
+    pub(crate) connections: Rc<Connections>,
     /// Not there with ACLs off.
     pub(crate) acl_resolver: Option<Rc<AclResolver>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
-    pub(crate) date: Date,
+    pub(crate) sender: Sender,
+    /// Set by tests only.
+    pub(crate) uses_only_hyper: Cell<bool>,
     pub(crate) acl_memo: AclMemo,
     pub(crate) verifier: super::verifier::Verifier,
     /// Answers every route but those of keys. Behind a pointer, these endpoints are compiled in the crate that

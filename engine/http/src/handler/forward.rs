@@ -118,6 +118,7 @@ fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {
     head.headers.remove(header::CONTENT_LENGTH);
     Reply {
         status: head.status,
+        common: Default::default(),
         headers: head.headers,
         content: match body.complete() {
             Some(bytes) if bytes.is_empty() => Content::Empty,

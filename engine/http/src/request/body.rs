@@ -4,7 +4,7 @@
 //! that was refused for its parameters) is read and discarded up to a limit, as Go's server does. Beyond that
 //! limit the connection is closed after the response.
 
-use std::{pin::Pin, time::Duration};
+use std::{fmt::Display, pin::Pin, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use curia_config::http_limits::UNWANTED_BYTES_MAX;
@@ -21,19 +21,36 @@ const LATE: &str = "Request body was not received in time";
 
 /// A request's body, until it was read or thrown away.
 pub(crate) struct Upload {
-    incoming: Incoming,
+    source: Source,
     /// Its client sends it only when asked for it (`Expect: 100-continue`), which reading does.
     waits: bool,
     /// All of it, if it was read and [put back](Self::unread).
     unread: Option<Bytes>,
 }
 
+enum Source {
+    Hyper(Incoming),
+    /// The part that came with the head, and the number of bytes that the connection has yet to yield.
+    Plain(Bytes, usize),
+}
+
 impl Upload {
+    /// The body of a plain request.
+    #[inline]
+    pub(crate) fn plain(start: Bytes, missing_bytes: usize) -> Self {
+        Self {
+            source: Source::Plain(start, missing_bytes),
+            waits: false,
+            unread: None,
+        }
+    }
+
+    /// The body of a request that hyper has parsed.
     #[inline]
     pub(crate) fn new(incoming: Incoming, headers: &HeaderMap) -> Self {
         let waits = headers.contains_key(header::EXPECT);
         Self {
-            incoming,
+            source: Source::Hyper(incoming),
             waits,
             unread: None,
         }
@@ -49,33 +66,37 @@ impl Upload {
     #[inline]
     pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
         let unread = self.unread.as_ref().map(|body| body.len() as u64);
-        match unread.or_else(|| self.incoming.size_hint().exact()) {
+        match unread.or_else(|| self.source.remaining()) {
             Some(length) if length > max as u64 => Err(HttpError::body_too_large(length, max)),
             Some(length) => Ok(length as usize),
-            // Chunked: nobody knows, so it takes as much room as it may.
+            // A chunked body counts as the longest that is allowed.
             None => Ok(max),
         }
     }
 
     /// Reads all of it. The common case, one that arrived with its header, is not copied.
-    pub(crate) async fn read(&mut self, link: &Connection, max: usize) -> Result<Bytes, HttpError> {
+    pub(crate) async fn read(
+        &mut self,
+        connection: &Connection,
+        max: usize,
+    ) -> Result<Bytes, HttpError> {
         if let Some(body) = self.unread.take() {
             return Ok(body);
         }
         self.waits = false;
-        let body = &mut self.incoming;
-        let mut whole = match next(body, link).await? {
+        let body = &mut self.source;
+        let mut whole = match next(body, connection).await? {
             None => return Ok(Bytes::new()),
-            Some(first) if body.is_end_stream() && first.len() <= max => return Ok(first),
+            Some(first) if body.is_over() && first.len() <= max => return Ok(first),
             Some(first) => {
-                let length = body.size_hint().exact().unwrap_or(0) as usize;
+                let length = body.remaining().unwrap_or(0) as usize;
                 let mut whole = BytesMut::with_capacity(first.len() + length);
                 whole.extend_from_slice(&first);
                 whole
             }
         };
         while whole.len() <= max {
-            match next(body, link).await? {
+            match next(body, connection).await? {
                 Some(more) => whole.extend_from_slice(&more),
                 None => return Ok(whole.freeze()),
             }
@@ -86,35 +107,83 @@ impl Upload {
     /// Reads on; `None` at the end.
     pub(crate) async fn next_piece(
         &mut self,
-        link: &Connection,
+        connection: &Connection,
     ) -> Result<Option<Bytes>, HttpError> {
         self.waits = false;
-        next(&mut self.incoming, link).await
+        next(&mut self.source, connection).await
     }
 
     /// Whether nothing of it is left to be read.
     #[inline]
     pub(crate) fn is_over(&self) -> bool {
-        self.incoming.is_end_stream()
+        self.source.is_over()
     }
 
     /// Reads what is left of it and throws it away. False if that is too much, or the client waits
     /// to be asked for it: then the connection cannot go on.
-    pub(crate) async fn discard(&mut self, link: &Connection) -> bool {
-        if self.waits || self.incoming.size_hint().lower() > UNWANTED_BYTES_MAX as u64 {
+    pub(crate) async fn discard(&mut self, connection: &Connection) -> bool {
+        if self.waits || self.source.remaining() > Some(UNWANTED_BYTES_MAX as u64) {
             return false;
         }
-        link.enter(Phase::Body);
+        connection.enter(Phase::Body);
         let mut left = UNWANTED_BYTES_MAX;
         let is_over = loop {
-            match next(&mut self.incoming, link).await {
+            match next(&mut self.source, connection).await {
                 Ok(None) => break true,
                 Ok(Some(piece)) if piece.len() <= left => left -= piece.len(),
                 _ => break false,
             }
         };
-        link.enter(Phase::Serving);
+        connection.enter(Phase::Serving);
         is_over
+    }
+}
+
+impl Source {
+    /// Bytes that are left, unless the body is chunked.
+    #[inline]
+    fn remaining(&self) -> Option<u64> {
+        match self {
+            Self::Hyper(incoming) => incoming.size_hint().exact(),
+            Self::Plain(start, missing) => Some((start.len() + missing) as u64),
+        }
+    }
+
+    #[inline]
+    fn is_over(&self) -> bool {
+        match self {
+            Self::Hyper(incoming) => incoming.is_end_stream(),
+            Self::Plain(..) => self.remaining() == Some(0),
+        }
+    }
+}
+
+/// The next piece; `None` at the end.
+async fn next(body: &mut Source, connection: &Connection) -> Result<Option<Bytes>, HttpError> {
+    let missing = match body {
+        Source::Hyper(incoming) => return next_of_hyper(incoming, connection).await,
+        Source::Plain(start, _) if !start.is_empty() => return Ok(Some(std::mem::take(start))),
+        Source::Plain(_, 0) => return Ok(None),
+        Source::Plain(_, missing) => missing,
+    };
+    let copy = |bytes: &[u8]| (Bytes::copy_from_slice(bytes), bytes.len());
+    match poll_fn(|cx| connection.poll_read_with(cx, *missing, copy)).await {
+        Ok(piece) if !piece.is_empty() => {
+            *missing -= piece.len();
+            Ok(Some(piece))
+        }
+        // In hyper's words.
+        _ => Err(broken(connection, &"error reading a body from connection")),
+    }
+}
+
+fn broken(connection: &Connection, why: &dyn Display) -> HttpError {
+    match connection.late_in() {
+        Some(Phase::Body) => HttpError::timeout(LATE),
+        _ => HttpError {
+            close: true,
+            ..HttpError::bad(format!("Request body is incomplete or malformed: {why}"))
+        },
     }
 }
 
@@ -131,9 +200,12 @@ async fn next_within(
 }
 
 /// The next piece; trailers are skipped.
-async fn next(body: &mut Incoming, link: &Connection) -> Result<Option<Bytes>, HttpError> {
+async fn next_of_hyper(
+    body: &mut Incoming,
+    connection: &Connection,
+) -> Result<Option<Bytes>, HttpError> {
     loop {
-        let frame = match link.origin() {
+        let frame = match connection.origin() {
             None => poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await,
             Some(origin) => Box::pin(next_within(body, origin.body_timeout)).await?,
         };
@@ -144,16 +216,7 @@ async fn next(body: &mut Incoming, link: &Connection) -> Result<Option<Bytes>, H
                     return Ok(Some(data));
                 }
             }
-            Some(Err(_)) if link.late_in() == Some(Phase::Body) => {
-                return Err(HttpError::timeout(LATE));
-            }
-            Some(Err(error)) => {
-                let text = format!("Request body is incomplete or malformed: {error}");
-                return Err(HttpError {
-                    close: true,
-                    ..HttpError::bad(text)
-                });
-            }
+            Some(Err(error)) => return Err(broken(connection, &error)),
         }
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod json_text;
 pub(crate) mod lenient_json;
 pub(crate) mod params;
 pub(crate) mod path;
+pub(crate) mod plain;
 pub(crate) mod reads;
 pub(crate) mod routes;
 pub(crate) mod tenant;

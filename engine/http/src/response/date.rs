@@ -4,7 +4,7 @@
 //! clock is set back.
 
 use std::{
-    cell::RefCell,
+    cell::{Ref, RefCell},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -23,12 +23,13 @@ pub(crate) struct Date(RefCell<Option<(u64, HeaderValue)>>);
 impl Date {
     /// The value for `now` (RFC 9110, section 5.6.7).
     #[inline]
-    pub(crate) fn at(&self, now: SystemTime) -> HeaderValue {
+    pub(crate) fn at(&self, now: SystemTime) -> Ref<'_, HeaderValue> {
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut last = self.0.borrow_mut();
         last.take_if(|(shown, _)| *shown != second);
-        let (_, value) = last.get_or_insert_with(|| (second, render(second)));
-        value.clone()
+        last.get_or_insert_with(|| (second, render(second)));
+        drop(last);
+        Ref::map(self.0.borrow(), |last| &last.as_ref().expect("just set").1)
     }
 }
 
@@ -54,7 +55,7 @@ mod tests {
             (784_111_778 - 3600, "Sun, 06 Nov 1994 07:49:38 GMT"),
             (0, "Thu, 01 Jan 1970 00:00:00 GMT"),
         ] {
-            assert_eq!(date.at(UNIX_EPOCH + Duration::from_secs(second)), text);
+            assert_eq!(*date.at(UNIX_EPOCH + Duration::from_secs(second)), text);
         }
     }
 }

@@ -19,6 +19,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use wire::ReadMode;
 
 use super::{
+    head::{Common, Media},
     json::Style,
     json_body::JsonBody,
     row_text::RowText,
@@ -30,22 +31,12 @@ use crate::{
     error::HttpError,
 };
 
-const X_CONSUL_INDEX: HeaderName = HeaderName::from_static("x-consul-index");
-const X_CONSUL_KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
-const X_CONSUL_LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
-const X_CONSUL_QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 const X_CONSUL_EFFECTIVE_CONSISTENCY: HeaderName =
     HeaderName::from_static("x-consul-effective-consistency");
-pub(crate) const X_CONSUL_DEFAULT_ACL_POLICY: HeaderName =
-    HeaderName::from_static("x-consul-default-acl-policy");
-
 const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 
 /// Bytes of a result that are rendered before its response starts. The rest is streamed.
 pub(crate) const WHOLE_BYTES_MAX: usize = 256 * 1024;
-
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
-const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 /// What the headers of every read report.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +58,8 @@ pub(crate) fn level(mode: ReadMode) -> &'static str {
 /// An answer under construction.
 pub(crate) struct Reply<R: RowStream> {
     pub(crate) status: StatusCode,
+    pub(crate) common: Common,
+    /// All other headers.
     pub(crate) headers: HeaderMap,
     pub(crate) content: Content<R>,
 }
@@ -83,6 +76,19 @@ pub(crate) enum Content<R: RowStream> {
     Forwarded(Box<LinkBody>),
 }
 
+impl<R: RowStream> Content<R> {
+    /// Its bytes, if they are known in advance.
+    pub(crate) fn length(&self) -> Option<u64> {
+        match self {
+            Self::Empty => Some(0),
+            Self::Whole(bytes) => Some(bytes.len() as u64),
+            Self::Deferred(text) => Some(text.len() as u64),
+            Self::Forwarded(body) => body.size_hint().exact(),
+            Self::Rows(_) | Self::Text(_) | Self::Events(_) => None,
+        }
+    }
+}
+
 impl<R: RowStream> From<RowText> for Content<R> {
     fn from(text: RowText) -> Self {
         match text.is_rendered() {
@@ -94,23 +100,21 @@ impl<R: RowStream> From<RowText> for Content<R> {
 
 impl<R: RowStream> Reply<R> {
     pub(crate) fn new(status: StatusCode, content: Content<R>) -> Self {
-        // Enough for a read.
-        let mut headers = HeaderMap::with_capacity(8);
-        headers.insert(
-            X_CONSUL_DEFAULT_ACL_POLICY,
-            HeaderValue::from_static("allow"),
-        );
-        headers.insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
         Self {
             status,
-            headers,
+            common: Common {
+                acl_policy: Some("allow"),
+                varies: true,
+                ..Common::default()
+            },
+            headers: HeaderMap::new(),
             content,
         }
     }
 
     pub(crate) fn json(content: Content<R>) -> Self {
         let mut reply = Self::new(StatusCode::OK, content);
-        reply.headers.insert(header::CONTENT_TYPE, JSON);
+        reply.common.media = Some(Media::Json);
         reply
     }
 
@@ -122,39 +126,31 @@ impl<R: RowStream> Reply<R> {
             (false, Style::Compact) => "false",
             (false, Style::Pretty) => "false\n",
         };
-        let mut reply = Self::json(Content::Whole(Bytes::from_static(text.as_bytes())));
-        reply
-            .headers
-            .insert(X_CONSUL_INDEX, HeaderValue::from(index));
-        reply
+        Self::json(Content::Whole(Bytes::from_static(text.as_bytes()))).index(index)
     }
 
-    /// A value as it is, which a browser must neither guess about nor run.
+    /// A value as it is, for `?raw`.
     pub(crate) fn raw(value: Content<R>) -> Self {
         let mut reply = Self::new(StatusCode::OK, value);
-        let headers = &mut reply.headers;
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        headers.insert(
-            header::X_CONTENT_TYPE_OPTIONS,
-            HeaderValue::from_static("nosniff"),
-        );
-        headers.insert(
-            header::CONTENT_SECURITY_POLICY,
-            HeaderValue::from_static("sandbox"),
-        );
+        reply.common.media = Some(Media::Raw);
         reply
     }
 
-    pub(crate) fn refusal(refusal: HttpError) -> Self {
-        let content = match refusal.text {
+    pub(crate) fn text(status: StatusCode, text: Cow<'static, str>) -> Self {
+        let content = match text {
             text if text.is_empty() => Content::Empty,
             text => Content::Whole(match text {
                 Cow::Borrowed(text) => Bytes::from_static(text.as_bytes()),
                 Cow::Owned(text) => text.into(),
             }),
         };
-        let mut reply = Self::new(refusal.status, content);
-        reply.headers.insert(header::CONTENT_TYPE, TEXT);
+        let mut reply = Self::new(status, content);
+        reply.common.media = Some(Media::Text);
+        reply
+    }
+
+    pub(crate) fn refusal(refusal: HttpError) -> Self {
+        let mut reply = Self::text(refusal.status, refusal.text);
         if let Some(seconds) = refusal.retry_after_s {
             reply
                 .headers
@@ -174,8 +170,9 @@ impl<R: RowStream> Reply<R> {
     }
 
     /// The index that a write got.
-    pub(crate) fn index(self, index: u64) -> Self {
-        self.header(X_CONSUL_INDEX, HeaderValue::from(index))
+    pub(crate) fn index(mut self, index: u64) -> Self {
+        self.common.index = Some(index);
+        self
     }
 
     /// Says that something was left out because the caller may not see it.
@@ -194,26 +191,20 @@ impl<R: RowStream> Reply<R> {
 
     pub(crate) fn meta(mut self, meta: Meta) -> Self {
         // A client that waits for "more than 0" would never wait.
-        self.headers
-            .insert(X_CONSUL_INDEX, HeaderValue::from(meta.index.max(1)));
-        let known = if meta.known_leader { "true" } else { "false" };
-        self.headers
-            .insert(X_CONSUL_KNOWN_LEADER, HeaderValue::from_static(known));
-        self.headers.insert(
-            X_CONSUL_LAST_CONTACT,
-            HeaderValue::from(meta.last_contact_ms),
-        );
-        let backend = HeaderValue::from_static("blocking-query");
-        self.headers.insert(X_CONSUL_QUERY_BACKEND, backend);
+        self.common.index = Some(meta.index.max(1));
+        self.common.leader = Some((meta.known_leader, meta.last_contact_ms));
         self
     }
 
-    /// Ready for hyper; `hold` is given back when the body has been taken.
-    pub(crate) fn into_response(self, hold: Hold) -> Response<ReplyBody<R>> {
-        let mut response = Response::new(ReplyBody {
-            content: self.content,
-            _hold: hold,
-        });
+    /// Whether it has `Connection: close`, the only value that a response has in that header.
+    pub(crate) fn ends_connection(&self) -> bool {
+        !self.headers.is_empty() && self.headers.contains_key(header::CONNECTION)
+    }
+
+    /// Ready for hyper; `hold` is dropped when the body has been taken.
+    pub(crate) fn into_response(mut self, hold: Hold) -> Response<ReplyBody<R>> {
+        self.common.add_to(&mut self.headers);
+        let mut response = Response::new(ReplyBody::new(self.content, hold));
         *response.status_mut() = self.status;
         *response.headers_mut() = self.headers;
         response
@@ -223,10 +214,19 @@ impl<R: RowStream> Reply<R> {
 /// What lasts until an answer's body has been taken.
 pub(crate) type Hold = (Serving, Option<Admitted>, Option<Box<AccessLogLine>>);
 
-/// An answer's body, as hyper takes it.
+/// An answer's body, piece by piece.
 pub(crate) struct ReplyBody<R: RowStream> {
     content: Content<R>,
     _hold: Hold,
+}
+
+impl<R: RowStream> ReplyBody<R> {
+    pub(crate) fn new(content: Content<R>, hold: Hold) -> Self {
+        Self {
+            content,
+            _hold: hold,
+        }
+    }
 }
 
 // Nothing in it is pinned in place: what must be is boxed.
@@ -273,13 +273,7 @@ impl<R: RowStream> Body for ReplyBody<R> {
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.content {
-            Content::Empty => SizeHint::with_exact(0),
-            Content::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Content::Deferred(text) => SizeHint::with_exact(text.len() as u64),
-            Content::Forwarded(body) => body.size_hint(),
-            Content::Rows(_) | Content::Text(_) | Content::Events(_) => SizeHint::default(),
-        }
+        (self.content.length()).map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 

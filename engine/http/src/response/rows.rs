@@ -22,7 +22,7 @@ use wire::Failure;
 use super::{json::Style, row_text::RowText};
 use crate::auth::Principal;
 
-/// A listing or a watch that failed after its answer had begun. hyper cuts the connection.
+/// A listing or a watch that failed after its answer had begun. The connection is closed.
 #[derive(Debug, thiserror::Error)]
 #[error("the stream failed after the response had started: {0}")]
 pub(crate) struct Incomplete(pub(crate) String);

@@ -9,6 +9,7 @@ mod hostile;
 mod kv;
 mod membership;
 mod pages;
+mod plain;
 mod records;
 mod registrations;
 mod shedding;

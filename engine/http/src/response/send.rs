@@ -1,0 +1,128 @@
+//! Sends the response to a plain request.
+//!
+//! A short response is one write from a buffer that the executor's connections share. A streamed one is sent piece
+//! by piece, and its head does not wait for the first piece.
+
+use std::{cell::Cell, io, io::Write, pin::Pin, time::SystemTime};
+
+use curia_gateway::RowStream;
+use curia_runtime::reactor::let_others_run;
+use futures_lite::future::{poll_fn, poll_once};
+use hyper::body::Body;
+
+use super::{
+    date::Date,
+    head::{self, Framing},
+    reply::{Content, Hold, Reply, ReplyBody},
+};
+use crate::connection::socket::Connection;
+
+/// Longest body that is copied behind its head, bytes. A longer one is a second part of the same write.
+const COPIED_BYTES_MAX: usize = 4096;
+/// Pieces of a stream after which other tasks get a turn.
+const PIECES_PER_TURN: usize = 16;
+
+/// Sends the responses of one executor.
+#[derive(Default)]
+pub(crate) struct Sender {
+    /// A response that has to wait for its client takes this along, and the next one allocates another.
+    buffer: Cell<Vec<u8>>,
+    date: Date,
+}
+
+impl Sender {
+    /// The current value of the `Date` header.
+    pub(crate) fn date(&self) -> http::HeaderValue {
+        self.date.at(SystemTime::now()).clone()
+    }
+
+    /// Sends `reply`, and drops `hold` when the last of its body has been produced. After an error the client has an
+    /// incomplete response, and the connection must end.
+    #[inline]
+    pub(crate) fn send<'a, R: RowStream>(
+        &'a self,
+        connection: &'a Connection,
+        reply: Reply<R>,
+        hold: Hold,
+    ) -> impl Future<Output = io::Result<()>> + 'a {
+        let mut out = self.buffer.take();
+        out.clear();
+        let framing = Framing::of(reply.status, reply.content.length());
+        let headers = (&reply.common, &reply.headers);
+        let date = self.date.at(SystemTime::now());
+        head::write(&mut out, reply.status, headers, date.as_bytes(), framing);
+        drop(date);
+        let (mut long, mut stream) = (bytes::Bytes::new(), None);
+        match reply.content {
+            _ if framing == Framing::NoBody => {}
+            Content::Empty => {}
+            Content::Whole(body) if body.len() <= COPIED_BYTES_MAX => out.extend_from_slice(&body),
+            Content::Whole(body) => long = body,
+            content => {
+                let (head, body) = (std::mem::take(&mut out), ReplyBody::new(content, hold));
+                stream = Some(Box::pin(send_stream(connection, head, body, framing)));
+            }
+        }
+        async move {
+            if let Some(stream) = stream {
+                return stream.await;
+            }
+            let sent = connection.send([&out, &long]).await;
+            self.buffer.set(out);
+            sent
+        }
+    }
+}
+
+/// Sends `pending`, which is the head, and then `body`.
+async fn send_stream<R: RowStream>(
+    connection: &Connection,
+    mut pending: Vec<u8>,
+    mut body: ReplyBody<R>,
+    framing: Framing,
+) -> io::Result<()> {
+    let mut sent_bytes = 0;
+    for count in 1.. {
+        let mut next = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx));
+        let frame = match poll_once(&mut next).await {
+            Some(frame) => frame,
+            None => {
+                connection.send([&std::mem::take(&mut pending)]).await?;
+                next.await
+            }
+        };
+        let piece = match frame {
+            None => break,
+            // Trailers are dropped.
+            Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+            Some(Err(incomplete)) => {
+                connection.send([&pending]).await?;
+                return Err(io::Error::other(incomplete));
+            }
+        };
+        sent_bytes += piece.len() as u64;
+        match framing {
+            Framing::Length(length) if sent_bytes > length => break,
+            Framing::Chunked if piece.is_empty() => {}
+            Framing::Chunked => {
+                write!(pending, "{:X}\r\n", piece.len())?;
+                connection.send([&pending, &piece, b"\r\n"]).await?;
+                pending.clear();
+            }
+            _ => (connection.send([&std::mem::take(&mut pending), &piece])).await?,
+        }
+        if count % PIECES_PER_TURN == 0 {
+            drop(piece);
+            let_others_run().await;
+        }
+    }
+    drop(body);
+    match framing {
+        Framing::Length(length) if sent_bytes != length => {
+            let why = format!("a body of {length} bytes was announced, and {sent_bytes} produced");
+            Err(io::Error::other(why))
+        }
+        Framing::Chunked => connection.send([&pending, b"0\r\n\r\n"]).await,
+        _ => connection.send([&pending]).await,
+    }
+}

@@ -1,0 +1,277 @@
+//! Serves the requests of one HTTP/1 connection.
+//!
+//! [Plain requests](crate::request::plain) are read and answered here. Any other input goes to hyper, which has the
+//! connection until it has sent a response and needs more input. Both call [`reply_to`], so the rules exist once.
+//!
+//! Invariant: a connection that waits for a request, or for the result of a plain one, holds no I/O buffer.
+
+use std::{
+    cell::Cell,
+    future::poll_fn,
+    mem::MaybeUninit,
+    pin::Pin,
+    rc::Rc,
+    task::{self, Poll, ready},
+};
+
+use curia_config::http_limits::{
+    BUFFER_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, LINGER_BYTES_MAX,
+};
+use curia_gateway::Gateway;
+use curia_runtime::{
+    reactor::let_others_run,
+    stream::{Detached, Stream},
+};
+use http::{HeaderValue, Request, StatusCode, header};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use socket2::Socket;
+
+use crate::{
+    connection::socket::{Connection, HyperIo, Phase},
+    handler::context::Context,
+    request::{
+        body::Upload,
+        plain::{Parser, PlainRequest},
+    },
+    serve::{HttpService, reply_to, respond},
+};
+
+/// Requests that are served without waiting for input before other tasks get a turn.
+const REQUESTS_PER_TURN: u32 = 16;
+
+const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
+    Content-Type: text/plain; charset=utf-8\r\nRetry-After: 1\r\nConnection: close\r\n\
+    Content-Length: 63\r\n\r\n\
+    Too many connections to this server, try again or elsewhere now";
+
+/// In the words of Consul's connection limit.
+const TOO_MANY_OF_CLIENT: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
+    Content-Type: text/plain\r\nConnection: close\r\nContent-Length: 81\r\n\r\n\
+    Your IP is issuing too many concurrent connections, please rate limit your calls\n";
+
+const LATE: &str = "HTTP/1.1 408 Request Timeout\r\n\
+    Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\
+    Content-Length: 40\r\n\r\n\
+    Request header was not received in time.";
+
+/// What a connection has received.
+#[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
+enum Input {
+    Plain(PlainRequest),
+    /// Bytes for hyper, which the connection yields again.
+    Other,
+    End(Option<String>),
+}
+
+impl<G: Gateway> HttpService<G> {
+    /// Serves one connection to its end: spawn it as a task of its own. Returns the socket instead if the
+    /// connection is [shed](Self::shed).
+    pub fn serve_connection(
+        &self,
+        stream: Stream,
+    ) -> impl Future<Output = Option<Detached>> + 'static {
+        serve(self.0.clone(), stream)
+    }
+
+    /// Tells a client that it has too many connections, and ends this one.
+    pub fn turn_away(&self, stream: Stream) -> impl Future<Output = ()> + 'static {
+        let context = self.0.clone();
+        async move {
+            let connection = Rc::new(Connection::new(stream, context.connections.clock()));
+            if let Some(_registered) = context.connections.register(&connection) {
+                refuse(&context, &connection, TOO_MANY_OF_CLIENT).await;
+            }
+        }
+    }
+
+    /// Tells a client that the server has too many connections, without waiting. The caller closes the socket.
+    pub fn refuse_at_once(&self, socket: &Socket) {
+        let refused = &self.0.load.connections_refused;
+        refused.set(refused.get() + 1);
+        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        // Closing with the request unread would send a reset, which overtakes the response.
+        let _ = socket.recv_with_flags(&mut [MaybeUninit::uninit(); 4096], flags);
+        let _ = socket.send_with_flags(FULL, flags);
+    }
+}
+
+async fn serve<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Option<Detached> {
+    let connection = Rc::new(Connection::new(stream, context.connections.clock()));
+    let _registered = context.connections.register(&connection)?;
+    if context.load.connections.get() > context.limits().connections_max {
+        Box::pin(refuse(&context, &connection, FULL)).await;
+        return None;
+    }
+    let (mut parser, mut in_a_row) = (Parser::default(), 0);
+    let error = loop {
+        let input = poll_fn(|cx| {
+            let polled = poll_input(&context, &connection, &mut parser, cx);
+            in_a_row = if polled.is_ready() { in_a_row + 1 } else { 0 };
+            polled
+        });
+        // Taken apart at once, so that the task keeps one copy of the request.
+        let (parts, mut body, is_last) = match input.await {
+            Input::Plain(request) => {
+                let body = Upload::plain(request.body, request.missing_bytes);
+                (request.parts, body, request.is_last)
+            }
+            Input::Other => match Box::pin(serve_with_hyper(&context, &connection)).await {
+                Some(ended) => break ended.err().map(|error| error.to_string()),
+                None => match shed(&context, &connection) {
+                    Some(socket) => return Some(socket),
+                    None => continue,
+                },
+            },
+            Input::End(error) => break error,
+        };
+        let (sending, is_last) = {
+            let (mut reply, hold) = reply_to(&context, &connection, &parts, &mut body).await;
+            if is_last {
+                reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            let is_last = reply.ends_connection();
+            (context.sender.send(&connection, reply, hold), is_last)
+        };
+        drop((parts.uri, body));
+        parser.recycle(parts.headers);
+        let sent = sending.await;
+        if is_last || sent.is_err() {
+            break sent.err().map(|error| error.to_string());
+        }
+        connection.flushed();
+        if let Some(socket) = shed(&context, &connection) {
+            return Some(socket);
+        }
+        if in_a_row >= REQUESTS_PER_TURN {
+            in_a_row = 0;
+            let_others_run().await;
+        }
+    };
+    Box::pin(end(&connection, error)).await;
+    None
+}
+
+#[inline]
+fn poll_input<G: Gateway>(
+    context: &Context<G>,
+    connection: &Connection,
+    parser: &mut Parser,
+    cx: &mut task::Context<'_>,
+) -> Poll<Input> {
+    let read = connection.poll_read_with(cx, usize::MAX, |bytes| {
+        if bytes.is_empty() {
+            return (Input::End(None), 0);
+        }
+        match parser
+            .parse(bytes)
+            .filter(|_| !context.uses_only_hyper.get())
+        {
+            Some((request, taken)) => (Input::Plain(request), taken),
+            None => (Input::Other, 0),
+        }
+    });
+    Poll::Ready(ready!(read).unwrap_or_else(|error| Input::End(Some(error.to_string()))))
+}
+
+/// Takes a connection that is between two requests, if this executor is to give one up.
+#[inline]
+fn shed<G: Gateway>(context: &Context<G>, connection: &Connection) -> Option<Detached> {
+    let to_shed = &context.load.connections_to_shed;
+    if to_shed.get() == 0 || !connection.is_at_rest() {
+        return None;
+    }
+    to_shed.set(to_shed.get() - 1);
+    connection.detach()
+}
+
+/// Lets hyper serve at least one request. Returns its result if the connection has ended.
+async fn serve_with_hyper<G: Gateway>(
+    context: &Rc<Context<G>>,
+    connection: &Rc<Connection>,
+) -> Option<hyper::Result<()>> {
+    let (is_kept_alive, waits_for_input) = (&Cell::new(false), &Cell::new(false));
+    let service = service_fn(|request: Request<Incoming>| {
+        is_kept_alive.set(false);
+        async move {
+            let (parts, body) = request.into_parts();
+            let responding = respond(context.clone(), connection.clone(), parts, body);
+            responding.await.inspect(|response| {
+                // Without this header the request's body has been read, so the next byte starts a request.
+                is_kept_alive.set(!response.headers().contains_key(header::CONNECTION));
+            })
+        }
+    });
+    let io = HyperIo {
+        connection,
+        waits_for_input,
+    };
+    // hyper's own limit is the same. Setting it would move two arrays to the heap for each request.
+    const _: () = assert!(HEADERS_MAX == 100);
+    let mut served = http1::Builder::new()
+        .title_case_headers(true)
+        .auto_date_header(false)
+        // A client that has sent its request may close its sending side and still get its response.
+        .half_close(true)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .max_header_size(HEADER_BYTES_MAX)
+        .header_read_timeout(None)
+        .serve_connection(io, service);
+    let is_between_requests = || {
+        is_kept_alive.get()
+            && waits_for_input.get()
+            && connection.is_at_rest()
+            && !context.uses_only_hyper.get()
+    };
+    let ended = poll_fn(|cx| {
+        waits_for_input.set(false);
+        match Pin::new(&mut served).poll(cx) {
+            Poll::Pending if is_between_requests() => Poll::Ready(None),
+            polled => polled.map(Some),
+        }
+    });
+    let ended = ended.await;
+    if ended.is_none() {
+        connection.unread(&served.into_parts().read_buf);
+    }
+    ended
+}
+
+async fn refuse<G: Gateway>(context: &Context<G>, connection: &Connection, response: &[u8]) {
+    let refused = &context.load.connections_refused;
+    refused.set(refused.get() + 1);
+    if connection.send([response]).await.is_ok() {
+        connection.close(LINGER_BYTES_MAX).await;
+    }
+}
+
+/// Closes a connection, after a response if its last request was late or malformed.
+async fn end(connection: &Connection, error: Option<String>) {
+    if let Some(error) = &error {
+        log::debug!(target: "agent.http", "connection ended: error={error}");
+    }
+    let response = match (connection.late_in(), connection.unreadable()) {
+        (Some(Phase::Header), _) => LATE.into(),
+        (_, Some(status)) => malformed(status, &error.unwrap_or_default()),
+        _ => String::new(),
+    };
+    if connection.send([response.as_bytes()]).await.is_ok() {
+        connection.close(LINGER_BYTES_MAX).await;
+    }
+}
+
+/// The response to a request that hyper could not parse.
+fn malformed(status: u16, why: &str) -> String {
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
+    let text = match status {
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => format!(
+            "Request header too large: at most {HEADER_BYTES_MAX} bytes, request line included, and \
+             {HEADERS_MAX} headers"
+        ),
+        _ => format!("Malformed request: {why}"),
+    };
+    let length = text.len();
+    format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\
+         Content-Length: {length}\r\n\r\n{text}"
+    )
+}

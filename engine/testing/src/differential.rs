@@ -1,0 +1,78 @@
+//! Compares the two ways in which the server speaks HTTP/1: its own loop for plain requests, and hyper.
+
+use std::{
+    io::{Read, Write},
+    net::Shutdown,
+};
+
+use curia_config::http_limits::HttpLimits;
+
+use crate::{Server, State};
+
+/// A server as it is shipped, and one that leaves all requests to hyper.
+pub struct Pair([Server; 2]);
+
+/// What a connection's input has caused.
+#[derive(Debug, PartialEq)]
+struct Outcome {
+    responses: String,
+    rows: String,
+}
+
+impl Pair {
+    pub fn start() -> Self {
+        let start =
+            |only| Server::with(HttpLimits::default(), |state| state.uses_only_hyper = only);
+        Self([false, true].map(start))
+    }
+
+    /// Sends `input` to both servers, each with an empty store, and returns their responses with ASCII escapes.
+    ///
+    /// Some responses differ by themselves, such as random ids. So a difference counts only if it recurs unchanged.
+    ///
+    /// # Panics
+    /// If the responses or the stored keys differ.
+    pub fn compare(&self, input: &[u8]) -> Option<String> {
+        let run = || self.0.each_ref().map(|server| outcome(server, input));
+        let first = run();
+        let [shipped, hyper] = &first;
+        if shipped == hyper {
+            return Some(shipped.responses.clone());
+        }
+        if (0..5).all(|_| run() == first) {
+            assert_eq!(shipped, hyper, "input: {}", input.escape_ascii());
+        }
+        None
+    }
+}
+
+fn outcome(server: &Server, input: &[u8]) -> Outcome {
+    *server.state() = State::default();
+    let mut stream = server.client().stream;
+    stream.write_all(input).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    let mut output = Vec::new();
+    stream.read_to_end(&mut output).unwrap();
+    Outcome {
+        responses: normalised(&output.escape_ascii().to_string()),
+        rows: format!("{:?}", server.state().rows),
+    }
+}
+
+/// The responses with their headers sorted, and without the value of `Date`.
+fn normalised(mut rest: &str) -> String {
+    let mut out = String::new();
+    while let Some((before, head)) = rest.split_once("HTTP/1.")
+        && let Some((head, after)) = head.split_once(r"\r\n\r\n")
+    {
+        let undated = |line| match str::starts_with(line, "Date: ") {
+            true => "Date",
+            false => line,
+        };
+        let mut lines: Vec<_> = head.split(r"\r\n").map(undated).collect();
+        lines[1..].sort_unstable();
+        out += &format!("{before}HTTP/1.{}\n\n", lines.join("\n"));
+        rest = after;
+    }
+    out + rest
+}
