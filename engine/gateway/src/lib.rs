@@ -50,7 +50,7 @@ pub struct Written {
 /// Answer to a read: Consul's three meta headers, and the rows.
 #[derive(Debug)]
 pub struct Answer<S> {
-    /// `X-Consul-Index` (never 0).
+    /// `X-Consul-Index`. It is 0 only for the queries of a client agent itself, whose server reports none.
     pub index: Index,
     /// `X-Consul-KnownLeader`.
     pub known_leader: bool,
@@ -186,6 +186,8 @@ pub struct Contacts {
 }
 
 /// The way from a request handler into the cluster. One per executor, cheap to clone.
+///
+/// No method on which authorization or the freshness of a read depends has a default.
 pub trait Gateway: Clone + 'static {
     /// Rows of a read.
     type Rows: RowStream;
@@ -276,9 +278,7 @@ pub trait Gateway: Clone + 'static {
     fn peer_set(&self) -> PeerSet;
 
     /// Whether the servers have admitted this agent's node, at once. A server is always admitted.
-    fn standing(&self) -> Standing {
-        Standing::Admitted
-    }
+    fn standing(&self) -> Standing;
 
     /// The client agents in this server's catalog, at once. They may be a moment out of date.
     fn client_nodes(&self) -> Arc<ClientNodes> {
@@ -286,14 +286,10 @@ pub trait Gateway: Clone + 'static {
     }
 
     /// The state of this datacenter for one kind of object, or that of this client agent.
-    fn access_state(&self, _kind: Kind) -> impl Future<Output = Result<AccessState, Failure>> {
-        async { Ok(AccessState::Primary) }
-    }
+    fn access_state(&self, kind: Kind) -> impl Future<Output = Result<AccessState, Failure>>;
 
     /// The state of this client agent, at once; `None` on a server.
-    fn client_state(&self) -> Option<AccessState> {
-        None
-    }
+    fn client_state(&self) -> Option<AccessState>;
 
     /// What this server knows of other agents at first hand, at once.
     fn contacts(&self) -> Contacts {
@@ -306,19 +302,17 @@ pub trait Gateway: Clone + 'static {
     }
 
     /// The cluster's feature level, as far as this server has applied the log, at once.
-    fn feature_level(&self) -> u32 {
-        1
-    }
+    fn feature_level(&self) -> u32;
 
-    /// The index of the last change here to anything that rights depend on, at once.
-    fn acl_index(&self) -> u64 {
-        0
-    }
+    /// The index of the last change of a token, policy or role that this agent knows of, at once.
+    fn acl_index(&self) -> u64;
+
+    /// A number that changes whenever this agent learns of a change that may concern the token with this secret,
+    /// at once. [`acl_index`](Self::acl_index) is a valid one.
+    fn token_stamp(&self, secret: &str) -> u64;
 
     /// Whether this server was cut off from the system shard's leader and has not caught up yet, at once.
-    fn is_behind(&self) -> bool {
-        false
-    }
+    fn is_behind(&self) -> bool;
 
     /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
     fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>> {

@@ -11,6 +11,7 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+pub mod acl_changes;
 pub mod blocking;
 mod core;
 pub mod crossing;

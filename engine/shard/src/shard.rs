@@ -31,6 +31,7 @@ use wire::{
 };
 
 use crate::{
+    acl_changes::{AclChanges, ChangedTokens},
     blocking::BlockingQueries,
     digests::Digests,
     event::{CompactionBounds, Effects, Notice, Request, Ticket},
@@ -58,6 +59,7 @@ pub struct Shard {
     watches: BlockingQueries,
     history: History,
     catalog_cache: CatalogCache,
+    acl_changes: AclChanges,
     stopping: bool,
     images: Snapshots,
     repairs: Repairs,
@@ -96,6 +98,7 @@ impl Shard {
             shard,
             replica,
             catalog_cache: CatalogCache::new(fsm.store().tables()),
+            acl_changes: AclChanges::default(),
             fsm,
             tickets: Proposals::default(),
             reads: Reads::default(),
@@ -160,6 +163,11 @@ impl Shard {
     /// The recent changes, for watches.
     pub fn history(&self) -> &History {
         &self.history
+    }
+
+    /// The tokens that have changed since the last call.
+    pub fn take_changed_tokens(&self) -> ChangedTokens {
+        self.acl_changes.take(self.fsm.store())
     }
 
     /// The rendered results of catalog queries.
@@ -580,6 +588,7 @@ impl Shard {
             }
             history.record(index, changes);
             self.catalog_cache.changed(changes);
+            self.acl_changes.record(changes);
         };
         let watch: Option<Watch<'_>> = Some(&mut changed);
         let applied = self.fsm.apply_run_watched(&run, &mut self.outcomes, watch);

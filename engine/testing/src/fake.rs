@@ -7,8 +7,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_gateway::{Answer, AnswerBody, Gateway, JoinError, RowStream, ServerInfo, Written};
-use curia_membership::operator::{Operation, Selector};
+use curia_fsm::replication::Kind;
+use curia_gateway::{
+    Answer, AnswerBody, Gateway, JoinError, RowStream, ServerInfo, Written, auth::AccessState,
+};
+use curia_membership::{
+    clients::Standing,
+    operator::{Operation, Selector},
+};
 use curia_registry::{
     events::Events,
     local::Local,
@@ -630,6 +636,27 @@ impl Gateway for Fake {
 
     fn status(&self) -> ClusterStatus {
         self.0.lock().unwrap().status.clone()
+    }
+
+    fn standing(&self) -> Standing {
+        Standing::Admitted
+    }
+
+    async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
+        Ok(AccessState::Primary)
+    }
+
+    fn client_state(&self) -> Option<AccessState> {
+        None
+    }
+
+    /// The fake has no tokens.
+    fn acl_index(&self) -> u64 {
+        0
+    }
+
+    fn token_stamp(&self, _: &str) -> u64 {
+        0
     }
 
     fn is_behind(&self) -> bool {

@@ -19,10 +19,11 @@ use curia_fsm::{
 };
 use curia_gateway::{
     Contacts,
+    auth::TokenStamps,
     metrics::{Meter, Meters},
 };
 use curia_membership::clients::ClientNodes;
-use curia_shard::{Core, Shard, status};
+use curia_shard::{Core, Shard, acl_changes::ChangedTokens, status};
 use wire::{ClusterStatus, Member, ShardId};
 
 use super::raft_metrics::RaftMetrics;
@@ -31,8 +32,8 @@ use super::raft_metrics::RaftMetrics;
 #[derive(Clone, Debug, Default)]
 pub struct StatusCache {
     shared: Arc<Mutex<Shared>>,
-    /// [`decisions_index`] of the system shard; not there with ACLs off.
-    acl_index: Option<Arc<AtomicU64>>,
+    /// `None` with ACLs off.
+    acls: Option<Arc<Acls>>,
     /// [`Replica::is_behind`](curia_consensus::Replica::is_behind) of the system shard.
     is_behind: Arc<AtomicBool>,
     /// The system shard's feature level; 0 before its first turn.
@@ -45,6 +46,14 @@ pub struct StatusCache {
     pulses: RefCell<BTreeMap<ShardId, RaftMetrics>>,
     /// Batches from fronts, and the calls in them.
     crossed: Cell<(u64, u64)>,
+}
+
+/// What the system shard has applied of tokens, policies and roles.
+#[derive(Debug, Default)]
+struct Acls {
+    /// Its [`decisions_index`].
+    index: AtomicU64,
+    stamps: TokenStamps,
 }
 
 #[derive(Debug, Default)]
@@ -68,7 +77,7 @@ impl StatusCache {
     pub fn for_executor(&self, executor: u16) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
-            acl_index: self.acl_index.clone(),
+            acls: self.acls.clone(),
             is_behind: Arc::clone(&self.is_behind),
             feature_level: Arc::clone(&self.feature_level),
             meter: self.meter.meters().of(executor),
@@ -83,24 +92,28 @@ impl StatusCache {
     /// A status cache for a server with ACLs on or off.
     pub fn new(acl: bool, executors: u16) -> Self {
         Self {
-            acl_index: acl.then(Arc::default),
+            acls: acl.then(Arc::default),
             meter: Meters::new(executors).of(0),
             ..Self::default()
         }
     }
 
-    /// Tells every executor of a change to what rights depend on, before anyone is answered who
-    /// could have learned of it.
+    /// Publishes the ACL changes of a turn to all executors. Call it before any response that could reveal them.
     pub fn note_acl(&self, core: &Core) {
-        let Some(acl_index) = &self.acl_index else {
+        let Some(acls) = &self.acls else {
             return;
         };
-        if let Some((_, member)) = core.members().find(|(shard, _)| shard.0 == 0) {
-            let index = decisions_index(member.fsm().store().tables());
-            // All fronts read these atomics for each request, so only a change is stored.
-            if acl_index.load(Ordering::Relaxed) != index.0 {
-                acl_index.store(index.0, Ordering::Release);
-            }
+        let Some((_, member)) = core.members().find(|(shard, _)| shard.0 == 0) else {
+            return;
+        };
+        // All fronts read these atomics for each request, so only a change is stored.
+        match member.take_changed_tokens() {
+            ChangedTokens::Only(secrets) => secrets.iter().for_each(|it| acls.stamps.change(it)),
+            ChangedTokens::All => acls.stamps.change_all(),
+        }
+        let index = decisions_index(member.fsm().store().tables());
+        if acls.index.load(Ordering::Relaxed) != index.0 {
+            acls.index.store(index.0, Ordering::Release);
         }
     }
 
@@ -109,10 +122,14 @@ impl StatusCache {
         (self.crossed).update(|(batches, all)| (batches + 1, all + calls as u64));
     }
 
-    /// What [`Self::note_acl`] said last.
+    /// The index of the last ACL change that [`Self::note_acl`] has published.
     pub fn acl_index(&self) -> u64 {
-        let index = self.acl_index.as_ref();
-        index.map_or(0, |index| index.load(Ordering::Acquire))
+        (self.acls.as_ref()).map_or(0, |acls| acls.index.load(Ordering::Acquire))
+    }
+
+    /// The [stamp](TokenStamps) of a token.
+    pub fn token_stamp(&self, secret: &str) -> u64 {
+        (self.acls.as_ref()).map_or(0, |acls| acls.stamps.of(secret))
     }
 
     /// Whether this server has yet to catch up with the system shard's leader.

@@ -525,6 +525,14 @@ impl Gateway for Router {
         self.0.event_loop.status_cache.contacts()
     }
 
+    fn token_stamp(&self, secret: &str) -> u64 {
+        match self.upstream() {
+            // A server does not tell its clients which tokens have changed.
+            Some(_) => self.acl_index(),
+            None => self.0.event_loop.status_cache.token_stamp(secret),
+        }
+    }
+
     fn acl_index(&self) -> u64 {
         match self.upstream() {
             Some(upstream) => upstream.cluster(|cluster| cluster.acl_index),

@@ -43,7 +43,7 @@ pub fn at_once(
     secret: &str,
     request: &Request,
 ) -> Option<Result<(), Failure>> {
-    let known = || acl_resolver.known(router.acl_index(), secret);
+    let known = || acl_resolver.known(router, secret);
     match request {
         Request::Operator(_) => unreachable!("only servers send operations"),
         Request::Write(command) => match Command::decode(command) {

@@ -11,6 +11,7 @@
 //! state            the states of a datacenter and of a client agent
 //! bootstrap        who may bootstrap in which state
 //! lookups          the latest lookup of each token, on any executor
+//! stamps           which tokens a server has seen change
 //! ready            waits for the records that a cluster starts with
 //! ```
 //!
@@ -28,6 +29,7 @@ mod prepared_queries;
 mod reads;
 mod ready;
 mod resolver;
+mod stamps;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -45,6 +47,7 @@ pub use prepared_queries::{ExecutedParts, executed, found, hides_secrets, must_e
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
 pub use ready::initial_management;
 pub use resolver::{AclResolver, Principal, Rights, ask, forbidden, unix_time_ns};
+pub use stamps::TokenStamps;
 pub use state::{AccessState, PrimaryContact};
 use wire::{Failure, FailureKind};
 

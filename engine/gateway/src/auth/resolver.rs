@@ -2,13 +2,14 @@
 //!
 //! The token is looked up in this server's own state, which may be slightly stale. A token that is not there
 //! is looked up once on the leader, so a token works on every server as soon as its creation is acknowledged.
-//! Permissions are compiled once per executor and cached until any token, policy or role changes on this
-//! server ([`Gateway::acl_index`]), or until the cache entry's TTL expires.
+//! Permissions are compiled once per executor and cached until this server applies a change of the token or of any
+//! policy or role ([`Gateway::token_stamp`]), or until the cache entry's TTL expires. A token that was found elsewhere
+//! is cached until any ACL change ([`Gateway::acl_index`]).
 //!
 //! While a token cannot be looked up, `acl.down_policy` may extend its cache entry, but only one with the latest
 //! result that any executor has seen ([`TokenLookups`]).
 //!
-//! The index is read before the lookup: permissions compiled from a newer state are at worst compiled again.
+//! Index and stamp are read before the lookup: permissions compiled from a newer state are at worst compiled again.
 //! Secrets are compared in constant time, and the map that holds them hashes with a random key.
 
 use std::{
@@ -40,10 +41,10 @@ use super::{
 };
 use crate::{AnswerBody, Gateway};
 
-/// Most tokens that an executor keeps compiled; beyond, it begins anew.
-pub(super) const TOKENS_CACHED_MAX: usize = 4096;
+/// Most tokens that an executor keeps compiled. One more empties its cache.
+pub(super) const TOKENS_CACHED_MAX: usize = 16 * 1024;
 
-/// A token, compiled.
+/// A token with its compiled permissions.
 struct Bearer {
     accessor: String,
     secret: String,
@@ -52,14 +53,22 @@ struct Bearer {
     authorizer: Authorizer,
     /// [`Gateway::acl_index`] when it was looked up.
     index: u64,
-    /// Whether this server's own state had it then.
-    here: bool,
+    /// [`Gateway::token_stamp`] then, if this server's own state had it.
+    stamp: Option<u64>,
     made: Instant,
     /// `None` for permissions that come from the configuration.
     version: Option<Version>,
 }
 
 impl Bearer {
+    /// Whether this agent has learned of no change since the lookup that may concern the token.
+    fn is_unchanged<G: Gateway>(&self, gateway: &G) -> bool {
+        match self.stamp {
+            Some(stamp) => stamp == gateway.token_stamp(&self.secret),
+            None => self.index == gateway.acl_index(),
+        }
+    }
+
     fn is_latest(&self) -> bool {
         self.version.as_ref().is_none_or(Version::is_latest)
     }
@@ -82,8 +91,8 @@ impl Principal {
         self.0.is_none()
     }
 
-    /// Whether both have the same compiled permissions. These are immutable: after a change of any token, policy
-    /// or role, a token resolves to another principal.
+    /// Whether both have the same compiled permissions. These are immutable: after a change of a token, or of any
+    /// policy or role, the token resolves to another principal.
     pub fn is(&self, other: &Self) -> bool {
         self.0.as_ref().map(Rc::as_ptr) == other.0.as_ref().map(Rc::as_ptr)
     }
@@ -94,7 +103,7 @@ impl Principal {
         self.0.as_ref().is_none_or(is_current)
     }
 
-    /// Whether it may.
+    /// Whether it has this access to a resource.
     pub fn may(&self, resource: Resource, name: &[u8], wanted: Access) -> bool {
         match &self.0 {
             None => true,
@@ -102,7 +111,7 @@ impl Principal {
         }
     }
 
-    /// Refuses what it may not.
+    /// Fails with Consul's message unless it has this access to a resource.
     pub fn must(&self, resource: Resource, name: &[u8], wanted: Access) -> Result<(), Failure> {
         match self.may(resource, name, wanted) {
             true => Ok(()),
@@ -142,8 +151,7 @@ impl Principal {
         }
     }
 
-    /// Whether its rights are those of a token that it brought: only then it is told that
-    /// something was left out, as in Consul.
+    /// Whether responses say that results were filtered. As in Consul, those to the anonymous token do not.
     pub fn is_told_of_filters(&self) -> bool {
         let named = |bearer: &Rc<Bearer>| bearer.accessor != ANONYMOUS_ACCESSOR;
         self.0.as_ref().is_some_and(named)
@@ -160,7 +168,7 @@ impl Principal {
         }
     }
 
-    /// Consul's sentence about what is missing.
+    /// Consul's message for a missing permission.
     pub fn lacks(&self, resource: Resource, name: &[u8], wanted: Access) -> String {
         let accessor = self.0.as_ref().map_or("", |bearer| &bearer.accessor);
         let is_anonymous = accessor == ANONYMOUS_ACCESSOR;
@@ -183,7 +191,7 @@ impl Principal {
     }
 }
 
-/// A refusal for want of rights.
+/// The failure for a missing permission.
 pub fn forbidden(text: impl Into<String>) -> Failure {
     Failure::new(FailureKind::Forbidden, text)
 }
@@ -198,7 +206,7 @@ pub fn unix_time_ns() -> u64 {
     since.map_or(0, |since| since.as_nanos() as u64)
 }
 
-/// What became of looking up a token.
+/// The result of a token's lookup.
 enum Found {
     /// This server's state has it.
     Here(Resolved),
@@ -206,14 +214,14 @@ enum Found {
     Elsewhere(Option<Resolved>),
     /// This server's state does not have it, and the leader cannot be asked.
     Nowhere(Failure),
-    /// Nobody can be asked.
+    /// The lookup has failed.
     Unknown(Failure),
 }
 
 /// Resolves tokens for one executor when ACLs are enabled.
 pub struct AclResolver {
     options: AclOptions,
-    /// The server's own, which may change while it runs.
+    /// The agent's own tokens, which may change while it runs.
     tokens: View,
     datacenter: String,
     node: String,
@@ -263,18 +271,19 @@ impl AclResolver {
         self.options.enable_key_list_policy
     }
 
-    /// Whoever bears this token, now: what goes on for long asks again and again.
+    /// The current principal of a token. A long-running request calls this at each use.
     pub async fn bearer_of<G: Gateway>(
         &self,
         gateway: &G,
         secret: &str,
     ) -> Result<Principal, Failure> {
-        if let Some(known) = self.known(gateway.acl_index(), secret) {
+        if let Some(known) = self.known(gateway, secret) {
             return known;
         }
         let meter = gateway.meter();
         let _timer = meter.begin(crate::metrics::Timed::AclResolveToken);
-        let resolved = self.resolve(gateway, secret).await;
+        // Boxed, so that the futures of requests keep no room for a lookup.
+        let resolved = Box::pin(self.resolve(gateway, secret)).await;
         resolved.unwrap_or_else(|why| self.while_down(gateway, secret, why))
     }
 
@@ -285,17 +294,18 @@ impl AclResolver {
         secret: &str,
     ) -> Result<Result<Principal, Failure>, Failure> {
         let (index, started) = (gateway.acl_index(), self.lookups.start());
-        let (resolved, here) = match self.look_up(gateway, secret).await {
-            Found::Here(resolved) => (resolved, true),
-            Found::Elsewhere(Some(resolved)) => (resolved, false),
-            // Before a leader has made it, it has no rights of its own.
+        let stamp = gateway.token_stamp(secret);
+        let (resolved, stamp) = match self.look_up(gateway, secret).await {
+            Found::Here(resolved) => (resolved, Some(stamp)),
+            Found::Elsewhere(Some(resolved)) => (resolved, None),
+            // Until a leader has created the anonymous token, it has only the default policy.
             Found::Elsewhere(None) if secret == ANONYMOUS_SECRET => {
                 let anonymous = Resolved {
                     accessor: ANONYMOUS_ACCESSOR.to_owned(),
                     secret: ANONYMOUS_SECRET.to_owned(),
                     ..Resolved::default()
                 };
-                (anonymous, false)
+                (anonymous, None)
             }
             Found::Elsewhere(None) => {
                 self.lookups.not_found(secret);
@@ -304,7 +314,7 @@ impl AclResolver {
             Found::Nowhere(why) => {
                 // A token that was here is deleted. After any change, another may have arrived and been deleted.
                 let cached = self.cached_for(secret);
-                if cached.is_some_and(|bearer| bearer.here || bearer.index != index) {
+                if cached.is_some_and(|bearer| bearer.stamp.is_some() || bearer.index != index) {
                     self.lookups.not_found(secret);
                 }
                 return Err(why);
@@ -312,7 +322,7 @@ impl AclResolver {
             Found::Unknown(why) => return Err(why),
         };
         let version = self.lookups.found(secret, &resolved, started);
-        let compiled = self.compile(resolved, version, index, here).map(Rc::new);
+        let compiled = self.compile(resolved, version, index, stamp).map(Rc::new);
         Ok(compiled.and_then(|bearer| {
             let mut cache = self.cache.borrow_mut();
             if cache.len() >= TOKENS_CACHED_MAX {
@@ -359,15 +369,20 @@ impl AclResolver {
         }
     }
 
-    /// Whoever bears this token, where that need not be looked up; `index` is [`Gateway::acl_index`].
-    pub fn known(&self, index: u64, secret: &str) -> Option<Result<Principal, Failure>> {
+    /// The principal of a token, if that needs no lookup.
+    pub fn known<G: Gateway>(
+        &self,
+        gateway: &G,
+        secret: &str,
+    ) -> Option<Result<Principal, Failure>> {
         if let Some(recovery) = &self.tokens.now().agent_recovery
             && same(secret, recovery.expose())
         {
             return Some(Ok(self.recovery(secret)));
         }
         let bearer = self.cached_for(secret).filter(|it| it.is_latest())?;
-        let is_fresh = bearer.index == index && bearer.made.elapsed() < self.options.token_ttl;
+        let is_fresh =
+            bearer.is_unchanged(gateway) && bearer.made.elapsed() < self.options.token_ttl;
         is_fresh.then(|| alive(&bearer))
     }
 
@@ -429,7 +444,7 @@ impl AclResolver {
         resolved: Resolved,
         version: Version,
         index: u64,
-        here: bool,
+        stamp: Option<u64>,
     ) -> Result<Bearer, Failure> {
         let parsed = resolved.rules.iter().map(|text| Rules::parse_stored(text));
         let mut rules = parsed
@@ -443,7 +458,7 @@ impl AclResolver {
             expiration_time: resolved.expiration_time,
             authorizer: Authorizer::new(&rules, self.fallback()),
             index,
-            here,
+            stamp,
             made: Instant::now(),
             version: Some(version),
         })
@@ -455,7 +470,7 @@ impl AclResolver {
         self.cache.borrow().len()
     }
 
-    /// Keeps as many as there is room for.
+    /// Fills the cache to its limit.
     #[cfg(test)]
     pub(super) fn fill(&self) {
         let mut cache = self.cache.borrow_mut();
@@ -475,7 +490,7 @@ impl AclResolver {
         }
     }
 
-    /// The token for an agent whose cluster is not there: this agent, and to see nodes.
+    /// The principal of the recovery token, which needs no cluster: it may change this agent and read all nodes.
     fn recovery(&self, secret: &str) -> Principal {
         let rules = Rules::of(vec![
             Rule {
@@ -495,13 +510,13 @@ impl AclResolver {
             expiration_time: 0,
             authorizer: Authorizer::new([&rules], self.fallback()),
             index: 0,
-            here: false,
+            stamp: None,
             made: Instant::now(),
             version: None,
         })))
     }
 
-    /// `acl.down_policy`: tokens cannot be looked up.
+    /// Applies `acl.down_policy` to a token whose lookup has failed.
     fn while_down<G: Gateway>(
         &self,
         gateway: &G,
@@ -518,7 +533,7 @@ impl AclResolver {
                 Primary | Promoted | Unjoined | Starting | Waiting | Restored | PrimaryReplaced
                 | Following | CutOff,
             )
-            | None => bearer.index == gateway.acl_index(),
+            | None => bearer.is_unchanged(gateway),
         };
         let cached = self.cached_for(secret);
         let cached = cached.filter(|bearer| bearer.is_latest() && may_extend(bearer));
@@ -530,7 +545,7 @@ impl AclResolver {
                 expiration_time: 0,
                 authorizer: Authorizer::new([], Fallback::Allow),
                 index: 0,
-                here: false,
+                stamp: None,
                 made: Instant::now(),
                 version: None,
             })))),
@@ -544,7 +559,7 @@ impl AclResolver {
 pub struct Rights<G>(Option<(Rc<AclResolver>, G, String)>);
 
 impl<G: Gateway> Rights<G> {
-    /// The rights of whoever sent a request that brought this token.
+    /// The permissions of a request with this token.
     pub fn new(acl_resolver: Option<&Rc<AclResolver>>, gateway: &G, brought: Option<&str>) -> Self {
         Self(acl_resolver.map(|acl_resolver| {
             let secret = acl_resolver.token_of(brought).into_owned();
@@ -552,7 +567,7 @@ impl<G: Gateway> Rights<G> {
         }))
     }
 
-    /// Who it is, with the rights of this moment.
+    /// The current principal.
     pub async fn now(&self) -> Result<Principal, Failure> {
         match &self.0 {
             None => Ok(Principal::ANYONE),
@@ -585,7 +600,7 @@ async fn ask_leader<G: Gateway>(
     }
 }
 
-/// Whoever bears it, unless its time is over.
+/// The token's principal, unless the token has expired.
 fn alive(bearer: &Rc<Bearer>) -> Result<Principal, Failure> {
     match bearer.has_expired() {
         true => Err(not_found()),
@@ -601,7 +616,7 @@ fn same(a: &str, b: &str) -> bool {
     a.as_bytes().ct_eq(b.as_bytes()).into()
 }
 
-/// Asks a question for this server's own use.
+/// Runs a query for this agent's own use, without authorization.
 pub async fn ask<G: Gateway, T: serde::de::DeserializeOwned>(
     gateway: &G,
     mode: ReadMode,

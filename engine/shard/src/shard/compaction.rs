@@ -63,6 +63,7 @@ impl Shard {
         }
         self.history.replaced(self.fsm.client_index(name.index));
         self.catalog_cache.replaced(self.fsm.store().tables());
+        self.acl_changes = Default::default();
         self.watches.wake_all();
         self.duties.role_changed();
         self.replica.applied(name.index);

@@ -118,6 +118,8 @@ struct Inside {
     /// `None` for the primary datacenter.
     state: Option<AccessState>,
     info: ServerInfo,
+    /// Without them, every ACL change concerns every token.
+    stamps: Option<TokenStamps>,
 }
 
 struct NoRows;
@@ -218,6 +220,19 @@ impl Gateway for Fake {
     }
     fn acl_index(&self) -> u64 {
         decisions_index(self.0.borrow().here.fsm.store().tables()).0
+    }
+    fn token_stamp(&self, secret: &str) -> u64 {
+        let stamps = &self.0.borrow().stamps;
+        (stamps.as_ref()).map_or_else(|| self.acl_index(), |stamps| stamps.of(secret))
+    }
+    fn standing(&self) -> curia_membership::clients::Standing {
+        curia_membership::clients::Standing::Admitted
+    }
+    fn feature_level(&self) -> u32 {
+        1
+    }
+    fn is_behind(&self) -> bool {
+        false
     }
     fn metrics(&self) -> BTreeMap<String, f64> {
         BTreeMap::new()

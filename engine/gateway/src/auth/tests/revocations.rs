@@ -178,3 +178,37 @@ fn a_server_without_a_leader_does_not_revive_a_token_that_was_resolved_elsewhere
         assert_eq!(server.reads(0, 2), refusal);
     }
 }
+
+#[test]
+fn a_change_of_one_token_leaves_the_others_cached() {
+    let (fake, resolver) = (Fake::default(), acl_resolver(&options()));
+    let [deleted, kept, created] = [102, 103, 104].map(uuid);
+    let stamps = std::iter::repeat_with(TokenStamps::default).find(|stamps| {
+        stamps.change(&deleted);
+        stamps.change(&created);
+        stamps.of(&kept) == 0
+    });
+    fake.0.borrow_mut().stamps = stamps;
+    fake.0.borrow_mut().here = issued();
+    let changed = |secret: &str| fake.0.borrow().stamps.as_ref().unwrap().change(secret);
+    let before = fake.principal(&resolver, &kept).unwrap();
+    assert!(fake.principal(&resolver, &deleted).is_ok());
+    assert!(fake.principal(&resolver, &created).is_err());
+
+    fake.0.borrow_mut().here = revoked();
+    changed(&deleted);
+    fake.0.borrow_mut().here.token(4, Some(1), 0);
+    changed(&created);
+    let asked = fake.asked();
+    assert!(fake.principal(&resolver, &kept).unwrap().is(&before));
+    assert_eq!(fake.asked(), asked);
+    assert!(fake.principal(&resolver, &created).is_ok());
+    // `extend-cache` does not cover a token that has changed.
+    fake.0.borrow_mut().down = true;
+    assert!(fake.principal(&resolver, &deleted).is_err());
+    fake.0.borrow_mut().down = false;
+
+    fake.0.borrow_mut().here.policy(1, "", false);
+    fake.0.borrow().stamps.as_ref().unwrap().change_all();
+    assert!(!reads_a(&fake.principal(&resolver, &kept).unwrap()));
+}

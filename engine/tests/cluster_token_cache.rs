@@ -1,0 +1,87 @@
+//! Tests that every executor of a server drops the cached tokens that a change concerns, and only those.
+
+use serde_json::json;
+
+use crate::cluster::{
+    acl::{self, ROOT},
+    check,
+    group::{Group, STEADY},
+    server::Server,
+    wait_for,
+};
+
+/// How often a server has looked a token up.
+fn lookups(server: &Server) -> String {
+    let metrics = acl::get(server, "/v1/agent/metrics?format=prometheus", ROOT).text();
+    let mut lines = metrics.lines();
+    let count = lines.find(|line| line.starts_with("consul_acl_ResolveToken_count"));
+    count.expect("tokens were looked up").to_owned()
+}
+
+#[test]
+fn a_change_of_a_token_invalidates_only_that_token_on_every_front() {
+    let root = format!("-set=acl.tokens.initial_management={ROOT}");
+    let flags = [
+        STEADY,
+        "-executors=4",
+        "-set=acl.enabled=true",
+        "-set=acl.default_policy=deny",
+        "-set=acl.token_ttl=1h",
+        "-set=telemetry.prometheus_retention_time=1m",
+        &root,
+    ];
+    let group = Group::formed(2, &flags);
+    let policy = acl::policy(&group[0], "read", r#"key "k" { policy = "read" }"#);
+    let tokens = [(); 3].map(|()| acl::token(&group[0], json!({"Policies": [{"ID": policy}]})));
+    let [deleted, narrowed, kept] = tokens.each_ref().map(|it| it["SecretID"].as_str().unwrap());
+    let path = |at: usize| {
+        format!(
+            "/v1/acl/token/{}",
+            tokens[at]["AccessorID"].as_str().unwrap()
+        )
+    };
+    // Connections go to the executors in turn. The key does not exist, so a permitted read gets 404.
+    let everywhere = |secret: &str, status: u16| {
+        for server in &group.servers {
+            let status_now = || acl::get(server, "/v1/kv/k?stale", secret).status;
+            (0..12).for_each(|_| assert_eq!(status_now(), status, "{}", server.name));
+        }
+    };
+    // A server that shows a later write has applied the revocation.
+    let applied = |key: &str| {
+        let path = format!("/v1/kv/{key}?stale");
+        assert!(acl::put(&group[0], &path, ROOT, "v").is_true());
+        for server in &group.servers {
+            wait_for(key, || {
+                let answer = acl::get(server, &path, ROOT);
+                check(answer.status == 200, || answer.text())
+            });
+        }
+    };
+    applied("created");
+    [deleted, narrowed, kept]
+        .into_iter()
+        .for_each(|it| everywhere(it, 404));
+
+    assert_eq!(acl::delete(&group[0], &path(0), ROOT).status, 200);
+    assert_eq!(acl::put(&group[0], &path(1), ROOT, "{}").status, 200);
+    applied("revoked");
+    [deleted, narrowed]
+        .into_iter()
+        .for_each(|it| everywhere(it, 403));
+    // A token shares its stamp with one of these two in one run of 8,192, so one of the servers may look it up.
+    let lookups = || group.servers.iter().map(lookups).collect::<Vec<_>>();
+    everywhere(ROOT, 404);
+    let before = lookups();
+    everywhere(kept, 404);
+    let after = lookups();
+    assert!(
+        before[0] == after[0] || before[1] == after[1],
+        "{before:?} {after:?}"
+    );
+
+    let path = format!("/v1/acl/policy/{policy}");
+    assert_eq!(acl::delete(&group[0], &path, ROOT).status, 200);
+    applied("without-policy");
+    everywhere(kept, 403);
+}
