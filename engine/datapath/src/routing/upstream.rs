@@ -171,8 +171,10 @@ impl Upstream {
         }
     }
 
-    /// Answers one of the agent's own queries: the rules of a token, or the rows of its node.
+    /// Answers one of the agent's own queries: the rules of a token, or the rows of its node. The server reports
+    /// no index, so a query that depends on one is an error.
     pub async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
+        needs_no_index(&query)?;
         if let QueryBody::Record(question) = &query.body
             && matches!(RecordQuery::decode(question), Ok(RecordQuery::Agent(_)))
         {
@@ -181,7 +183,7 @@ impl Upstream {
         let request = LinkRequest::internal("query", query.encode(), true);
         let json = call(self, &request.with_token(&self.agent_token()), self.hold).await?;
         Ok(Answer {
-            index: Index(1),
+            index: Index(0),
             known_leader: self.cluster(|cluster| !cluster.leader.is_empty()),
             last_contact_ms: 0,
             body: AnswerBody::Document(json.into()),
@@ -198,10 +200,9 @@ impl Upstream {
         tokens.push(ANONYMOUS_SECRET.to_owned());
         let request = LinkRequest::internal("sync", CatalogWrite::encode(&command, tokens), false);
         let index = call(self, &request, self.hold).await?;
-        let index = index[..].try_into().map_or(0, u64::from_be_bytes);
         Ok(Written {
             ok: true,
-            index: Index(index),
+            index: synced_index(&index)?,
         })
     }
 
@@ -217,6 +218,25 @@ impl Upstream {
     }
 }
 
+fn needs_no_index(query: &Query) -> Result<(), Failure> {
+    if query.wait.ms == 0 && query.min_index == Index(0) {
+        return Ok(());
+    }
+    let why = "internal error: a client agent's own query cannot wait for an index";
+    Err(Failure::new(FailureKind::Internal, why))
+}
+
+/// Decodes the result of the route `sync`.
+fn synced_index(reply: &[u8]) -> Result<Index, Failure> {
+    let index = reply.try_into().map_err(|_| {
+        let length = reply.len();
+        let why =
+            format!("the server answered a catalog write with {length} bytes instead of an index");
+        Failure::new(FailureKind::OutcomeUnknown, why)
+    })?;
+    Ok(Index(u64::from_be_bytes(index)))
+}
+
 impl Links for Upstream {
     fn link(&self, deadline: Instant) -> LocalFuture<'_, Result<Link, String>> {
         Box::pin(async move {
@@ -229,5 +249,35 @@ impl Links for Upstream {
                 }
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_that_depends_on_an_index_is_refused() {
+        for (min_index, ms, is_ok) in [(0, 0, true), (7, 0, false), (0, 1, false)] {
+            let query = Query {
+                mode: wire::ReadMode::Default,
+                min_index: Index(min_index),
+                wait: wire::Wait {
+                    index: Index(1),
+                    ms,
+                },
+                body: QueryBody::Status,
+            };
+            assert_eq!(needs_no_index(&query).is_ok(), is_ok);
+        }
+    }
+
+    #[test]
+    fn a_malformed_reply_to_a_sync_is_no_success() {
+        assert_eq!(synced_index(&7u64.to_be_bytes()), Ok(Index(7)));
+        assert_eq!(
+            synced_index(b"").unwrap_err().kind,
+            FailureKind::OutcomeUnknown
+        );
     }
 }
