@@ -176,9 +176,8 @@ pub(crate) async fn respond<G: Gateway>(
     context: Rc<Context<G>>,
     connection: Rc<Connection>,
     parts: Parts,
-    body: Incoming,
+    mut body: Upload,
 ) -> Result<Response<ReplyBody<G::Rows>>, Infallible> {
-    let mut body = Upload::new(body, &parts.headers);
     let (mut reply, hold) = reply_to(&context, &connection, &parts, &mut body).await;
     // Over a link, the agent that received the request adds the date.
     if connection.origin().is_none() {

@@ -194,6 +194,7 @@ async fn serve_with_hyper<G: Gateway>(
         is_kept_alive.set(false);
         async move {
             let (parts, body) = request.into_parts();
+            let body = Upload::new(body, &parts.headers);
             let responding = respond(context.clone(), connection.clone(), parts, body);
             responding.await.inspect(|response| {
                 // Without this header the request's body has been read, so the next byte starts a request.

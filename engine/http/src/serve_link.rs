@@ -3,28 +3,24 @@
 //! A link comes from anyone who reaches the server port. So its requests never get this server's default
 //! token, cannot reach this server's own agent, and pass `http_config` unless the caller is authenticated.
 
-use std::{convert::Infallible, rc::Rc};
+use std::rc::Rc;
 
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::Gateway;
 use curia_link::{
-    LinkBody, LinkCall, LinkIo, LinkPeer, LinkRoutes, LocalFuture, ROUTES_PREFIX, X_CONSUL_TOKEN,
-    X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
+    Handler, LinkBody, LinkCall, LinkPeer, LinkRoutes, LocalFuture, ROUTES_PREFIX, RequestBody,
+    X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON, internal_response,
 };
 use curia_runtime::stream::Stream;
 use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
-use hyper::{body::Incoming, service::service_fn};
-use wire::Failure;
 
 use crate::{
     auth,
     connection::socket::{Connection, LinkOrigin},
     handler::context::Context,
-    request::{params::Params, path},
+    request::{body::Upload, params::Params, path},
     serve::{HttpService, respond},
 };
-
-type Handler = Box<dyn Fn(Request<Incoming>) -> LocalFuture<'static, Response<LinkBody>>>;
 
 impl<G: Gateway> HttpService<G> {
     /// Serves the requests of a link whose Hello exchange is complete, until it closes.
@@ -35,33 +31,20 @@ impl<G: Gateway> HttpService<G> {
         routes: Rc<dyn LinkRoutes>,
     ) -> LocalFuture<'static, ()> {
         let context = Rc::clone(&self.0);
-        let io = LinkIo::new(stream, peer.closed.clone());
-        let handler: Handler = Box::new(move |request| {
+        let closed = peer.closed.clone();
+        let handler: Handler = Rc::new(move |request| {
             let (context, routes) = (Rc::clone(&context), Rc::clone(&routes));
             Box::pin(answer(context, peer.clone(), routes, request))
         });
-        run(io, handler)
+        curia_link::serve(stream, closed, handler)
     }
-}
-
-/// Not generic, so that HTTP/2 is compiled in this crate only.
-fn run(io: LinkIo, handler: Handler) -> LocalFuture<'static, ()> {
-    let service = service_fn(move |request| {
-        let response = handler(request);
-        async { Ok::<_, Infallible>(response.await) }
-    });
-    Box::pin(async move {
-        if let Err(error) = curia_link::server().serve_connection(io, service).await {
-            log::debug!(target: "agent.http", "link ended: error={error}");
-        }
-    })
 }
 
 async fn answer<G: Gateway>(
     context: Rc<Context<G>>,
     peer: LinkPeer,
     routes: Rc<dyn LinkRoutes>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Response<LinkBody> {
     let (mut parts, body) = request.into_parts();
     if context.stopping.has_begun() {
@@ -72,7 +55,7 @@ async fn answer<G: Gateway>(
         let call = LinkCall {
             name: name.to_owned(),
             token,
-            body: LinkBody::of(body),
+            body: body.into(),
             peer,
             rules: context.rules.borrow().clone(),
             body_timeout: context.limits().body_timeout,
@@ -94,16 +77,11 @@ async fn answer<G: Gateway>(
     };
     let connection = Rc::new(Connection::of_link(origin, context.connections.clock()));
     let is_read = parts.method == Method::GET;
-    let responding = Box::pin(respond(Rc::clone(&context), connection, parts, body));
-    // Cancelling a request drops this future. A write runs to its end regardless, as it does over HTTP/1.
-    let responded = match is_read {
-        true => Some(responding.await),
-        false => glommio::spawn_local(responding).detach().await,
+    let body = match body {
+        RequestBody::Whole(bytes) => Upload::plain(bytes, 0),
+        RequestBody::Streamed(incoming) => Upload::new(incoming, &parts.headers),
     };
-    let Some(Ok(response)) = responded else {
-        let why = "the server stopped during the request";
-        return internal_response(Err(Failure::new(wire::FailureKind::OutcomeUnknown, why)));
-    };
+    let Ok(response) = respond(Rc::clone(&context), connection, parts, body).await;
     if is_read && response.status().is_server_error() && context.stopping.has_begun() {
         return not_acted_on();
     }

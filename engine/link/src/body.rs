@@ -66,6 +66,13 @@ impl LinkBody {
         let mut buffered = BytesMut::new();
         while buffered.len() <= bytes_max {
             match self.next().await? {
+                // Most bodies are one piece, which needs no copy.
+                Some(piece)
+                    if buffered.is_empty() && piece.len() <= bytes_max && self.is_end_stream() =>
+                {
+                    *self = piece.into();
+                    return Ok(());
+                }
                 Some(piece) => buffered.extend_from_slice(&piece),
                 None => {
                     self.rest = None;
@@ -75,6 +82,11 @@ impl LinkBody {
         }
         self.buffered = buffered.freeze();
         Ok(())
+    }
+
+    /// Whether all of it is in memory.
+    pub fn is_complete(&self) -> bool {
+        self.rest.is_none()
     }
 
     /// The whole body, if all of it is in memory.

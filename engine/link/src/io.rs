@@ -23,17 +23,17 @@ pub(super) const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 /// Size of a header list as HTTP/2 counts it, which adds 32 bytes per header.
 const HEADER_LIST_BYTES_MAX: u32 = 4 * HEADER_BYTES_MAX as u32;
-/// Bytes per read, which is HTTP/2's default frame size.
-const READ_BYTES: usize = 16 * 1024;
+/// The longest frame that this end takes, and the most bytes per read. Each DATA frame costs its sender a write.
+const FRAME_BYTES_MAX: usize = 64 * 1024;
 
 thread_local! {
     /// Shared by an executor's links. Initialising hyper's buffer instead would keep all of it resident for each.
-    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; FRAME_BYTES_MAX]);
 }
 
 /// Spawns hyper's tasks on this executor.
 #[derive(Clone, Copy)]
-pub struct Spawner;
+pub(super) struct Spawner;
 
 impl<F: Future + 'static> Executor<F> for Spawner {
     fn execute(&self, task: F) {
@@ -48,6 +48,7 @@ pub(super) fn client() -> hyper::client::conn::http2::Builder<Spawner> {
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
+        .max_frame_size(FRAME_BYTES_MAX as u32)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         // Responses to cancelled requests count as such errors, over the whole life of the connection.
         .max_local_error_reset_streams(None);
@@ -55,12 +56,13 @@ pub(super) fn client() -> hyper::client::conn::http2::Builder<Spawner> {
 }
 
 /// The settings of the accepting end.
-pub fn server() -> hyper::server::conn::http2::Builder<Spawner> {
+pub(super) fn server() -> hyper::server::conn::http2::Builder<Spawner> {
     let mut builder = hyper::server::conn::http2::Builder::new(Spawner);
     builder
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
+        .max_frame_size(FRAME_BYTES_MAX as u32)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         // An application that exits cancels all its blocking queries at once.
@@ -71,7 +73,7 @@ pub fn server() -> hyper::server::conn::http2::Builder<Spawner> {
 }
 
 /// A stream as hyper takes it. Setting its latch fails all I/O, and dropping the stream sets the latch.
-pub struct LinkIo {
+pub(super) struct LinkIo {
     stream: Stream,
     closed: Latch,
     closing: LatchWait,
@@ -79,7 +81,7 @@ pub struct LinkIo {
 
 impl LinkIo {
     /// Wraps a connection. `closed` is set when it ends.
-    pub fn new(stream: Stream, closed: Latch) -> Self {
+    pub(super) fn new(stream: Stream, closed: Latch) -> Self {
         Self {
             stream,
             closing: closed.wait(),
@@ -108,7 +110,7 @@ impl Read for LinkIo {
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         READ_BUFFER.with_borrow_mut(|buffer| {
-            let buffer = &mut buffer[..cursor.remaining().min(READ_BYTES)];
+            let buffer = &mut buffer[..cursor.remaining().min(FRAME_BYTES_MAX)];
             let read = ready!(AsyncRead::poll_read(self.open_stream(cx)?, cx, buffer))?;
             cursor.put_slice(&buffer[..read]);
             Poll::Ready(Ok(()))
@@ -123,6 +125,19 @@ impl Write for LinkIo {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         AsyncWrite::poll_write(self.open_stream(cx)?, cx, bytes)
+    }
+
+    /// The head of a DATA frame then leaves with its payload.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Stream::poll_write(self.open_stream(cx)?.get_mut(), cx, pieces)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

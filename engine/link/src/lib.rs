@@ -2,7 +2,8 @@
 //!
 //! HTTP/2 multiplexes, streams, flow-controls and cancels the requests, and the server answers them with its
 //! ordinary endpoints. So a request is authorized and filtered where it is answered, and its sender needs no
-//! trust. `curia_datapath::transport::link::dial` opens a link, and `HttpService::serve_link` is its other end.
+//! trust. `curia_datapath::transport::link::dial` opens a link, and [`serve`] is its other end. The short requests of
+//! a client agent share one HTTP/2 stream (`compact`).
 //!
 //! - [`Link::send`] sends one request on one link.
 //! - [`exchange`] sends it on the current one of a set of [`Links`], and again on the next where that is safe.
@@ -14,15 +15,22 @@
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 mod body;
+mod compact;
+mod handler;
 mod io;
+mod receiver;
 mod request;
 mod routes;
 mod sender;
+#[cfg(test)]
+mod tests;
 pub mod wan;
 
 pub use body::{Broken, LinkBody};
+pub use compact::fuzz::check_frames;
+pub use handler::{Handler, RequestBody};
 pub use io::STREAMS_MAX;
-pub use io::{LinkIo, server};
+pub use receiver::serve;
 pub use request::{BUFFERED_BYTES_MAX, LinkRequest, Links, LocalFuture, exchange, relay};
 pub use request::{X_CONSUL_TOKEN, X_CURIA_NODE, X_CURIA_NOT_ACTED_ON};
 pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, explain_refusal, open};

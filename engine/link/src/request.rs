@@ -154,7 +154,7 @@ async fn exchange_buffering(
             Err(error @ LinkError::OutcomeUnknown(_)) if !request.is_read => return Err(error),
             Err(error) => error,
         };
-        link.unusable().or(sleep(LINK_FAILURE_LAG)).await;
+        Box::pin(link.unusable().or(sleep(LINK_FAILURE_LAG))).await;
         if link.is_usable() || Instant::now() >= deadline {
             return Err(error);
         }
@@ -167,7 +167,8 @@ async fn attempt(
     bytes_max: usize,
 ) -> Result<Response<LinkBody>, LinkError> {
     let mut response = link.send(request).await?;
-    if request.wait_until.is_some() || response.headers().contains_key(header::CONTENT_LENGTH) {
+    let has_length = || response.headers().contains_key(header::CONTENT_LENGTH);
+    if !response.body().is_complete() && (request.wait_until.is_some() || has_length()) {
         let buffered = response.body_mut().buffer(bytes_max).await;
         buffered.map_err(|broken| link.lost(&broken))?;
     }

@@ -1,16 +1,21 @@
 //! The dialling end of a link, which sends requests.
 
-use std::rc::Rc;
+use std::{cell::OnceCell, rc::Rc};
 
 use bytes::Bytes;
 use curia_runtime::{latch::Latch, stream::Stream};
 use futures_lite::FutureExt;
+use glommio::Task;
 use http::Response;
 use hyper::client::conn::http2::SendRequest;
 use wire::{Failure, FailureKind};
 
 use super::{
     body::LinkBody,
+    compact::{
+        FETCH_ROUTE, OPEN_ROUTE,
+        client::{Client, Outcome},
+    },
     io::{LinkIo, client},
     request::{LinkRequest, X_CURIA_NOT_ACTED_ON},
 };
@@ -47,6 +52,16 @@ struct Inner {
     server: String,
     retired: Latch,
     closed: Latch,
+    compact: Rc<Client>,
+    /// The task that reads the compact stream.
+    compact_task: OnceCell<Task<()>>,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        // An open stream would keep the connection.
+        self.compact.close();
+    }
 }
 
 impl Link {
@@ -62,7 +77,29 @@ impl Link {
             server,
             retired: Latch::default(),
             closed,
+            compact: Rc::default(),
+            compact_task: OnceCell::new(),
         })))
+    }
+
+    /// Opens the compact stream, which short requests take once the server has accepted it. They then share one
+    /// flow-control window, which suits a near server only.
+    pub fn open_compact_stream(&self) {
+        let (compact, closed) = (Rc::clone(&self.0.compact), self.0.closed.clone());
+        self.0.compact_task.get_or_init(|| {
+            let request = LinkRequest::internal(OPEN_ROUTE, Bytes::new(), false);
+            let request = request.to_http(compact.requests()).expect("a valid path");
+            let opened = self.0.sender.clone().send_request(request);
+            glommio::spawn_local(async move {
+                match opened.await {
+                    Ok(response) if response.status().is_success() => {
+                        compact.run(LinkBody::of(response.into_body())).await;
+                        closed.set();
+                    }
+                    _ => compact.close(),
+                }
+            })
+        });
     }
 
     /// The server's name in errors.
@@ -94,8 +131,18 @@ impl Link {
     /// Sends a request once, and returns when the head of its response has arrived. Dropping the future or
     /// the response cancels a read.
     pub async fn send(&self, request: &LinkRequest) -> Result<Response<LinkBody>, LinkError> {
-        let body = LinkBody::from(Bytes::clone(&request.body));
-        self.send_streamed(request, body).await
+        // Many blocking queries end at once, and streams of their own share a result instead of copying it.
+        let is_short = request.wait_until.is_none() && !self.0.closed.is_set();
+        let Some(mut call) = is_short.then(|| self.0.compact.call(request)).flatten() else {
+            let body = LinkBody::from(Bytes::clone(&request.body));
+            return Box::pin(self.send_streamed(request, body)).await;
+        };
+        self.unless_refused(match call.outcome().await {
+            Outcome::Response(response) => response,
+            Outcome::Held => Box::pin(self.fetch(call.id)).await?,
+            Outcome::NotSent => return Err(self.closed()),
+            Outcome::Lost(why) => return Err(self.lost(&why)),
+        })
     }
 
     /// As [`send`](Self::send), with `body` in place of the request's own.
@@ -104,25 +151,53 @@ impl Link {
         request: &LinkRequest,
         body: LinkBody,
     ) -> Result<Response<LinkBody>, LinkError> {
-        let server = &self.0.server;
-        let closed = || LinkError::NotActedOn(format!("the link to server {server} is closed"));
+        self.unless_refused(self.on_own_stream(request, body).await?)
+    }
+
+    /// Fetches a held response. The server has acted on its request, whatever happens to this one.
+    async fn fetch(&self, id: u64) -> Result<Response<LinkBody>, LinkError> {
+        let request = LinkRequest::internal(&format!("{FETCH_ROUTE}{id}"), Bytes::new(), false);
+        match self.on_own_stream(&request, LinkBody::default()).await {
+            Err(LinkError::NotActedOn(why)) => Err(self.lost(&why)),
+            fetched => fetched,
+        }
+    }
+
+    async fn on_own_stream(
+        &self,
+        request: &LinkRequest,
+        body: LinkBody,
+    ) -> Result<Response<LinkBody>, LinkError> {
         if self.0.closed.is_set() {
-            return Err(closed());
+            return Err(self.closed());
         }
         let request = request.to_http(body)?;
         match self.0.sender.clone().try_send_request(request).await {
-            Ok(response) if response.headers().contains_key(X_CURIA_NOT_ACTED_ON) => {
-                self.retire();
-                let why = format!("server {server} is shutting down");
-                Err(LinkError::NotActedOn(why))
-            }
             Ok(response) => Ok(response.map(LinkBody::of)),
             Err(error) if error.message().is_some() => {
                 self.close();
-                Err(closed())
+                Err(self.closed())
             }
             Err(error) => Err(self.lost(&error.into_error())),
         }
+    }
+
+    /// Turns the refusal of a stopping server into an error, and retires the link.
+    fn unless_refused(
+        &self,
+        response: Response<LinkBody>,
+    ) -> Result<Response<LinkBody>, LinkError> {
+        if response.status().is_success() || !response.headers().contains_key(X_CURIA_NOT_ACTED_ON)
+        {
+            return Ok(response);
+        }
+        self.retire();
+        let why = format!("server {} is shutting down", self.0.server);
+        Err(LinkError::NotActedOn(why))
+    }
+
+    fn closed(&self) -> LinkError {
+        LinkError::NotActedOn(format!("the link to server {} is closed", self.0.server))
     }
 
     /// The error of a request that was sent and not answered completely.

@@ -11,6 +11,7 @@ mod http_bodies;
 mod http_lines;
 mod http_requests;
 mod image;
+mod link_frames;
 mod log_bytes;
 mod log_lives;
 mod logins;
@@ -32,9 +33,10 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
     target("frames", 2048, frames::run),
     target("messages", 2048, messages::run),
+    target("link_frames", 1024, link_frames::run),
     target("bodies", 1024, bodies::run),
     target("machine", 4096, machine::run),
     target("log_lives", 512, log_lives::run),

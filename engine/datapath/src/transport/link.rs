@@ -65,5 +65,8 @@ pub async fn dial(
     };
     started.await.map_err(|error| error.to_string())?;
     let link = Link::over(greeted.stream, format!("{name} at {address}")).await?;
+    if datacenter.is_some() {
+        link.open_compact_stream();
+    }
     Ok((link, theirs))
 }

@@ -81,7 +81,10 @@ impl Upload {
         max: usize,
     ) -> Result<Bytes, HttpError> {
         if let Some(body) = self.unread.take() {
-            return Ok(body);
+            return match body.len() {
+                length if length > max => Err(HttpError::body_too_large(length as u64, max)),
+                _ => Ok(body),
+            };
         }
         self.waits = false;
         let body = &mut self.source;

@@ -1,0 +1,78 @@
+//! The check that `bench/fuzz` runs on the frame parser of compact streams.
+
+use bytes::Bytes;
+use futures_lite::{future::block_on, stream};
+
+use super::{
+    frames::{self, Decoder, Frame, Frames, REQUEST, RESPONSE},
+    repeats::Received,
+};
+use crate::{LinkBody, LinkRequest};
+
+/// Parses `bytes` as a compact stream. Panics if the frames depend on how it is split, or if a message changes
+/// when it is encoded and decoded again.
+pub fn check_frames(bytes: &[u8], piece_bytes: usize) {
+    let whole = split(bytes, bytes.len());
+    assert_eq!(whole, split(bytes, piece_bytes));
+    let (mut decoder, mut bodies) = (Decoder::default(), Received::default());
+    for Frame { kind, id, payload } in whole {
+        match kind {
+            REQUEST => check_request(&mut decoder, id, payload),
+            RESPONSE => check_response(&mut decoder, &mut bodies, id, payload),
+            _ => None,
+        };
+    }
+}
+
+/// The frames before the first error.
+fn split(bytes: &[u8], piece_bytes: usize) -> Vec<Frame> {
+    let pieces = bytes.chunks(piece_bytes.max(1)).map(Bytes::copy_from_slice);
+    let pieces: Vec<_> = pieces.map(Ok).collect();
+    let mut frames = Frames::new(LinkBody::streamed(stream::iter(pieces)));
+    std::iter::from_fn(|| block_on(frames.next()).ok()).collect()
+}
+
+fn payload_of(put: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+    let mut out = Vec::new();
+    put(&mut out);
+    split(&out, out.len()).remove(0).payload
+}
+
+fn check_request(decoder: &mut Decoder, id: u64, payload: Bytes) -> Option<()> {
+    let (mut head, body) = decoder.request(payload)?.into_parts();
+    let mut request = LinkRequest::new(head.method.clone(), head.uri.to_string());
+    (request.headers, request.body) = (head.headers.clone(), body.clone());
+    let line_bytes = head.method.as_str().len() + request.target.len();
+    frames::fits(line_bytes, &head.headers, &body).then_some(())?;
+    let again = payload_of(|out| frames::put_request(out, id, &request));
+    let again = Decoder::default()
+        .request(again)
+        .expect("it was encoded here");
+    head.headers.remove(http::header::CONNECTION);
+    assert_eq!((again.method(), again.uri()), (&head.method, &head.uri));
+    assert_eq!((again.headers(), again.body()), (&head.headers, &body));
+    Some(())
+}
+
+fn check_response(
+    decoder: &mut Decoder,
+    bodies: &mut Received,
+    id: u64,
+    payload: Bytes,
+) -> Option<()> {
+    let (mut response, slot) = decoder.response(payload)?;
+    let body = bodies.decode(slot, response.body().clone())?;
+    assert!(body == response.body() || (slot > 0 && response.body().is_empty()));
+    frames::fits(0, response.headers(), &body).then_some(())?;
+    let again = payload_of(|out| frames::put_response(out, id, &response, 0, &body));
+    let (again, _) = Decoder::default()
+        .response(again)
+        .expect("it was encoded here");
+    response.headers_mut().remove(http::header::CONNECTION);
+    assert_eq!(
+        (again.status(), again.headers()),
+        (response.status(), response.headers())
+    );
+    assert_eq!(again.body(), &body);
+    Some(())
+}

@@ -1,0 +1,28 @@
+//! The compact stream: one long-lived HTTP/2 stream of a link that carries many short requests and responses.
+//!
+//! An HTTP/2 stream per request costs more than the request itself: a task, header compression and a write at each
+//! end. Here all frames of one round of tasks leave in one write. The dialler opens the stream with a request to
+//! [`OPEN_ROUTE`]. A server of release 0.2 refuses that, and then gets an HTTP/2 stream per request.
+//!
+//! Invariant: the dialler always reads this stream, so a slow reader stalls no other request. A long or streamed
+//! response is therefore not sent on it. The server holds it, and the dialler fetches it from [`FETCH_ROUTE`], on a
+//! stream with flow control of its own.
+
+pub(crate) mod client;
+mod frames;
+pub(crate) mod fuzz;
+mod outbox;
+mod repeats;
+pub(crate) mod server;
+
+/// The internal route whose request and response bodies are the frames.
+pub(crate) const OPEN_ROUTE: &str = "compact";
+/// The internal route that returns a held response. The request's id follows it.
+pub(crate) const FETCH_ROUTE: &str = "compact/";
+
+/// Requests in flight on one compact stream, with those whose responses are held.
+pub(crate) const COMPACT_REQUESTS_MAX: usize = 4096;
+/// The longest body in a frame.
+pub(crate) const COMPACT_BODY_BYTES_MAX: usize = 64 * 1024;
+/// Beyond so many unsent bytes, further requests and responses take streams of their own.
+pub(crate) const COMPACT_UNSENT_BYTES_MAX: usize = 1024 * 1024;

@@ -1,0 +1,72 @@
+//! The accepting end of a link, which passes requests to a handler.
+
+use std::{cell::OnceCell, convert::Infallible, future::ready, rc::Rc};
+
+use curia_runtime::{latch::Latch, stream::Stream};
+use http::{Request, Response};
+use hyper::{body::Incoming, service::service_fn};
+use wire::{Failure, FailureKind};
+
+use super::{
+    body::LinkBody,
+    compact::{FETCH_ROUTE, OPEN_ROUTE, server::Server},
+    handler::{Handler, RequestBody, is_cancellable},
+    io::{LinkIo, server},
+    request::LocalFuture,
+    routes::{ROUTES_PREFIX, internal_response},
+};
+
+/// Serves a link whose Hello exchange is complete. `closed` is set when it ends, and setting it ends the link.
+pub fn serve(stream: Stream, closed: Latch, handler: Handler) -> LocalFuture<'static, ()> {
+    let compact = OnceCell::new();
+    let service = service_fn(move |request| {
+        let response = answer(&handler, &compact, request);
+        async { Ok::<_, Infallible>(response.await) }
+    });
+    let io = LinkIo::new(stream, closed);
+    // Boxed, so that HTTP/2 is compiled in this crate only.
+    Box::pin(async move {
+        if let Err(error) = server().serve_connection(io, service).await {
+            log::debug!(target: "agent.http", "link ended: error={error}");
+        }
+    })
+}
+
+fn answer(
+    handler: &Handler,
+    compact: &OnceCell<Rc<Server>>,
+    request: Request<Incoming>,
+) -> LocalFuture<'static, Response<LinkBody>> {
+    let route = request.uri().path().strip_prefix(ROUTES_PREFIX);
+    if route == Some(OPEN_ROUTE) {
+        let server = Rc::<Server>::default();
+        return Box::pin(ready(match compact.set(Rc::clone(&server)) {
+            Ok(()) => {
+                Response::new(server.start(LinkBody::of(request.into_body()), Rc::clone(handler)))
+            }
+            Err(_) => failed(FailureKind::Invalid, "a link has only one compact stream"),
+        }));
+    }
+    if let Some(id) = route.and_then(|route| route.strip_prefix(FETCH_ROUTE)) {
+        let held = id.parse().ok().and_then(|id| compact.get()?.fetch(id));
+        return Box::pin(ready(held.unwrap_or_else(|| {
+            failed(
+                FailureKind::OutcomeUnknown,
+                "the response broke off on the server",
+            )
+        })));
+    }
+    if is_cancellable(&request) {
+        return handler(request.map(RequestBody::Streamed));
+    }
+    let response = handler(request.map(RequestBody::Streamed));
+    Box::pin(async {
+        let response = glommio::spawn_local(response).detach().await;
+        let why = "the server stopped during the request";
+        response.unwrap_or_else(|| failed(FailureKind::OutcomeUnknown, why))
+    })
+}
+
+fn failed(kind: FailureKind, why: &str) -> Response<LinkBody> {
+    internal_response(Err(Failure::new(kind, why)))
+}

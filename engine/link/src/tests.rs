@@ -1,0 +1,207 @@
+//! Tests of both ends of a link, over a pair of sockets.
+
+use std::{
+    cell::{Cell, RefCell},
+    convert::Infallible,
+    rc::Rc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use curia_runtime::{latch::Latch, stream::Stream};
+use futures_lite::{FutureExt, future::poll_once, stream};
+use glommio::timer::sleep;
+use http::{Method, Request, Response, StatusCode};
+use socket2::{Domain, Socket, Type};
+
+use super::{compact::COMPACT_BODY_BYTES_MAX, io::LinkIo, *};
+
+/// What the server's handler has seen.
+#[derive(Default)]
+struct Seen {
+    /// For each request, whether it came on the compact stream.
+    compact: RefCell<Vec<bool>>,
+    /// Has a clone for each running handler and each endless body.
+    alive: Rc<()>,
+    endless_bytes: Cell<usize>,
+    release: Latch,
+    completed: Cell<usize>,
+    closed: Latch,
+}
+
+impl Seen {
+    fn alive(&self) -> usize {
+        Rc::strong_count(&self.alive) - 1
+    }
+
+    async fn answer(self: Rc<Self>, request: Request<RequestBody>) -> Response<LinkBody> {
+        let (head, body) = request.into_parts();
+        (self.compact.borrow_mut()).push(matches!(body, RequestBody::Whole(_)));
+        let alive = Rc::clone(&self.alive);
+        let body = LinkBody::from(body).whole(usize::MAX >> 1).await.unwrap();
+        if head.uri.query() == Some("wait") {
+            self.release.wait().await;
+        }
+        self.completed.set(self.completed.get() + 1);
+        Response::new(match head.uri.path() {
+            "/twice" => Bytes::from(body.repeat(2)).into(),
+            "/endless" => LinkBody::streamed(stream::repeat_with(move || {
+                let _ = &alive;
+                self.endless_bytes.set(self.endless_bytes.get() + 4096);
+                Ok(Bytes::from_static(&[0; 4096]))
+            })),
+            _ => body.into(),
+        })
+    }
+}
+
+fn streams() -> (Stream, Stream) {
+    let (a, b) = Socket::pair(Domain::UNIX, Type::STREAM.nonblocking(), None).unwrap();
+    (Stream::new(a).unwrap(), Stream::new(b).unwrap())
+}
+
+fn request(method: Method, target: &str, body_bytes: usize) -> LinkRequest {
+    let mut request = LinkRequest::new(method, target.into());
+    request.body = vec![b'x'; body_bytes].into();
+    request
+}
+
+async fn body_bytes(link: &Link, request: &LinkRequest) -> usize {
+    let mut response = link.send(request).await.unwrap();
+    response.body_mut().whole(1 << 20).await.unwrap().len()
+}
+
+async fn until(is_done: impl Fn() -> bool) {
+    while !is_done() {
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn run(test: impl Future<Output = ()>) {
+    glommio::LocalExecutor::default().run(test.or(async {
+        sleep(Duration::from_secs(60)).await;
+        panic!("the test did not end");
+    }));
+}
+
+/// A link whose compact stream is open.
+async fn linked() -> (Link, Rc<Seen>) {
+    let ((near, far), seen) = (streams(), Rc::<Seen>::default());
+    let shared = Rc::clone(&seen);
+    let handler: Handler = Rc::new(move |request| Box::pin(Rc::clone(&shared).answer(request)));
+    glommio::spawn_local(serve(far, seen.closed.clone(), handler)).detach();
+    let link = Link::over(near, "s1".into()).await.unwrap();
+    link.open_compact_stream();
+    while seen.compact.take() != [true] {
+        body_bytes(&link, &request(Method::GET, "/", 0)).await;
+    }
+    seen.completed.set(0);
+    (link, seen)
+}
+
+#[test]
+fn bodies_on_both_sides_of_compact_body_bytes_max_arrive_and_are_handled_once() {
+    run(async {
+        let (link, seen) = linked().await;
+        let max = COMPACT_BODY_BYTES_MAX;
+        for sent in [0, 1, max / 2, max / 2, max / 2 + 1, max, max + 1] {
+            let received = body_bytes(&link, &request(Method::PUT, "/twice", sent)).await;
+            assert_eq!(
+                (received, seen.compact.take()),
+                (2 * sent, vec![sent <= max])
+            );
+        }
+        let malformed = link.send(&request(Method::GET, "/a b", 0)).await.unwrap();
+        assert_eq!(malformed.status(), StatusCode::BAD_REQUEST);
+        assert!(link.is_usable());
+        drop(link);
+        seen.closed.wait().await;
+    });
+}
+
+#[test]
+fn a_response_that_is_not_read_stalls_only_itself() {
+    run(async {
+        let (link, seen) = linked().await;
+        let unread = link.send(&request(Method::GET, "/endless", 0)).await;
+        for _ in 0..200 {
+            assert_eq!(
+                body_bytes(&link, &request(Method::PUT, "/", 3000)).await,
+                3000
+            );
+        }
+        assert!((1..1 << 20).contains(&seen.endless_bytes.get()));
+        drop(unread);
+        until(|| seen.alive() == 0).await;
+    });
+}
+
+#[test]
+fn cancelling_ends_a_read_and_lets_a_write_finish() {
+    run(async {
+        let (link, seen) = linked().await;
+        let requests = [Method::GET, Method::PUT].map(|it| request(it, "/endless?wait", 0));
+        let mut sent = requests.each_ref().map(|it| Box::pin(link.send(it)));
+        for sent in &mut sent {
+            assert!(poll_once(sent).await.is_none());
+        }
+        until(|| seen.alive() == 2).await;
+        drop(sent);
+        until(|| seen.alive() == 1).await;
+        seen.release.set();
+        until(|| seen.alive() == 0).await;
+        assert_eq!(seen.completed.get(), 1);
+
+        // A held response that is never fetched.
+        let mut sent = Box::pin(link.send(&requests[0]));
+        assert!(poll_once(&mut sent).await.is_none());
+        until(|| seen.completed.get() == 2).await;
+        assert_eq!(seen.alive(), 1);
+        drop(sent);
+        until(|| seen.alive() == 0).await;
+    });
+}
+
+#[test]
+fn a_write_that_the_server_got_has_an_unknown_outcome_when_the_link_breaks() {
+    for target in ["/?wait", "/endless"] {
+        run(async {
+            let (link, seen) = linked().await;
+            let write = request(Method::PUT, target, 1);
+            let mut sent = Box::pin(link.send(&write));
+            assert!(poll_once(&mut sent).await.is_none());
+            until(|| seen.alive() == 1).await;
+            // Its response follows the `HELD` frame of the write, if there is one.
+            body_bytes(&link, &request(Method::GET, "/", 0)).await;
+            seen.closed.set();
+            link.unusable().await;
+            assert!(matches!(sent.await, Err(LinkError::OutcomeUnknown(_))));
+            let unsent = link.send(&write).await;
+            assert!(matches!(unsent, Err(LinkError::NotActedOn(_))));
+        });
+    }
+}
+
+#[test]
+fn a_server_without_compact_streams_gets_a_stream_per_request() {
+    run(async {
+        let (near, far) = streams();
+        let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| async {
+            let unknown = wire::Failure::new(wire::FailureKind::Invalid, "no internal route");
+            Ok::<_, Infallible>(match request.uri().path().starts_with(ROUTES_PREFIX) {
+                true => internal_response(Err(unknown)),
+                false => Response::new(LinkBody::of(request.into_body())),
+            })
+        });
+        let served = io::server().serve_connection(LinkIo::new(far, Latch::default()), service);
+        glommio::spawn_local(served).detach();
+        let link = Link::over(near, "s1".into()).await.unwrap();
+        link.open_compact_stream();
+        for sent in 0..10 {
+            assert_eq!(
+                body_bytes(&link, &request(Method::PUT, "/", sent)).await,
+                sent
+            );
+        }
+    });
+}
