@@ -46,6 +46,8 @@ pub struct Upstream {
     lost_at: Cell<Option<Instant>>,
     /// Why there is no link.
     problem: RefCell<String>,
+    /// Why a server has refused this agent's node. No link is used until a server decides otherwise.
+    conflict: RefCell<Option<String>>,
     cluster: RefCell<ClusterNews>,
     standing: RefCell<Standing>,
     /// Set and replaced at each change of the above.
@@ -61,6 +63,7 @@ impl Upstream {
             link: RefCell::default(),
             lost_at: Cell::new(Some(Instant::now())),
             problem: RefCell::default(),
+            conflict: RefCell::default(),
             cluster: RefCell::default(),
             standing: RefCell::default(),
             changed: RefCell::default(),
@@ -119,8 +122,18 @@ impl Upstream {
 
     /// Records the server's decision on this agent's node.
     pub fn set_standing(&self, standing: Standing) {
+        match &standing {
+            Standing::Pending => {}
+            Standing::Conflict(why) => self.set_conflict(Some(why.clone())),
+            Standing::Admitted | Standing::Forbidden(_) => self.set_conflict(None),
+        }
         self.standing.replace(standing);
         self.changed.take().set();
+    }
+
+    /// Records that another agent has this agent's node, or no longer.
+    pub fn set_conflict(&self, why: Option<String>) {
+        self.conflict.replace(why);
     }
 
     /// Ends all reads and refuses further requests. Writes in flight still get their responses.
@@ -148,9 +161,9 @@ impl Upstream {
     }
 
     fn no_servers(&self) -> String {
-        match &**self.problem.borrow() {
-            "" => NO_SERVERS.to_owned(),
-            problem => format!("{NO_SERVERS}: {problem}"),
+        match (&**self.problem.borrow(), self.conflict.borrow().as_deref()) {
+            ("", None) => NO_SERVERS.to_owned(),
+            ("", Some(why)) | (why, _) => format!("{NO_SERVERS}: {why}"),
         }
     }
 
@@ -241,7 +254,7 @@ impl Links for Upstream {
     fn link(&self, deadline: Instant) -> LocalFuture<'_, Result<Link, String>> {
         Box::pin(async move {
             loop {
-                if let Some(link) = self.link.borrow().clone().filter(Link::is_usable) {
+                if let Some(link) = self.link.borrow().clone().filter(Link::is_usable) && self.conflict.borrow().is_none() {
                     return Ok(link);
                 }
                 if !self.wait(deadline).await {
@@ -270,6 +283,16 @@ mod tests {
             };
             assert_eq!(needs_no_index(&query).is_ok(), is_ok);
         }
+    }
+
+    #[test]
+    fn a_conflict_lasts_through_new_links_until_a_server_decides_otherwise() {
+        let upstream = Upstream::new(Tokens::of(Default::default()), Duration::ZERO);
+        upstream.set_conflict(Some("the name is reserved".into()));
+        upstream.set_link(None);
+        assert!(upstream.no_servers().ends_with("the name is reserved"));
+        upstream.set_standing(Standing::Admitted);
+        assert_eq!(upstream.no_servers(), NO_SERVERS);
     }
 
     #[test]

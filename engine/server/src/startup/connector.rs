@@ -305,7 +305,10 @@ impl Connector {
             News::Cluster(cluster) => drop(self.learn(incarnation, cluster)),
             News::Acls(servers) => self.compare_acls(servers),
             News::Event(event) => self.agent.event(event.as_bytes()),
-            News::Standing(Standing::Conflict(why)) => return Err(why),
+            News::Standing(Standing::Conflict(why)) => {
+                self.upstream.set_conflict(Some(why.clone()));
+                return Err(why);
+            }
             News::Standing(Standing::Forbidden(why)) => {
                 let why = advice::not_registered(&why, self.agent.acl_mode());
                 self.complain(why.clone());
