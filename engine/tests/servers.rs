@@ -26,6 +26,7 @@ mod cluster_catalog_cache;
 mod cluster_certificates;
 mod cluster_checks;
 mod cluster_client_access;
+mod cluster_client_cached;
 mod cluster_client_identity;
 mod cluster_clients;
 mod cluster_crowds;

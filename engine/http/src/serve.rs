@@ -23,7 +23,6 @@ use curia_gateway::{
 };
 use curia_link::{Links, LocalFuture, explain_refusal, wan::Wan};
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
-use hyper::body::Incoming;
 use wire::{Command, Failure};
 
 use crate::{

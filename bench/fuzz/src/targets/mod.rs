@@ -33,7 +33,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     target("frames", 2048, frames::run),
     target("messages", 2048, messages::run),
     target("link_frames", 1024, link_frames::run),

@@ -254,7 +254,9 @@ impl Links for Upstream {
     fn link(&self, deadline: Instant) -> LocalFuture<'_, Result<Link, String>> {
         Box::pin(async move {
             loop {
-                if let Some(link) = self.link.borrow().clone().filter(Link::is_usable) && self.conflict.borrow().is_none() {
+                if let Some(link) = self.link.borrow().clone().filter(Link::is_usable)
+                    && self.conflict.borrow().is_none()
+                {
                     return Ok(link);
                 }
                 if !self.wait(deadline).await {

@@ -386,6 +386,13 @@ impl AclResolver {
         is_fresh.then(|| alive(&bearer))
     }
 
+    /// On a client agent: the cached principal of a token, if `acl.down_policy` lets it outlast the servers.
+    pub fn extendable(&self, secret: &str) -> Option<Principal> {
+        let principal = Principal(Some(self.cached_for(secret)?));
+        (self.options.down_policy != DownPolicy::Deny && principal.is_current())
+            .then_some(principal)
+    }
+
     fn cached_for(&self, secret: &str) -> Option<Rc<Bearer>> {
         let slot = self.hasher.hash_one(secret);
         let cached = self.cache.borrow().get(&slot).cloned();

@@ -22,7 +22,7 @@ use crate::{
     response::reply::{Meta, Reply},
 };
 
-const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
+pub(super) const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
 
 /// Whether an answer came from what this server has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,16 +57,16 @@ pub(crate) async fn ask<G: Gateway>(
     asked: ReadOptions,
     question: RecordQuery,
 ) -> Result<Found, HttpError> {
-    let bears = Bears::parse(&call.parts.headers)?;
+    let limits = AgeLimits::parse(&call.parts.headers)?;
     let mut fresh = asked;
-    let mut is_young = bears.max_age_ms > 0;
-    if is_young && bears.max_age_ms < u64::MAX && asked.waits() {
+    let mut is_young = limits.max_age_ms > 0;
+    if is_young && limits.max_age_ms < u64::MAX && asked.waits() {
         // What is too old already would be older after the wait, which is the leader's then.
-        let now = here(call, asked.at_once(), question.clone(), bears.max_age_ms).await?;
+        let now = here(call, asked.at_once(), question.clone(), limits.max_age_ms).await?;
         is_young = now.is_some();
     }
     if is_young {
-        let found = here(call, asked, question.clone(), bears.max_age_ms).await?;
+        let found = here(call, asked, question.clone(), limits.max_age_ms).await?;
         if let Some(found) = found {
             return Ok(found);
         }
@@ -75,8 +75,8 @@ pub(crate) async fn ask<G: Gateway>(
     }
     match call.ask_list(fresh, question.clone()).await {
         Ok((meta, text)) => Ok((meta, text, fresh, Cache::Miss)),
-        Err(refusal) if refusal.status.is_server_error() && bears.stale_if_error_ms > 0 => {
-            let found = here(call, asked.at_once(), question, bears.stale_if_error_ms).await?;
+        Err(refusal) if refusal.status.is_server_error() && limits.stale_if_error_ms > 0 => {
+            let found = here(call, asked.at_once(), question, limits.stale_if_error_ms).await?;
             found.ok_or(refusal)
         }
         Err(refusal) => Err(refusal),
@@ -100,16 +100,16 @@ async fn here<G: Gateway>(
 
 /// How old an answer may be: what counts of `Cache-Control`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Bears {
+pub(super) struct AgeLimits {
     /// At most; 0 for one that has to be fresh.
-    max_age_ms: u64,
+    pub(super) max_age_ms: u64,
     /// If there is no fresh one.
-    stale_if_error_ms: u64,
+    pub(super) stale_if_error_ms: u64,
 }
 
-impl Bears {
-    fn parse(headers: &HeaderMap) -> Result<Self, HttpError> {
-        let mut bears = Self {
+impl AgeLimits {
+    pub(super) fn parse(headers: &HeaderMap) -> Result<Self, HttpError> {
+        let mut limits = Self {
             max_age_ms: u64::MAX,
             stale_if_error_ms: 0,
         };
@@ -124,13 +124,13 @@ impl Bears {
                 Err(_) => Err(HttpError::bad("Invalid Cache-Control header.")),
             };
             match name {
-                "must-revalidate" => bears.max_age_ms = 0,
-                "max-age" => bears.max_age_ms = bears.max_age_ms.min(ms()?),
-                "stale-if-error" => bears.stale_if_error_ms = ms()?,
+                "must-revalidate" => limits.max_age_ms = 0,
+                "max-age" => limits.max_age_ms = limits.max_age_ms.min(ms()?),
+                "stale-if-error" => limits.stale_if_error_ms = ms()?,
                 _ => {}
             }
         }
-        Ok(bears)
+        Ok(limits)
     }
 }
 
@@ -140,11 +140,11 @@ mod tests {
 
     #[test]
     fn cache_control_says_how_old_an_answer_may_be() {
-        let bears = |given: &'static str| {
+        let limits = |given: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(given));
-            Bears::parse(&headers)
-                .map(|bears| (bears.max_age_ms, bears.stale_if_error_ms))
+            AgeLimits::parse(&headers)
+                .map(|limits| (limits.max_age_ms, limits.stale_if_error_ms))
                 .map_err(|refusal| refusal.text)
         };
         for (given, ages) in [
@@ -153,10 +153,10 @@ mod tests {
             ("max-age=0", (0, 0)),
             ("must-revalidate,max-age=10", (0, 0)),
         ] {
-            assert_eq!(bears(given), Ok(ages), "{given}");
+            assert_eq!(limits(given), Ok(ages), "{given}");
         }
         for given in ["max-age=x", "max-age", "stale-if-error=-1"] {
-            let text = bears(given).unwrap_err();
+            let text = limits(given).unwrap_err();
             assert_eq!(text, "Invalid Cache-Control header.", "{given}");
         }
     }

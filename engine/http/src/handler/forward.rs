@@ -22,7 +22,10 @@ use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, header, request::Parts};
 
-use super::{call::RECORD_BODY_BYTES_MAX, context::Context, shared_queries::SharedQueries};
+use super::{
+    call::RECORD_BODY_BYTES_MAX, context::Context, last_results::LastResults,
+    shared_queries::SharedQueries,
+};
 use crate::{
     auth,
     connection::{
@@ -55,6 +58,8 @@ const FORWARDED_HEADERS: [&str; 7] = [
 pub(crate) struct Destination {
     links: Rc<dyn Links>,
     shared: SharedQueries,
+    /// Used on client agents only.
+    last_results: LastResults,
 }
 
 impl Destination {
@@ -62,6 +67,7 @@ impl Destination {
         Self {
             links,
             shared: SharedQueries::default(),
+            last_results: LastResults::default(),
         }
     }
 
@@ -108,7 +114,7 @@ pub(crate) async fn relay<G: Gateway>(
         destination,
         connection: link,
     };
-    let response = relay.run(parts, body, admitted).await?;
+    let response = relay.run(context, parts, body, admitted).await?;
     context.note_revocation(parts, response.status()).await;
     Ok(reply(response))
 }
@@ -138,8 +144,9 @@ struct Relay<'r> {
 }
 
 impl Relay<'_> {
-    async fn run(
+    async fn run<G: Gateway>(
         &self,
+        context: &Context<G>,
         parts: &Parts,
         body: &mut Upload,
         admitted: &mut Option<Admitted>,
@@ -174,11 +181,32 @@ impl Relay<'_> {
         } else if let wait_ms @ 1.. = params.wait().map_or(0, |wait| wait.ms) {
             *admitted = Some(Admitted::waiting(load, limits)?);
             request.wait_until = Some(Instant::now() + Duration::from_millis(wait_ms.into()));
-            return Ok(self.wait(request, &params).await?);
         } else {
             *admitted = Some(Admitted::new(load, limits, 0)?);
         }
-        Ok(curia_link::relay(&*self.destination.links, &request, self.info.hold).await?)
+        let Destination {
+            links,
+            last_results,
+            ..
+        } = self.destination;
+        let forward = async |hold| match request.wait_until {
+            Some(_) => Box::pin(self.wait(&request, &params, hold)).await,
+            None => curia_link::relay(&**links, &request, hold).await,
+        };
+        let is_client = context.upstream.get().is_some();
+        let response = if is_client && params.cached && request.is_read && !params.watch {
+            let (way, read) = (
+                (&**links, self.connection),
+                (&request, params.index().unwrap_or(0)),
+            );
+            Box::pin(last_results.read(context, way, read, forward)).await?
+        } else {
+            forward(self.info.hold).await?
+        };
+        if is_client && context.acl_resolver.is_none() {
+            last_results.note_response(&request, response.status());
+        }
+        Ok(response)
     }
 
     fn request(&self, parts: &Parts, params: &Params<'_>, route: &Route<'_>) -> LinkRequest {
@@ -224,17 +252,18 @@ impl Relay<'_> {
     /// Runs a blocking query for as long as its client waits.
     async fn wait(
         &self,
-        mut request: LinkRequest,
+        request: &LinkRequest,
         params: &Params<'_>,
+        hold: Duration,
     ) -> Result<Response<LinkBody>, LinkError> {
-        let (Destination { links, shared }, hold) = (self.destination, self.info.hold);
+        let Destination { links, shared, .. } = self.destination;
         // A shared result may have been read just before this request arrived.
         let is_consistent =
             (params.freshness()).is_ok_and(|it| it.mode == wire::ReadMode::Consistent);
         let answered = async {
             Some(match is_consistent {
-                true => curia_link::relay(&**links, &request, hold).await,
-                false => shared.exchange(links, &request, hold).await,
+                true => curia_link::relay(&**links, request, hold).await,
+                false => shared.exchange(links, request, hold).await,
             })
         };
         let gone = async {
@@ -245,6 +274,7 @@ impl Relay<'_> {
             return answered;
         }
         // The client may have closed only its sending side, and then gets the current result.
+        let mut request = request.clone();
         request.wait_until = Some(Instant::now());
         curia_link::relay(&**links, &request, hold).await
     }

@@ -6,6 +6,7 @@ pub(crate) mod call;
 pub(crate) mod context;
 pub(crate) mod datacenters;
 pub(crate) mod forward;
+mod last_results;
 pub(crate) mod rate_limit;
 mod shared_queries;
 pub(crate) mod verifier;

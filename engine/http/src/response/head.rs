@@ -6,11 +6,11 @@
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 /// A header's name, and the start of its line in HTTP/1.1.
-struct Name(HeaderName, &'static str);
+pub(crate) struct Name(pub(crate) HeaderName, &'static str);
 
 macro_rules! names {
     ($($name:ident = $key:expr, $text:literal;)*) => {
-        $(static $name: Name = Name($key, concat!($text, ": "));)*
+        $(pub(crate) static $name: Name = Name($key, concat!($text, ": "));)*
     };
 }
 

@@ -1,0 +1,372 @@
+//! A client agent's last results of `?cached` reads, which answer them while no server does.
+//!
+//! Every read still goes to a server, so a result is never stale while there is one, and nothing is refreshed in
+//! the background. The server marks the results of the endpoints that Consul caches with `X-Cache`.
+//!
+//! Invariant: a result is served only for the token that it was read with, and only while this agent knows of no
+//! change to that token's permissions since before the read.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use ahash::AHashMap;
+use bytes::Bytes;
+use curia_acl::ANONYMOUS_SECRET;
+use curia_gateway::{Gateway, auth::Principal};
+use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN};
+use futures_lite::FutureExt;
+use glommio::timer::sleep;
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+
+use super::{
+    cached::{AgeLimits, X_CACHE},
+    context::Context,
+};
+use crate::{
+    connection::socket::Connection,
+    error::HttpError,
+    response::head::{INDEX, KNOWN_LEADER, LAST_CONTACT},
+};
+
+/// Memory of all results. The one that was read longest ago is evicted first.
+const LAST_RESULTS_BYTES_MAX: usize = 32 << 20;
+/// What a result counts besides its key and body.
+const ENTRY_BYTES: usize = 2048;
+/// How long a read that a kept result can answer waits for a server. A move between servers takes less.
+const SERVER_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The results, by request.
+#[derive(Default)]
+pub(crate) struct LastResults(RefCell<Table>);
+
+#[derive(Default)]
+struct Table {
+    entries: AHashMap<Rc<[u8]>, Entry>,
+    by_number: BTreeMap<u64, Rc<[u8]>>,
+    bytes: usize,
+}
+
+struct Entry {
+    /// Higher for later results.
+    number: u64,
+    permissions: Permissions,
+    headers: HeaderMap,
+    body: Bytes,
+    received: Instant,
+}
+
+/// What this agent knew of a token before a read.
+enum Permissions {
+    Resolved(Principal),
+    /// An agent without ACLs resolves no tokens, so any ACL change in the cluster counts.
+    AtAclIndex(u64),
+}
+
+impl Permissions {
+    /// `None` if the token is not known to be valid.
+    async fn before_read<G: Gateway>(
+        context: &Context<G>,
+        links: &dyn Links,
+        token: &str,
+    ) -> Option<Self> {
+        let Some(resolver) = &context.acl_resolver else {
+            return Some(Self::AtAclIndex(context.gateway.acl_index()));
+        };
+        if links.link(Instant::now()).await.is_ok() {
+            let resolved = async { drop(resolver.bearer_of(&context.gateway, token).await) };
+            resolved.or(sleep(SERVER_PATIENCE)).await;
+        }
+        resolver.extendable(token).map(Self::Resolved)
+    }
+
+    fn are_current<G: Gateway>(&self, context: &Context<G>, token: &str) -> bool {
+        match (self, &context.acl_resolver) {
+            (Self::Resolved(principal), Some(resolver)) => {
+                principal.is_current() && resolver.extendable(token).is_some()
+            }
+            (Self::Resolved(_), None) => false,
+            (Self::AtAclIndex(index), _) => *index == context.gateway.acl_index(),
+        }
+    }
+}
+
+impl LastResults {
+    /// Answers a `?cached` read. `forward` sends it, and waits for a server as long as its argument says. `index` is
+    /// that of a blocking query.
+    pub(crate) async fn read<G: Gateway>(
+        &self,
+        context: &Context<G>,
+        (links, connection): (&dyn Links, &Connection),
+        (request, index): (&LinkRequest, u64),
+        forward: impl AsyncFn(Duration) -> Result<Response<LinkBody>, LinkError>,
+    ) -> Result<Response<LinkBody>, HttpError> {
+        // The server refuses an invalid header, on the endpoints where it counts.
+        let Ok(limits) = AgeLimits::parse(&request.headers) else {
+            return Ok(forward(context.info.hold).await?);
+        };
+        let (key, token) = (key(request), token(request));
+        let kept = |age_ms_max: u64| {
+            let mut table = self.0.borrow_mut();
+            let entry = table.entries.get(&*key)?;
+            if !entry.permissions.are_current(context, token) {
+                table.remove(&key);
+                return None;
+            }
+            (age_ms_max > 0 && entry.age_ms() <= age_ms_max).then(|| entry.response())
+        };
+        loop {
+            let permissions = Permissions::before_read(context, links, token).await;
+            let hold = match kept(limits.max_age_ms) {
+                Some(_) => SERVER_PATIENCE.min(context.info.hold),
+                None => context.info.hold,
+            };
+            let failure = match forward(hold).await {
+                Ok(response) if response.status().is_server_error() => Ok(response),
+                Ok(response) => match self.keep(&key, permissions, response).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => Err(error),
+                },
+                Err(error) => Err(error),
+            };
+            let Some(response) = kept(limits.max_age_ms.max(limits.stale_if_error_ms)) else {
+                return Ok(failure?);
+            };
+            // A blocking query that has seen this result goes on waiting, or its client would ask without a pause.
+            let left = (request.wait_until).map_or(Duration::ZERO, |until| {
+                until.saturating_duration_since(Instant::now())
+            });
+            let is_new = number(response.headers(), &INDEX.0) > index;
+            if is_new || left.is_zero() || context.stopping.has_begun() {
+                return Ok(response);
+            }
+            drop(response);
+            let paused = async {
+                sleep(left.min(SERVER_PATIENCE)).await;
+                false
+            };
+            let is_gone = async {
+                connection.ended().await;
+                true
+            };
+            if paused.or(is_gone).await {
+                let response = kept(limits.max_age_ms.max(limits.stale_if_error_ms));
+                return Ok(response.map_or(failure, Ok)?);
+            }
+        }
+    }
+
+    /// Replaces a request's result with a server's response, or drops it if that cannot be kept.
+    async fn keep(
+        &self,
+        key: &[u8],
+        permissions: Option<Permissions>,
+        mut response: Response<LinkBody>,
+    ) -> Result<Response<LinkBody>, LinkError> {
+        if response.status() == StatusCode::TOO_MANY_REQUESTS {
+            return Ok(response);
+        }
+        let is_result =
+            response.status() == StatusCode::OK && response.headers().contains_key(X_CACHE);
+        let permissions = permissions.filter(|_| is_result);
+        if permissions.is_some() {
+            let buffered = response.body_mut().buffer(BUFFERED_BYTES_MAX).await;
+            buffered.map_err(|why| {
+                LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"))
+            })?;
+        }
+        let mut table = self.0.borrow_mut();
+        let old = table.remove(key);
+        if let (Some(permissions), Some(body)) = (permissions, response.body().complete()) {
+            // Copies, because both are parts of larger buffers.
+            let body = match old {
+                Some(old) if old.body == body => old.body,
+                _ => Bytes::copy_from_slice(&body),
+            };
+            let copy = |(name, value): (&HeaderName, &HeaderValue)| {
+                Some((
+                    name.clone(),
+                    HeaderValue::from_bytes(value.as_bytes()).ok()?,
+                ))
+            };
+            let headers = response.headers().iter().filter_map(copy).collect();
+            *response.body_mut() = body.clone().into();
+            table.insert(key, permissions, headers, body);
+        }
+        Ok(response)
+    }
+
+    /// Drops results after the response to a forwarded request, on an agent that resolves no tokens. The next
+    /// ACL index would do so too, but the servers may be lost before it arrives.
+    pub(crate) fn note_response(&self, request: &LinkRequest, status: StatusCode) {
+        if status == StatusCode::FORBIDDEN {
+            let (mut table, prefix) = (self.0.borrow_mut(), format!("{}\n", token(request)));
+            let keys = table
+                .entries
+                .keys()
+                .filter(|key| key.starts_with(prefix.as_bytes()));
+            for key in keys.cloned().collect::<Vec<_>>() {
+                table.remove(&key);
+            }
+        } else if status == StatusCode::OK
+            && !request.is_read
+            && request.target.starts_with("/v1/acl/")
+        {
+            self.0.take();
+        }
+    }
+}
+
+impl Table {
+    fn insert(&mut self, key: &[u8], permissions: Permissions, headers: HeaderMap, body: Bytes) {
+        self.bytes += ENTRY_BYTES + key.len() + body.len();
+        let number = self
+            .by_number
+            .last_key_value()
+            .map_or(0, |(last, _)| last + 1);
+        let entry = Entry {
+            number,
+            permissions,
+            headers,
+            body,
+            received: Instant::now(),
+        };
+        let key: Rc<[u8]> = key.into();
+        self.by_number.insert(number, Rc::clone(&key));
+        self.entries.insert(key, entry);
+        while self.bytes > LAST_RESULTS_BYTES_MAX
+            && let Some((_, oldest)) = self.by_number.pop_first()
+        {
+            self.remove(&oldest);
+        }
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Option<Entry> {
+        let entry = self.entries.remove(key)?;
+        self.by_number.remove(&entry.number);
+        self.bytes -= ENTRY_BYTES + key.len() + entry.body.len();
+        Some(entry)
+    }
+}
+
+impl Entry {
+    /// Includes the age that the result had on the server.
+    fn age_ms(&self) -> u64 {
+        let at_server = number(&self.headers, &header::AGE).saturating_mul(1_000);
+        at_server.saturating_add(self.received.elapsed().as_millis() as u64)
+    }
+
+    fn response(&self) -> Response<LinkBody> {
+        let (mut headers, age_ms) = (self.headers.clone(), self.age_ms());
+        headers.insert(X_CACHE, HeaderValue::from_static("HIT"));
+        headers.insert(header::AGE, HeaderValue::from(age_ms / 1_000));
+        if headers.contains_key(&KNOWN_LEADER.0) {
+            headers.insert(&KNOWN_LEADER.0, HeaderValue::from_static("false"));
+            headers.insert(&LAST_CONTACT.0, HeaderValue::from(age_ms));
+        }
+        let mut response = Response::new(self.body.clone().into());
+        *response.headers_mut() = headers;
+        response
+    }
+}
+
+/// The value of a header; 0 if it has none.
+fn number(headers: &HeaderMap, name: &HeaderName) -> u64 {
+    let text = headers.get(name).and_then(|value| value.to_str().ok());
+    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+fn token(request: &LinkRequest) -> &str {
+    let value = request.headers.get(X_CONSUL_TOKEN);
+    value.map_or(ANONYMOUS_SECRET, |value| {
+        str::from_utf8(value.as_bytes()).unwrap_or_default()
+    })
+}
+
+/// The token, and all else that selects a request's result, one part per line. No part can contain a line feed.
+fn key(request: &LinkRequest) -> Vec<u8> {
+    let (path, query) = (request.target.split_once('?')).unwrap_or((&request.target, ""));
+    let mut key = format!("{}\n{path}?", token(request)).into_bytes();
+    for pair in query.split('&') {
+        if !matches!(pair.split('=').next(), Some("index" | "wait")) {
+            key.extend_from_slice(pair.as_bytes());
+            key.push(b'&');
+        }
+    }
+    for (name, value) in &request.headers {
+        if name != header::CACHE_CONTROL {
+            for part in [b"\n", name.as_str().as_bytes(), b":", value.as_bytes()] {
+                key.extend_from_slice(part);
+            }
+        }
+    }
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::block_on;
+    use http::Method;
+
+    use super::*;
+
+    fn request(target: &str, token: &str) -> LinkRequest {
+        LinkRequest::new(Method::GET, target.into()).with_token(token)
+    }
+
+    /// Offers a response, and returns whether the request has a result afterwards.
+    fn keep(results: &LastResults, request: &LinkRequest, status: u16, body: LinkBody) -> bool {
+        let response = Response::builder().status(status).header(X_CACHE, "MISS");
+        let permissions = Some(Permissions::AtAclIndex(0));
+        block_on(results.keep(&key(request), permissions, response.body(body).unwrap())).unwrap();
+        has(results, request)
+    }
+
+    fn has(results: &LastResults, request: &LinkRequest) -> bool {
+        results.0.borrow().entries.contains_key(&*key(request))
+    }
+
+    #[test]
+    fn a_key_has_the_token_and_the_parameters_but_not_the_wait() {
+        let first = key(&request("/a?cached&tag=x", "t"));
+        assert_eq!(first, key(&request("/a?index=7&cached&tag=x&wait=1s", "t")));
+        assert_ne!(first, key(&request("/a?cached&tag=y", "t")));
+        assert_ne!(first, key(&request("/a?cached&tag=x", "u")));
+    }
+
+    #[test]
+    fn beyond_last_results_bytes_max_the_result_read_longest_ago_is_evicted() {
+        let (results, fitting) = (LastResults::default(), 16);
+        let body = Bytes::from(vec![0; LAST_RESULTS_BYTES_MAX / fitting - 2 * ENTRY_BYTES]);
+        let numbered = |number: usize| request(&format!("/{number}"), "t");
+        for number in (0..fitting).chain([0, fitting]) {
+            assert!(keep(&results, &numbered(number), 200, body.clone().into()));
+        }
+        assert!((0..=fitting).all(|number| has(&results, &numbered(number)) == (number != 1)));
+    }
+
+    #[test]
+    fn a_refusal_or_an_overlong_result_drops_the_last_one() {
+        let (results, read, other) = (
+            LastResults::default(),
+            request("/a", "t"),
+            request("/a", "tt"),
+        );
+        let offer = |request, status| keep(&results, request, status, LinkBody::default());
+        assert!(offer(&read, 200) && offer(&read, 429) && !offer(&read, 404));
+
+        let long = Ok(Bytes::from(vec![0; BUFFERED_BYTES_MAX + 1]));
+        let long = LinkBody::streamed(futures_lite::stream::once(long));
+        assert!(offer(&read, 200) && !keep(&results, &read, 200, long));
+
+        assert!(offer(&read, 200) && offer(&other, 200));
+        results.note_response(&request("/b", "t"), StatusCode::FORBIDDEN);
+        assert!(!has(&results, &read) && has(&results, &other));
+        let logout = LinkRequest::new(Method::POST, "/v1/acl/logout".into());
+        results.note_response(&logout, StatusCode::OK);
+        assert!(!has(&results, &other) && results.0.borrow().bytes == 0);
+    }
+}
