@@ -397,7 +397,7 @@ fn the_server_contains_only_crates_with_accepted_licences() {
 
 #[test]
 fn only_the_table_of_releases_names_their_commits() {
-    let table = read("docs/compatibility.md");
+    let table = read("docs/reference/compatibility.md");
     let cells = table
         .lines()
         .filter_map(|line| line.strip_prefix("| 0.")?.split(" | ").nth(1));

@@ -132,7 +132,7 @@ impl fmt::Display for Comparison {
         match self.verdict() {
             Verdict::Failed => writeln!(
                 f,
-                "Undo the cause (docs/tracking.md shows how to find it). If the change is intended, \
+                "Undo the cause (docs/internals/tracking.md shows how to find it). If the change is intended, \
                  run `scripts/track --update` and say why in the commit."
             ),
             Verdict::Incomplete => Ok(()),

@@ -79,7 +79,7 @@ fn wait_for_checks(server: &Server, count: usize, saving: &[&str]) {
 fn an_agent_that_cannot_save_says_so_and_hands_over() {
     let group = guarded(1, json!({}));
     let server = &group[0];
-    // The policy of docs/snapshot-agent.md.
+    // The policy of docs/operating/snapshot-agent.md.
     let rules = r#"acl = "write"
         key "consul-snapshot/lock" { policy = "write" }
         session_prefix "" { policy = "write" }

@@ -18,7 +18,7 @@ use crate::counters::Measured;
 /// A name, and the function that runs the benchmark.
 pub type Benchmark = (&'static str, fn() -> Measured);
 
-/// All benchmarks. `docs/tracking.md` describes them.
+/// All benchmarks. `docs/internals/tracking.md` describes them.
 pub const ALL: &[Benchmark] = &[
     ("catalog/health", catalog::health),
     ("catalog/health-filter", catalog::health_with_filter),

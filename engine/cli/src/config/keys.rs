@@ -489,7 +489,10 @@ mod tests {
 
     #[test]
     fn the_manual_lists_exactly_the_ignored_keys() {
-        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+        let manual = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/configuration.md"
+        );
         let manual = std::fs::read_to_string(manual).unwrap();
         let (_, table) = manual.split_once("| Object | Keys |\n|---|---|\n").unwrap();
         let mut listed = Vec::new();
