@@ -37,6 +37,7 @@ fn the_last_result_of_a_valid_token_outlasts_the_servers() {
     let agent_token = format!("-set=acl.tokens.agent={ROOT}");
     let flags = [
         HOLD,
+        "-log-level=debug",
         "-set=acl.enabled=true",
         "-set=acl.default_policy=deny",
         &agent_token,
@@ -138,6 +139,7 @@ fn a_client_without_acls_keeps_results_until_any_acl_change() {
     assert!(acl::delete(&a, &path, ROOT).is_true());
     // This client attaches after the last change.
     let b = client(&group, 5, "b", 0, &[HOLD]);
+    b.wait_for_log("attached to server");
     wait_for_instances(&b, &kept, 1);
     group[0].kill();
     assert_eq!(acl::get(&a, WEB, &deleted).status, 500);
