@@ -327,6 +327,11 @@ impl AclResolver {
             let mut cache = self.cache.borrow_mut();
             if cache.len() >= TOKENS_CACHED_MAX {
                 cache.clear();
+            } else if cache.len() == cache.capacity() {
+                // Logins leave many expired tokens behind. The reserve keeps these sweeps rare.
+                cache.retain(|_, bearer| !bearer.has_expired());
+                let live = cache.len();
+                cache.reserve(live);
             }
             cache.insert(self.hasher.hash_one(secret), Rc::clone(&bearer));
             alive(&bearer)

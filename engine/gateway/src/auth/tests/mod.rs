@@ -464,6 +464,20 @@ fn no_more_than_so_many_tokens_are_kept() {
 }
 
 #[test]
+fn expired_tokens_do_not_fill_the_cache() {
+    let (fake, acl_resolver) = (Fake::default(), acl_resolver(&options()));
+    for number in 1..100 {
+        let is_live = number % 10 == 0;
+        let expiration_time = u64::from(!is_live);
+        (fake.0.borrow_mut().here).token(number, None, expiration_time);
+        let principal = fake.principal(&acl_resolver, &uuid(number + 100));
+        assert_eq!(principal.is_ok(), is_live);
+    }
+    let cached = acl_resolver.cached();
+    assert!((9..30).contains(&cached), "{cached}");
+}
+
+#[test]
 fn without_a_token_the_servers_own_counts_and_else_the_anonymous_one() {
     let with_default = AclOptions {
         tokens: AclTokens {

@@ -4,7 +4,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Weak};
 
 use bytes::Bytes;
 
-use super::{rendered::Rendered, rendering::Rendering};
+use super::{changes::ChangeLog, rendered::Rendered, rendering::Rendering};
 
 /// Most cached results.
 pub(super) const CACHE_ENTRIES_MAX: usize = 16 * 1024;
@@ -48,6 +48,22 @@ impl Entries {
         self.by_use.remove(&used);
         self.bytes -= bytes_of(&query, &entry);
         Some((query, entry))
+    }
+
+    /// Removes the least recently used entry if no read can use it any more.
+    pub(super) fn evict_outdated(&mut self, changes: &ChangeLog) {
+        let Some(oldest) = self.by_use.values().next().cloned() else {
+            return;
+        };
+        let is_outdated = match &self.by_query[&oldest].1 {
+            Entry::Complete(Rendered { seen, .. }) | Entry::TooLong(seen) => {
+                changes.since(*seen).is_none()
+            }
+            Entry::InProgress(rendering) => rendering.strong_count() == 0,
+        };
+        if is_outdated {
+            self.take(&oldest);
+        }
     }
 
     /// Inserts or replaces an entry, as the most recently used.

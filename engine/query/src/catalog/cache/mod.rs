@@ -222,6 +222,8 @@ impl CatalogCache {
             }
         };
         let mut entries = self.entries.borrow_mut();
+        // Otherwise the results for names that have come and gone would fill the cache.
+        entries.evict_outdated(&self.changes);
         let Some(list) = unfinished else {
             let result = Rendered::new(text, &narrowed, seen);
             let document = Reader::document(result.text.clone());

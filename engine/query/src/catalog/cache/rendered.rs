@@ -41,7 +41,7 @@ pub(super) struct Rendered {
     /// Rows that rendering it visited.
     rows: usize,
     /// The number of changes that it includes.
-    seen: u64,
+    pub(super) seen: u64,
 }
 
 /// Selects the rows of `question` in the order of `narrow`, and records their layout. `None` for an invalid filter.

@@ -335,3 +335,14 @@ fn the_least_recently_used_results_are_evicted_at_both_limits() {
         assert_eq!([0, 1].map(|n| cached.read(&numbered(n))), ["hit", "miss"]);
     }
 }
+
+#[test]
+fn a_new_result_replaces_one_that_the_change_log_has_passed() {
+    for (over, entries) in [(0, 2), (1, 1)] {
+        let mut cached = Cached::web(1, 0);
+        cached.read(&health());
+        (0..CHANGES_MAX + over).for_each(|n| cached.register(instance(0, "web", n + 1)));
+        cached.read(&ask(About::Health(service("db"))));
+        assert_eq!(cached.cache.stats().entries, entries);
+    }
+}
