@@ -65,6 +65,8 @@ enum Mode {
     NthFault(bench::verify::commands::nth_fault::Options),
     /// Verify: linearizability on real servers under kills, partitions, disk faults and membership changes.
     Nemesis(bench::verify::commands::nemesis::Options),
+    /// Verify: that memory, descriptors and disk use stay flat under a long, steady load.
+    Soak(bench::verify::commands::soak::Options),
     /// Verify: linearizability of a saved history file.
     Judge(bench::verify::commands::check_history::Options),
     /// Verify: a short run of writes and reads on a real cluster, for CI.
@@ -105,6 +107,7 @@ fn main() -> ExitCode {
         Mode::Flips(options) => bench::verify::commands::flips::run(options),
         Mode::NthFault(options) => bench::verify::commands::nth_fault::run(options),
         Mode::Nemesis(options) => bench::verify::commands::nemesis::run(options),
+        Mode::Soak(options) => bench::verify::commands::soak::run(options),
         Mode::Judge(options) => bench::verify::commands::check_history::run(options),
         Mode::Smoke(options) => bench::measure::commands::smoke::run(options),
         Mode::Simulate(options) => bench::verify::commands::simulate::run(options),

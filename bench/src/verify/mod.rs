@@ -5,4 +5,5 @@ pub mod commands;
 pub mod nemesis;
 #[cfg(feature = "simulation")]
 pub mod sim;
+pub mod soak;
 pub mod storage;

@@ -12,6 +12,7 @@ pub mod nth_fault;
 pub mod simulate;
 #[cfg(not(feature = "simulation"))]
 pub mod simulation_build;
+pub mod soak;
 
 #[cfg(not(feature = "simulation"))]
 pub use self::{
