@@ -175,7 +175,11 @@ impl Document {
             StatusCode::OK => {}
             StatusCode::NOT_FOUND => return Err(ReadError::NotFound),
             StatusCode::FORBIDDEN => return Err(ReadError::Denied(text())),
-            _ => return Err(ReadError::failed(text())),
+            // Consul's API has no status or header for an unknown datacenter: this body is its encoding.
+            StatusCode::INTERNAL_SERVER_ERROR if body == NoRoute::Unknown.text() => {
+                return Err(ReadError::NotFound);
+            }
+            _ => return Err(ReadError::Failed(text())),
         }
         let last_contact = response.headers().get("x-consul-lastcontact");
         let last_contact_ms = last_contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
@@ -208,21 +212,11 @@ impl Document {
     }
 }
 
-impl ReadError {
-    /// The HTTP API tells an unknown datacenter from other failures only by its text, as Consul's does.
-    fn failed(why: String) -> Self {
-        match why == NoRoute::Unknown.text() {
-            true => Self::NotFound,
-            false => Self::Failed(why),
-        }
-    }
-}
-
 impl From<wire::Failure> for ReadError {
     fn from(failure: wire::Failure) -> Self {
         match failure.kind {
             wire::FailureKind::Forbidden => Self::Denied(failure.message),
-            _ => Self::failed(failure.message),
+            _ => Self::Failed(failure.message),
         }
     }
 }

@@ -9,6 +9,7 @@ use curia_gateway::{
 };
 use curia_io::random::random_u64;
 use curia_link::wan::Wan;
+use curia_membership::wan::NoRoute;
 use curia_query::{
     CatalogQuery, PreparedQueryRead, RecordQuery,
     catalog::{About, Instances, Narrow},
@@ -139,6 +140,9 @@ impl<G: Gateway> ServerCatalog<G> {
     }
 
     async fn remote(&self, read: Read<'_>, datacenter: &str) -> Result<Document, ReadError> {
+        if self.wan.state.pool().route(datacenter).err() == Some(NoRoute::Unknown) {
+            return Err(ReadError::NotFound);
+        }
         let there = Read {
             datacenter: None,
             ..read

@@ -187,7 +187,7 @@ pub struct Contacts {
 
 /// The way from a request handler into the cluster. One per executor, cheap to clone.
 ///
-/// No method on which authorization or the freshness of a read depends has a default.
+/// No method has a default: an implementation that omits one must not compile.
 pub trait Gateway: Clone + 'static {
     /// Rows of a read.
     type Rows: RowStream;
@@ -209,10 +209,8 @@ pub trait Gateway: Clone + 'static {
     fn sync(
         &self,
         command: Bytes,
-        _tokens: Vec<String>,
-    ) -> impl Future<Output = Result<Written, Failure>> {
-        self.record(command)
-    }
+        tokens: Vec<String>,
+    ) -> impl Future<Output = Result<Written, Failure>>;
 
     /// As [`record`](Self::record), for a command that answers with a document.
     fn record_with_answer(
@@ -230,15 +228,12 @@ pub trait Gateway: Clone + 'static {
     fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
 
     /// As [`read`](Self::read), for a query that every shard answers for itself: its status, or its part of a
-    /// snapshot archive. The default serves a cluster of one shard.
+    /// snapshot archive.
     fn read_shard(
         &self,
         shard: ShardId,
         query: Query,
-    ) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>> {
-        assert_eq!(shard, ShardId(0), "this gateway has one shard");
-        self.read(query)
-    }
+    ) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
 
     /// Has a request carried out by this server's agent.
     fn agent(&self, request: AgentRequest) -> impl Future<Output = AgentReply>;
@@ -249,19 +244,15 @@ pub trait Gateway: Clone + 'static {
     /// This server's view of the system shard's cluster, at once.
     fn status(&self) -> ClusterStatus;
 
-    /// This server's view of any shard, at once. The default serves a cluster of one shard.
-    fn shard_status(&self, _shard: ShardId) -> ClusterStatus {
-        self.status()
-    }
+    /// This server's view of any shard, at once.
+    fn shard_status(&self, shard: ShardId) -> ClusterStatus;
 
     /// Who this server is.
     fn info(&self) -> ServerInfo;
 
     /// Has this server read its configuration again. The error is why it did not: everything is as
     /// before.
-    fn reload(&self) -> impl Future<Output = Result<(), String>> {
-        async { Err("this server cannot reload its configuration".to_owned()) }
-    }
+    fn reload(&self) -> impl Future<Output = Result<(), String>>;
 
     /// Has the leader carry out an operation. Returns its JSON result, which is empty if it has none. A leader
     /// of release 0.1 knows no operations: the failure is then of kind `Invalid`.
@@ -281,9 +272,7 @@ pub trait Gateway: Clone + 'static {
     fn standing(&self) -> Standing;
 
     /// The client agents in this server's catalog, at once. They may be a moment out of date.
-    fn client_nodes(&self) -> Arc<ClientNodes> {
-        Arc::default()
-    }
+    fn client_nodes(&self) -> Arc<ClientNodes>;
 
     /// The state of this datacenter for one kind of object, or that of this client agent.
     fn access_state(&self, kind: Kind) -> impl Future<Output = Result<AccessState, Failure>>;
@@ -292,14 +281,10 @@ pub trait Gateway: Clone + 'static {
     fn client_state(&self) -> Option<AccessState>;
 
     /// What this server knows of other agents at first hand, at once.
-    fn contacts(&self) -> Contacts {
-        Contacts::default()
-    }
+    fn contacts(&self) -> Contacts;
 
     /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.
-    fn resolve_in_primary(&self, _secret: &str) -> impl Future<Output = Option<Resolved>> {
-        async { None }
-    }
+    fn resolve_in_primary(&self, secret: &str) -> impl Future<Output = Option<Resolved>>;
 
     /// The cluster's feature level, as far as this server has applied the log, at once.
     fn feature_level(&self) -> u32;
@@ -315,14 +300,10 @@ pub trait Gateway: Clone + 'static {
     fn is_behind(&self) -> bool;
 
     /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
-    fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>> {
-        async { None }
-    }
+    fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>>;
 
     /// What this executor's times and counts are written to.
-    fn meter(&self) -> Meter {
-        Meter::default()
-    }
+    fn meter(&self) -> Meter;
 
     /// Counters and gauges by name (`curia.log.batches` …), for `/v1/agent/metrics` and the bench.
     fn metrics(&self) -> BTreeMap<String, f64>;

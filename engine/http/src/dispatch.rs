@@ -1,6 +1,6 @@
 //! Dispatches a request about records to the module of its endpoint family.
 
-use std::{cell::Cell, rc::Rc};
+use std::cell::Cell;
 
 use curia_gateway::{Gateway, route_table::ROUTES};
 use http::request::Parts;
@@ -8,7 +8,6 @@ use http::request::Parts;
 use crate::{
     auth,
     auth::{AclFilter, Filtered, Permission},
-    connection::{admission::Admitted, socket::Connection},
     endpoints::{
         agent, autopilot, catalog, config, coordinates, queries, replication, sessions, snapshot,
         usage,
@@ -18,6 +17,7 @@ use crate::{
         call::{Call, Outcome},
         context::Context,
         datacenters,
+        request::Request,
     },
     request::{
         body::Upload,
@@ -32,19 +32,21 @@ use crate::{
 /// Answers a request to a family of endpoints. `route`: what follows the family's name, and its place
 /// in [`ROUTES`].
 pub(crate) async fn answer<G: Gateway>(
-    context: &Context<G>,
-    link: &Rc<Connection>,
-    parts: &Parts,
+    request: &Request<'_, G>,
     body: &mut Upload,
-    admitted: &mut Option<Admitted>,
     route: (Family, &str, Option<usize>),
 ) -> Outcome<G> {
     let (family, rest, served) = route;
+    let (context, parts) = (request.context, request.parts);
     let Some(served) = served else {
         return Err(unsupported::refusal(parts.uri.path()));
     };
     if let Some(reply) = not_allowed(&parts.method, ROUTES[served].methods) {
         return Ok(reply);
+    }
+    let params = params_of(parts, family, rest, &context.info.datacenter)?;
+    if let Some(datacenter) = &params.dc {
+        return datacenters::forward(request, body, datacenter).await;
     }
     let acl_filtered = Cell::new(None);
     let need = auth::need_of(&parts.method, family, rest, &context.info.node_name);
@@ -52,15 +54,14 @@ pub(crate) async fn answer<G: Gateway>(
         need: need.clone(),
         principal: None,
         acl_filtered: &acl_filtered,
-        context,
-        parts,
-        params: asked_for(parts, family, rest, &context.info.datacenter)?.within(&context.limits()),
-        link,
+        request,
+        params: params.within(&context.limits()),
         body,
-        admitted,
     };
-    if matches!(family, Family::Acl | Family::Config) {
-        Box::pin(datacenters::check_write(&mut call, family, rest)).await?;
+    if matches!(family, Family::Acl | Family::Config)
+        && let Some(primary) = Box::pin(datacenters::route_write(&mut call, family, rest)).await?
+    {
+        return datacenters::forward(request, call.body, primary).await;
     }
     call.check_path().await?;
     // Each future is boxed: a connection keeps room for its largest future as long as it lives, and a blocked
@@ -90,7 +91,7 @@ pub(crate) async fn answer<G: Gateway>(
 
 /// What the query string asks of an endpoint. What is asked of this very server is answered whatever
 /// datacenter is named: Consul's client names its own in every request.
-fn asked_for<'p>(
+fn params_of<'p>(
     parts: &'p Parts,
     family: Family,
     rest: &str,

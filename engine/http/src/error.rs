@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 
-use curia_membership::wan::NoRoute;
 use http::StatusCode;
 use wire::{Failure, FailureKind};
 
@@ -18,8 +17,6 @@ pub struct HttpError {
     pub(crate) retry_after_s: Option<u32>,
     /// The rest of the request is not read: the connection ends with this answer.
     pub(crate) close: bool,
-    /// The datacenter that must answer instead. Nothing of the request was done here.
-    pub(crate) datacenter: Option<Box<str>>,
 }
 
 impl HttpError {
@@ -29,7 +26,6 @@ impl HttpError {
             text: text.into(),
             retry_after_s: None,
             close: false,
-            datacenter: None,
         }
     }
 
@@ -40,14 +36,6 @@ impl HttpError {
     /// Consul answers `500` to whatever it has no better status for, bad numbers included.
     pub(crate) fn internal(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, text)
-    }
-
-    /// The request belongs to another datacenter. The text is the response if it cannot be forwarded.
-    pub(crate) fn elsewhere(datacenter: &str) -> Self {
-        Self {
-            datacenter: Some(datacenter.into()),
-            ..Self::internal(NoRoute::Unknown.text())
-        }
     }
 
     /// Over a bound on what is in flight. Nothing happened.

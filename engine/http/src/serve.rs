@@ -29,14 +29,18 @@ use crate::{
     auth::{AclResolver, SyncAuthorizer},
     connection::{
         access_log::AccessLogLine,
-        admission::{Admitted, Load},
+        admission::Load,
         socket::{Connection, Phase, Serving},
         timeouts::Connections,
     },
     dispatch,
     endpoints::{activity, kv, raft, txn, ui},
     error::HttpError,
-    handler::{context::Context, datacenters, forward, rate_limit},
+    handler::{
+        context::Context,
+        datacenters, forward, rate_limit,
+        request::{Outcome, Request},
+    },
     request::{
         body::Upload,
         host,
@@ -198,7 +202,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     let begun = Instant::now();
     // An unread body would hide from a blocking query that its client has gone.
     let mut goes_on = parts.method != Method::GET || read_to_its_end(body, connection).await;
-    let mut admitted = None;
+    let request = Request::new(context, connection, parts);
     let rules = context.rules.borrow().clone();
     let let_in = host::check(parts).and_then(|()| {
         http_rules::admit(&rules, &parts.method, parts.uri.path(), || {
@@ -219,30 +223,10 @@ pub(crate) async fn reply_to<G: Gateway>(
     let route = path::parse(&parts.method, parts.uri.path());
     let served = routes::place_of(&route);
     let answered = match let_in {
-        Ok(()) => {
-            answer(
-                context,
-                connection,
-                parts,
-                body,
-                &mut admitted,
-                (route, served),
-            )
-            .await
-        }
+        Ok(()) => answer(&request, body, (route, served)).await,
         Err(refusal) => Err(refusal),
     };
-    let mut reply = match answered {
-        Ok(reply) => reply,
-        Err(HttpError {
-            datacenter: Some(to),
-            ..
-        }) => {
-            let forward = datacenters::forward(context, to, connection, parts, body, &mut admitted);
-            Box::pin(forward).await.unwrap_or_else(Reply::refusal)
-        }
-        Err(refusal) => Reply::refusal(refusal),
-    };
+    let mut reply = answered.unwrap_or_else(Reply::refusal);
     if let Some(name) = served.and_then(|served| TIMED_ROUTES.name(served, &parts.method)) {
         context.meter.answered(name, begun.elapsed());
     }
@@ -270,7 +254,7 @@ pub(crate) async fn reply_to<G: Gateway>(
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let line = AccessLogLine::new(parts, connection, begun, reply.status);
-    (reply, (serving, admitted, line))
+    (reply, (serving, request.take_permit(), line))
 }
 
 /// Discards the rest of a body. False if the connection cannot go on afterwards.
@@ -279,15 +263,12 @@ async fn read_to_its_end(body: &mut Upload, connection: &Connection) -> bool {
     body.is_over() || Box::pin(body.discard(connection)).await
 }
 
-pub(crate) async fn answer<G: Gateway>(
-    context: &Context<G>,
-    connection: &Rc<Connection>,
-    parts: &Parts,
+async fn answer<G: Gateway>(
+    request: &Request<'_, G>,
     body: &mut Upload,
-    admitted: &mut Option<Admitted>,
     (route, served): (Route<'_>, Option<usize>),
-) -> Result<Reply<G::Rows>, HttpError> {
-    let method = &parts.method;
+) -> Outcome<G> {
+    let (context, method) = (request.context, &request.parts.method);
     let only;
     let allowed: &[Method] = match &route {
         Route::Kv(_) => &[Method::GET, Method::PUT, Method::DELETE],
@@ -309,43 +290,29 @@ pub(crate) async fn answer<G: Gateway>(
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
         && served.is_some_and(|at| ROUTES[at].methods.contains(method))
-        && Box::pin(servers.takes(context, parts, &route)).await
+        && Box::pin(servers.takes(context, request.parts, &route)).await
     {
-        let relay = forward::relay(context, servers, connection, parts, body, admitted);
-        return Box::pin(relay).await;
+        return Box::pin(forward::relay(request, request.parts, body, servers)).await;
     }
     match route {
-        Route::Kv(key) => kv::answer(context, connection, parts, body, admitted, key).await,
-        route => {
-            (context.other_routes)(context, connection, parts, body, admitted, (route, served))
-                .await
-        }
+        Route::Kv(key) => kv::answer(request, body, key).await,
+        route => (context.other_routes)(request, body, (route, served)).await,
     }
 }
 
-/// Answers every route but those of keys. Each future is boxed, so that none keeps room for another.
+/// Answers every route but those of keys. Each future is boxed, so that its size does not add to the others'.
 fn other_routes<'a, G: Gateway>(
-    context: &'a Context<G>,
-    connection: &'a Rc<Connection>,
-    parts: &'a Parts,
+    request: &'a Request<'a, G>,
     body: &'a mut Upload,
-    admitted: &'a mut Option<Admitted>,
     (route, served): (Route<'a>, Option<usize>),
-) -> LocalFuture<'a, Result<Reply<G::Rows>, HttpError>> {
+) -> LocalFuture<'a, Outcome<G>> {
+    let (context, parts) = (request.context, request.parts);
     match route {
-        Route::Txn => Box::pin(txn::answer(context, connection, parts, body, admitted)),
-        Route::Family(family, rest) => Box::pin(async move {
-            dispatch::answer(
-                context,
-                connection,
-                parts,
-                body,
-                admitted,
-                (family, &rest, served),
-            )
-            .await
-        }),
-        Route::Fixed(endpoint) => Box::pin(fixed(context, parts, admitted, endpoint)),
+        Route::Txn => Box::pin(txn::answer(request, body)),
+        Route::Family(family, rest) => {
+            Box::pin(async move { dispatch::answer(request, body, (family, &rest, served)).await })
+        }
+        Route::Fixed(endpoint) => Box::pin(fixed(request, body, endpoint)),
         route => Box::pin(std::future::ready(match route {
             Route::Ui(rest) => ui::answer(context.rules.borrow().ui, &rest, &parts.headers),
             Route::Root if context.rules.borrow().ui && ui::is_from_browser(&parts.headers) => {
@@ -357,14 +324,17 @@ fn other_routes<'a, G: Gateway>(
 }
 
 async fn fixed<G: Gateway>(
-    context: &Context<G>,
-    parts: &Parts,
-    admitted: &mut Option<Admitted>,
+    request: &Request<'_, G>,
+    body: &mut Upload,
     endpoint: Endpoint,
-) -> Result<Reply<G::Rows>, HttpError> {
+) -> Outcome<G> {
+    let (context, parts) = (request.context, request.parts);
     let datacenter = (endpoint != Endpoint::Reload).then_some(&*context.info.datacenter);
     let params = Params::of(parts, datacenter, &[])?;
-    *admitted = Some(Admitted::new(&context.load, &context.limits(), 0)?);
+    if let Some(datacenter) = &params.dc {
+        return datacenters::forward(request, body, datacenter).await;
+    }
+    request.admit(false)?;
     context.check(endpoint, parts, &params).await?;
     let style = context.style(params.pretty);
     let document = match endpoint {

@@ -9,10 +9,11 @@ use std::{
 use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, AnswerBody, Gateway, JoinError, RowStream, ServerInfo, Written, auth::AccessState,
+    Answer, AnswerBody, Contacts, Gateway, JoinError, RowStream, ServerInfo, Written,
+    auth::AccessState, metrics::Meter,
 };
 use curia_membership::{
-    clients::Standing,
+    clients::{ClientNodes, Standing},
     operator::{Operation, Selector},
 };
 use curia_registry::{
@@ -665,6 +666,43 @@ impl Gateway for Fake {
 
     fn info(&self) -> ServerInfo {
         self.0.lock().unwrap().info.clone()
+    }
+
+    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
+        self.record(command).await
+    }
+
+    async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<FakeRows>, Failure> {
+        assert_eq!(shard, ShardId(0), "the fake has one shard");
+        self.read(query).await
+    }
+
+    fn shard_status(&self, _: ShardId) -> ClusterStatus {
+        self.status()
+    }
+
+    async fn reload(&self) -> Result<(), String> {
+        Err("this server cannot reload its configuration".to_owned())
+    }
+
+    fn client_nodes(&self) -> Arc<ClientNodes> {
+        Arc::default()
+    }
+
+    fn contacts(&self) -> Contacts {
+        Contacts::default()
+    }
+
+    async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
+        None
+    }
+
+    async fn auto_encrypt_authority(&self) -> Option<String> {
+        None
+    }
+
+    fn meter(&self) -> Meter {
+        Meter::default()
     }
 
     fn metrics(&self) -> BTreeMap<String, f64> {

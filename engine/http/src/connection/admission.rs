@@ -32,119 +32,92 @@ pub(crate) struct Load {
     pub(crate) late: Cell<u64>,
 }
 
-/// An admitted request; dropping it makes room again.
-#[derive(Debug)]
-pub(crate) struct Admitted {
-    load: Rc<Load>,
-    body_bytes: usize,
-    kind: Kind,
-}
-
 /// What a request is counted as.
 #[derive(Clone, Copy, Debug)]
-enum Kind {
-    Request,
-    Waiter,
-    Watcher,
+pub(crate) enum Demand {
+    /// A short request whose body has at most this many bytes.
+    Request(usize),
+    BlockingQuery,
+    Watch,
+    /// The save or restore of a snapshot archive.
     Archive,
+}
+
+impl Demand {
+    #[inline]
+    fn body_bytes(self) -> usize {
+        match self {
+            Self::Request(body_bytes) => body_bytes,
+            Self::BlockingQuery | Self::Watch | Self::Archive => 0,
+        }
+    }
 }
 
 impl Load {
     #[inline]
-    fn of(&self, kind: Kind) -> &Cell<usize> {
-        match kind {
-            Kind::Request => &self.requests,
-            Kind::Waiter => &self.waiters,
-            Kind::Watcher => &self.watchers,
-            Kind::Archive => &self.archives,
+    fn count_of(&self, demand: Demand) -> &Cell<usize> {
+        match demand {
+            Demand::Request(_) => &self.requests,
+            Demand::BlockingQuery => &self.waiters,
+            Demand::Watch => &self.watchers,
+            Demand::Archive => &self.archives,
         }
+    }
+
+    #[cold]
+    fn refuse(&self, what: &str) -> HttpError {
+        self.requests_refused.set(self.requests_refused.get() + 1);
+        HttpError::busy(format!(
+            "Too many {what} on this server, try again later or against a different server"
+        ))
     }
 }
 
-impl Admitted {
-    /// Admits a request whose body will not be larger than `body_bytes`.
+/// An admitted request's share of the limits. Dropping it releases the share.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    load: Rc<Load>,
+    demand: Demand,
+}
+
+impl Permit {
+    /// Admits a request, or refuses it with status 429.
     #[inline]
-    pub(crate) fn new(
+    pub(crate) fn acquire(
         load: &Rc<Load>,
         limits: &HttpLimits,
-        body_bytes: usize,
+        demand: Demand,
     ) -> Result<Self, HttpError> {
         load.requests_total.set(load.requests_total.get() + 1);
-        // All requests together stay within the limit a second time if each has so much.
-        let short_bytes_max = limits.body_bytes_in_flight_max / limits.requests_max.max(1);
-        let full = if load.requests.get() >= limits.requests_max {
-            Some(
-                "Too many requests in flight on this server, try again later or against a different server",
-            )
-        } else if body_bytes > short_bytes_max
-            && load.body_bytes.get() + body_bytes > limits.body_bytes_in_flight_max
-        {
-            Some(
-                "Too many bytes in flight on this server, try again later or against a different server",
-            )
-        } else {
-            None
+        let (max, what) = match demand {
+            Demand::Request(_) => (limits.requests_max, "requests in flight"),
+            Demand::BlockingQuery => (limits.waiters_max, "blocking queries"),
+            Demand::Watch => (limits.watchers_max, "watches"),
+            Demand::Archive => (limits.archives_max, "snapshot saves or restores"),
         };
-        if let Some(text) = full {
-            load.requests_refused.set(load.requests_refused.get() + 1);
-            return Err(HttpError::busy(text));
-        }
-        load.requests.set(load.requests.get() + 1);
-        load.body_bytes.set(load.body_bytes.get() + body_bytes);
-        Ok(Self {
-            load: load.clone(),
-            body_bytes,
-            kind: Kind::Request,
-        })
-    }
-
-    /// Admits a blocking query.
-    pub(crate) fn waiting(load: &Rc<Load>, limits: &HttpLimits) -> Result<Self, HttpError> {
-        let full = "Too many blocking queries on this server, try again later or against a different server";
-        Self::long(load, Kind::Waiter, limits.waiters_max, full)
-    }
-
-    /// Admits a watch.
-    pub(crate) fn watching(load: &Rc<Load>, limits: &HttpLimits) -> Result<Self, HttpError> {
-        let full = "Too many watches on this server, try again later or against a different server";
-        Self::long(load, Kind::Watcher, limits.watchers_max, full)
-    }
-
-    /// Admits an archive to be made or restored.
-    pub(crate) fn archive(load: &Rc<Load>, limits: &HttpLimits) -> Result<Self, HttpError> {
-        let full = "Too many snapshot saves or restores on this server, try again later or against a different server";
-        Self::long(load, Kind::Archive, limits.archives_max, full)
-    }
-
-    fn long(
-        load: &Rc<Load>,
-        kind: Kind,
-        max: usize,
-        full: &'static str,
-    ) -> Result<Self, HttpError> {
-        load.requests_total.set(load.requests_total.get() + 1);
-        let count = load.of(kind);
+        let (count, body_bytes) = (load.count_of(demand), demand.body_bytes());
         if count.get() >= max {
-            load.requests_refused.set(load.requests_refused.get() + 1);
-            return Err(HttpError::busy(full));
+            return Err(load.refuse(what));
+        }
+        // Short bodies together add at most the limit once more.
+        if load.body_bytes.get() + body_bytes > limits.body_bytes_in_flight_max
+            && body_bytes > limits.body_bytes_in_flight_max / limits.requests_max.max(1)
+        {
+            return Err(load.refuse("bytes in flight"));
         }
         count.set(count.get() + 1);
-        Ok(Self {
-            load: load.clone(),
-            body_bytes: 0,
-            kind,
-        })
+        load.body_bytes.set(load.body_bytes.get() + body_bytes);
+        let load = Rc::clone(load);
+        Ok(Self { load, demand })
     }
 }
 
-impl Drop for Admitted {
+impl Drop for Permit {
     #[inline]
     fn drop(&mut self) {
-        let count = self.load.of(self.kind);
+        let (count, body_bytes) = (self.load.count_of(self.demand), &self.load.body_bytes);
         count.set(count.get() - 1);
-        self.load
-            .body_bytes
-            .set(self.load.body_bytes.get() - self.body_bytes);
+        body_bytes.set(body_bytes.get() - self.demand.body_bytes());
     }
 }
 
@@ -160,11 +133,11 @@ mod tests {
             body_bytes_in_flight_max: 100,
             ..HttpLimits::default()
         };
-        let first = Admitted::new(&load, &limits, 60).unwrap();
-        let bytes = Admitted::new(&load, &limits, 51).unwrap_err();
+        let first = Permit::acquire(&load, &limits, Demand::Request(60)).unwrap();
+        let bytes = Permit::acquire(&load, &limits, Demand::Request(51)).unwrap_err();
         assert!(bytes.text.contains("bytes in flight"), "{}", bytes.text);
-        let second = Admitted::new(&load, &limits, 50).unwrap();
-        let requests = Admitted::new(&load, &limits, 0).unwrap_err();
+        let second = Permit::acquire(&load, &limits, Demand::Request(50)).unwrap();
+        let requests = Permit::acquire(&load, &limits, Demand::Request(0)).unwrap_err();
         assert!(
             requests.text.contains("requests in flight"),
             "{}",
@@ -186,11 +159,11 @@ mod tests {
             archives_max: 1,
             ..HttpLimits::default()
         };
-        let first = Admitted::archive(&load, &limits).unwrap();
-        let refused = Admitted::archive(&load, &limits).unwrap_err();
+        let first = Permit::acquire(&load, &limits, Demand::Archive).unwrap();
+        let refused = Permit::acquire(&load, &limits, Demand::Archive).unwrap_err();
         assert!(refused.text.contains("snapshot saves"), "{}", refused.text);
         drop(first);
-        assert!(Admitted::archive(&load, &limits).is_ok());
+        assert!(Permit::acquire(&load, &limits, Demand::Archive).is_ok());
     }
 
     #[test]
@@ -201,14 +174,15 @@ mod tests {
             waiters_max: 2,
             ..HttpLimits::default()
         };
-        let waiters = [(); 2].map(|()| Admitted::waiting(&load, &limits).unwrap());
-        let refused = Admitted::waiting(&load, &limits).unwrap_err();
+        let waiters =
+            [(); 2].map(|()| Permit::acquire(&load, &limits, Demand::BlockingQuery).unwrap());
+        let refused = Permit::acquire(&load, &limits, Demand::BlockingQuery).unwrap_err();
         assert!(
             refused.text.contains("blocking queries"),
             "{}",
             refused.text
         );
-        let other = Admitted::new(&load, &limits, 0).unwrap();
+        let other = Permit::acquire(&load, &limits, Demand::Request(0)).unwrap();
         drop((waiters, other));
         assert_eq!((load.waiters.get(), load.requests.get()), (0, 0));
     }

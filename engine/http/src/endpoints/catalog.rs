@@ -191,7 +191,10 @@ fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let json = call.body().await?;
     let mut body: RegisterBody = decode(&json)?;
-    datacenter(&mut call, json, &mut body.datacenter)?;
+    if is_elsewhere(&call, &body.datacenter) {
+        return call.forward(json, &body.datacenter).await;
+    }
+    body.datacenter.clone_from(&call.context.info.datacenter);
     let level = call.context.gateway.feature_level();
     let request = body.request(level).map_err(HttpError::internal)?;
     check_registration(&request).map_err(HttpError::internal)?;
@@ -227,8 +230,10 @@ pub(crate) fn check_reserved_meta(node: &str, service: &Service) -> Result<(), S
 
 async fn deregister<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let json = call.body().await?;
-    let mut body: DeregisterBody = decode(&json)?;
-    datacenter(&mut call, json, &mut body.datacenter)?;
+    let body: DeregisterBody = decode(&json)?;
+    if is_elsewhere(&call, &body.datacenter) {
+        return call.forward(json, &body.datacenter).await;
+    }
     if body.node.is_empty() {
         return Err(HttpError::internal("Must provide node"));
     }
@@ -250,21 +255,9 @@ async fn commit<G: Gateway>(mut call: Call<'_, G>, op: RecordOp) -> Outcome<G> {
     Ok(Reply::written(written.ok, written.index.0, style))
 }
 
-/// Sends the request to the datacenter that its `body` names, which is this one if it names none.
-fn datacenter<G: Gateway>(
-    call: &mut Call<'_, G>,
-    body: Bytes,
-    named: &mut String,
-) -> Result<(), HttpError> {
-    let ours = &call.context.info.datacenter;
-    if named.is_empty() {
-        named.clone_from(ours);
-    }
-    if named == ours {
-        return Ok(());
-    }
-    call.body.unread(body);
-    Err(HttpError::elsewhere(named))
+/// Whether the `Datacenter` field of a body names another datacenter.
+fn is_elsewhere<G: Gateway>(call: &Call<'_, G>, datacenter: &str) -> bool {
+    !datacenter.is_empty() && datacenter != call.context.info.datacenter
 }
 
 /// What is not known is refused, as in Consul: without a service or a check the whole node goes.

@@ -4,7 +4,7 @@
 //! Consul's headers or commits a command. Each endpoint family (such as `/v1/session/…`) has a module that
 //! gets the rest of the path and interprets the request.
 
-use std::{borrow::Cow, cell::Cell, rc::Rc, time::Duration};
+use std::{borrow::Cow, cell::Cell, ops::Deref, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use curia_fsm::{records::RecordOp, sessions::SessionVerb};
@@ -14,17 +14,15 @@ use curia_gateway::{
 use curia_query::RecordQuery;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
-use http::{Method, request::Parts};
-use wire::{Failure, FailureKind, QueryBody};
+use http::Method;
+use wire::{FailureKind, QueryBody};
 
-use super::context::Context;
+pub(crate) use super::request::Outcome;
+use super::request::Request;
 use crate::{
     auth,
     auth::{Permission, Principal},
-    connection::{
-        admission::Admitted,
-        socket::{Connection, Phase},
-    },
+    connection::socket::Phase,
     error::HttpError,
     request::{
         body::Upload, json_text, lenient_json, params::Params, reads, reads::ReadOptions, tenant,
@@ -43,23 +41,25 @@ pub(crate) const RECORD_BODY_BYTES_MAX: usize = 512 * 1024;
 /// How long a long list is still made for a client that has closed its sending side: it may wait, or be gone.
 const GONE_GRACE: Duration = Duration::from_secs(1);
 
-/// The answer to a call.
-pub(crate) type Outcome<G> = Result<Reply<<G as Gateway>::Rows>, HttpError>;
-
 /// One request about records.
 pub(crate) struct Call<'c, G: Gateway> {
-    pub(crate) context: &'c Context<G>,
-    pub(crate) parts: &'c Parts,
+    pub(crate) request: &'c Request<'c, G>,
     pub(crate) params: Params<'c>,
-    pub(crate) link: &'c Rc<Connection>,
     pub(crate) body: &'c mut Upload,
-    pub(crate) admitted: &'c mut Option<Admitted>,
     /// What the endpoint needs; nothing with ACLs off.
     pub(crate) need: Permission<'c>,
     /// Who asks, once that was looked at.
     pub(crate) principal: Option<Principal>,
     /// Set by the ACL filter: something was removed, and the response must say so.
     pub(crate) acl_filtered: &'c Cell<Option<bool>>,
+}
+
+impl<'c, G: Gateway> Deref for Call<'c, G> {
+    type Target = Request<'c, G>;
+
+    fn deref(&self) -> &Self::Target {
+        self.request
+    }
 }
 
 impl<G: Gateway> Call<'_, G> {
@@ -70,7 +70,7 @@ impl<G: Gateway> Call<'_, G> {
 
     /// The node of the agent that received the request, which may have forwarded it to this server.
     pub(crate) fn agent_node(&self) -> &str {
-        self.link.origin_node(&self.context.info.node_name)
+        self.connection.origin_node(&self.context.info.node_name)
     }
 
     /// The answer to a path that names nothing in its family.
@@ -85,24 +85,16 @@ impl<G: Gateway> Call<'_, G> {
 
     /// The same for a body of at most `max` bytes.
     pub(crate) async fn body_within(&mut self, max: usize) -> Result<Bytes, HttpError> {
-        let body = json_text::valid_utf8(self.payload_within(max).await?, max)?;
+        let body = json_text::valid_utf8(self.request.read_body(self.body, max).await?, max)?;
         tenant::only_in(&body)?;
         Ok(body)
     }
 
     /// Takes in the request's body, whatever it is.
     pub(crate) async fn payload(&mut self) -> Result<Bytes, HttpError> {
-        self.payload_within(RECORD_BODY_BYTES_MAX).await
-    }
-
-    async fn payload_within(&mut self, max: usize) -> Result<Bytes, HttpError> {
-        let context = self.context;
-        let announced = self.body.announced(max)?;
-        *self.admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
-        self.link.enter(Phase::Body);
-        let body = self.body.read(self.link, max).await?;
-        self.link.enter(Phase::Serving);
-        Ok(body)
+        (self.request)
+            .read_body(self.body, RECORD_BODY_BYTES_MAX)
+            .await
     }
 
     /// Refuses a body that says that it is longer than `max` bytes.
@@ -113,9 +105,9 @@ impl<G: Gateway> Call<'_, G> {
     /// The next piece of a body that is too long to be gathered; `None` at its end. Each has the time that
     /// other bodies have as a whole.
     pub(crate) async fn next_piece(&mut self) -> Result<Option<Bytes>, HttpError> {
-        self.link.enter(Phase::Body);
-        let piece = self.body.next_piece(self.link).await;
-        self.link.enter(Phase::Serving);
+        self.connection.enter(Phase::Body);
+        let piece = self.body.next_piece(self.request.connection).await;
+        self.connection.enter(Phase::Serving);
         piece
     }
 
@@ -130,7 +122,7 @@ impl<G: Gateway> Call<'_, G> {
         let node = &context.info.node_name;
         let checked = auth::check_path(&context.gateway, &principal, &self.need, node).await;
         // What follows is admitted with its own size or wait.
-        *self.admitted = None;
+        drop(self.take_permit());
         Ok(checked?)
     }
 
@@ -236,7 +228,7 @@ impl<G: Gateway> Call<'_, G> {
     ) -> Result<(Meta, JsonStream), HttpError> {
         self.admit(asked.waits())?;
         let body = QueryBody::Record(question.encode());
-        let answer = reads::read(&self.context.gateway, self.link, asked, body).await?;
+        let answer = reads::read(&self.context.gateway, self.connection, asked, body).await?;
         let meta = Meta::of(&answer);
         match answer.body {
             AnswerBody::Document(text) => {
@@ -251,21 +243,31 @@ impl<G: Gateway> Call<'_, G> {
         }
     }
 
-    /// Has a command committed and applied. `said` stands before the reason of a refusal, as
-    /// Consul's endpoints differ in it.
+    /// Commits and applies a command. `prefix` precedes the reason of a refusal; Consul's endpoints differ in it.
     pub(crate) async fn write(
         &mut self,
         op: &RecordOp,
-        said: &'static str,
+        prefix: &'static str,
     ) -> Result<Written, HttpError> {
+        let applied = self.apply(op).await?;
+        applied.map_err(|why| HttpError::internal(format!("{prefix}{why}")))
+    }
+
+    /// As [`Self::write`]. The inner error is the state machine's reason for refusing the command.
+    pub(crate) async fn apply(
+        &mut self,
+        op: &RecordOp,
+    ) -> Result<Result<Written, String>, HttpError> {
         self.admit(false)?;
         if self.need == Permission::Command {
             let principal = self.principal().await?;
             auth::check_command(&self.context.gateway, &principal, op).await?;
         }
-        let _doing = timed(op).map(|what| self.context.meter.begin(what));
-        let written = self.context.gateway.record(op.encode()).await;
-        written.map_err(|failure| refused(failure, said))
+        let _timer = timed(op).map(|what| self.context.meter.begin(what));
+        match self.context.gateway.record(op.encode()).await {
+            Err(failure) if failure.kind == FailureKind::Refused => Ok(Err(failure.message)),
+            written => Ok(Ok(written?)),
+        }
     }
 
     /// A document of any length in the style that was asked for. A short or cached one leaves
@@ -291,7 +293,7 @@ impl<G: Gateway> Call<'_, G> {
             all.map_err(HttpError::from)
         };
         let gone = async {
-            self.link.ended().await;
+            self.connection.ended().await;
             sleep(GONE_GRACE).await;
             Err(HttpError::internal("the client has gone"))
         };
@@ -304,40 +306,14 @@ impl<G: Gateway> Call<'_, G> {
         json::styled(compact, self.context.style(self.params.pretty))
     }
 
-    /// Admits an answer that goes on until somebody leaves, among the watches.
-    pub(crate) fn admit_watch(&mut self) -> Result<(), HttpError> {
-        let (load, limits) = (&self.context.load, self.context.limits());
-        *self.admitted = None;
-        *self.admitted = Some(Admitted::watching(load, &limits)?);
-        Ok(())
-    }
-
-    /// Admits an archive to be made or restored.
-    pub(crate) fn admit_archive(&mut self) -> Result<(), HttpError> {
-        let (load, limits) = (&self.context.load, self.context.limits());
-        *self.admitted = None;
-        *self.admitted = Some(Admitted::archive(load, &limits)?);
-        Ok(())
-    }
-
-    /// What such an answer depends on.
+    /// What a streamed response depends on.
     pub(crate) fn lifeline(&self) -> Lifeline<G> {
         Lifeline {
-            link: Rc::clone(self.link),
+            connection: Rc::clone(self.connection),
             stopping: Rc::clone(&self.context.stopping),
             rights: self.context.rights(self.parts, &self.params),
             node: self.context.info.node_name.clone(),
         }
-    }
-
-    pub(crate) fn admit(&mut self, waits: bool) -> Result<(), HttpError> {
-        let (load, limits) = (&self.context.load, self.context.limits());
-        if waits {
-            *self.admitted = Some(Admitted::waiting(load, &limits)?);
-        } else if self.admitted.is_none() {
-            *self.admitted = Some(Admitted::new(load, &limits, 0)?);
-        }
-        Ok(())
     }
 }
 
@@ -359,13 +335,6 @@ fn timed(op: &RecordOp) -> Option<Timed> {
         },
         _ => return None,
     })
-}
-
-fn refused(failure: Failure, said: &'static str) -> HttpError {
-    match failure.kind {
-        FailureKind::Refused => HttpError::internal(format!("{said}{}", failure.message)),
-        _ => failure.into(),
-    }
 }
 
 /// A body as JSON of this form. Consul's words for what is not.

@@ -11,15 +11,15 @@ use curia_link::{LocalFuture, wan::Wan};
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
-use super::{acl_memo::AclMemo, forward::Destination};
+use super::{
+    acl_memo::AclMemo,
+    forward::Destination,
+    request::{Outcome, Request},
+};
 use crate::{
     auth,
     auth::{AclResolver, Permission, Principal, Rights},
-    connection::{
-        admission::{Admitted, Load},
-        socket::Connection,
-        timeouts::Connections,
-    },
+    connection::{admission::Load, timeouts::Connections},
     error::HttpError,
     request::{
         body::Upload,
@@ -27,19 +27,15 @@ use crate::{
         path::{Endpoint, Route},
         reads,
     },
-    response::{gzip::Gzip, json::Style, reply::Reply, send::Sender, streams::Stopping},
+    response::{gzip::Gzip, json::Style, send::Sender, streams::Stopping},
 };
 
 /// The handler of a request with its route and that route's place in the route table.
-pub(crate) type RouteHandler<G> =
-    for<'a> fn(
-        &'a Context<G>,
-        &'a Rc<Connection>,
-        &'a Parts,
-        &'a mut Upload,
-        &'a mut Option<Admitted>,
-        (Route<'a>, Option<usize>),
-    ) -> LocalFuture<'a, Result<Reply<<G as Gateway>::Rows>, HttpError>>;
+pub(crate) type RouteHandler<G> = for<'a> fn(
+    &'a Request<'a, G>,
+    &'a mut Upload,
+    (Route<'a>, Option<usize>),
+) -> LocalFuture<'a, Outcome<G>>;
 
 /// What the handlers of one executor share.
 pub(crate) struct Context<G: Gateway> {

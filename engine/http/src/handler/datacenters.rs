@@ -1,12 +1,13 @@
 //! Forwards a request that belongs to another datacenter.
 //!
-//! A handler that finds this out returns [`HttpError::elsewhere`] before it acts, so requests for this datacenter
-//! pay nothing for the check. A request belongs elsewhere if `?dc=` or its body says so, or if it writes an
-//! object that this datacenter replicates from its primary.
+//! A request belongs to another datacenter if `?dc=` or its body names one, or if it writes an object that this
+//! datacenter replicates from its primary. Its handler then calls [`forward`] before it has changed anything.
 
+use bytes::Bytes;
 use curia_fsm::replication::{Id, Kind};
 use curia_gateway::{Gateway, auth::AccessState};
-use curia_link::{X_CONSUL_TOKEN, wan::is_local_token};
+use curia_link::{LocalFuture, X_CONSUL_TOKEN, wan::is_local_token};
+use curia_membership::wan::NoRoute;
 use curia_query::AclQuery;
 use http::{HeaderValue, Method, StatusCode, request::Parts};
 use percent_encoding::percent_decode_str;
@@ -16,38 +17,40 @@ use super::{
     call::{Call, Outcome, decode},
     context::Context,
     forward::{Destination, relay},
+    request::Request,
 };
 use crate::{
     auth,
-    connection::{admission::Admitted, socket::Connection},
     error::HttpError,
     request::{body::Upload, params::Params, path::Family},
 };
 
-/// Answers a request with the response of `datacenter`.
-pub(crate) async fn forward<G: Gateway>(
-    context: &Context<G>,
-    datacenter: Box<str>,
-    link: &Connection,
-    parts: &Parts,
-    body: &mut Upload,
-    admitted: &mut Option<Admitted>,
-) -> Outcome<G> {
-    let Some(wan) = context.wan.get() else {
-        return Err(HttpError::elsewhere(&datacenter));
-    };
-    let destination = Destination::new(wan.links(&datacenter)?);
-    let token = context.token(parts, &Params::parse(parts.uri.query())?);
-    let token = wan.outgoing_token(&context.gateway, &token).await?;
-    let mut token = HeaderValue::from_str(token)
-        .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, "ACL not found"))?;
-    token.set_sensitive(true);
-    let mut parts = parts.clone();
-    parts.headers.insert(X_CONSUL_TOKEN, token);
-    parts.uri = target(parts.uri.path(), parts.uri.query())
-        .parse()
-        .map_err(|error| HttpError::bad(format!("Invalid request path: {error}")))?;
-    relay(context, &destination, link, &parts, body, admitted).await
+/// Answers a request with the response of `datacenter`. Boxed, so that it does not enlarge its callers' futures.
+#[cold]
+#[inline(never)]
+pub(crate) fn forward<'a, G: Gateway>(
+    request: &'a Request<'_, G>,
+    body: &'a mut Upload,
+    datacenter: &'a str,
+) -> LocalFuture<'a, Outcome<G>> {
+    Box::pin(async move {
+        let (context, parts) = (request.context, request.parts);
+        let Some(wan) = context.wan.get() else {
+            return Err(HttpError::internal(NoRoute::Unknown.text()));
+        };
+        let destination = Destination::new(wan.links(datacenter)?);
+        let token = context.token(parts, &Params::parse(parts.uri.query())?);
+        let token = wan.outgoing_token(&context.gateway, &token).await?;
+        let mut token = HeaderValue::from_str(token)
+            .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, "ACL not found"))?;
+        token.set_sensitive(true);
+        let mut parts = parts.clone();
+        parts.headers.insert(X_CONSUL_TOKEN, token);
+        parts.uri = target(parts.uri.path(), parts.uri.query())
+            .parse()
+            .map_err(|error| HttpError::bad(format!("Invalid request path: {error}")))?;
+        relay(request, &parts, body, &destination).await
+    })
 }
 
 /// A path with its query, less the parameters that name a datacenter or a token.
@@ -65,6 +68,14 @@ fn target(path: &str, query: Option<&str>) -> String {
     match kept.is_empty() {
         true => path.to_owned(),
         false => format!("{path}?{}", kept.join("&")),
+    }
+}
+
+impl<G: Gateway> Call<'_, G> {
+    /// [`forward`] for a request whose `body` has been read.
+    pub(crate) async fn forward(self, body: Bytes, datacenter: &str) -> Outcome<G> {
+        self.body.unread(body);
+        forward(self.request, self.body, datacenter).await
     }
 }
 
@@ -89,25 +100,25 @@ impl<G: Gateway> Context<G> {
     }
 }
 
-/// Fails with [`HttpError::elsewhere`] if the request writes an object that is replicated from the primary.
+/// Returns the primary datacenter if the request writes an object that is replicated from there.
 /// Refuses a revocation that would not take effect in both datacenters.
-pub(crate) async fn check_write<G: Gateway>(
-    call: &mut Call<'_, G>,
+pub(crate) async fn route_write<'c, G: Gateway>(
+    call: &mut Call<'c, G>,
     family: Family,
     rest: &str,
-) -> Result<(), HttpError> {
+) -> Result<Option<&'c str>, HttpError> {
     let (context, (name, id)) = (call.context, rest.split_once('/').unwrap_or((rest, "")));
     let kind = match (family, name) {
-        _ if !matches!(call.parts.method, Method::PUT | Method::DELETE) => return Ok(()),
+        _ if !matches!(call.parts.method, Method::PUT | Method::DELETE) => return Ok(None),
         (Family::Config, _) => Kind::ConfigEntry,
-        _ if context.acl_resolver.is_none() => return Ok(()),
+        _ if context.acl_resolver.is_none() => return Ok(None),
         (Family::Acl, "policy") => Kind::Policy,
         (Family::Acl, "role") => Kind::Role,
         (Family::Acl, "token") => Kind::Token,
-        _ => return Ok(()),
+        _ => return Ok(None),
     };
     let Some(wan) = context.wan.get() else {
-        return Ok(());
+        return Ok(None);
     };
     let state = wan.access_state(&context.gateway, kind).await?;
     let (own, primary) = (&context.info.datacenter, &wan.state.own.primary);
@@ -144,19 +155,19 @@ pub(crate) async fn check_write<G: Gateway>(
             match wan.primary_has(&context.gateway, Id { kind, id }).await {
                 Ok(true) => Err(conflict(format!("delete it in {primary} first; {why}"))),
                 // Revocations of its own objects must not depend on the primary.
-                Ok(false) | Err(_) => Ok(()),
+                Ok(false) | Err(_) => Ok(None),
             }
         }
-        Primary | Promoted | Unjoined | Waiting | Restored => Ok(()),
+        Primary | Promoted | Unjoined | Waiting | Restored => Ok(None),
         // A client agent has forwarded the request before this check.
-        ClientAttached | ClientCutOff | ClientRestarted => Ok(()),
-        Starting | Following | CutOff | PrimaryReplaced if is_local(call).await? => Ok(()),
+        ClientAttached | ClientCutOff | ClientRestarted => Ok(None),
+        Starting | Following | CutOff | PrimaryReplaced if is_local(call).await? => Ok(None),
         PrimaryReplaced if is_delete || is_update => Err(conflict(waits(&format!(
             "{primary} is now another cluster"
         )))),
         Starting | Following | CutOff | PrimaryReplaced => {
             wan.state.primary().map_err(HttpError::internal)?;
-            Err(HttpError::elsewhere(primary))
+            Ok(Some(primary))
         }
     }
 }

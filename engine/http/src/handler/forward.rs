@@ -14,7 +14,6 @@ use std::{
 
 use bytes::Bytes;
 use curia_acl::ANONYMOUS_SECRET;
-use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{Broken, LinkBody, LinkError, LinkRequest, Links};
 use curia_membership::clients::Standing;
@@ -23,13 +22,16 @@ use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, header, request::Parts};
 
 use super::{
-    call::RECORD_BODY_BYTES_MAX, context::Context, last_results::LastResults,
+    call::RECORD_BODY_BYTES_MAX,
+    context::Context,
+    last_results::LastResults,
+    request::{Outcome, Request},
     shared_queries::SharedQueries,
 };
 use crate::{
     auth,
     connection::{
-        admission::{Admitted, Load},
+        admission::Demand,
         socket::{Connection, Phase},
     },
     error::HttpError,
@@ -98,23 +100,20 @@ fn must_stay_local(info: &ServerInfo, token: &str) -> bool {
     (info.tokens.as_ref()).is_some_and(|tokens| tokens.must_stay_local(token))
 }
 
-/// Answers a request with the response of a server of `destination`.
+/// Answers a request with the response of a server of `destination`. `parts` is the head that is sent.
 pub(crate) async fn relay<G: Gateway>(
-    context: &Context<G>,
-    destination: &Destination,
-    link: &Connection,
+    request: &Request<'_, G>,
     parts: &Parts,
     body: &mut Upload,
-    admitted: &mut Option<Admitted>,
-) -> Result<Reply<G::Rows>, HttpError> {
+    destination: &Destination,
+) -> Outcome<G> {
+    let context = request.context;
     let relay = Relay {
         info: &context.info,
-        load: &context.load,
-        limits: context.limits(),
         destination,
-        connection: link,
+        connection: request.connection,
     };
-    let response = relay.run(context, parts, body, admitted).await?;
+    let response = relay.run(request, parts, body).await?;
     context.note_revocation(parts, response.status()).await;
     Ok(reply(response))
 }
@@ -137,8 +136,6 @@ fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {
 /// One forwarded request.
 struct Relay<'r> {
     info: &'r ServerInfo,
-    load: &'r Rc<Load>,
-    limits: HttpLimits,
     destination: &'r Destination,
     connection: &'r Connection,
 }
@@ -146,17 +143,16 @@ struct Relay<'r> {
 impl Relay<'_> {
     async fn run<G: Gateway>(
         &self,
-        context: &Context<G>,
+        received: &Request<'_, G>,
         parts: &Parts,
         body: &mut Upload,
-        admitted: &mut Option<Admitted>,
     ) -> Result<Response<LinkBody>, HttpError> {
-        let (load, limits) = (self.load, &self.limits);
+        let (context, limits) = (received.context, &received.context.limits());
         let params = Params::parse(parts.uri.query())?.within(limits);
         let route = path::parse(&parts.method, parts.uri.path());
         let mut request = self.request(parts, &params, &route);
         if matches!(route, Route::Family(Family::Snapshot, _)) {
-            *admitted = Some(Admitted::archive(load, limits)?);
+            received.admit_as(Demand::Archive)?;
             if !request.is_read {
                 return self.upload(request, parts, body).await;
             }
@@ -171,18 +167,14 @@ impl Relay<'_> {
                 Route::Txn => error.limited_by("txn_max_req_len"),
                 _ => error,
             };
-            let announced = body.announced(bytes_max).map_err(named)?;
-            *admitted = Some(Admitted::new(load, limits, announced)?);
-            self.connection.enter(Phase::Body);
-            request.body = body.read(self.connection, bytes_max).await.map_err(named)?;
-            self.connection.enter(Phase::Serving);
+            request.body = received.read_body(body, bytes_max).await.map_err(named)?;
         } else if params.watch {
-            *admitted = Some(Admitted::watching(load, limits)?);
+            received.admit_as(Demand::Watch)?;
         } else if let wait_ms @ 1.. = params.wait().map_or(0, |wait| wait.ms) {
-            *admitted = Some(Admitted::waiting(load, limits)?);
+            received.admit_as(Demand::BlockingQuery)?;
             request.wait_until = Some(Instant::now() + Duration::from_millis(wait_ms.into()));
         } else {
-            *admitted = Some(Admitted::new(load, limits, 0)?);
+            received.admit_as(Demand::Request(0))?;
         }
         let Destination {
             links,

@@ -1,4 +1,4 @@
-//! What endpoints share: the executor context, calls about records, rate limits and cached reads.
+//! What endpoints share: the executor context, the request, calls about records, rate limits and cached reads.
 
 pub(crate) mod acl_memo;
 pub(crate) mod cached;
@@ -8,5 +8,6 @@ pub(crate) mod datacenters;
 pub(crate) mod forward;
 mod last_results;
 pub(crate) mod rate_limit;
+pub(crate) mod request;
 mod shared_queries;
 pub(crate) mod verifier;

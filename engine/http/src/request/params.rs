@@ -61,7 +61,8 @@ pub(crate) struct Params<'q> {
     index: Option<Cow<'q, str>>,
     wait: Option<Cow<'q, str>>,
     waits: WaitBounds,
-    dc: Option<Cow<'q, str>>,
+    /// `?dc=`. After [`Self::of`] it is set only if the request must be forwarded there.
+    pub(crate) dc: Option<Cow<'q, str>>,
     /// All others, in their order: those that single endpoints ask for, and those that nobody does.
     others: Vec<(Cow<'q, str>, Cow<'q, str>)>,
 }
@@ -92,26 +93,21 @@ pub(crate) struct Freshness {
 }
 
 impl<'q> Params<'q> {
-    /// What a request asks for. `datacenter` is this server's, where the endpoint looks at it.
+    /// Parses and checks a request's parameters. `datacenter` is this server's; `None` if the endpoint ignores `?dc=`.
     #[inline]
     pub(crate) fn of(
         parts: &'q Parts,
         datacenter: Option<&str>,
         decisive: Decisive,
     ) -> Result<Self, HttpError> {
-        let params = Self::parse(parts.uri.query())?;
+        let mut params = Self::parse(parts.uri.query())?;
         for (header, name) in TENANTS {
             if let Some(tenant) = parts.headers.get(header) {
                 tenant::only(name, &String::from_utf8_lossy(tenant.as_bytes()))?;
             }
         }
-        if let (Some(dc), Some(datacenter)) = (params.dc.as_deref(), datacenter)
-            && !dc.is_empty()
-            && dc != datacenter
-        {
-            return Err(HttpError::elsewhere(dc));
-        }
-        if parts.method != Method::GET {
+        (params.dc).take_if(|dc| dc.is_empty() || datacenter.is_none_or(|own| own == dc));
+        if parts.method != Method::GET && params.dc.is_none() {
             params.refuse_slips(decisive)?;
         }
         Ok(params)
@@ -387,6 +383,21 @@ mod tests {
         request.body(()).unwrap().into_parts().0
     }
 
+    #[test]
+    fn only_another_datacenter_is_kept() {
+        for (query, own, other) in [
+            ("dc=dc2", Some("dc1"), Some("dc2")),
+            ("datacenter=dc2&recurce", Some("dc1"), Some("dc2")),
+            ("dc=dc1", Some("dc1"), None),
+            ("dc=", Some("dc1"), None),
+            ("dc=dc2", None, None),
+        ] {
+            let parts = parts(Method::DELETE, query);
+            let params = Params::of(&parts, own, OF_KEYS).unwrap();
+            assert_eq!(params.dc.as_deref(), other, "{query}");
+        }
+    }
+
     fn refusal(method: Method, query: &str, decisive: Decisive) -> String {
         let parts = parts(method, query);
         let params = Params::of(&parts, Some("dc1"), decisive);
@@ -416,7 +427,6 @@ mod tests {
             ("index=-1", "Invalid index"),
             ("wait=10", "Invalid wait time"),
             ("ns=team1", "Namespaces are not supported: ns is \"team1\""),
-            ("dc=dc2", "No path to datacenter"),
             ("separator=%ff", "Query parameter \"%ff\" is not UTF-8"),
             ("dc=dc1&token=x&ns=default&index=5&wait=10s&stale", ""),
         ] {

@@ -77,27 +77,27 @@ impl ReadOptions {
 /// it waits no longer either: it gets the answer as it is now.
 pub(crate) async fn read<G: Gateway>(
     gateway: &G,
-    link: &Connection,
+    connection: &Connection,
     asked: ReadOptions,
     body: QueryBody,
 ) -> Result<Answer<G::Rows>, HttpError> {
     match asked.waits() {
         false => fresh(gateway, asked.freshness, body).await,
         // In a box, so that a connection does not keep room for it that only reads.
-        true => Box::pin(parked(gateway, link, asked, body)).await,
+        true => Box::pin(parked(gateway, connection, asked, body)).await,
     }
 }
 
 async fn parked<G: Gateway>(
     gateway: &G,
-    link: &Connection,
+    connection: &Connection,
     ReadOptions { freshness, wait }: ReadOptions,
     body: QueryBody,
 ) -> Result<Answer<G::Rows>, HttpError> {
     let wait = with_jitter(wait, draw());
     let waiting = async { Some(blocking(gateway, freshness, wait, body.clone()).await) };
     let gone = async {
-        link.ended().await;
+        connection.ended().await;
         None
     };
     match waiting.or(gone).await {

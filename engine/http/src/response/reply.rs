@@ -27,7 +27,7 @@ use super::{
     sse::EventsBody,
 };
 use crate::{
-    connection::{access_log::AccessLogLine, admission::Admitted, socket::Serving},
+    connection::{access_log::AccessLogLine, admission::Permit, socket::Serving},
     error::HttpError,
 };
 
@@ -212,7 +212,7 @@ impl<R: RowStream> Reply<R> {
 }
 
 /// What lasts until an answer's body has been taken.
-pub(crate) type Hold = (Serving, Option<Admitted>, Option<Box<AccessLogLine>>);
+pub(crate) type Hold = (Serving, Option<Permit>, Option<Box<AccessLogLine>>);
 
 /// An answer's body, piece by piece.
 pub(crate) struct ReplyBody<R: RowStream> {

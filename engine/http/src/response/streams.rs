@@ -41,7 +41,7 @@ impl Stopping {
 
 /// What an answer that goes on depends on.
 pub(crate) struct Lifeline<G> {
-    pub(crate) link: Rc<Connection>,
+    pub(crate) connection: Rc<Connection>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) rights: Rights<G>,
     /// This server's.
@@ -53,7 +53,7 @@ impl<G: Gateway> Lifeline<G> {
     pub(crate) async fn until<T>(&self, next: impl Future<Output = T>) -> Option<T> {
         let next = async { Some(next.await) };
         let over = async {
-            self.link.ended().or(self.stopping.begun()).await;
+            self.connection.ended().or(self.stopping.begun()).await;
             None
         };
         let next = over.or(next).await?;

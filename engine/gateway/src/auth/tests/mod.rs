@@ -240,6 +240,30 @@ impl Gateway for Fake {
     async fn reload(&self) -> Result<(), String> {
         unimplemented!("nothing is reloaded")
     }
+    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
+        self.record(command).await
+    }
+    async fn read_shard(&self, _: ShardId, query: Query) -> Result<Answer<NoRows>, Failure> {
+        self.read(query).await
+    }
+    fn shard_status(&self, _: ShardId) -> ClusterStatus {
+        self.status()
+    }
+    fn client_nodes(&self) -> std::sync::Arc<curia_membership::clients::ClientNodes> {
+        Default::default()
+    }
+    fn contacts(&self) -> crate::Contacts {
+        Default::default()
+    }
+    async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
+        None
+    }
+    async fn auto_encrypt_authority(&self) -> Option<String> {
+        None
+    }
+    fn meter(&self) -> crate::metrics::Meter {
+        Default::default()
+    }
 }
 
 impl Fake {

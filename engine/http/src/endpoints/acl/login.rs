@@ -146,8 +146,9 @@ pub(super) async fn logout<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             }
             Starting | Following | CutOff => {
                 wan.state.primary().map_err(HttpError::internal)?;
-                call.body.unread(bytes::Bytes::new());
-                return Err(HttpError::elsewhere(&wan.state.own.primary));
+                return call
+                    .forward(bytes::Bytes::new(), &wan.state.own.primary)
+                    .await;
             }
         }
     }

@@ -33,6 +33,7 @@ use serde::Serialize;
 
 use super::info;
 use crate::{
+    connection::admission::Demand,
     error::HttpError,
     handler::call::{Call, Outcome},
     response::{
@@ -384,7 +385,7 @@ pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 
 /// `/v1/agent/metrics/stream`.
 pub(crate) fn streamed<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    call.admit_watch()?;
+    call.admit_as(Demand::Watch)?;
     let source = Source::of(call.context);
     let told = (source, call.lifeline(), false);
     let body = stream::unfold(told, |(source, life, begun)| async move {

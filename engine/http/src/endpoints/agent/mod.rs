@@ -343,7 +343,7 @@ async fn while_connected<G: Gateway, F: Future<Output = AgentReply>>(
 ) -> AgentReply {
     let waiting = async { Some(waiting.await) };
     let gone = async {
-        call.link.ended().await;
+        call.connection.ended().await;
         None
     };
     match futures_lite::FutureExt::or(waiting, gone).await {

@@ -12,6 +12,7 @@ use http::{HeaderValue, StatusCode, header};
 use log::LevelFilter;
 
 use crate::{
+    connection::admission::Demand,
     error::HttpError,
     handler::call::{Call, Outcome},
     response::{
@@ -39,7 +40,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         Some(_) => Form::Json,
         None => Form::Text,
     };
-    call.admit_watch()?;
+    call.admit_as(Demand::Watch)?;
     let monitor = Monitor::new(level, form)
         .map_err(|error| HttpError::internal(format!("cannot stream the log: {error}")))?;
     let lines = Lines {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream, metrics::Timed};
 use curia_syntax::go_compat::{parse_uint, quote};
-use http::{Method, StatusCode, request::Parts};
+use http::{Method, StatusCode};
 use pages::Page;
 use watch::Begin;
 use wire::{
@@ -24,12 +24,13 @@ use wire::{
 use crate::{
     auth,
     auth::Principal,
-    connection::{
-        admission::Admitted,
-        socket::{Connection, Phase},
-    },
+    connection::{admission::Demand, socket::Phase},
     error::HttpError,
-    handler::context::Context,
+    handler::{
+        context::Context,
+        datacenters,
+        request::{Outcome, Request},
+    },
     request::{body::Upload, ids, params, params::Params, reads, reads::ReadOptions},
     response::{
         json,
@@ -38,8 +39,6 @@ use crate::{
         rows::{Listing, RowsBody, Seen},
     },
 };
-
-type Outcome<G> = Result<Reply<<G as Gateway>::Rows>, HttpError>;
 
 #[inline]
 fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
@@ -66,58 +65,55 @@ fn owned(key: Cow<'_, [u8]>) -> Bytes {
 
 /// Answers one request about a key, whose method is GET, PUT or DELETE.
 pub(crate) async fn answer<G: Gateway>(
-    context: &Context<G>,
-    link: &Rc<Connection>,
-    parts: &Parts,
+    request: &Request<'_, G>,
     body: &mut Upload,
-    admitted: &mut Option<Admitted>,
     key: Cow<'_, [u8]>,
 ) -> Outcome<G> {
+    let (context, parts) = (request.context, request.parts);
     let params = Params::of(parts, Some(&context.info.datacenter), params::OF_KEYS)?
         .within(&context.limits());
+    if let Some(datacenter) = &params.dc {
+        return datacenters::forward(request, body, datacenter).await;
+    }
     match parts.method {
         Method::PUT => {
             let put = Put::parse(&key, &params)?;
             let max = context.limits().value_bytes_max;
             let limited = |refusal: HttpError| refusal.limited_by("kv_max_value_size");
             let announced = body.announced(max).map_err(limited)?;
-            *admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
+            request.admit_as(Demand::Request(announced))?;
             let principal = context.principal(parts, &params).await?;
             auth::must_change(&principal, KvVerb::Set, &key)?;
-            link.enter(Phase::Body);
-            let value = body.read(link, max).await.map_err(limited)?;
-            link.enter(Phase::Serving);
+            request.connection.enter(Phase::Body);
+            let value = body.read(request.connection, max).await.map_err(limited)?;
+            request.connection.enter(Phase::Serving);
             write_value(context, &key, &params, put, &value).await
         }
         Method::DELETE => {
-            *admitted = Some(Admitted::new(&context.load, &context.limits(), 0)?);
+            request.admit(false)?;
             let principal = context.principal(parts, &params).await?;
             delete(context, &principal, &key, &params).await
         }
         _ if params.watch => {
             let begin = Begin::parse(&params, &parts.headers)?;
-            *admitted = Some(Admitted::watching(&context.load, &context.limits())?);
-            Box::pin(watch(context, link, parts, key, &params, begin)).await
+            request.admit_as(Demand::Watch)?;
+            Box::pin(watch(request, key, &params, begin)).await
         }
         _ => {
             let asked = ReadOptions::parse(&params)?;
-            *admitted = Some(match asked.waits() {
-                true => Admitted::waiting(&context.load, &context.limits())?,
-                false => Admitted::new(&context.load, &context.limits(), 0)?,
-            });
-            get(context, link, parts, key, &params, asked).await
+            request.admit(asked.waits())?;
+            get(request, key, &params, asked).await
         }
     }
 }
 
 async fn get<G: Gateway>(
-    context: &Context<G>,
-    link: &Connection,
-    parts: &Parts,
+    request: &Request<'_, G>,
     key: Cow<'_, [u8]>,
     params: &Params<'_>,
     asked: ReadOptions,
 ) -> Outcome<G> {
+    let (context, parts) = (request.context, request.parts);
     let many = params.keys || params.recurse;
     check_key(&key, many)?;
     let page = Page::parse(params, &key)?;
@@ -152,7 +148,7 @@ async fn get<G: Gateway>(
     }
     // Only whoever may be refused afterwards pays for remembering what was asked.
     let named = context.acl_resolver.is_some().then(|| body.clone());
-    let mut answer = reads::read(&context.gateway, link, asked, body).await?;
+    let mut answer = reads::read(&context.gateway, request.connection, asked, body).await?;
     if let Some(mut named) = named
         && asked.waits()
     {
@@ -250,18 +246,25 @@ async fn rows<G: Gateway>(
 
 /// Watches the keys with a prefix.
 async fn watch<G: Gateway>(
-    context: &Context<G>,
-    link: &Rc<Connection>,
-    parts: &Parts,
+    request: &Request<'_, G>,
     prefix: Cow<'_, [u8]>,
     params: &Params<'_>,
     begin: Begin,
 ) -> Outcome<G> {
+    let (context, parts) = (request.context, request.parts);
     check_key(&prefix, true)?;
     let principal = context.principal(parts, params).await?;
     must_read(context, &principal, &prefix, true)?;
     let rights = context.rights(parts, params);
-    watch::watch(context, link, rights, owned(prefix), params, begin).await
+    watch::watch(
+        context,
+        request.connection,
+        rights,
+        owned(prefix),
+        params,
+        begin,
+    )
+    .await
 }
 
 /// The next batch that has rows to be seen, and where the first of them is.

@@ -95,7 +95,7 @@ impl Begin {
 /// Responds with the first events of a watch, or with the reason why it cannot start.
 pub(crate) async fn watch<G: Gateway>(
     context: &Context<G>,
-    link: &Rc<Connection>,
+    connection: &Rc<Connection>,
     rights: Rights<G>,
     prefix: Bytes,
     params: &Params<'_>,
@@ -111,7 +111,7 @@ pub(crate) async fn watch<G: Gateway>(
     let now = changes(now)?;
     let mut feed = Feed {
         gateway: context.gateway.clone(),
-        link: Rc::clone(link),
+        connection: Rc::clone(connection),
         principal: rights.now().await?,
         rights,
         acl_resolver: context.acl_resolver.clone(),
@@ -170,7 +170,7 @@ type Batch<G> = <<G as Gateway>::Rows as RowStream>::Batch;
 /// A watch under way.
 struct Feed<G: Gateway> {
     gateway: G,
-    link: Rc<Connection>,
+    connection: Rc<Connection>,
     /// Who is told, as it was looked at last.
     principal: Principal,
     rights: Rights<G>,
@@ -198,9 +198,9 @@ impl<G: Gateway> Feed<G> {
             min_index: self.next.index,
             ..self.question(WatchFrom::Now, limits::WAIT_MS_MAX)
         };
-        let link = Rc::clone(&self.link);
+        let connection = Rc::clone(&self.connection);
         let gone = async {
-            link.ended().await;
+            connection.ended().await;
             Err(Failure::new(FailureKind::Internal, "the client left"))
         };
         self.gateway.read(query).or(gone).await?;
@@ -378,9 +378,9 @@ impl<G: Gateway> Feed<G> {
 
     /// The next events, unless the client leaves first.
     async fn next(mut self) -> Option<(Result<Bytes, Incomplete>, Self)> {
-        let link = Rc::clone(&self.link);
+        let connection = Rc::clone(&self.connection);
         let gone = async {
-            link.ended().await;
+            connection.ended().await;
             Ok(None)
         };
         match self.piece().or(gone).await {

@@ -21,8 +21,9 @@ use curia_query::{
 use curia_syntax::go_compat::parse_int;
 use http::{Method, StatusCode};
 pub(crate) use request::{check, query as wanted_query};
-use serde::Serialize;
+use serde::{Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
+use wire::ReadMode;
 
 use super::{sessions::random_uuid, txn::Level};
 use crate::{
@@ -128,16 +129,24 @@ async fn write<G: Gateway>(
     op: QueryVerb,
     query: &Definition,
 ) -> Result<u64, HttpError> {
-    let query = query.record();
-    let op = RecordOp::PreparedQuery(QueryRequest { op, query });
-    match call.write(&op, APPLY_FAILED).await {
+    let (id, query) = (query.id.clone(), query.record());
+    let request = RecordOp::PreparedQuery(QueryRequest { op, query });
+    match call.apply(&request).await? {
         Ok(written) => Ok(written.index.0),
-        // Consul finds that out before the log.
-        Err(refusal) => Err(match refusal.text.strip_prefix(APPLY_FAILED) {
-            Some(why) if why.starts_with("Cannot modify") => HttpError::internal(why.to_owned()),
-            _ => refusal,
-        }),
+        // Consul finds a missing query before the log, so that error has no prefix.
+        Err(why) if op != QueryVerb::Create && is_missing(&call.context.gateway, id).await => {
+            Err(HttpError::internal(why))
+        }
+        Err(why) => Err(HttpError::internal(format!("{APPLY_FAILED}{why}"))),
     }
+}
+
+/// Whether no query has this id. `false` if the lookup fails.
+async fn is_missing<G: Gateway>(gateway: &G, id: String) -> bool {
+    let hide_tokens = true;
+    let query = PreparedQueryRead::Get { id, hide_tokens }.into();
+    let found = curia_gateway::auth::ask(gateway, ReadMode::Default, &query).await;
+    matches!(found, Ok(None::<IgnoredAny>))
 }
 
 // --------------------------------------------------------------------------------- questions
@@ -324,6 +333,6 @@ fn source_ip<G: Gateway>(call: &Call<'_, G>) -> String {
     let forwarded = call.parts.headers.get("x-forwarded-for");
     let forwarded = forwarded.and_then(|value| value.to_str().ok());
     let first = forwarded.and_then(|list| list.split(',').next()?.trim().parse().ok());
-    let ip = first.or_else(|| call.link.client_ip());
+    let ip = first.or_else(|| call.connection.client_ip());
     ip.map_or_else(String::new, |ip| ip.to_string())
 }

@@ -105,16 +105,11 @@ async fn write<G: Gateway>(
     session: Session,
 ) -> Result<curia_gateway::Written, HttpError> {
     let op = RecordOp::Session(SessionRequest { op, session });
-    call.write(&op, SAID).await
+    call.write(&op, APPLY_FAILED).await
 }
 
-/// What stands before the state machine's reason not to do something.
-const SAID: &str = "apply failed: ";
-
-/// Whether the state machine has refused: nothing happened, and what it said may be otherwise later.
-fn is_decided(refusal: &HttpError) -> bool {
-    refusal.text.starts_with(SAID)
-}
+/// Prefix of the state machine's reason for a refusal.
+const APPLY_FAILED: &str = "apply failed: ";
 
 async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let body = call.body().await?;
@@ -126,16 +121,17 @@ async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let id = random_uuid()?;
     session.id = id.clone();
     let own = session.node.eq_ignore_ascii_case(call.agent_node());
-    let mut written = write(&mut call, SessionVerb::Create, session.clone()).await;
-    if own && written.as_ref().is_err_and(is_decided) {
-        // Whoever asks right after the start asks too early for a check that this server has not
-        // got yet.
+    let op = SessionVerb::Create;
+    let op = RecordOp::Session(SessionRequest { op, session });
+    let mut applied = call.apply(&op).await?;
+    if own && applied.is_err() {
+        // Right after a start, the node's health check may not be registered yet.
         let (gateway, info) = (&call.context.gateway, &call.context.info);
         if node_health::wait(gateway, call.agent_node(), info.hold).await? {
-            written = write(&mut call, SessionVerb::Create, session).await;
+            applied = call.apply(&op).await?;
         }
     }
-    let written = written?;
+    let written = applied.map_err(|why| HttpError::internal(format!("{APPLY_FAILED}{why}")))?;
     let document = serde_json::json!({ "ID": id }).to_string();
     let reply = Reply::json(Content::Whole(call.styled(document.into())));
     Ok(reply.index(written.index.0))

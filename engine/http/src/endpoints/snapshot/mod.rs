@@ -34,6 +34,7 @@ use wire::{ClusterStatus, Failure, FailureKind, Index, Query, QueryBody, ReadMod
 
 use super::sessions::random_uuid;
 use crate::{
+    connection::admission::Demand,
     endpoints::snapshot::spool::{
         ArchiveWorker, FILE_PIECE_BYTES, Spool, SpoolFile, Staged, read_on,
     },
@@ -60,7 +61,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 }
 
 async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    call.admit_archive()?;
+    call.admit_as(Demand::Archive)?;
     let asked = ReadOptions::parse(&call.params)?.at_once().confirmed();
     let (meta, shards) = match call.context.gateway.info().shards {
         1 => {
@@ -229,7 +230,7 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         return Err(HttpError::internal("stale not allowed for restore"));
     }
     let grace = call.params.get("grace").map(grace::parse).transpose()?;
-    call.admit_archive()?;
+    call.admit_as(Demand::Archive)?;
     let bytes_max = call.context.limits().archive_bytes_max;
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;
     let spool = taken_in(&mut call, &workshop, bytes_max).await?;

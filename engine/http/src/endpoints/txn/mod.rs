@@ -12,7 +12,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use curia_gateway::{AnswerBody, Gateway, metrics::Timed, rate_limit::Rated};
-use http::{StatusCode, request::Parts};
+use http::StatusCode;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 pub(crate) use txn_catalog::check_service;
@@ -26,12 +26,12 @@ use super::agent::info::document;
 use crate::{
     auth,
     auth::Principal,
-    connection::{
-        admission::Admitted,
-        socket::{Connection, Phase},
-    },
     error::HttpError,
-    handler::{context::Context, rate_limit},
+    handler::{
+        context::Context,
+        datacenters, rate_limit,
+        request::{Outcome, Request},
+    },
     request::{body::Upload, json_text, lenient_json, params::Params, reads, tenant},
     response::{
         json::Style,
@@ -114,21 +114,15 @@ struct Parsed<'a> {
 }
 
 /// Answers one PUT of a transaction.
-pub(crate) async fn answer<G: Gateway>(
-    context: &Context<G>,
-    link: &Connection,
-    parts: &Parts,
-    body: &mut Upload,
-    admitted: &mut Option<Admitted>,
-) -> Result<Reply<G::Rows>, HttpError> {
+pub(crate) async fn answer<G: Gateway>(request: &Request<'_, G>, body: &mut Upload) -> Outcome<G> {
+    let (context, parts) = (request.context, request.parts);
     let params = Params::of(parts, Some(&context.info.datacenter), &[])?;
+    if let Some(datacenter) = &params.dc {
+        return datacenters::forward(request, body, datacenter).await;
+    }
     let max = context.limits().txn_bytes_max;
     let limited = |refusal: HttpError| refusal.limited_by("txn_max_req_len");
-    let announced = body.announced(max).map_err(limited)?;
-    *admitted = Some(Admitted::new(&context.load, &context.limits(), announced)?);
-    link.enter(Phase::Body);
-    let body = body.read(link, max).await.map_err(limited)?;
-    link.enter(Phase::Serving);
+    let body = request.read_body(body, max).await.map_err(limited)?;
     let body = json_text::valid_utf8(body, max).map_err(limited)?;
     let principal = context.principal(parts, &params).await?;
     put(context, &principal, &params, &body).await
@@ -139,7 +133,7 @@ async fn put<G: Gateway>(
     principal: &Principal,
     params: &Params<'_>,
     body: &[u8],
-) -> Result<Reply<G::Rows>, HttpError> {
+) -> Outcome<G> {
     let style = context.style(params.pretty);
     let items = parse(body, context.limits().txn_ops_max)?;
     if items.iter().any(|item| item.kv.is_none()) {
@@ -200,7 +194,7 @@ async fn read<G: Gateway>(
     params: &Params<'_>,
     command: Bytes,
     style: Style,
-) -> Result<Reply<G::Rows>, HttpError> {
+) -> Outcome<G> {
     let freshness = params.freshness()?;
     let answer = reads::fresh(&context.gateway, freshness, QueryBody::Txn(command)).await?;
     let meta = Meta::of(&answer);
@@ -227,7 +221,7 @@ async fn refused<G: Gateway>(
     errors: &[TxnError],
     reads_only: bool,
     style: Style,
-) -> Result<Reply<G::Rows>, HttpError> {
+) -> Outcome<G> {
     if !reads_only {
         return Ok(failed(errors, None, style));
     }
@@ -275,7 +269,7 @@ async fn mixed<G: Gateway>(
     params: &Params<'_>,
     items: &[Item<'_>],
     style: Style,
-) -> Result<Reply<G::Rows>, HttpError> {
+) -> Outcome<G> {
     let (mut ops, mut errors) = (Vec::with_capacity(items.len()), Vec::new());
     let mut reads_only = true;
     let level = context.gateway.feature_level();
