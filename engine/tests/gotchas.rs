@@ -1,7 +1,6 @@
 //! Tests of surprising Consul behaviour that clients depend on, on a real server.
 //!
-//! The numbers in the test names follow the project's list of gotchas. Number 28 (tombstones are reaped
-//! through the log) takes a quarter of an hour, so `engine/shard/src/leader_tasks` tests it with a
+//! The reaping of tombstones takes a quarter of an hour, so `engine/shard/src/leader_tasks` tests it with a
 //! simulated clock.
 
 use std::{
@@ -70,7 +69,7 @@ impl One {
 }
 
 #[test]
-fn gotcha_01_a_missing_key_is_an_empty_404_with_index_headers_and_empties_differ_by_endpoint() {
+fn a_missing_key_is_an_empty_404_with_index_headers_and_empties_differ_by_endpoint() {
     let one = One::start();
     for path in [
         "/v1/kv/missing",
@@ -98,7 +97,7 @@ fn gotcha_01_a_missing_key_is_an_empty_404_with_index_headers_and_empties_differ
 }
 
 #[test]
-fn gotcha_02_an_identical_write_moves_no_index_and_wakes_nobody() {
+fn an_identical_write_moves_no_index_and_wakes_nobody() {
     let one = One::start();
     one.put("/v1/kv/k?flags=7", "v");
     let before = one.row("k");
@@ -120,7 +119,7 @@ fn gotcha_02_an_identical_write_moves_no_index_and_wakes_nobody() {
 }
 
 #[test]
-fn gotcha_03_a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_the_lock_index() {
+fn a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_the_lock_index() {
     let one = One::start();
     let id = one.session("{}");
     assert!(one.put(&format!("/v1/kv/k?acquire={id}"), "1").is_true());
@@ -134,7 +133,7 @@ fn gotcha_03_a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_the_lock_i
 }
 
 #[test]
-fn gotcha_04_a_release_writes_its_body_as_the_value() {
+fn a_release_writes_its_body_as_the_value() {
     let one = One::start();
     let id = one.session("{}");
     one.put(&format!("/v1/kv/k?acquire={id}"), "held");
@@ -158,7 +157,7 @@ fn gotcha_04_a_release_writes_its_body_as_the_value() {
 }
 
 #[test]
-fn gotcha_05_a_cas_delete_of_what_is_not_there_is_true() {
+fn a_cas_delete_of_what_is_not_there_is_true() {
     let one = One::start();
     assert!(one.delete("/v1/kv/missing?cas=5").is_true());
     one.put("/v1/kv/k", "v");
@@ -166,7 +165,7 @@ fn gotcha_05_a_cas_delete_of_what_is_not_there_is_true() {
 }
 
 #[test]
-fn gotcha_06_a_recursive_delete_takes_a_prefix_of_bytes() {
+fn a_recursive_delete_takes_a_prefix_of_bytes() {
     let one = One::start();
     for key in ["dir", "dirx", "dir/a", "di"] {
         one.put(&format!("/v1/kv/{key}"), "");
@@ -176,7 +175,7 @@ fn gotcha_06_a_recursive_delete_takes_a_prefix_of_bytes() {
 }
 
 #[test]
-fn gotchas_07_and_08_unclean_paths_are_moved_and_head_is_not_allowed() {
+fn unclean_paths_are_moved_and_head_is_not_allowed() {
     let one = One::start();
     let moved = one.get("/v1/kv/a//b?flags=1");
     assert_eq!(moved.status, 301);
@@ -187,7 +186,7 @@ fn gotchas_07_and_08_unclean_paths_are_moved_and_head_is_not_allowed() {
 }
 
 #[test]
-fn gotcha_09_a_small_number_as_lock_delay_is_seconds() {
+fn a_small_number_as_lock_delay_is_seconds() {
     let one = One::start();
     for (body, ns) in [
         (r#"{"LockDelay":15}"#, 15_000_000_000u64),
@@ -203,7 +202,7 @@ fn gotcha_09_a_small_number_as_lock_delay_is_seconds() {
 
 /// As in Consul, a session ends after two TTLs.
 #[test]
-fn gotchas_10_and_11_a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
+fn a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
     let one = One::start();
     let id = one.session(r#"{"TTL":"10s"}"#);
     let list = one.get("/v1/session/list");
@@ -230,7 +229,7 @@ fn gotchas_10_and_11_a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
 }
 
 #[test]
-fn gotcha_12_a_sessions_checks_must_exist_and_not_be_critical() {
+fn a_sessions_checks_must_exist_and_not_be_critical() {
     let one = One::start();
     one.session("{}");
     let refused = one.put("/v1/session/create", r#"{"NodeChecks":["nope"]}"#);
@@ -264,7 +263,7 @@ fn gotcha_12_a_sessions_checks_must_exist_and_not_be_critical() {
 }
 
 #[test]
-fn gotchas_13_to_15_transactions_name_every_failure_and_have_limits() {
+fn transactions_name_every_failure_and_have_limits() {
     let one = One::start();
     let op = |verb: &str, key: &str| json!({"KV": {"Verb": verb, "Key": key}});
     let ops = json!([op("get", "a"), op("set", "b"), op("check-index", "c")]);
@@ -297,7 +296,7 @@ fn gotchas_13_to_15_transactions_name_every_failure_and_have_limits() {
 }
 
 #[test]
-fn gotchas_16_to_18_without_a_leader_stale_reads_go_on_and_others_wait_seven_seconds() {
+fn without_a_leader_stale_reads_go_on_and_others_wait_seven_seconds() {
     let mut group = Group::formed(3, &[]);
     let leader = group.wait_for_leader();
     let left = (leader + 1) % 3;
@@ -342,7 +341,7 @@ fn gotchas_16_to_18_without_a_leader_stale_reads_go_on_and_others_wait_seven_sec
 }
 
 #[test]
-fn gotchas_22_to_26_reads_have_consuls_floor_cap_misspelling_and_headers() {
+fn reads_have_consuls_floor_cap_misspelling_and_headers() {
     let one = One::start();
     let root = one.get("/v1/kv/?keys");
     assert!(root.header("x-consul-index").parse::<u64>().unwrap() >= 1);
@@ -363,7 +362,7 @@ fn gotchas_22_to_26_reads_have_consuls_floor_cap_misspelling_and_headers() {
 }
 
 #[test]
-fn gotcha_27_a_lock_in_its_delay_is_false_and_no_error() {
+fn a_lock_in_its_delay_is_false_and_no_error() {
     let one = One::start();
     let (a, b) = (one.session("{}"), one.session("{}"));
     assert!(one.put(&format!("/v1/kv/k?acquire={a}"), "").is_true());
@@ -384,7 +383,7 @@ fn gotcha_27_a_lock_in_its_delay_is_false_and_no_error() {
 
 /// As after a restore: what it waited with may never come again.
 #[test]
-fn gotcha_21_a_blocked_query_returns_when_the_state_is_replaced() {
+fn a_blocked_query_returns_when_the_state_is_replaced() {
     let small = [
         "-set=raft_snapshot_threshold=50",
         "-set=raft_snapshot_interval=50ms",
@@ -446,7 +445,7 @@ fn files_of(archive: &[u8]) -> Vec<(String, u64)> {
 /// The state of an archive comes back on all servers, whoever is asked; the index goes on, the servers stay,
 /// and whoever waits for anything looks again.
 #[test]
-fn gotchas_20_and_21_an_archive_has_three_files_and_restores_all_but_the_servers() {
+fn an_archive_has_three_files_and_restores_all_but_the_servers() {
     let group = Group::formed(3, &[STEADY]);
     let leader = group.wait_for_leader();
     let http = group[leader].http();
@@ -539,7 +538,7 @@ fn gotchas_20_and_21_an_archive_has_three_files_and_restores_all_but_the_servers
 }
 
 #[test]
-fn gotcha_29_leadership_lost_while_committing_is_not_known_to_have_failed() {
+fn leadership_lost_while_committing_is_not_known_to_have_failed() {
     let mut group = Group::formed(3, &["-set=performance.raft_multiplier=1"]);
     let leader = group.wait_for_leader();
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
@@ -562,7 +561,7 @@ fn gotcha_29_leadership_lost_while_committing_is_not_known_to_have_failed() {
 
 /// Better than Consul, where every write wakes who waits for an empty prefix; the index moves on.
 #[test]
-fn gotcha_30_an_empty_prefix_is_not_woken_by_its_neighbours() {
+fn an_empty_prefix_is_not_woken_by_its_neighbours() {
     let one = One::start();
     one.put("/v1/kv/other", "1");
     let empty = one.get("/v1/kv/empty/?recurse");
@@ -588,7 +587,7 @@ fn gotcha_30_an_empty_prefix_is_not_woken_by_its_neighbours() {
 }
 
 #[test]
-fn gotcha_19_autopilots_health_is_429_while_somebody_is_not_well() {
+fn autopilots_health_is_429_while_somebody_is_not_well() {
     let mut group = Group::formed(3, &[]);
     let leader = group.wait_for_leader();
     let http = group[leader].http();

@@ -48,7 +48,7 @@ const COMPARED_AT_ONCE: usize = 256;
 pub struct AntiEntropy<G> {
     agent: Rc<Agent>,
     gateway: G,
-    judge: SyncAuthorizer<G>,
+    authorizer: SyncAuthorizer<G>,
     /// `None`: it must be read.
     seen: Option<Seen>,
     /// When it is read again at the latest, by [`now_ms`].
@@ -70,11 +70,11 @@ fn bearer(origin: Origin, token: &str) -> Bearer<'_> {
 
 impl<G: Gateway> AntiEntropy<G> {
     /// Of the agent of this node.
-    pub fn new(agent: Rc<Agent>, gateway: G, judge: SyncAuthorizer<G>) -> Self {
+    pub fn new(agent: Rc<Agent>, gateway: G, authorizer: SyncAuthorizer<G>) -> Self {
         Self {
             agent,
             gateway,
-            judge,
+            authorizer,
             seen: None,
             full_at_ms: 0,
             said: false,
@@ -267,7 +267,9 @@ impl<G: Gateway> AntiEntropy<G> {
         };
         let node = &request.node;
         if !request.skip_node_update {
-            let may = self.judge.may_write(Bearer::Agent, Resource::Node, node);
+            let may = self
+                .authorizer
+                .may_write(Bearer::Agent, Resource::Node, node);
             if may.await? {
                 return Ok(Some(telling));
             }
@@ -283,7 +285,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 })
             });
             let bearer = bearer(origin, &token);
-            let may = self.judge.may_register(bearer, service);
+            let may = self.authorizer.may_register(bearer, service);
             if !may.await? {
                 log::warn!(target: "agent", "Service registration blocked by ACLs: {:?}", service.id);
                 forbidden.insert(Item::Service(service.id.clone()));
@@ -301,7 +303,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 "" => (Resource::Node, node),
                 _ => (Resource::Service, &check.service_name),
             };
-            if !self.judge.may_write(bearer, resource, name).await? {
+            if !self.authorizer.may_write(bearer, resource, name).await? {
                 log::warn!(target: "agent", "Check registration blocked by ACLs: {:?}", check.check_id);
                 forbidden.insert(Item::Check(check.check_id.clone()));
             }

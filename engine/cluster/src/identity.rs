@@ -179,8 +179,8 @@ impl DataDir {
         private::restrict(&self.path);
         // These may be links to other disks.
         private::restrict(&self.images_path());
-        for lane in 0..self.identity.logs.len() {
-            private::restrict(&self.log_path(lane as u16));
+        for log in 0..self.identity.logs.len() {
+            private::restrict(&self.log_path(log as u16));
         }
     }
 
@@ -257,9 +257,9 @@ impl DataDir {
         &self.path
     }
 
-    /// Folder of log `lane`.
-    pub fn log_path(&self, lane: u16) -> PathBuf {
-        log_path(&self.path, lane)
+    /// Folder of log `log`.
+    pub fn log_path(&self, log: u16) -> PathBuf {
+        log_path(&self.path, log)
     }
 
     /// Folder of the snapshots.
@@ -273,9 +273,9 @@ impl DataDir {
     }
 }
 
-/// Folder of log `lane` of a data directory.
-pub fn log_path(data_dir: &Path, lane: u16) -> PathBuf {
-    data_dir.join(format!("log-{lane}"))
+/// Folder of log `log` of a data directory.
+pub fn log_path(data_dir: &Path, log: u16) -> PathBuf {
+    data_dir.join(format!("log-{log}"))
 }
 
 impl Identity {

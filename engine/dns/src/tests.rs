@@ -33,7 +33,7 @@ use crate::{
 };
 
 const WEB: &str = "web.service.consul.";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Answers each read by its HTTP target, and holds back one about the service `slow`.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ impl Catalog for Fake {
             let target = read.http_target()?;
             self.reads.borrow_mut().push(target.clone());
             if target.contains("/slow") {
-                sleep(PATIENCE).await;
+                sleep(TIMEOUT).await;
             }
             let document = Document {
                 json: (self.result)(&target).to_string().into(),
@@ -345,7 +345,7 @@ fn aliases_max_and_alias_depth_max_are_reached() {
                 .collect(),
         });
         let resolver =
-            fake.resolver(|it| (it.node_meta_txt, it.recursor_timeout) = (false, PATIENCE));
+            fake.resolver(|it| (it.node_meta_txt, it.recursor_timeout) = (false, TIMEOUT));
         let endless = ask(&resolver, "ping.service.consul.", RecordType::A).await;
         assert_eq!(endless.answers.len(), 1 + ALIAS_DEPTH_MAX);
         let many = ask(&resolver, WEB, RecordType::SRV).await;
@@ -365,7 +365,7 @@ fn recursions_max_is_reached_and_local_names_are_still_answered() {
         let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
         let recursors = vec![silent.local_addr().unwrap()];
         let resolver = Fake::with_instances(1)
-            .resolver(|it| (it.recursors, it.recursor_timeout) = (recursors, PATIENCE));
+            .resolver(|it| (it.recursors, it.recursor_timeout) = (recursors, TIMEOUT));
         let mut waiting = Vec::new();
         for _ in 0..RECURSIONS_MAX {
             let mut asking = Box::pin(ask(&resolver, "example.test.", RecordType::A));
@@ -380,7 +380,7 @@ fn recursions_max_is_reached_and_local_names_are_still_answered() {
 
 /// Runs `client` against a service on `ip`.
 fn with_service(ip: &'static str, client: impl FnOnce(u16)) {
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let (running, stopped) = mpsc::channel::<()>();
     let serving = std::thread::spawn(move || {
         on_executor(async move || {
@@ -389,20 +389,20 @@ fn with_service(ip: &'static str, client: impl FnOnce(u16)) {
                 .unwrap();
             let sources = Fake::with_instances(1).sources();
             DnsService::start(vec![listener], sources, DnsOptions::default()).unwrap();
-            tell.send(port).unwrap();
+            sender.send(port).unwrap();
             while stopped.try_recv() == Err(mpsc::TryRecvError::Empty) {
                 sleep(Duration::from_millis(10)).await;
             }
         });
     });
-    client(told.recv().unwrap());
+    client(receiver.recv().unwrap());
     drop(running);
     serving.join().unwrap();
 }
 
 fn udp_client(server: SocketAddr) -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.connect(server).unwrap();
     socket
 }

@@ -293,9 +293,9 @@ mod tests {
 
     /// Notes what it is told.
     #[derive(Default)]
-    struct Told(RefCell<Vec<(u64, usize)>>);
+    struct Recorder(RefCell<Vec<(u64, usize)>>);
 
-    impl Producer for Told {
+    impl Producer for Recorder {
         fn credit(self: Rc<Self>, question: u64, pieces: usize) {
             self.0.borrow_mut().push((question, pieces));
         }
@@ -314,31 +314,35 @@ mod tests {
 
     #[test]
     fn a_taker_holds_a_window_at_most_and_gives_credit_for_what_it_takes() {
-        let told = Rc::new(Told::default());
-        let (mut arrivals, mut pieces) = ReplyStream::expect(told.clone(), 7);
+        let recorder = Rc::new(Recorder::default());
+        let (mut arrivals, mut pieces) = ReplyStream::expect(recorder.clone(), 7);
         for _ in 0..limits::REPLY_WINDOW_PIECES {
             arrivals.try_send(piece(true)).unwrap();
         }
         assert!(arrivals.try_send(piece(true)).unwrap_err().is_full());
         assert!(block_on(pieces.next()).is_some());
-        assert_eq!(*told.0.borrow(), [(7, 1)]);
+        assert_eq!(*recorder.0.borrow(), [(7, 1)]);
         arrivals.try_send(piece(false)).unwrap();
         while block_on(pieces.next()).unwrap().more {}
         drop(pieces);
         let all = [(7, 1); limits::REPLY_WINDOW_PIECES];
-        assert_eq!(*told.0.borrow(), all, "none for the last, and no farewell");
+        assert_eq!(
+            *recorder.0.borrow(),
+            all,
+            "none for the last, and no farewell"
+        );
     }
 
     #[test]
     fn a_taker_that_goes_early_says_so_and_one_whose_answer_broke_off_does_not() {
-        let told = Rc::new(Told::default());
-        let (_arrivals, pieces) = ReplyStream::expect(told.clone(), 7);
+        let recorder = Rc::new(Recorder::default());
+        let (_arrivals, pieces) = ReplyStream::expect(recorder.clone(), 7);
         drop(pieces);
-        assert_eq!(told.0.take(), [(7, 0)]);
-        let (arrivals, mut pieces) = ReplyStream::expect(told.clone(), 8);
+        assert_eq!(recorder.0.take(), [(7, 0)]);
+        let (arrivals, mut pieces) = ReplyStream::expect(recorder.clone(), 8);
         drop(arrivals);
         assert!(block_on(pieces.next()).is_none());
         drop(pieces);
-        assert!(told.0.borrow().is_empty());
+        assert!(recorder.0.borrow().is_empty());
     }
 }

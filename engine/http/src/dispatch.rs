@@ -85,7 +85,7 @@ pub(crate) async fn answer<G: Gateway>(
         (None, Permission::Filter(acl_filter)) if context.acl_resolver.is_some() => {
             apply_acls_to_reply(context, parts, acl_filter, reply?).await
         }
-        (told, _) => Ok(reply?.filtered(told == Some(true))),
+        (is_filtered, _) => Ok(reply?.filtered(is_filtered == Some(true))),
     }
 }
 
@@ -130,5 +130,5 @@ async fn apply_acls_to_reply<G: Gateway>(
     let principal = context.principal(parts, &params).await?;
     let Filtered { json, filtered } = acl_filter.apply_acls(&principal, body.clone())?;
     reply.content = Content::Whole(json);
-    Ok(reply.filtered(filtered && principal.is_told_of_filters()))
+    Ok(reply.filtered(filtered && principal.reports_filtering()))
 }

@@ -38,7 +38,7 @@ const DRAWN_ID: &str = "11111111-2222-3333-4444-555555555555";
 /// What was wrong with a request.
 pub type Refused = String;
 
-fn told(refusal: HttpError) -> Refused {
+fn text_of(refusal: HttpError) -> Refused {
     refusal.text.into_owned()
 }
 
@@ -65,11 +65,11 @@ pub fn need(method: &Method, path: &str) -> String {
 /// # Errors
 /// The first refusal.
 pub fn query(query: &str, prefix: &[u8]) -> Result<String, Refused> {
-    let params = Params::parse(Some(query)).map_err(told)?;
+    let params = Params::parse(Some(query)).map_err(text_of)?;
     let given = [params.recurse, params.keys, params.raw];
-    params.exclusive(&given).map_err(told)?;
-    let asked = ReadOptions::parse(&params).map_err(told)?;
-    let page = Page::parse(&params, prefix).map_err(told)?;
+    params.exclusive(&given).map_err(text_of)?;
+    let asked = ReadOptions::parse(&params).map_err(text_of)?;
+    let page = Page::parse(&params, prefix).map_err(text_of)?;
     let writes = [&params.cas, &params.flags, &params.acquire, &params.release];
     Ok(format!("{given:?} {asked:?} {page:?} {writes:?}"))
 }
@@ -79,12 +79,12 @@ pub fn query(query: &str, prefix: &[u8]) -> Result<String, Refused> {
 /// # Errors
 /// A refusal.
 pub fn watch_begins(query: &str, last_event_id: &[u8]) -> Result<String, Refused> {
-    let params = Params::parse(Some(query)).map_err(told)?;
+    let params = Params::parse(Some(query)).map_err(text_of)?;
     let mut headers = HeaderMap::new();
     if let Ok(id) = HeaderValue::from_bytes(last_event_id) {
         headers.insert("last-event-id", id);
     }
-    let begin = Begin::parse(&params, &headers).map_err(told)?;
+    let begin = Begin::parse(&params, &headers).map_err(text_of)?;
     Ok(format!("{begin:?}"))
 }
 
@@ -158,17 +158,17 @@ impl Endpoint {
 /// A refusal.
 pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
     let json = json_text::valid_utf8(Bytes::copy_from_slice(body), RECORD_BODY_BYTES_MAX);
-    let body = &json.map_err(told)?[..];
-    tenant::only_in(body).map_err(told)?;
+    let body = &json.map_err(text_of)?[..];
+    tenant::only_in(body).map_err(text_of)?;
     let op = match endpoint {
         Endpoint::CatalogRegister => {
-            let body = decode::<RegisterBody>(body).map_err(told)?;
+            let body = decode::<RegisterBody>(body).map_err(text_of)?;
             let request = body.request(curia_fsm::FEATURE_LEVEL)?;
             check_registration(&request)?;
             RecordOp::Register(request)
         }
         Endpoint::CatalogDeregister => {
-            let body = decode::<DeregisterBody>(body).map_err(told)?;
+            let body = decode::<DeregisterBody>(body).map_err(text_of)?;
             RecordOp::Deregister(DeregisterRequest {
                 node: body.node,
                 service_id: body.serviceid,
@@ -184,22 +184,22 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
             return Ok(None);
         }
         Endpoint::Session => {
-            let mut session = sessions::parse(body).map_err(told)?;
+            let mut session = sessions::parse(body).map_err(text_of)?;
             let ttl_min = std::time::Duration::from_secs(10);
-            sessions::validate(&mut session, ttl_min).map_err(told)?;
+            sessions::validate(&mut session, ttl_min).map_err(text_of)?;
             session.id = DRAWN_ID.into();
             let op = SessionVerb::Create;
             RecordOp::Session(SessionRequest { op, session })
         }
         Endpoint::Config => {
-            let entry = config::parse(body).map_err(told)?;
+            let entry = config::parse(body).map_err(text_of)?;
             let op = ConfigVerb::Upsert;
             RecordOp::ConfigEntry(ConfigRequest { op, entry })
         }
-        Endpoint::Coordinate => RecordOp::Coordinates(coordinates::wanted(body).map_err(told)?),
+        Endpoint::Coordinate => RecordOp::Coordinates(coordinates::wanted(body).map_err(text_of)?),
         Endpoint::Txn => return txn::command(body).map(Some),
         Endpoint::AclToken => {
-            let mut token = acl::request::token(body, true, 1 << 60).map_err(told)?;
+            let mut token = acl::request::token(body, true, 1 << 60).map_err(text_of)?;
             if token.accessor_id.is_empty() {
                 token.accessor_id = DRAWN_ID.into();
             }
@@ -210,40 +210,40 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
             })
         }
         Endpoint::AclPolicy => {
-            let policies = vec![acl::request::policy(body).map_err(told)?];
+            let policies = vec![acl::request::policy(body).map_err(text_of)?];
             let create = true;
             RecordOp::AclPolicySet(PolicySet { policies, create })
         }
         Endpoint::AclRole => {
-            let roles = vec![acl::request::role(body).map_err(told)?];
+            let roles = vec![acl::request::role(body).map_err(text_of)?];
             let create = true;
             RecordOp::AclRoleSet(RoleSet { roles, create })
         }
         Endpoint::AclBootstrap => return no_command(acl::request::bootstrap_secret(body)),
         Endpoint::AclClone => return no_command(acl::request::description(body)),
         Endpoint::PreparedQuery => {
-            let mut query = queries::wanted_query(body).map_err(told)?;
+            let mut query = queries::wanted_query(body).map_err(text_of)?;
             query.id = DRAWN_ID.into();
-            queries::check(&query).map_err(told)?;
+            queries::check(&query).map_err(text_of)?;
             let (op, query) = (QueryVerb::Create, query.record());
             RecordOp::PreparedQuery(QueryRequest { op, query })
         }
         Endpoint::Autopilot => {
-            let config = autopilot::wanted(body).map_err(told)?;
+            let config = autopilot::wanted(body).map_err(text_of)?;
             RecordOp::Autopilot(AutopilotRequest { cas: false, config })
         }
         Endpoint::AgentToken => {
-            return no_command(agent::secret_in(&decode(body).map_err(told)?));
+            return no_command(agent::secret_in(&decode(body).map_err(text_of)?));
         }
         Endpoint::CheckUpdate => {
-            return no_command(agent::status_in(&decode(body).map_err(told)?));
+            return no_command(agent::status_in(&decode(body).map_err(text_of)?));
         }
     };
     Ok(Some(op.encode()))
 }
 
 fn no_command<T>(read: Result<T, HttpError>) -> Result<Option<Bytes>, Refused> {
-    read.map(|_| None).map_err(told)
+    read.map(|_| None).map_err(text_of)
 }
 
 /// Whether a question that was asked over HTTP may be put to a shard.

@@ -201,10 +201,10 @@ pub(crate) async fn reply_to<G: Gateway>(
     let serving = Serving(connection.clone());
     let begun = Instant::now();
     // An unread body would hide from a blocking query that its client has gone.
-    let mut goes_on = parts.method != Method::GET || read_to_its_end(body, connection).await;
+    let mut keeps_alive = parts.method != Method::GET || drain(body, connection).await;
     let request = Request::new(context, connection, parts);
     let rules = context.rules.borrow().clone();
-    let let_in = host::check(parts).and_then(|()| {
+    let allowed = host::check(parts).and_then(|()| {
         http_rules::admit(&rules, &parts.method, parts.uri.path(), || {
             connection.client_ip()
         })
@@ -222,7 +222,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     });
     let route = path::parse(&parts.method, parts.uri.path());
     let served = routes::place_of(&route);
-    let answered = match let_in {
+    let answered = match allowed {
         Ok(()) => answer(&request, body, (route, served)).await,
         Err(refusal) => Err(refusal),
     };
@@ -246,11 +246,11 @@ pub(crate) async fn reply_to<G: Gateway>(
         }
     }
     if gzip::is_wanted(&reply, &parts.headers) {
-        Box::pin(context.gzip.press(&mut reply)).await;
+        Box::pin(context.gzip.compress(&mut reply)).await;
     }
     // A body that was refused for its length is not read.
-    goes_on = goes_on && !reply.ends_connection() && read_to_its_end(body, connection).await;
-    if !goes_on || context.stopping.has_begun() {
+    keeps_alive = keeps_alive && !reply.ends_connection() && drain(body, connection).await;
+    if !keeps_alive || context.stopping.has_begun() {
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let line = AccessLogLine::new(parts, connection, begun, reply.status);
@@ -258,7 +258,7 @@ pub(crate) async fn reply_to<G: Gateway>(
 }
 
 /// Discards the rest of a body. False if the connection cannot go on afterwards.
-async fn read_to_its_end(body: &mut Upload, connection: &Connection) -> bool {
+async fn drain(body: &mut Upload, connection: &Connection) -> bool {
     // Boxed, because it is rare and would enlarge every task.
     body.is_over() || Box::pin(body.discard(connection)).await
 }

@@ -91,7 +91,7 @@ async fn answer<G: Gateway>(
 /// Returns the request's token, and gives the anonymous token to a request that has none.
 fn ensure_token(parts: &mut Parts) -> String {
     let params = Params::parse(parts.uri.query()).unwrap_or_default();
-    if let Some(token) = auth::brought(&parts.headers, params.get("token")) {
+    if let Some(token) = auth::presented_token(&parts.headers, params.get("token")) {
         return token.to_owned();
     }
     let anonymous = HeaderValue::from_static(ANONYMOUS_SECRET);

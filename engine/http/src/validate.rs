@@ -32,7 +32,7 @@ pub(crate) fn check(
     op: Option<&RecordOp>,
     limits: &HttpLimits,
 ) -> Result<(), Failure> {
-    judge(command, op, limits).map_err(|refusal| {
+    check_command(command, op, limits).map_err(|refusal| {
         let kind = match refusal.status {
             StatusCode::PAYLOAD_TOO_LARGE => FailureKind::TooLarge,
             _ => FailureKind::Invalid,
@@ -41,7 +41,7 @@ pub(crate) fn check(
     })
 }
 
-fn judge(
+fn check_command(
     command: &Command<'_>,
     op: Option<&RecordOp>,
     limits: &HttpLimits,
@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    fn judged(command: &[u8]) -> Result<(), String> {
+    fn checked(command: &[u8]) -> Result<(), String> {
         let (command, op) = check_sent(command).expect("a client may send it");
         let limits = HttpLimits {
             value_bytes_max: 4,
@@ -167,9 +167,9 @@ mod tests {
             };
             let txn = Command::Txn(TxnOps::new(&[op])).encode();
             for command in [Command::Kv(kv).encode(), txn] {
-                let judged = judged(&command);
-                assert_eq!(judged.is_ok(), fits, "{judged:?}");
-                if let Err(why) = judged {
+                let checked = checked(&command);
+                assert_eq!(checked.is_ok(), fits, "{checked:?}");
+                if let Err(why) = checked {
                     assert_eq!(why, "Value for key \"k\" is too large (5 > 4 bytes)");
                 }
             }
@@ -186,7 +186,7 @@ mod tests {
             index: 0,
             session: b"",
         };
-        let txn = |count: usize| judged(&Command::Txn(TxnOps::new(&vec![set; count])).encode());
+        let txn = |count: usize| checked(&Command::Txn(TxnOps::new(&vec![set; count])).encode());
         assert_eq!(txn(2), Ok(()));
         let said = txn(3).unwrap_err();
         assert_eq!(said, "Transaction contains too many operations (3 > 2)");
@@ -206,7 +206,7 @@ mod tests {
                 ..Session::default()
             };
             let op = SessionVerb::Create;
-            judged(&RecordOp::Session(SessionRequest { op, session }).encode())
+            checked(&RecordOp::Session(SessionRequest { op, session }).encode())
         };
         assert_eq!(made("", 0, ""), Ok(()));
         assert_eq!(made("10s", 10_000, "delete"), Ok(()));
@@ -249,9 +249,9 @@ mod tests {
                 ..RegisterRequest::default()
             });
             for op in [register, txn(CatalogVerb::Set), txn(CatalogVerb::Cas)] {
-                assert_eq!(judged(&op.encode()).is_ok(), fits, "{kind} {key}");
+                assert_eq!(checked(&op.encode()).is_ok(), fits, "{kind} {key}");
             }
-            assert_eq!(judged(&txn(CatalogVerb::Delete).encode()), Ok(()));
+            assert_eq!(checked(&txn(CatalogVerb::Delete).encode()), Ok(()));
         }
     }
 
@@ -267,7 +267,7 @@ mod tests {
             ..Definition::default()
         };
         let sent =
-            |op, query| judged(&RecordOp::PreparedQuery(QueryRequest { op, query }).encode());
+            |op, query| checked(&RecordOp::PreparedQuery(QueryRequest { op, query }).encode());
         assert_eq!(sent(QueryVerb::Create, named("q", "web").record()), Ok(()));
         assert_eq!(sent(QueryVerb::Delete, named("", "").record()), Ok(()));
         let said = sent(QueryVerb::Update, named("q", "").record()).unwrap_err();

@@ -57,8 +57,8 @@ impl WorkerThread {
     ) -> io::Result<T> {
         let ended = || io::Error::other("the worker thread has ended");
         if self.thread.borrow().is_none() {
-            let lane = self.start()?;
-            *self.thread.borrow_mut() = Some(lane);
+            let worker = self.start()?;
+            *self.thread.borrow_mut() = Some(worker);
         }
         let (give, mut taken) = oneshot::channel();
         let (tell, told) = oneshot::channel();
@@ -66,8 +66,8 @@ impl WorkerThread {
             // The caller may be gone.
             let _ = give.send(job());
         });
-        if let Some(lane) = &*self.thread.borrow() {
-            lane.jobs.send(job).map_err(|_| ended())?;
+        if let Some(worker) = &*self.thread.borrow() {
+            worker.jobs.send(job).map_err(|_| ended())?;
         }
         self.waiting.borrow_mut().push_back(tell);
         told.await.map_err(|_| ended())?;
@@ -99,12 +99,12 @@ impl WorkerThread {
 
     fn reap(&self) {
         let thread = self.thread.borrow();
-        let Some(lane) = &*thread else { return };
-        for () in lane.done.try_iter() {
+        let Some(worker) = &*thread else { return };
+        for () in worker.done.try_iter() {
             self.jobs_done.set(self.jobs_done.get() + 1);
-            if let Some(asker) = self.waiting.borrow_mut().pop_front() {
+            if let Some(caller) = self.waiting.borrow_mut().pop_front() {
                 // It may have gone; the job was done all the same.
-                let _ = asker.send(());
+                let _ = caller.send(());
             }
         }
     }

@@ -79,13 +79,13 @@ use crate::{
 };
 
 /// How long a stopping server waits for its log and its answers, at most.
-const STOP_PATIENCE: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a stopping executor waits until those who waited for a change have their answers.
-const WAITERS_PATIENCE: Duration = Duration::from_millis(500);
+const WAITERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Polling interval of the waits during a shutdown.
-const STOP_LOOK: Duration = Duration::from_millis(20);
+const STOP_POLL: Duration = Duration::from_millis(20);
 
 /// Longest sleep of an executor without Raft ticks. It bounds a lost wake-up of glommio
 /// ([`curia_runtime::startup_watchdog`]).
@@ -343,7 +343,7 @@ impl Executor {
                 (self
                     .has_cluster
                     .wait()
-                    .or(self.told_to_stop(IDLE_SLEEP_MAX)))
+                    .or(self.stop_requested(IDLE_SLEEP_MAX)))
                 .await;
             }
             if index >= self.place.logs() || !self.has_cluster.is_set() {
@@ -364,9 +364,9 @@ impl Executor {
 
     /// Until this executor is told to stop, and the answers of the shards' last turns have left.
     async fn serve_connections_only(&self) {
-        self.told_to_stop(IDLE_SLEEP_MAX).await;
+        self.stop_requested(IDLE_SLEEP_MAX).await;
         self.service.stop();
-        sleep(STOP_LOOK).await;
+        sleep(STOP_POLL).await;
         self.waiters_answered().await;
     }
 
@@ -530,9 +530,9 @@ impl Executor {
     /// Blocking queries were ended by the shards' last turn: lets their answers leave.
     async fn waiters_answered(&self) {
         let mut waited = Duration::ZERO;
-        while self.service.waiting() > 0 && waited < WAITERS_PATIENCE {
-            sleep(STOP_LOOK).await;
-            waited += STOP_LOOK;
+        while self.service.waiting() > 0 && waited < WAITERS_TIMEOUT {
+            sleep(STOP_POLL).await;
+            waited += STOP_POLL;
         }
         let left = self.service.waiting();
         if left > 0 {
@@ -541,7 +541,7 @@ impl Executor {
     }
 
     /// Ends when the shutdown begins. Until then the executor sleeps no longer than `sleep_max` at a time.
-    async fn told_to_stop(&self, sleep_max: Duration) {
+    async fn stop_requested(&self, sleep_max: Duration) {
         while !self.stopping.is_set() {
             self.stopping.wait().or(sleep(sleep_max)).await;
         }
@@ -549,12 +549,12 @@ impl Executor {
 
     /// Ends when a stopping server has waited long enough, or another executor has failed.
     async fn stopped(&self) -> Result<(), String> {
-        (self.told_to_stop(SLEEP_MAX).or(self.has_failed.wait())).await;
+        (self.stop_requested(SLEEP_MAX).or(self.has_failed.wait())).await;
         if !self.stopping.is_set() {
             return Err(self.failure.take());
         }
         self.service.stop();
-        sleep(STOP_PATIENCE).await;
+        sleep(STOP_TIMEOUT).await;
         log::warn!(target: "agent", "stopped without waiting for the log any longer; what was acknowledged is durable");
         Ok(())
     }

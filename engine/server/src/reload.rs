@@ -41,12 +41,12 @@ impl Reload {
     /// # Errors
     /// When the new configuration has a mistake; everything is as before.
     pub fn read_again(&self) -> Result<Arc<InForce>, String> {
-        self.carried_out().inspect_err(|why| {
+        self.apply().inspect_err(|why| {
             log::error!(target: "agent", "configuration not reloaded, nothing has changed: {why}");
         })
     }
 
-    fn carried_out(&self) -> Result<Arc<InForce>, String> {
+    fn apply(&self) -> Result<Arc<InForce>, String> {
         let new = (self.source)()?;
         let mut in_force = self
             .in_force
@@ -62,7 +62,7 @@ impl Reload {
         let changes = in_force.config.reload(new);
         in_force.generation += 1;
         monitor::set_level(in_force.config.log_level);
-        say(&changes);
+        log_changes(&changes);
         self.watches.run(in_force.config.watches.clone());
         Ok(Arc::new(in_force.clone()))
     }
@@ -73,7 +73,7 @@ impl Reload {
     }
 }
 
-fn say(changes: &Changes) {
+fn log_changes(changes: &Changes) {
     if changes.is_empty() {
         log::info!(target: "agent", "configuration reloaded: nothing has changed");
     }

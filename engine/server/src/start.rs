@@ -296,14 +296,14 @@ fn start_worker(
     let (config, reload, place) = (config.clone(), Arc::clone(reload), place.clone());
     let index = ends.index();
     let status_cache = status_cache.for_executor(index);
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let run = move || {
         let (executor, watchdog) = match make_executor(&config, &place, usize::from(index)) {
             Ok(made) => made,
             // Whoever started the thread waits for this.
-            Err(why) => return tell.send(Err(why)).unwrap_or_default(),
+            Err(why) => return sender.send(Err(why)).unwrap_or_default(),
         };
-        tell.send(Ok(())).unwrap_or_default();
+        sender.send(Ok(())).unwrap_or_default();
         executor.run(async move {
             let made = async { Executor::new(config, reload, place, &status_cache, ends) };
             match watchdog.through(made).await {
@@ -321,7 +321,8 @@ fn start_worker(
         .name(format!("curia-{index}"))
         .spawn(run)
         .map_err(executor_error)?;
-    told.recv()
+    receiver
+        .recv()
         .unwrap_or_else(|_| Err("an executor's thread ended as it started".to_owned()))?;
     Ok(worker)
 }

@@ -72,7 +72,7 @@ impl Watches {
         });
         thread::Builder::new()
             .name("watches".into())
-            .spawn(move || obey(&orders, &launch))?;
+            .spawn(move || run_orders(&orders, &launch))?;
         Ok(Self(tell))
     }
 
@@ -112,14 +112,14 @@ fn address(config: &AgentConfig) -> String {
     address.to_string()
 }
 
-fn obey(orders: &Receiver<Order>, launch: &Arc<Launch>) {
+fn run_orders(orders: &Receiver<Order>, launch: &Arc<Launch>) {
     let mut running = Vec::new();
     while let Ok(order) = orders.recv() {
         match order {
             Order::Run(wanted) => change(&mut running, wanted, launch),
             Order::End(_done) => {
                 for one in &running {
-                    let _ = one.tell.send(Told::Stop);
+                    let _ = one.tell.send(Notice::Stop);
                 }
                 for one in running {
                     let _ = one.thread.join();
@@ -152,12 +152,12 @@ fn change(running: &mut Vec<Running>, mut wanted: Vec<WatchDefinition>, launch: 
 struct Running {
     /// `None` once it was told to end.
     watch: Option<WatchDefinition>,
-    tell: Sender<Told>,
+    tell: Sender<Notice>,
     thread: JoinHandle<()>,
 }
 
 /// What a watch's thread is told.
-enum Told {
+enum Notice {
     /// It is to end, after its handler if one runs.
     End,
     /// It is to end at once.
@@ -188,7 +188,7 @@ impl Running {
 
     fn end(&mut self) {
         if self.watch.take().is_some() {
-            let _ = self.tell.send(Told::End);
+            let _ = self.tell.send(Notice::End);
         }
     }
 }
@@ -203,17 +203,17 @@ struct Launch {
 
 impl Launch {
     /// Has a watch run until it is told to end.
-    fn keep(&self, watch: &WatchDefinition, tell: &Sender<Told>, news: &Receiver<Told>) {
+    fn keep(&self, watch: &WatchDefinition, tell: &Sender<Notice>, news: &Receiver<Notice>) {
         let mut pause = PAUSE_MIN;
         loop {
             let begun = Instant::now();
             let why = match self.start(watch, tell) {
                 Ok(mut process) => match news.recv() {
-                    Ok(Told::Ended) => match process.wait() {
+                    Ok(Notice::Ended) => match process.wait() {
                         Ok(status) => format!("its process has ended: {status}"),
                         Err(error) => format!("its process has ended: {error}"),
                     },
-                    Ok(Told::End) => return end(process, news),
+                    Ok(Notice::End) => return end(process, news),
                     _ => return kill(process),
                 },
                 Err(error) => format!("cannot be started: {error}"),
@@ -233,7 +233,7 @@ impl Launch {
     }
 
     /// Starts a watch's process. Its end is told.
-    fn start(&self, watch: &WatchDefinition, tell: &Sender<Told>) -> io::Result<Child> {
+    fn start(&self, watch: &WatchDefinition, tell: &Sender<Notice>) -> io::Result<Child> {
         if self.address.is_empty() {
             // Its configuration had no watches when it was started.
             return Err(io::Error::other(
@@ -269,7 +269,7 @@ impl Launch {
         &self,
         process: &mut Child,
         watch: &WatchDefinition,
-        tell: &Sender<Told>,
+        tell: &Sender<Notice>,
     ) -> io::Result<()> {
         // There is no handler yet: it does not know what to watch.
         let pid = Pid::from_child(process);
@@ -288,7 +288,7 @@ impl Launch {
             lines().spawn(move || {
                 // Handlers do not have this one: it ends with the process.
                 log_lines(errors, &name, Level::Warn);
-                let _ = tell.send(Told::Ended);
+                let _ = tell.send(Notice::Ended);
             })?;
         }
         Ok(())
@@ -296,7 +296,7 @@ impl Launch {
 }
 
 /// Has a watch end, and waits for it and its handler unless the server stops.
-fn end(process: Child, news: &Receiver<Told>) {
+fn end(process: Child, news: &Receiver<Notice>) {
     let _ = kill_process(Pid::from_child(&process), Signal::TERM);
     // It has ended, or is not waited for any longer.
     let _ = news.recv();
@@ -352,7 +352,7 @@ mod tests {
             address: String::new(),
             descriptors: getrlimit(Resource::Nofile),
         });
-        obey(&orders, &launch);
+        run_orders(&orders, &launch);
         assert_eq!(Arc::strong_count(&launch), 1, "a watch has its thread");
     }
 }

@@ -1,8 +1,7 @@
 //! Tracks proposed writes by log index, and answers them when they are applied.
 //!
 //! This is the only place that answers writes. An answer needs an [`Applied`], which only the apply step
-//! can create. So by construction no write is answered before it is durable on a quorum and applied
-//! (reliability promise 2).
+//! can create. So by construction no write is answered before it is durable on a quorum and applied.
 
 use std::collections::VecDeque;
 

@@ -64,7 +64,7 @@ pub struct Shard {
     images: Snapshots,
     repairs: Repairs,
     commands: Vec<Bytes>,
-    askers: Vec<Option<Ticket>>,
+    proposers: Vec<Option<Ticket>>,
     output: Output,
     outcomes: Vec<Outcome>,
     digests: Digests,
@@ -109,7 +109,7 @@ impl Shard {
             images,
             repairs: Repairs::default(),
             commands: Vec::new(),
-            askers: Vec::new(),
+            proposers: Vec::new(),
             output: Output::default(),
             outcomes: Vec::new(),
             digests: Digests::default(),
@@ -142,7 +142,7 @@ impl Shard {
     /// Number of pending requests, excluding parked blocking queries.
     pub fn waiting(&self) -> usize {
         let reads = self.reads.len() + self.follower_reads.len();
-        self.tickets.len() + reads + self.askers.len() + self.admission.held.len()
+        self.tickets.len() + reads + self.proposers.len() + self.admission.held.len()
     }
 
     /// What became of the `default` and `consistent` reads that this server took as a follower.
@@ -246,7 +246,7 @@ impl Shard {
                     return admission.held.push_back((now_ns, ticket, command));
                 }
                 self.commands.push(command);
-                self.askers.push(Some(ticket));
+                self.proposers.push(Some(ticket));
             }
         }
     }
@@ -351,21 +351,21 @@ impl Shard {
         let term = self.replica.term();
         match self.replica.propose(&mut self.commands) {
             Ok(indexes) => {
-                for (index, asker) in indexes.zip(self.askers.drain(..)) {
-                    if let (Some(trace), Some(ticket)) = (&mut effects.trace, asker) {
+                for (index, proposer) in indexes.zip(self.proposers.drain(..)) {
+                    if let (Some(trace), Some(ticket)) = (&mut effects.trace, proposer) {
                         trace
                             .proposed
                             .push((self.shard, ticket, Index(index), term));
                     }
-                    self.tickets.proposed(index, term, asker);
+                    self.tickets.proposed(index, term, proposer);
                 }
             }
             Err(why) => {
                 self.commands.clear();
                 self.duties.refused(now_ns);
                 let refusal = self.refusal(why);
-                for asker in self.askers.drain(..).flatten() {
-                    effects.fail(asker, refusal.clone());
+                for proposer in self.proposers.drain(..).flatten() {
+                    effects.fail(proposer, refusal.clone());
                 }
             }
         }
@@ -389,7 +389,7 @@ impl Shard {
         due.extend(self.look_at_servers(now_ns));
         // Validate like a client's command: an undecodable command would stop every server that applies it.
         due.retain(|command| Command::decode(command).is_ok());
-        self.askers.extend(due.iter().map(|_| None));
+        self.proposers.extend(due.iter().map(|_| None));
         self.commands.extend(due);
     }
 
@@ -406,7 +406,7 @@ impl Shard {
             .filter(|_| self.does_duties())
     }
 
-    /// Adds the majority's digest to a batch that is proposed anyway (reliability promise 6).
+    /// Adds the majority's digest to a batch that is proposed anyway.
     fn ride_digest_check(&mut self) {
         let voters = self.replica.configuration().voters();
         let voters: ArrayVec<ServerId, { wire::limits::MEMBERS_MAX }> =
@@ -415,7 +415,7 @@ impl Shard {
         if let Some((index, digest)) = agreed {
             self.commands
                 .push(Command::DigestCheck { index, digest }.encode());
-            self.askers.push(None);
+            self.proposers.push(None);
         }
     }
 
@@ -733,8 +733,8 @@ impl Shard {
             effects.fail(ticket, stopping());
         }
         let held = self.admission.held.drain(..).map(|(_, ticket, _)| ticket);
-        for asker in self.askers.drain(..).flatten().chain(held) {
-            effects.fail(asker, stopping());
+        for proposer in self.proposers.drain(..).flatten().chain(held) {
+            effects.fail(proposer, stopping());
         }
         self.commands.clear();
     }

@@ -2,7 +2,7 @@
 //!
 //! Recovery walks the log batch by batch. The position of the next batch is always determined: the block
 //! after the last batch, or the start of the next segment if that batch *closes* its segment. Recovery
-//! collects evidence there, and [`judge`] turns the evidence into a verdict. This table is the contract;
+//! collects evidence there, and [`classify`] turns the evidence into a verdict. This table is the contract;
 //! it has a test per row, and nothing else decides.
 //!
 //! The rule behind every row: *a batch may be dropped only if it cannot have been acknowledged.* An
@@ -142,7 +142,7 @@ pub enum Cause {
 }
 
 /// The table at the head of this file.
-pub(crate) fn judge(head: Head, later: Later) -> Verdict {
+pub(crate) fn classify(head: Head, later: Later) -> Verdict {
     match (head, later) {
         (Head::Older, Later::Names) if mutant!(LostWriteIsTheEnd) => Verdict::End,
         (Head::Next(Body::Whole), _) => Verdict::Whole,

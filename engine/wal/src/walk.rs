@@ -1,6 +1,6 @@
 //! Walks a log batch by batch and gives each position its verdict.
 //!
-//! [`Walk`] goes from one determined position to the next, collects the evidence that [`judge`] needs,
+//! [`Walk`] goes from one determined position to the next, collects the evidence that [`classify`] needs,
 //! and returns the result. It knows positions and headers, not shards. Recovery, inspection and repair
 //! all use the same walk.
 //!
@@ -22,7 +22,7 @@ use crate::{
     },
     scan::{Scan, is_newer},
     sector_cursor::physical,
-    verdict::{Body, Cause, Head, Later, Verdict, judge},
+    verdict::{Body, Cause, Head, Later, Verdict, classify},
 };
 
 const SECTORS_PER_BLOCK: usize = BLOCK_BYTES / SECTOR_BYTES;
@@ -151,7 +151,7 @@ impl<'a> Walk<'a> {
             (None, true) => Later::Unnamed,
             (None, false) => Later::Nothing,
         };
-        let verdict = judge(head, later);
+        let verdict = classify(head, later);
         let at = CorruptAt {
             file: place.segment.file_name(),
             offset: place.offset,

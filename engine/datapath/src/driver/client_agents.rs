@@ -106,7 +106,7 @@ pub struct ClientAgents {
     /// The claims that wait for the leader's decision, by number.
     claims: RefCell<AHashMap<u64, oneshot::Sender<Result<(), String>>>>,
     refusals: LogThrottle,
-    told: RefCell<ClusterNews>,
+    last_news: RefCell<ClusterNews>,
     is_stopping: Cell<bool>,
 }
 
@@ -121,7 +121,7 @@ impl ClientAgents {
             scanned: Cell::new(None),
             claims: RefCell::default(),
             refusals: LogThrottle::new(REFUSALS_PAUSE),
-            told: RefCell::default(),
+            last_news: RefCell::default(),
             is_stopping: Cell::new(false),
         }
     }
@@ -145,7 +145,7 @@ impl ClientAgents {
             lines: RefCell::new(lines),
             link_closed,
         });
-        attachment.send(News::Cluster(self.told.borrow().clone()).line());
+        attachment.send(News::Cluster(self.last_news.borrow().clone()).line());
         (self.attachments.borrow_mut()).push(Rc::downgrade(&attachment));
         attachment
     }
@@ -295,7 +295,7 @@ impl ClientAgents {
             // Servers below the level have no clients to report.
             if !verdicts.is_empty() && self.event_loop.status_cache.feature_level() >= CLIENTS_LEVEL
             {
-                self.carry_out(verdicts).await;
+                self.commit(verdicts).await;
                 scan_at = Instant::now();
             }
             sleep(TICK).await;
@@ -343,7 +343,7 @@ impl ClientAgents {
         work
     }
 
-    async fn carry_out(&self, verdicts: Vec<Verdict>) {
+    async fn commit(&self, verdicts: Vec<Verdict>) {
         let propose = |verdict: Verdict| {
             let event_loop = Rc::clone(&self.event_loop);
             glommio::spawn_local(async move {
@@ -394,7 +394,7 @@ impl ClientAgents {
             acl_index: status_cache.acl_index(),
             feature_level: status_cache.feature_level(),
         };
-        let before = self.told.replace(news.clone());
+        let before = self.last_news.replace(news.clone());
         if before == news {
             return;
         }

@@ -74,7 +74,7 @@ impl RaftMetrics {
     }
 
     /// Looks after a turn at which snapshot is being written and which one is the newest, by their last entries.
-    pub fn look_at_images(
+    pub fn observe_images(
         &mut self,
         now_ns: u64,
         written: Option<Index>,
@@ -232,7 +232,7 @@ mod tests {
             // The disk was full.
             (11_000, None, 7),
         ] {
-            raft_metrics.look_at_images(now_ns, written.map(Index), Index(newest), &meter);
+            raft_metrics.observe_images(now_ns, written.map(Index), Index(newest), &meter);
         }
         let Figures { times, counts } = meter.meters().totals();
         let counted = |what: Counted| counts[what as usize];

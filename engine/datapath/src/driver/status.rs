@@ -180,7 +180,7 @@ impl StatusCache {
             let raft_metrics = pulses.entry(*shard).or_default();
             raft_metrics.look(now_ns, member.replica(), &self.meter);
             let (newest, _) = member.replica().image_entry();
-            raft_metrics.look_at_images(now_ns, member.written_image(), newest, &self.meter);
+            raft_metrics.observe_images(now_ns, member.written_image(), newest, &self.meter);
             if shard.0 == 0 {
                 let is_behind = member.replica().is_behind();
                 if self.is_behind() != is_behind {

@@ -19,7 +19,7 @@ use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
 use super::rows::{PIECE_BYTES, Rows};
 
 /// Between two looks at whether anybody wants an answer that is made elsewhere.
-const WANTED_LOOK: Duration = Duration::from_millis(100);
+const WANTED_POLL: Duration = Duration::from_millis(100);
 
 /// Why a result is dropped for an [overloaded](ReplySink::is_overloaded) requester.
 const UNREAD: &str =
@@ -113,7 +113,7 @@ pub(crate) fn refused_read<T>(failure: Failure, waits_here: bool) -> Attempt<T> 
     }
 }
 
-pub(crate) fn garbled() -> Failure {
+pub(crate) fn unexpected_reply() -> Failure {
     Failure::new(
         FailureKind::Internal,
         "the leader's answer does not match the request",
@@ -155,7 +155,7 @@ async fn remote_answer(first: WireReply, mut pieces: ReplyStream) -> Attempt<Ans
         }),
         ReplyBody::Changes(changes) => AnswerBody::Changes(changes),
         ReplyBody::Written { .. } | ReplyBody::Failed(_) => {
-            return Attempt::Settled(Err(garbled()));
+            return Attempt::Settled(Err(unexpected_reply()));
         }
     };
     Attempt::Settled(Ok(Answer {
@@ -179,7 +179,7 @@ pub(crate) async fn written(mut pieces: ReplyStream) -> Attempt<WriteResult> {
         }
         Some(ReplyBody::Document(json)) => Attempt::Settled(Ok(WriteResult::Document(index, json))),
         Some(ReplyBody::Failed(failure)) => settle(failure),
-        Some(_) => Attempt::Settled(Err(garbled())),
+        Some(_) => Attempt::Settled(Err(unexpected_reply())),
         None => Attempt::Settled(Err(Failure::new(
             FailureKind::OutcomeUnknown,
             "leadership lost while committing log",
@@ -207,7 +207,7 @@ pub(crate) async fn while_wanted<T>(
     let mut doing = pin!(doing);
     let mut gone = pin!(async {
         while sink.is_wanted() {
-            sleep(WANTED_LOOK).await;
+            sleep(WANTED_POLL).await;
         }
     });
     poll_fn(|cx| {
@@ -398,9 +398,9 @@ mod tests {
     }
 
     /// Whoever asked, as far as they are still there.
-    struct Asker(Window<u8>);
+    struct Caller(Window<u8>);
 
-    impl ReplySink for Asker {
+    impl ReplySink for Caller {
         fn is_wanted(&self) -> bool {
             self.0.is_wanted()
         }
@@ -421,7 +421,7 @@ mod tests {
         let run = || async {
             for stays in [true, false] {
                 let windows = Rc::new(Windows::new());
-                let responder = Asker(windows.open(7).unwrap());
+                let responder = Caller(windows.open(7).unwrap());
                 let looks = Rc::new(Cell::new(0));
                 let counted = Rc::clone(&looks);
                 let nothing = move |_: Bytes| -> Result<Bytes, Failure> {

@@ -17,7 +17,7 @@ use wire::{
 
 use super::{
     admission::Permits,
-    forwarded::{Attempt, ReplySink, WriteResult, garbled, plain, relay_answer},
+    forwarded::{Attempt, ReplySink, WriteResult, plain, relay_answer, unexpected_reply},
     response::{Response, Whole, WholeBody},
     rows::{PIECE_BYTES, ROWS_PER_SLICE, Rows},
 };
@@ -60,7 +60,7 @@ impl NativeResponder {
             response => match response.into_read(false).await {
                 Attempt::Settled(Ok(answer)) => sink.read(answer).await,
                 Attempt::Settled(Err(failure)) => sink.fail(failure).await,
-                Attempt::Again => sink.fail(garbled()).await,
+                Attempt::Again => sink.fail(unexpected_reply()).await,
             },
         }
         drop(self);

@@ -13,7 +13,7 @@ use curia_state::KvRow;
 use wire::{ClusterStatus, Failure, ReplyMeta};
 
 use super::{
-    forwarded::{Attempt, WriteResult, garbled, refused_read, rows_read, settle},
+    forwarded::{Attempt, WriteResult, refused_read, rows_read, settle, unexpected_reply},
     rows::Rows,
 };
 
@@ -119,7 +119,7 @@ impl Response {
         match self {
             Self::Whole(Whole::Write(result)) => Attempt::Settled(Ok(result)),
             Self::Whole(Whole::Failed(failure)) => settle(failure),
-            _ => Attempt::Settled(Err(garbled())),
+            _ => Attempt::Settled(Err(unexpected_reply())),
         }
     }
 
@@ -128,7 +128,7 @@ impl Response {
         match self {
             Self::Whole(Whole::Read(meta, body)) => Attempt::Settled(Ok(body.into_answer(&meta))),
             Self::Whole(Whole::Failed(failure)) => refused_read(failure, waits),
-            Self::Whole(Whole::Write(_)) => Attempt::Settled(Err(garbled())),
+            Self::Whole(Whole::Write(_)) => Attempt::Settled(Err(unexpected_reply())),
             Self::Cursor(answer) => Attempt::Settled(Ok(*answer)),
             Self::Pieces(pieces) => Box::pin(rows_read(pieces, waits)).await,
         }

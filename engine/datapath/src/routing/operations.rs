@@ -27,7 +27,7 @@ pub(crate) fn is_for_router(request: &Request) -> bool {
 
 impl Router {
     /// Has the shard's leader carry out an operation, or for `StepDown` this server's own replica.
-    pub async fn carry_operation(
+    pub async fn run_operation(
         &self,
         shard: ShardId,
         operation: &Operation,
@@ -41,19 +41,16 @@ impl Router {
     }
 
     /// Has the leaders of all shards carry out an operation without a result. Returns the first failure.
-    pub(super) async fn carry_to_all_shards(
-        &self,
-        operation: &Operation,
-    ) -> Result<Bytes, Failure> {
+    pub(super) async fn run_on_all_shards(&self, operation: &Operation) -> Result<Bytes, Failure> {
         // First alone, because it refuses a wrong request for all.
-        self.carry_operation(ShardId(0), operation).await?;
+        self.run_operation(ShardId(0), operation).await?;
         if self.feature_level() < ALL_SHARDS_LEVEL {
             return Ok(Bytes::new());
         }
         let carry = |shard| {
             let (router, operation) = (self.clone(), operation.clone());
             glommio::spawn_local(
-                async move { router.carry_operation(ShardId(shard), &operation).await },
+                async move { router.run_operation(ShardId(shard), &operation).await },
             )
         };
         let mut result = Ok(());

@@ -47,7 +47,8 @@ use crate::{
     driver::{client_agents::ClientAgents, event_loop::EventLoop},
     reply::{
         forwarded::{
-            Attempt, ReplySink, WriteResult, garbled, plain, relay_answer, rows_read, written,
+            Attempt, ReplySink, WriteResult, plain, relay_answer, rows_read, unexpected_reply,
+            written,
         },
         rows::Rows,
     },
@@ -356,7 +357,7 @@ impl Router {
     }
 
     /// Has a command committed and applied, wherever the leader is.
-    pub async fn carry_out(&self, shard: ShardId, command: Bytes) -> Result<WriteResult, Failure> {
+    pub async fn commit(&self, shard: ShardId, command: Bytes) -> Result<WriteResult, Failure> {
         let shard = match self.0.shards.get() {
             0 => {
                 self.placed().await?;
@@ -376,14 +377,14 @@ impl Router {
     pub async fn relay(&self, shard: ShardId, request: Request, sink: &impl ReplySink) {
         match request {
             Request::Write(command) => {
-                sink.reply(match self.carry_out(shard, command).await {
+                sink.reply(match self.commit(shard, command).await {
                     Ok(carried) => carried.reply(sink).await,
                     Err(failure) => plain(Index(0), ReplyBody::Failed(failure)),
                 })
                 .await;
             }
             Request::Operator(operation) => {
-                let body = self.carry_operation(shard, &operation).await;
+                let body = self.run_operation(shard, &operation).await;
                 let body = body.map_or_else(ReplyBody::Failed, ReplyBody::Document);
                 sink.reply(plain(Index(0), body)).await;
             }
@@ -405,9 +406,9 @@ impl Gateway for Router {
         if self.is_spanning_delete(&command) {
             return self.delete_prefix(command).await;
         }
-        match self.carry_out(shard, command).await? {
+        match self.commit(shard, command).await? {
             WriteResult::Written(written) => Ok(written),
-            WriteResult::Txn(..) | WriteResult::Document(..) => Err(garbled()),
+            WriteResult::Txn(..) | WriteResult::Document(..) => Err(unexpected_reply()),
         }
     }
 
@@ -427,18 +428,18 @@ impl Gateway for Router {
     async fn record_with_answer(&self, command: Bytes) -> Result<(Index, Bytes), Failure> {
         self.placed().await?;
         let shard = self.placement().of_command(&command)?;
-        match self.carry_out(shard, command).await? {
+        match self.commit(shard, command).await? {
             WriteResult::Document(index, json) => Ok((index, json)),
-            WriteResult::Written(_) | WriteResult::Txn(..) => Err(garbled()),
+            WriteResult::Written(_) | WriteResult::Txn(..) => Err(unexpected_reply()),
         }
     }
 
     async fn txn(&self, command: Bytes) -> Result<(Index, TxnAnswer), Failure> {
         self.placed().await?;
         let shard = self.placement().of_command(&command)?;
-        match self.carry_out(shard, command).await? {
+        match self.commit(shard, command).await? {
             WriteResult::Txn(index, result) => Ok((index, result)),
-            WriteResult::Written(_) | WriteResult::Document(..) => Err(garbled()),
+            WriteResult::Written(_) | WriteResult::Document(..) => Err(unexpected_reply()),
         }
     }
 
@@ -466,8 +467,8 @@ impl Gateway for Router {
 
     async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
         match operation {
-            Operation::Transfer(Some(_)) => self.carry_to_all_shards(&operation).await,
-            _ => self.carry_operation(ShardId(0), &operation).await,
+            Operation::Transfer(Some(_)) => self.run_on_all_shards(&operation).await,
+            _ => self.run_operation(ShardId(0), &operation).await,
         }
     }
 

@@ -33,7 +33,7 @@ use crate::reply::forwarded::WriteResult;
 /// Between two checks of leadership or of the feature level, and the pause after a failed call.
 const POLL: Duration = Duration::from_millis(50);
 /// How long a request waits for a new cluster to raise its feature level.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two reads of an idle shard's cursor, ms.
 const IDLE_WAIT_MS: u32 = 5_000;
 
@@ -96,7 +96,7 @@ impl Router {
             body: QueryBody::Status,
         };
         self.hold_read(ShardId(0), status).await?;
-        let until = Instant::now() + LEVEL_PATIENCE;
+        let until = Instant::now() + LEVEL_TIMEOUT;
         while self.feature_level() < LEVEL {
             if Instant::now() >= until {
                 let why = format!(

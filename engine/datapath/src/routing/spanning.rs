@@ -20,12 +20,12 @@ use wire::{
 
 use super::router::Router;
 use crate::reply::{
-    forwarded::{ReplySink, WriteResult, garbled, plain, relay_answer},
+    forwarded::{ReplySink, WriteResult, plain, relay_answer, unexpected_reply},
     rows::Rows,
 };
 
 /// How long a request waits for a new cluster's shards to raise their feature level.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The prefix of a recursive delete that needs all of `shards` shards; `None` for any other command.
@@ -94,7 +94,7 @@ impl Router {
         if self.is_spanning_delete(&command) {
             return Ok(WriteResult::Written(self.delete_prefix(command).await?));
         }
-        self.carry_out(shard, command).await
+        self.commit(shard, command).await
     }
 
     /// Carries out a command that [`Self::is_spanning_delete`]. In a box, so that other writes keep no room for it.
@@ -108,9 +108,9 @@ impl Router {
                 let prefix = Bytes::copy_from_slice(prefix);
                 return self.delete_in_all_shards(prefix, command).await;
             }
-            match self.carry_out(ShardId(0), command).await? {
+            match self.commit(ShardId(0), command).await? {
                 WriteResult::Written(written) => Ok(written),
-                _ => Err(garbled()),
+                _ => Err(unexpected_reply()),
             }
         })
     }
@@ -150,7 +150,7 @@ impl Router {
     }
 
     async fn read_part(&self, shard: u16, query: Query) -> Result<Answer<Rows>, Failure> {
-        let until = Instant::now() + LEVEL_PATIENCE;
+        let until = Instant::now() + LEVEL_TIMEOUT;
         loop {
             match self.hold_read(ShardId(shard), query.clone()).await {
                 // From a shard below the level, or from a leader of an earlier release.
@@ -183,7 +183,7 @@ impl Router {
         let router = self.clone();
         let deletes = glommio::spawn_local(async move {
             let shards = (0..router.shards()).map(ShardId);
-            let deletes = shards.map(|shard| router.carry_out(shard, command.clone()));
+            let deletes = shards.map(|shard| router.commit(shard, command.clone()));
             finish(deletes, |_| false).await
         });
         let results = deletes.detach().await;
@@ -192,7 +192,7 @@ impl Router {
         for (shard, result) in results.into_iter().enumerate() {
             match result {
                 Ok(WriteResult::Written(written)) => index = index.max(written.index),
-                Ok(_) => return Err(garbled()),
+                Ok(_) => return Err(unexpected_reply()),
                 Err(failure) => {
                     return Err(partly_deleted(&format!(
                         "shard {shard}: {}",
@@ -220,7 +220,7 @@ fn merged(index: Index, answers: Vec<Answer<Rows>>, limit: u64) -> Result<Answer
         match answer.body {
             AnswerBody::Rows(part) if names.is_empty() => rows.push(part),
             AnswerBody::Keys(part) if rows.is_empty() => names.push(part),
-            _ => return Err(garbled()),
+            _ => return Err(unexpected_reply()),
         }
     }
     let body = match rows.is_empty() {

@@ -18,7 +18,7 @@ use curia_acl::{Access, Resource};
 use curia_fsm::records::RecordOp;
 use curia_gateway::{
     Answer, AnswerBody, Gateway, auth,
-    auth::{AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Sees, Shown},
+    auth::{AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Shown, Visibility},
     key_stream::KeyStream,
 };
 use curia_query::{RecordQuery, txn};
@@ -133,7 +133,7 @@ impl NativeAuthorizer {
         }
         let mut written = self.router.write_for_client(shard, command).await?;
         let hidden = match &mut written {
-            WriteResult::Txn(_, result) => auth::see_rows(&principal, result),
+            WriteResult::Txn(_, result) => auth::filter_rows(&principal, result),
             WriteResult::Document(_, json) => {
                 let seen = AclFilter::Results.apply_acls(&principal, std::mem::take(json))?;
                 *json = seen.json;
@@ -142,7 +142,7 @@ impl NativeAuthorizer {
             _ => false,
         };
         let mut reply = written.reply(sink).await;
-        reply.filtered = hidden && principal.is_told_of_filters();
+        reply.filtered = hidden && principal.reports_filtering();
         Ok(Some(reply))
     }
 
@@ -157,10 +157,10 @@ impl NativeAuthorizer {
             return Ok(Some(failed));
         }
         let now_ns = auth::unix_time_ns();
-        let judge = |principal: &Principal| {
-            AuthorizedRead::judge(&self.acl_resolver, principal, &query.body, now_ns)
+        let authorize = |principal: &Principal| {
+            AuthorizedRead::authorize(&self.acl_resolver, principal, &query.body, now_ns)
         };
-        let mut asked = judge(&principal)?;
+        let mut asked = authorize(&principal)?;
         let ask = |wait, body| {
             let query = Query {
                 wait,
@@ -173,7 +173,7 @@ impl NativeAuthorizer {
         if query.waits() {
             // Rights may have changed while it waited.
             principal = self.principal().await?;
-            let now = judge(&principal)?;
+            let now = authorize(&principal)?;
             if now.body != asked.body {
                 answer = ask(Wait::default(), now.body.clone()).await?;
             }
@@ -253,7 +253,7 @@ impl NativeAuthorizer {
                 Shown::Whole => AnswerBody::Keys(names),
                 Shown::Names(_, folders) => {
                     let limit = keys.unwrap_or(u64::MAX);
-                    let seen = see_names(principal, &folders, names, limit, read);
+                    let seen = filter_names(principal, &folders, names, limit, read);
                     let (names, filtered) = Box::pin(seen).await?;
                     hidden = filtered;
                     AnswerBody::Keys(names.into())
@@ -264,18 +264,18 @@ impl NativeAuthorizer {
                 }
             },
             AnswerBody::Txn(mut result) => {
-                hidden = auth::see_rows(principal, &mut result);
+                hidden = auth::filter_rows(principal, &mut result);
                 AnswerBody::Txn(result)
             }
             AnswerBody::Changes(mut changes) => {
                 changes
                     .changes
-                    .retain(|change| auth::may_hear(principal, change));
+                    .retain(|change| auth::may_read_change(principal, change));
                 AnswerBody::Changes(changes)
             }
             body @ (AnswerBody::Rows(_) | AnswerBody::Status(_)) => body,
         };
-        let sink = Seen {
+        let sink = FilteredSink {
             sink,
             principal,
             left: keys.map(Cell::new),
@@ -287,7 +287,7 @@ impl NativeAuthorizer {
 }
 
 /// The names that may be seen, at most so many, and whether anything before the last was left out.
-async fn see_names<F>(
+async fn filter_names<F>(
     principal: &Principal,
     folders: &Folders,
     mut names: KeyStream,
@@ -304,8 +304,8 @@ where
                 return Ok((seen, hidden));
             }
             let sees = folders.sees(principal, &name, &read).await?;
-            hidden |= sees != Sees::All;
-            if sees != Sees::Nothing {
+            hidden |= sees != Visibility::All;
+            if sees != Visibility::Nothing {
                 seen.push(name);
             }
         }
@@ -314,7 +314,7 @@ where
 }
 
 /// Lets through what may be seen of rows, and says if there were others.
-struct Seen<'s, S> {
+struct FilteredSink<'s, S> {
     sink: &'s S,
     principal: &'s Principal,
     /// How many rows are still wanted, where some may be hidden.
@@ -322,7 +322,7 @@ struct Seen<'s, S> {
     hidden: Cell<bool>,
 }
 
-impl<S: ReplySink> ReplySink for Seen<'_, S> {
+impl<S: ReplySink> ReplySink for FilteredSink<'_, S> {
     fn is_wanted(&self) -> bool {
         self.sink.is_wanted()
     }
@@ -345,7 +345,7 @@ impl<S: ReplySink> ReplySink for Seen<'_, S> {
             reply.more &= left.get() > 0;
         }
         let more = reply.more;
-        reply.filtered = self.hidden.get() && self.principal.is_told_of_filters();
+        reply.filtered = self.hidden.get() && self.principal.reports_filtering();
         self.sink.reply(reply).await && more
     }
 }

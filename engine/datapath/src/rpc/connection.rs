@@ -35,7 +35,7 @@ const BYTES_PER_FRAME: usize = 16 * 1024;
 /// Handles on a client's write half that answer nothing: that of its [`Dispatcher`].
 const OWN_HANDLES: usize = 1;
 /// How long a client that closed its sending side may wait for its answers.
-const HALF_CLOSED_PATIENCE: Duration = Duration::from_secs(30);
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The other side of an admitted connection.
 pub(super) enum Remote {
@@ -176,7 +176,7 @@ impl RpcListener {
         dispatcher.waiting.cancel_all();
         dispatcher
             .outbox
-            .drained(OWN_HANDLES, HALF_CLOSED_PATIENCE)
+            .drained(OWN_HANDLES, HALF_CLOSED_TIMEOUT)
             .await;
         Ok(())
     }

@@ -33,7 +33,7 @@ const FORMER_LEADER_GRACE: Duration = Duration::from_millis(250);
 pub struct NotSent;
 
 /// A forwarded request.
-struct Asked {
+struct InFlight {
     shard: ShardId,
     kind: FrameKind,
     /// Where its answer goes.
@@ -65,7 +65,7 @@ impl Drop for Counted {
 #[derive(Default)]
 pub(super) struct Forwarder {
     outbox: RefCell<Option<Rc<Outbox>>>,
-    asked: RefCell<AHashMap<u64, Asked>>,
+    asked: RefCell<AHashMap<u64, InFlight>>,
     in_flight: Rc<Cell<usize>>,
     waiting: Rc<Cell<usize>>,
     next_request: Cell<u64>,
@@ -128,7 +128,7 @@ impl Forwarder {
         };
         outbox.push(|out| frame.encode(out));
         let (arrivals, pieces) = ReplyStream::expect(Rc::<Self>::clone(&self), request);
-        let asked = Asked {
+        let asked = InFlight {
             shard,
             kind,
             arrivals,
@@ -206,7 +206,7 @@ impl Forwarder {
 impl Producer for Forwarder {
     fn credit(self: Rc<Self>, question: u64, pieces: usize) {
         let mut asked = self.asked.borrow_mut();
-        let Some(Asked { shard, kind, .. }) = asked.get(&question) else {
+        let Some(InFlight { shard, kind, .. }) = asked.get(&question) else {
             return;
         };
         let (shard, kind) = (*shard, *kind);

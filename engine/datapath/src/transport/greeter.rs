@@ -24,7 +24,7 @@ const LEFT: &str = "this server was removed from the cluster at its own request,
 
 /// How long a member's old address has to answer before its new one is accepted. The member itself waits twice
 /// as long for the answer to its greeting.
-const OLD_ADDRESS_PATIENCE: Duration = Duration::from_secs(1);
+const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The directory of all executors. It is locked for greetings and changes, not for messages.
 #[derive(Clone, Debug)]
@@ -175,7 +175,7 @@ impl Greeter {
             Admission::Verify(old_address) => old_address,
         };
         let late = async {
-            sleep(OLD_ADDRESS_PATIENCE).await;
+            sleep(OLD_ADDRESS_TIMEOUT).await;
             None
         };
         let found = self.identify(&old_address).or(late).await;

@@ -41,7 +41,7 @@ const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_millis(1000);
 
 /// How long a request waits for a connection that is dialled for it, before it looks for the leader again.
-const DIAL_PATIENCE: Duration = Duration::from_millis(100);
+const DIAL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The `lane` in the Hello of a forwarding connection, which any front may serve. Releases before 0.3 ignore it.
 pub const FORWARDING_LANE: u16 = u16::MAX;
@@ -200,7 +200,7 @@ impl PeerPool {
     ) -> Result<ReplyStream, NotSent> {
         let forwarder = self.forwarder(to).ok_or(NotSent)?;
         if !self.0.has_shards && forwarder.outbox().is_none() {
-            Box::pin(self.dial(to).or(sleep(DIAL_PATIENCE))).await;
+            Box::pin(self.dial(to).or(sleep(DIAL_TIMEOUT))).await;
         }
         forwarder.forward(kind, shard, payload, waits).await
     }

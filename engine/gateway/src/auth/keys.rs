@@ -38,7 +38,7 @@ pub fn list_all(body: &mut QueryBody) -> bool {
 
 /// What may be seen of a name in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sees {
+pub enum Visibility {
     /// The key; of a folder all keys in it.
     All,
     /// A key in the folder, and maybe not all.
@@ -74,17 +74,17 @@ impl Folders {
         principal: &Principal,
         name: &Bytes,
         read: impl Fn(QueryBody) -> F,
-    ) -> Result<Sees, Failure>
+    ) -> Result<Visibility, Failure>
     where
         F: Future<Output = Result<Answer<R>, Failure>>,
     {
         let may = |key: &Bytes| principal.may(Resource::Key, key, Access::Read);
         let is_folder = name_end(name, self.prefix_length, &self.separator).is_some();
         match is_folder {
-            false if may(name) => return Ok(Sees::All),
-            true if principal.may_read_prefix(name) => return Ok(Sees::All),
+            false if may(name) => return Ok(Visibility::All),
+            true if principal.may_read_prefix(name) => return Ok(Visibility::All),
             true if principal.may_read_some(name) => {}
-            _ => return Ok(Sees::Nothing),
+            _ => return Ok(Visibility::Nothing),
         }
         let mut start_after = Bytes::new();
         loop {
@@ -100,13 +100,13 @@ impl Folders {
             let mut last = None;
             while let Some(some) = keys.next().await? {
                 if some.iter().any(may) {
-                    return Ok(Sees::Part);
+                    return Ok(Visibility::Part);
                 }
                 last = some.last().cloned();
             }
             match last {
                 Some(last) => start_after = last,
-                None => return Ok(Sees::Nothing),
+                None => return Ok(Visibility::Nothing),
             }
         }
     }
@@ -147,7 +147,7 @@ pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
 }
 
 /// Leaves out the rows of a transaction that may not be seen; returns whether there were any.
-pub fn see_rows(principal: &Principal, result: &mut TxnAnswer) -> bool {
+pub fn filter_rows(principal: &Principal, result: &mut TxnAnswer) -> bool {
     if principal.is_anyone() {
         return false;
     }
@@ -157,7 +157,7 @@ pub fn see_rows(principal: &Principal, result: &mut TxnAnswer) -> bool {
 }
 
 /// Whether a change may be told. A recursive delete is, if any key under its prefix may be seen.
-pub fn may_hear(principal: &Principal, change: &KvChange) -> bool {
+pub fn may_read_change(principal: &Principal, change: &KvChange) -> bool {
     match change.op {
         ChangeOp::DeleteTree => principal.may_read_some(&change.row.key),
         _ => principal.may(Resource::Key, &change.row.key, Access::Read),

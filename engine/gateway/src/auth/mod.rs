@@ -40,7 +40,8 @@ pub use commands::{check_command, must_register, wrong_ops};
 pub use config_entries::config_entry;
 pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use keys::{
-    Folders, Sees, check_key, list_all, may_hear, must_change, must_read, see_rows, wrong_keys,
+    Folders, Visibility, check_key, filter_rows, list_all, may_read_change, must_change, must_read,
+    wrong_keys,
 };
 pub use lookups::TokenLookups;
 pub use prepared_queries::{ExecutedParts, executed, found, hides_secrets, must_explain, must_see};

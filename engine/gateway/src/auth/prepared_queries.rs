@@ -118,7 +118,7 @@ pub async fn executed<G: Gateway>(
     let Filtered { json, filtered } = AclFilter::Executed.apply_acls(principal, executed)?;
     Ok(Filtered {
         json: cut(&json, limit)?,
-        filtered: filtered && principal.is_told_of_filters(),
+        filtered: filtered && principal.reports_filtering(),
     })
 }
 

@@ -58,7 +58,7 @@ impl AuthorizedRead {
     /// Refuses a read that is not permitted. `now_ns`: the time, ns since 1970. The operations of a
     /// transaction are authorized one by one, by [`wrong_keys`](super::wrong_keys) and
     /// [`wrong_ops`](super::wrong_ops).
-    pub fn judge(
+    pub fn authorize(
         acl_resolver: &AclResolver,
         principal: &Principal,
         body: &QueryBody,
@@ -94,7 +94,7 @@ impl AuthorizedRead {
             QueryBody::Record(question) => {
                 let mut asked = RecordQuery::decode(question)
                     .map_err(|error| super::invalid(error.to_string()))?;
-                let shown = judge_question(principal, &mut asked, now_ns)?;
+                let shown = authorize_record_query(principal, &mut asked, now_ns)?;
                 *question = asked.encode();
                 shown
             }
@@ -117,7 +117,7 @@ fn listed(body: &QueryBody) -> Shown {
     }
 }
 
-fn judge_question(
+fn authorize_record_query(
     principal: &Principal,
     question: &mut RecordQuery,
     now_ns: u64,
@@ -128,7 +128,7 @@ fn judge_question(
     let acl_filtered = |acl_filter| Shown::Filtered(acl_filter, sees_all);
     Ok(match question {
         RecordQuery::Acl(question) => {
-            judge_acl(principal, question, now_ns)?;
+            authorize_acl_query(principal, question, now_ns)?;
             Shown::Whole
         }
         RecordQuery::Agent(_) => {
@@ -201,7 +201,11 @@ pub fn selects_among_hidden(principal: &Principal, question: &CatalogQuery) -> b
     !question.narrow.filter.is_empty() && !sees_all
 }
 
-fn judge_acl(principal: &Principal, question: &mut AclQuery, now_ns: u64) -> Result<(), Failure> {
+fn authorize_acl_query(
+    principal: &Principal,
+    question: &mut AclQuery,
+    now_ns: u64,
+) -> Result<(), Failure> {
     match question {
         // To know its secret is the right.
         AclQuery::TokenSelf { view, .. } => {

@@ -27,14 +27,14 @@ pub fn initial_management(options: &AclOptions) -> &str {
 
 /// Waits for the anonymous token, which the leader creates last, unless this server has it.
 pub(super) async fn anonymous_token<G: Gateway>(gateway: &G) {
-    let here = ask::<_, Duties>(gateway, ReadMode::Stale, &duties("")).await;
-    if here.is_ok_and(|duties| duties.anonymous) {
+    let here = ask::<_, Duties>(gateway, ReadMode::Stale, &initialization_query("")).await;
+    if here.is_ok_and(|initialization_query| initialization_query.anonymous) {
         // Without a leader, the request goes on with the records that exist.
         let _ = until(gateway, "", gateway.info().hold, |it| !it.anonymous).await;
     }
 }
 
-fn duties(initial_management: &str) -> RecordQuery {
+fn initialization_query(initial_management: &str) -> RecordQuery {
     RecordQuery::from(AclQuery::Duties {
         now_ns: 0,
         initial_management: initial_management.to_owned(),
@@ -48,16 +48,16 @@ pub(super) async fn until<G: Gateway>(
     hold: Duration,
     is_done: impl Fn(&Duties) -> bool,
 ) -> Result<Duties, Failure> {
-    let question = duties(initial_management);
+    let question = initialization_query(initial_management);
     let begun = Instant::now();
     let mut wait = Wait::default();
     loop {
-        let (index, duties): (Index, Duties) =
+        let (index, initialization_query): (Index, Duties) =
             ask_after(gateway, ReadMode::Default, wait, &question).await?;
         let left = hold.saturating_sub(begun.elapsed());
         let ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        if is_done(&duties) || ms == 0 {
-            return Ok(duties);
+        if is_done(&initialization_query) || ms == 0 {
+            return Ok(initialization_query);
         }
         wait = Wait { index, ms };
     }

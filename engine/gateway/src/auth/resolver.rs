@@ -152,7 +152,7 @@ impl Principal {
     }
 
     /// Whether responses say that results were filtered. As in Consul, those to the anonymous token do not.
-    pub fn is_told_of_filters(&self) -> bool {
+    pub fn reports_filtering(&self) -> bool {
         let named = |bearer: &Rc<Bearer>| bearer.accessor != ANONYMOUS_ACCESSOR;
         self.0.as_ref().is_some_and(named)
     }

@@ -17,9 +17,10 @@ mod token;
 
 pub(crate) use agent::{check_check, check_path, check_places, check_service};
 pub(crate) use curia_gateway::auth::{
-    AclFilter, AclResolver, Filtered, Folders, Principal, Rights, Sees, SyncAuthorizer,
-    check_command, check_key, executed, found, hides_secrets, list_all, may_hear, must_change,
-    must_explain, must_read, must_see, see_rows, sees_none, selects_among_hidden, wrong_ops,
+    AclFilter, AclResolver, Filtered, Folders, Principal, Rights, SyncAuthorizer, Visibility,
+    check_command, check_key, executed, filter_rows, found, hides_secrets, list_all,
+    may_read_change, must_change, must_explain, must_read, must_see, sees_none,
+    selects_among_hidden, wrong_ops,
 };
 pub(crate) use permissions::{Permission, of as need_of, of_fixed as need_of_fixed};
-pub(crate) use token::brought;
+pub(crate) use token::presented_token;

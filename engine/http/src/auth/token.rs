@@ -3,7 +3,10 @@
 use http::{HeaderMap, header};
 
 /// The token that a request brought: `?token=`, else `X-Consul-Token`, else a bearer's.
-pub(crate) fn brought<'a>(headers: &'a HeaderMap, param: Option<&'a str>) -> Option<&'a str> {
+pub(crate) fn presented_token<'a>(
+    headers: &'a HeaderMap,
+    param: Option<&'a str>,
+) -> Option<&'a str> {
     let given = |token: &&str| !token.is_empty();
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || {
@@ -42,7 +45,7 @@ mod tests {
             (&bearer, None, Some("b")),
             (&basic, None, None),
         ] {
-            assert_eq!(brought(headers, param), token);
+            assert_eq!(presented_token(headers, param), token);
         }
     }
 }

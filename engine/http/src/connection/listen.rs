@@ -90,7 +90,7 @@ pub fn bind_after_predecessor(
     address: SocketAddr,
     flag: &'static str,
 ) -> Result<std::net::TcpListener, ListenError> {
-    bind_within(address, flag, PREDECESSOR_PATIENCE)
+    bind_within(address, flag, PREDECESSOR_TIMEOUT)
 }
 
 /// [`bind_after_predecessor`], for one that has let go of its other ports.
@@ -98,7 +98,7 @@ pub fn bind_after_others(
     address: SocketAddr,
     flag: &'static str,
 ) -> Result<std::net::TcpListener, ListenError> {
-    bind_within(address, flag, OTHERS_PATIENCE)
+    bind_within(address, flag, OTHERS_TIMEOUT)
 }
 
 fn bind_within(
@@ -118,9 +118,9 @@ fn bind_within(
 }
 
 /// How long a predecessor may take to be gone.
-pub(crate) const PREDECESSOR_PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long its last port may take to follow the others.
-const OTHERS_PATIENCE: Duration = Duration::from_millis(100);
+const OTHERS_TIMEOUT: Duration = Duration::from_millis(100);
 /// Between two attempts.
 pub(crate) const PREDECESSOR_PAUSE: Duration = Duration::from_millis(5);
 

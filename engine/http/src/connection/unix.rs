@@ -17,7 +17,7 @@ use std::{
 use curia_config::UnixSocketOptions;
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use super::listen::{BACKLOG, PREDECESSOR_PATIENCE, PREDECESSOR_PAUSE};
+use super::listen::{BACKLOG, PREDECESSOR_PAUSE, PREDECESSOR_TIMEOUT};
 
 /// Why there is no socket. Its text names the path and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +96,7 @@ pub fn listen_after_predecessor(
     path: &Path,
     options: &UnixSocketOptions,
 ) -> Result<(Socket, UnixSocketFile), UnixListenError> {
-    let deadline = Instant::now() + PREDECESSOR_PATIENCE;
+    let deadline = Instant::now() + PREDECESSOR_TIMEOUT;
     loop {
         match listen_at(path, options) {
             Err(UnixListenError::InUse(_)) if Instant::now() < deadline => {

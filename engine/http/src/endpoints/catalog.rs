@@ -48,7 +48,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         | ("service" | "connect" | "node" | "node-services", _) => Method::GET,
         _ => return call.unknown(),
     };
-    if let Some(reply) = call.unless(&[allowed]) {
+    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
         return Ok(reply);
     }
     let about = match name {
@@ -79,7 +79,7 @@ pub(crate) async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
     if !["node", "checks", "state", "service", "connect"].contains(&name) {
         return call.unknown();
     }
-    if let Some(reply) = call.unless(&[Method::GET]) {
+    if let Some(reply) = call.refuse_other_methods(&[Method::GET]) {
         return Ok(reply);
     }
     let about = match name {
@@ -143,7 +143,8 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
         .map_err(|error| HttpError::internal(error.to_string()))?;
     let principal = call.principal().await?;
     // Whether something was left out would tell of hidden rows that the filter selects.
-    let told = auth::selects_among_hidden(&principal, &question) && principal.is_told_of_filters();
+    let is_filtered =
+        auth::selects_among_hidden(&principal, &question) && principal.reports_filtering();
     // No other cluster is known here, so there is nothing of it.
     let is_of_another = !call.params.get("peer").unwrap_or_default().is_empty();
     let nothing = match &question.about {
@@ -166,8 +167,8 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
         text = Bytes::from(nothing).into();
     }
     let reply = Reply::json(call.content(text).await?);
-    let reply = reply.meta(meta).level(asked.mode()).filtered(told);
-    Ok(cache.told(reply))
+    let reply = reply.meta(meta).level(asked.mode()).filtered(is_filtered);
+    Ok(cache.add_headers(reply))
 }
 
 /// Whether Consul's agents keep the answer to a question.
@@ -185,7 +186,7 @@ fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
         true => Cache::Hit { age_ms: 0 },
         false => Cache::Unasked,
     };
-    Ok(cache.told(Reply::json(Content::Whole(document))))
+    Ok(cache.add_headers(Reply::json(Content::Whole(document))))
 }
 
 async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {

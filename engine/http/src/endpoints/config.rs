@@ -28,7 +28,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         "" => &[Method::PUT],
         _ => &[Method::GET, Method::DELETE],
     };
-    if let Some(reply) = call.unless(allowed) {
+    if let Some(reply) = call.refuse_other_methods(allowed) {
         return Ok(reply);
     }
     let (kind, name) = rest.split_once('/').unwrap_or((rest, ""));

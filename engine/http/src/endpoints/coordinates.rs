@@ -21,7 +21,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ("update", "") => Method::PUT,
         _ => return call.unknown(),
     };
-    if let Some(reply) = call.unless(&[allowed]) {
+    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
         return Ok(reply);
     }
     let segment = call.params.get("segment").map(str::to_owned);

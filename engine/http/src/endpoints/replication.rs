@@ -89,7 +89,7 @@ fn listing<G: Gateway>(
 }
 
 /// `/v1/acl/replication`: Consul's `structs.ACLReplicationStatus`, as the leader has it.
-pub(crate) async fn acl_status<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn acl_status<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
     let wan = context.wan.get().filter(|wan| wan.state.is_secondary());

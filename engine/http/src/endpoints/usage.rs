@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    if let Some(reply) = call.unless(&[Method::GET]) {
+    if let Some(reply) = call.refuse_other_methods(&[Method::GET]) {
         return Ok(reply);
     }
     let asked = ReadOptions::parse(&call.params)?;
@@ -25,7 +25,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     if call.params.get("global").is_some() && !call.params.denies("global") {
         document = with_other_datacenters(&call, document).await;
     }
-    let level = Level::new(&meta, asked.mode()).told(false);
+    let level = Level::new(&meta, asked.mode()).filtered(false);
     let document = call.styled(level.after(&document));
     let reply = Reply::json(Content::Whole(document));
     Ok(reply.meta(meta).level(asked.mode()))

@@ -37,7 +37,7 @@ pub(crate) enum Cache {
 
 impl Cache {
     /// Says so in the answer's headers.
-    pub(crate) fn told<R: RowStream>(self, reply: Reply<R>) -> Reply<R> {
+    pub(crate) fn add_headers<R: RowStream>(self, reply: Reply<R>) -> Reply<R> {
         match self {
             Self::Unasked => reply,
             Self::Miss => reply.header(X_CACHE, HeaderValue::from_static("MISS")),

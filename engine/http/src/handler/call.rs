@@ -64,7 +64,7 @@ impl<'c, G: Gateway> Deref for Call<'c, G> {
 
 impl<G: Gateway> Call<'_, G> {
     /// The answer to a method that the endpoint does not know.
-    pub(crate) fn unless(&self, allowed: &[Method]) -> Option<Reply<G::Rows>> {
+    pub(crate) fn refuse_other_methods(&self, allowed: &[Method]) -> Option<Reply<G::Rows>> {
         not_allowed(&self.parts.method, allowed)
     }
 
@@ -143,18 +143,20 @@ impl<G: Gateway> Call<'_, G> {
     }
 
     /// The token that the request brought; empty with ACLs off.
-    pub(crate) fn brought(&self) -> &str {
+    pub(crate) fn presented_token(&self) -> &str {
         match &self.context.acl_resolver {
-            Some(_) => auth::brought(&self.parts.headers, self.params.get("token")).unwrap_or(""),
+            Some(_) => {
+                auth::presented_token(&self.parts.headers, self.params.get("token")).unwrap_or("")
+            }
             None => "",
         }
     }
 
     /// The token that was shown, or stands for none.
     pub(crate) fn secret(&self) -> Cow<'_, str> {
-        let brought = auth::brought(&self.parts.headers, self.params.get("token"));
+        let presented_token = auth::presented_token(&self.parts.headers, self.params.get("token"));
         match &self.context.acl_resolver {
-            Some(acl_resolver) => acl_resolver.token_of(brought),
+            Some(acl_resolver) => acl_resolver.token_of(presented_token),
             None => Cow::Borrowed(""),
         }
     }
@@ -180,7 +182,7 @@ impl<G: Gateway> Call<'_, G> {
         };
         let principal = self.principal().await?;
         if question.is_some_and(|question| auth::sees_none(&principal, question)) {
-            self.acl_filtered.set(Some(principal.is_told_of_filters()));
+            self.acl_filtered.set(Some(principal.reports_filtering()));
             return Ok(Bytes::from_static(b"[]").into());
         }
         let sees_all = question.is_some_and(|question| sees_all(&principal, question));
@@ -193,8 +195,8 @@ impl<G: Gateway> Call<'_, G> {
             let filtering = acl_filter.apply_acls_to_stream(&principal, text, sees_all);
             filtering.await?
         };
-        let told = filtered && principal.is_told_of_filters();
-        self.acl_filtered.set(Some(told));
+        let is_filtered = filtered && principal.reports_filtering();
+        self.acl_filtered.set(Some(is_filtered));
         Ok(text)
     }
 

@@ -76,8 +76,8 @@ impl<G: Gateway> Context<G> {
         match &self.acl_resolver {
             None => Ok(Principal::ANYONE),
             Some(acl_resolver) => {
-                let brought = auth::brought(&parts.headers, params.get("token"));
-                let secret = acl_resolver.token_of(brought);
+                let presented_token = auth::presented_token(&parts.headers, params.get("token"));
+                let secret = acl_resolver.token_of(presented_token);
                 Ok(Box::pin(acl_resolver.bearer_of(&self.gateway, &secret)).await?)
             }
         }
@@ -109,8 +109,8 @@ impl<G: Gateway> Context<G> {
 
     /// The rights of whoever sent this request, for as long as it goes on.
     pub(crate) fn rights(&self, parts: &Parts, params: &Params<'_>) -> Rights<G> {
-        let brought = auth::brought(&parts.headers, params.get("token"));
-        Rights::new(self.acl_resolver.as_ref(), &self.gateway, brought)
+        let presented_token = auth::presented_token(&parts.headers, params.get("token"));
+        Rights::new(self.acl_resolver.as_ref(), &self.gateway, presented_token)
     }
 
     /// Refuses a request to one of the fixed endpoints that its sender may not make.

@@ -83,7 +83,7 @@ impl<G: Gateway> Context<G> {
     /// The token that a request stands for in another datacenter, which may have ACLs even if this one has not.
     pub(crate) fn token(&self, parts: &Parts, params: &Params<'_>) -> String {
         let default = || self.info.tokens.as_ref()?.now().default;
-        match auth::brought(&parts.headers, params.get("token")) {
+        match auth::presented_token(&parts.headers, params.get("token")) {
             Some(token) => token.to_owned(),
             None => default().map_or(curia_acl::ANONYMOUS_SECRET.to_owned(), |token| {
                 token.expose().to_owned()

@@ -85,7 +85,7 @@ impl Destination {
             return true;
         }
         let params = Params::parse(parts.uri.query()).unwrap_or_default();
-        let token = auth::brought(&parts.headers, params.get("token"));
+        let token = auth::presented_token(&parts.headers, params.get("token"));
         let is_recovery = token.is_some_and(|token| must_stay_local(&context.info, token));
         (!is_recovery || context.gateway.standing() == Standing::Admitted)
             && self.links.link(Instant::now()).await.is_ok()
@@ -214,7 +214,7 @@ impl Relay<'_> {
             request.headers.entry(X_FORWARDED_FOR).or_insert(ip);
         }
         let own = || self.info.tokens.as_ref().map(|tokens| tokens.now());
-        let token = match auth::brought(&parts.headers, params.get("token")) {
+        let token = match auth::presented_token(&parts.headers, params.get("token")) {
             Some(token) if !must_stay_local(self.info, token) => return request.with_token(token),
             Some(_) if !is_members(route) => return request.with_token(ANONYMOUS_SECRET),
             Some(_) => own().and_then(|own| own.agent.or(own.default)),

@@ -37,7 +37,7 @@ const LAST_RESULTS_BYTES_MAX: usize = 32 << 20;
 /// What a result counts besides its key and body.
 const ENTRY_BYTES: usize = 2048;
 /// How long a read that a kept result can answer waits for a server. A move between servers takes less.
-const SERVER_PATIENCE: Duration = Duration::from_secs(1);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The results, by request.
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl Permissions {
         };
         if links.link(Instant::now()).await.is_ok() {
             let resolved = async { drop(resolver.bearer_of(&context.gateway, token).await) };
-            resolved.or(sleep(SERVER_PATIENCE)).await;
+            resolved.or(sleep(SERVER_TIMEOUT)).await;
         }
         resolver.extendable(token).map(Self::Resolved)
     }
@@ -121,7 +121,7 @@ impl LastResults {
         loop {
             let permissions = Permissions::before_read(context, links, token).await;
             let hold = match kept(limits.max_age_ms) {
-                Some(_) => SERVER_PATIENCE.min(context.info.hold),
+                Some(_) => SERVER_TIMEOUT.min(context.info.hold),
                 None => context.info.hold,
             };
             let failure = match forward(hold).await {
@@ -145,7 +145,7 @@ impl LastResults {
             }
             drop(response);
             let paused = async {
-                sleep(left.min(SERVER_PATIENCE)).await;
+                sleep(left.min(SERVER_TIMEOUT)).await;
                 false
             };
             let is_gone = async {

@@ -108,7 +108,7 @@ impl<'q> Params<'q> {
         }
         (params.dc).take_if(|dc| dc.is_empty() || datacenter.is_none_or(|own| own == dc));
         if parts.method != Method::GET && params.dc.is_none() {
-            params.refuse_slips(decisive)?;
+            params.refuse_misspellings(decisive)?;
         }
         Ok(params)
     }
@@ -182,12 +182,12 @@ impl<'q> Params<'q> {
     }
 
     /// Refuses names that are slips of those that decide what is changed.
-    fn refuse_slips(&self, decisive: Decisive) -> Result<(), HttpError> {
+    fn refuse_misspellings(&self, decisive: Decisive) -> Result<(), HttpError> {
         for (name, _) in &self.others {
             if decisive.contains(&&**name) {
                 continue;
             }
-            if let Some(meant) = decisive.iter().find(|meant| is_slip(name, meant)) {
+            if let Some(meant) = decisive.iter().find(|meant| is_misspelling(name, meant)) {
                 return Err(HttpError::bad(format!(
                     "Unknown query parameter {} (did you mean {}?)",
                     quote(name),
@@ -324,7 +324,7 @@ impl<'q> Params<'q> {
 
 /// Whether a name is another one by a slip: in other case, with one letter wrong, missing, too many
 /// or swapped with its neighbour, or with another ending (`recursive`).
-fn is_slip(name: &str, meant: &str) -> bool {
+fn is_misspelling(name: &str, meant: &str) -> bool {
     /// Letters that a name shares with a word that it is another form of.
     const STEM: usize = 5;
     let (name, meant) = (name.to_ascii_lowercase(), meant.as_bytes());

@@ -77,17 +77,17 @@ fn is_accepted(asked: &HeaderMap) -> bool {
 
 impl Gzip {
     /// Compresses an answer, unless the compressor is busy or it does not get shorter.
-    pub(crate) async fn press<R: RowStream>(&self, reply: &mut Reply<R>) {
+    pub(crate) async fn compress<R: RowStream>(&self, reply: &mut Reply<R>) {
         let body = match &reply.content {
             Content::Whole(body) => body.clone(),
             // The copy lasts only as long as the compressor works on it.
             Content::Deferred(text) => text.clone().whole(),
             _ => return,
         };
-        let Some(pressed) = self.compressed(&body).await else {
+        let Some(deflated) = self.compressed(&body).await else {
             return;
         };
-        reply.content = Content::Whole(pressed);
+        reply.content = Content::Whole(deflated);
         let gzip = HeaderValue::from_static("gzip");
         reply.headers.insert(header::CONTENT_ENCODING, gzip);
     }
@@ -97,7 +97,9 @@ impl Gzip {
             return Some(known);
         }
         let mut borrowed = self.borrow()?;
-        let mut text = pressed(borrowed.deflate.as_deref_mut()?, body).await.ok()?;
+        let mut text = deflated(borrowed.deflate.as_deref_mut()?, body)
+            .await
+            .ok()?;
         if text.len() >= body.len() {
             return None;
         }
@@ -124,7 +126,7 @@ impl Gzip {
     }
 }
 
-async fn pressed(deflate: &mut Compress, body: &[u8]) -> Result<Vec<u8>, CompressError> {
+async fn deflated(deflate: &mut Compress, body: &[u8]) -> Result<Vec<u8>, CompressError> {
     let mut out = Vec::with_capacity(body.len() / 4 + HEADER.len());
     out.extend_from_slice(&HEADER);
     let mut crc = Crc::new();

@@ -176,8 +176,8 @@ impl<R: RowStream> Reply<R> {
     }
 
     /// Says that something was left out because the caller may not see it.
-    pub(crate) fn filtered(self, told: bool) -> Self {
-        match told {
+    pub(crate) fn filtered(self, is_filtered: bool) -> Self {
+        match is_filtered {
             true => self.header(X_CONSUL_FILTERED, HeaderValue::from_static("true")),
             false => self,
         }

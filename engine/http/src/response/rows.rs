@@ -34,23 +34,23 @@ pub(crate) struct Listing<R: RowStream> {
     style: Style,
     out: RowText,
     empty: bool,
-    seen: Seen,
+    seen: RowFilter,
 }
 
 /// Which rows may be seen, and whether there were others. Nothing where all may be.
 #[derive(Clone)]
-pub(crate) struct Seen(Option<Rc<Sifting>>);
+pub(crate) struct RowFilter(Option<Rc<FilterState>>);
 
-struct Sifting {
+struct FilterState {
     principal: Principal,
     hidden: Cell<bool>,
 }
 
-impl Seen {
+impl RowFilter {
     /// The rows that whoever asks may see. `hides`: not all, perhaps.
     pub(crate) fn new(principal: &Principal, hides: bool) -> Self {
         Self(hides.then(|| {
-            Rc::new(Sifting {
+            Rc::new(FilterState {
                 principal: principal.clone(),
                 hidden: Cell::new(false),
             })
@@ -74,23 +74,24 @@ impl Seen {
     }
 
     /// As if the rest had rows that are hidden.
-    pub(crate) fn say_in_advance(&self) {
+    pub(crate) fn assume_filtered(&self) {
         if let Some(sifting) = &self.0 {
             sifting.hidden.set(true);
         }
     }
 
     /// Whether whoever asks is told that rows were left out.
-    pub(crate) fn is_told(&self) -> bool {
-        let told =
-            |sifting: &Rc<Sifting>| sifting.hidden.get() && sifting.principal.is_told_of_filters();
-        self.0.as_ref().is_some_and(told)
+    pub(crate) fn reports_filtered(&self) -> bool {
+        let is_filtered = |sifting: &Rc<FilterState>| {
+            sifting.hidden.get() && sifting.principal.reports_filtering()
+        };
+        self.0.as_ref().is_some_and(is_filtered)
     }
 }
 
 impl<R: RowStream> Listing<R> {
     /// A listing that starts with the batch that has already been read.
-    pub(crate) fn new(stream: R, first: R::Batch, style: Style, seen: Seen) -> Self {
+    pub(crate) fn new(stream: R, first: R::Batch, style: Style, seen: RowFilter) -> Self {
         let out = RowText::from(&b"["[..]);
         Self {
             stream,

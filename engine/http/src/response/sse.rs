@@ -171,13 +171,13 @@ mod tests {
         cursor: AT,
     };
 
-    fn said(say: impl FnOnce(&mut Vec<u8>)) -> String {
+    fn written(write: impl FnOnce(&mut Vec<u8>)) -> String {
         let mut out = Vec::new();
-        say(&mut out);
+        write(&mut out);
         String::from_utf8(out).unwrap()
     }
 
-    fn told(op: ChangeOp) -> KvChange {
+    fn change_of(op: ChangeOp) -> KvChange {
         KvChange {
             op,
             at: AT,
@@ -196,20 +196,20 @@ mod tests {
     #[test]
     fn events_are_written_as_documented() {
         assert_eq!(
-            said(|out| change(out, PLACE.origin, &told(ChangeOp::Lock))),
+            written(|out| change(out, PLACE.origin, &change_of(ChangeOp::Lock))),
             "event: change\n\
              data: {\"LockIndex\":1,\"Key\":\"a/\\n\\ufffd\",\"Flags\":42,\"Value\":\"bGluZQppZDogMQ==\",\
              \"Session\":\"adf4\",\"CreateIndex\":11,\"ModifyIndex\":57,\"Op\":\"lock\"}\n\
              id: 00c0ffee00000001-57.2\n\n"
         );
         assert_eq!(
-            said(|out| change(out, PLACE.origin, &told(ChangeOp::DeleteTree))),
+            written(|out| change(out, PLACE.origin, &change_of(ChangeOp::DeleteTree))),
             "event: change\n\
              data: {\"Key\":\"a/\\n\\ufffd\",\"ModifyIndex\":57,\"Op\":\"delete-tree\"}\n\
              id: 00c0ffee00000001-57.2\n\n"
         );
         assert!(
-            said(|out| row(out, &told(ChangeOp::Set).row.borrow()))
+            written(|out| row(out, &change_of(ChangeOp::Set).row.borrow()))
                 .ends_with("\"ModifyIndex\":57,\"Op\":\"set\"}\n\n"),
             "without an id"
         );
@@ -218,16 +218,16 @@ mod tests {
             ..PLACE
         };
         assert_eq!(
-            said(|out| synced(out, behind)),
+            written(|out| synced(out, behind)),
             "event: synced\ndata: {\"Index\":57}\nid: 00c0ffee00000001-57\n\n"
         );
         assert_eq!(
-            said(|out| progress(out, behind, true, 3)),
+            written(|out| progress(out, behind, true, 3)),
             "event: progress\ndata: {\"Index\":57,\"KnownLeader\":true,\"LastContact\":3}\n\
              id: 00c0ffee00000001-57\n\n"
         );
         assert_eq!(
-            said(|out| reset(out, "why \"so\"")),
+            written(|out| reset(out, "why \"so\"")),
             "event: reset\ndata: {\"Reason\":\"why \\\"so\\\"\"}\nid:\n\n"
         );
     }

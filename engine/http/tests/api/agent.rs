@@ -21,7 +21,7 @@ fn status_names_leader_and_peers() {
 }
 
 #[test]
-fn gotcha_18_without_a_leader_status_is_an_empty_text_and_200() {
+fn without_a_leader_status_is_an_empty_text_and_200() {
     let server = Server::start();
     {
         let mut state = server.state();

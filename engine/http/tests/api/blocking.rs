@@ -21,7 +21,7 @@ fn asking(server: &Server, target: &str) -> Client {
 }
 
 #[test]
-fn gotcha_23_waits_are_cut_and_lengthened_at_random() {
+fn waits_are_cut_and_lengthened_at_random() {
     let server = Server::start();
     server.put("/v1/kv/k", "1");
     // The index is older than the answer: nothing really waits, and all is asked as if.

@@ -25,7 +25,7 @@ fn gzip_bytes_min_is_reached_and_others_see_no_difference() {
     let mut client = server.client();
     client.put("/v1/kv/short", vec![b'x'; GZIP_BYTES_MIN - 1]);
     client.put("/v1/kv/long", vec![b'x'; GZIP_BYTES_MIN]);
-    for (target, pressed) in [
+    for (target, deflated) in [
         ("/v1/kv/short?raw", false),
         ("/v1/kv/long?raw", true),
         ("/v1/kv/long", true),
@@ -36,7 +36,7 @@ fn gzip_bytes_min_is_reached_and_others_see_no_difference() {
         let plain = server.get(target);
         assert_eq!(plain.header("Content-Encoding"), None, "{target}");
         let (answer, is_pressed) = get(&mut client, target);
-        assert_eq!(is_pressed, pressed, "{target}");
+        assert_eq!(is_pressed, deflated, "{target}");
         assert_eq!(answer.body, plain.body, "{target}");
         for header in ["Content-Type", "X-Consul-Index", "Vary"] {
             assert_eq!(answer.header(header), plain.header(header), "{target}");

@@ -1,6 +1,4 @@
 //! Tests of `/v1/kv/<key>` over real sockets: JSON shapes, headers, semantics and errors match Consul's.
-//!
-//! Names that start with `gotcha_` are numbered after the checklist of Consul's behaviour.
 
 use curia_testing::{Response, Server, fake::failure};
 use serde_json::json;
@@ -224,7 +222,7 @@ fn locks_are_acquired_and_released() {
 }
 
 #[test]
-fn gotcha_01_a_miss_is_404_with_an_empty_body_and_index_headers() {
+fn a_miss_is_404_with_an_empty_body_and_index_headers() {
     let server = Server::start();
     server.put("/v1/kv/other", "x");
     let miss = server.get("/v1/kv/none");
@@ -238,7 +236,7 @@ fn gotcha_01_a_miss_is_404_with_an_empty_body_and_index_headers() {
 }
 
 #[test]
-fn gotcha_02_an_identical_write_keeps_the_modify_index() {
+fn an_identical_write_keeps_the_modify_index() {
     let server = Server::start();
     server.put("/v1/kv/k", "same");
     let again = server.put("/v1/kv/k", "same");
@@ -249,7 +247,7 @@ fn gotcha_02_an_identical_write_keeps_the_modify_index() {
 }
 
 #[test]
-fn gotcha_03_a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_lock_index() {
+fn a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_lock_index() {
     let session = "11111111-1111-1111-1111-111111111111";
     let server = Server::with(Default::default(), |state| {
         state.sessions.insert(session.into());
@@ -264,7 +262,7 @@ fn gotcha_03_a_plain_put_on_a_locked_key_keeps_the_session_and_zeroes_lock_index
 }
 
 #[test]
-fn gotcha_05_cas_delete_of_a_missing_key_is_true() {
+fn cas_delete_of_a_missing_key_is_true() {
     assert_eq!(
         Server::start().delete("/v1/kv/none?cas=7").outcome(),
         (200, "true")
@@ -272,7 +270,7 @@ fn gotcha_05_cas_delete_of_a_missing_key_is_true() {
 }
 
 #[test]
-fn gotcha_06_delete_recurse_goes_by_byte_prefix() {
+fn delete_recurse_goes_by_byte_prefix() {
     let server = Server::start();
     for key in ["dir/a", "dirx", "di"] {
         server.put(&format!("/v1/kv/{key}"), "x");
@@ -290,7 +288,7 @@ fn gotcha_06_delete_recurse_goes_by_byte_prefix() {
 }
 
 #[test]
-fn gotcha_07_unclean_paths_are_redirected() {
+fn unclean_paths_are_redirected() {
     let server = Server::start();
     for (target, location) in [
         ("/v1/kv//a", "/v1/kv/a"),
@@ -312,7 +310,7 @@ fn gotcha_07_unclean_paths_are_redirected() {
 }
 
 #[test]
-fn gotcha_08_head_is_not_allowed_anywhere() {
+fn head_is_not_allowed_anywhere() {
     let server = Server::start();
     for (target, allow) in [
         ("/v1/kv/a", "OPTIONS,GET,PUT,DELETE"),
@@ -335,7 +333,7 @@ fn gotcha_08_head_is_not_allowed_anywhere() {
 }
 
 #[test]
-fn gotcha_15_a_body_over_the_limit_is_413_with_both_sizes() {
+fn a_body_over_the_limit_is_413_with_both_sizes() {
     let server = Server::start();
     let max = wire::limits::VALUE_BYTES_MAX;
     assert_eq!(
@@ -358,7 +356,7 @@ fn gotcha_15_a_body_over_the_limit_is_413_with_both_sizes() {
 }
 
 #[test]
-fn gotcha_16_a_stale_read_without_a_leader_is_200_and_says_how_old_it_is() {
+fn a_stale_read_without_a_leader_is_200_and_says_how_old_it_is() {
     let server = Server::start();
     server.put("/v1/kv/k", "v");
     {
@@ -379,7 +377,7 @@ fn gotcha_16_a_stale_read_without_a_leader_is_200_and_says_how_old_it_is() {
 }
 
 #[test]
-fn gotcha_17_without_a_leader_everything_else_is_500() {
+fn without_a_leader_everything_else_is_500() {
     let server = Server::start();
     server.state().failure = Some(failure(FailureKind::NoLeader, "waited 7 s"));
     for answer in [
@@ -393,7 +391,7 @@ fn gotcha_17_without_a_leader_everything_else_is_500() {
 }
 
 #[test]
-fn gotcha_22_the_index_is_never_0() {
+fn the_index_is_never_0() {
     let empty = Server::start();
     assert_eq!(empty.get("/v1/kv/none").header("X-Consul-Index"), Some("1"));
     assert_eq!(
@@ -403,7 +401,7 @@ fn gotcha_22_the_index_is_never_0() {
 }
 
 #[test]
-fn gotcha_24_seperator_is_understood() {
+fn seperator_is_understood() {
     let server = Server::start();
     server.put("/v1/kv/a-b-c", "x");
     assert_eq!(server.get("/v1/kv/?keys&seperator=-").json(), json!(["a-"]));
@@ -412,7 +410,7 @@ fn gotcha_24_seperator_is_understood() {
 }
 
 #[test]
-fn gotcha_25_errors_are_plain_text_without_a_newline() {
+fn errors_are_plain_text_without_a_newline() {
     let server = Server::start();
     let refused = server.get("/v1/kv/");
     assert_eq!(refused.outcome(), (400, "Missing key name"));
@@ -420,7 +418,7 @@ fn gotcha_25_errors_are_plain_text_without_a_newline() {
 }
 
 #[test]
-fn gotcha_26_kv_answers_have_no_effective_consistency() {
+fn kv_answers_have_no_effective_consistency() {
     let server = Server::start();
     server.put("/v1/kv/k", "v");
     for target in [
@@ -437,7 +435,7 @@ fn gotcha_26_kv_answers_have_no_effective_consistency() {
 }
 
 #[test]
-fn gotcha_29_an_unknown_outcome_is_not_a_known_failure() {
+fn an_unknown_outcome_is_not_a_known_failure() {
     let server = Server::start();
     server.state().failure_after = Some(failure(FailureKind::OutcomeUnknown, "lost"));
     let answer = server.put("/v1/kv/k", "v");

@@ -27,7 +27,7 @@ use curia_state::records::Node;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 
-use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK, STOP_PATIENCE};
+use super::{Executor, IDLE_SLEEP_MAX, STOP_POLL, STOP_TIMEOUT};
 use crate::startup::{
     connector::{Connector, LocalAgent},
     discovery::with_port,
@@ -37,7 +37,7 @@ use crate::startup::{
 };
 
 /// How long a leaving client waits for its deregistration.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct ClientAgent {
     agent: Rc<Agent>,
@@ -153,13 +153,13 @@ impl Executor {
             let (router, upstream) = (self.router.clone(), Rc::clone(upstream));
             glommio::spawn_local(token_refresh::keep(router, upstream, resolver))
         });
-        self.told_to_stop(IDLE_SLEEP_MAX).or(attached).await;
+        self.stop_requested(IDLE_SLEEP_MAX).or(attached).await;
         drop(refresh);
         self.service.stop();
         upstream.stop();
-        let deadline = Instant::now() + STOP_PATIENCE;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while self.service.connections() > 0 && Instant::now() < deadline {
-            sleep(STOP_LOOK).await;
+            sleep(STOP_POLL).await;
         }
         Ok(())
     }
@@ -196,8 +196,8 @@ impl Executor {
             left.map_err(|failure| failure.message)
         };
         let late = async {
-            sleep(LEAVE_PATIENCE).await;
-            Err(format!("no answer within {LEAVE_PATIENCE:?}"))
+            sleep(LEAVE_TIMEOUT).await;
+            Err(format!("no answer within {LEAVE_TIMEOUT:?}"))
         };
         match left.or(late).await {
             Ok(()) => log::info!(target: "agent.client", "this agent has left the cluster"),

@@ -18,7 +18,7 @@ use super::Executor;
 
 const FLAGS: &str = "-client, -dns-port";
 /// How long a killed predecessor's UDP port may outlast its TCP port.
-const UDP_PATIENCE: Duration = Duration::from_millis(100);
+const UDP_TIMEOUT: Duration = Duration::from_millis(100);
 /// Between two attempts to bind it.
 const UDP_PAUSE: Duration = Duration::from_millis(5);
 
@@ -41,7 +41,7 @@ pub fn listen_for_dns(config: &mut AgentConfig) -> Vec<Listener> {
 
 fn open(address: SocketAddr) -> Result<Listener, String> {
     let tcp = bind_after_others(address, FLAGS).map_err(|error| error.to_string())?;
-    let deadline = Instant::now() + UDP_PATIENCE;
+    let deadline = Instant::now() + UDP_TIMEOUT;
     loop {
         match Listener::beside(&tcp) {
             Ok(listener) => return Ok(listener),

@@ -20,7 +20,7 @@ use futures_lite::FutureExt;
 use glommio::{io::BufferedFile, timer::sleep};
 use wire::{Failure, FailureKind, PeerSet, Role, ShardId};
 
-use super::{Executor, IDLE_SLEEP_MAX, STOP_LOOK};
+use super::{Executor, IDLE_SLEEP_MAX, STOP_POLL};
 use crate::startup::{
     bootstrap::find_cluster,
     discovery::{ask_to_join, contact, with_port},
@@ -29,25 +29,25 @@ use crate::startup::{
 };
 
 /// How long a stopping server waits for its shards to hand over leadership, at most.
-const HANDOVER_PATIENCE: Duration = Duration::from_secs(2);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server that has handed over or left keeps running, so that requests under way are answered and
 /// native clients move on.
 const DRAIN: Duration = Duration::from_millis(250);
 /// How long a leaving server waits until all shards have removed it, at most.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(10);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a successful `curia join` waits until both sides list each other, at most.
-const LISTING_PATIENCE: Duration = Duration::from_secs(3);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 
 const STOPPING: &str = "this server is stopping";
 
-/// Polls `is_listed` for up to [`LISTING_PATIENCE`]. The join has succeeded either way.
+/// Polls `is_listed` for up to [`LISTING_TIMEOUT`]. The join has succeeded either way.
 async fn until_listed(is_listed: impl AsyncFn() -> bool) {
     let listed = async {
         while !is_listed().await {
-            sleep(STOP_LOOK).await;
+            sleep(STOP_POLL).await;
         }
     };
-    listed.or(sleep(LISTING_PATIENCE)).await;
+    listed.or(sleep(LISTING_TIMEOUT)).await;
 }
 
 /// The router's handle on its executor.
@@ -94,11 +94,11 @@ impl Executor {
             Some(find_cluster(&self.config, &self.bootstrap_state, &self.greeter, refuse).await)
         };
         // Nothing is promised or durable before it is found, so the search may be dropped at any point.
-        let told_to_stop = async {
-            self.told_to_stop(IDLE_SLEEP_MAX).await;
+        let stop_requested = async {
+            self.stop_requested(IDLE_SLEEP_MAX).await;
             None
         };
-        let Some(formed) = found.or(told_to_stop).await else {
+        let Some(formed) = found.or(stop_requested).await else {
             return Ok(None);
         };
         refuse(None);
@@ -225,7 +225,7 @@ impl Executor {
         if peers.members.len() <= 1 || directory.is_removed() {
             return Ok(());
         }
-        let deadline = Instant::now() + LEAVE_PATIENCE;
+        let deadline = Instant::now() + LEAVE_TIMEOUT;
         let remove = Operation::Remove(Selector::RaftId(own.0));
         directory.set_leaving(true);
         while let Err(failure) = self.router.operate(remove.clone()).await {
@@ -239,7 +239,7 @@ impl Executor {
         }
         // Another shard may need this server's vote to commit its removal.
         while directory.with(|it| it.is_listed()) && Instant::now() < deadline {
-            sleep(STOP_LOOK).await;
+            sleep(STOP_POLL).await;
         }
         let others = peers.members.into_iter().filter(|it| it.raft_id != own);
         let departure = Departure {
@@ -304,7 +304,7 @@ impl Executor {
                 }
             }
         }
-        self.hand_over().or(sleep(HANDOVER_PATIENCE)).await;
+        self.hand_over().or(sleep(HANDOVER_TIMEOUT)).await;
         self.stop();
     }
 
@@ -325,9 +325,9 @@ impl Executor {
         let led_before = led();
         let step_down = |shard| {
             let router = self.router.clone();
-            glommio::spawn_local(async move {
-                router.carry_operation(shard, &Operation::StepDown).await
-            })
+            glommio::spawn_local(
+                async move { router.run_operation(shard, &Operation::StepDown).await },
+            )
         };
         for task in shards().map(step_down).collect::<Vec<_>>() {
             // The shard has logged a failed transfer, and an election follows the stop.

@@ -29,18 +29,18 @@ use wire::ReadMode;
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
 
 /// Between two looks afterwards (Consul reaps tokens once a second).
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 
 /// Keeps the ACL in order for as long as `leads` says that this server is the leader; for ever.
 pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() -> bool) {
     loop {
-        let settled = leads() && look(&gateway, &options).await;
-        sleep(if settled { LOOK } else { LOOK_AT_FIRST }).await;
+        let settled = leads() && initialize(&gateway, &options).await;
+        sleep(if settled { POLL } else { LOOK_AT_FIRST }).await;
     }
 }
 
 /// Looks once, and writes what is missing. True if nothing was.
-async fn look(gateway: &Router, options: &AclOptions) -> bool {
+async fn initialize(gateway: &Router, options: &AclOptions) -> bool {
     let initial = match gateway.access_state(Kind::Token).await {
         // Global tokens come from the primary datacenter.
         Ok(state) if state.is_replicated() => "",
@@ -61,7 +61,7 @@ async fn look(gateway: &Router, options: &AclOptions) -> bool {
             log::debug!(target: "agent.acl", "cannot update ACL records yet: {}", failure.message);
             return false;
         }
-        said(&op);
+        log_created(&op);
     }
     settled
 }
@@ -121,7 +121,7 @@ fn token_made(token: AclToken) -> RecordOp {
     })
 }
 
-fn said(op: &RecordOp) {
+fn log_created(op: &RecordOp) {
     match op {
         RecordOp::AclPolicySet(set) => {
             let names: Vec<&str> = set.policies.iter().map(|policy| &*policy.name).collect();

@@ -19,7 +19,7 @@ use glommio::timer::sleep;
 use wire::{Failure, ShardId};
 
 /// Between two looks for the CA in the state.
-const CA_LOOK: Duration = Duration::from_millis(100);
+const CA_POLL: Duration = Duration::from_millis(100);
 
 /// Issues the certificates of client agents.
 pub(crate) struct ClientCa {
@@ -54,7 +54,7 @@ impl ClientCa {
             if may_create && let Err(why) = self.create().await {
                 log::debug!(target: "agent.tls", "auto_encrypt: the CA was not created, retrying: {why}");
             }
-            sleep(CA_LOOK).await;
+            sleep(CA_POLL).await;
         };
         let security = &event_loop.peers.greeter().security;
         security.set_auto_encrypt(authority.certificate.clone(), None);

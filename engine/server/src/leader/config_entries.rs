@@ -23,7 +23,7 @@ use wire::{Failure, FailureKind, ReadMode};
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
 
 /// Between two looks when all is done.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 
 /// Writes those of `wanted` that are missing when `leads` begins to say that this server is the leader, and
 /// when others are wanted; for ever.
@@ -41,7 +41,7 @@ pub(crate) async fn keep(
         } else if made != entries && write_missing(&gateway, &entries).await.is_ok() {
             made.clone_from(&entries);
         }
-        sleep(if made == entries { LOOK } else { LOOK_AT_FIRST }).await;
+        sleep(if made == entries { POLL } else { LOOK_AT_FIRST }).await;
     }
 }
 

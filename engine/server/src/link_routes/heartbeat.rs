@@ -32,7 +32,7 @@ use super::{InternalRoutes, invalid};
 /// Lines that may wait for a client to read them.
 const LINES_QUEUED_MAX: usize = 4096;
 /// How long a new stream waits for the leader's decision on a move. Its client waits twice as long.
-const MOVE_PATIENCE: Duration = Duration::from_secs(1);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One client's claim to a node.
 struct Claim {
@@ -164,7 +164,7 @@ impl Claim {
             Ok(_) | Err(_) => return None,
         };
         let late = async {
-            sleep(MOVE_PATIENCE).await;
+            sleep(MOVE_TIMEOUT).await;
             None
         };
         let decision = async { self.ask_leader(false).await.ok() }.or(late).await;

@@ -543,7 +543,7 @@ mod tests {
     }
 
     /// That of the second of three servers, before it has asked anyone.
-    fn new_desk() -> Rc<BootstrapState> {
+    fn new_state() -> Rc<BootstrapState> {
         BootstrapState::new(
             Own {
                 member: member(2),
@@ -574,7 +574,7 @@ mod tests {
     }
 
     fn bootstrap_state() -> Rc<BootstrapState> {
-        let bootstrap_state = new_desk();
+        let bootstrap_state = new_state();
         bootstrap_state.asked_all.set(true);
         bootstrap_state
     }
@@ -716,7 +716,7 @@ mod tests {
     /// may have a cluster, and a second, empty one would form.
     #[test]
     fn nobody_promises_before_it_has_asked_its_own_seeds() {
-        let (bootstrap_state, proposal) = (new_desk(), proposal());
+        let (bootstrap_state, proposal) = (new_state(), proposal());
         let answer = bootstrap_state.propose(&proposal);
         assert!(!answer.accepted && answer.reason.contains("s2 has not yet probed"));
         bootstrap_state.asked_all.set(true);
@@ -780,7 +780,7 @@ mod tests {
             let state = BootstrapState::new(
                 Own {
                     expect: 0,
-                    ..new_desk().own()
+                    ..new_state().own()
                 },
                 may_inherit,
             );

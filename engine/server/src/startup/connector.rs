@@ -43,7 +43,7 @@ const COMPLAINTS_PAUSE: Duration = Duration::from_secs(30);
 /// How long the writes in flight on a retired link may take before it is closed.
 const RETIRED_LINK_GRACE: Duration = Duration::from_secs(10);
 /// How long a new link waits until its cluster is recorded on disk.
-const STORE_PATIENCE: Duration = Duration::from_millis(500);
+const STORE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The bits of an ACL index that a cluster uses. Those above count the client's changes of cluster.
 const ACL_INDEX_BITS: u32 = 48;
 
@@ -133,7 +133,7 @@ impl Connector {
             // No request may reach the old cluster once the join has returned.
             self.install(None);
             self.start_over.ring();
-            self.store().or(sleep(STORE_PATIENCE)).await;
+            self.store().or(sleep(STORE_TIMEOUT)).await;
         }
         let decided = async {
             while self.upstream.standing() == Standing::Pending {
@@ -200,7 +200,7 @@ impl Connector {
         loop {
             let address = attached.address;
             let stored = self.learn(attached.incarnation, std::mem::take(&mut attached.cluster));
-            stored.or(sleep(STORE_PATIENCE)).await;
+            stored.or(sleep(STORE_TIMEOUT)).await;
             log::info!(target: "agent.client", "attached to server {}", attached.link.server());
             self.install(Some(attached.link.clone()));
             self.upstream.set_problem(String::new());

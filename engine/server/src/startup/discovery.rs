@@ -20,7 +20,7 @@ pub const ONLY_SERVERS: &str = "only servers can be joined, not client agents";
 /// Between two searches for the other members while there is no leader.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
 /// How long the only member of a cluster asks its `-retry-join` addresses for a copy of itself before it serves.
-const SEEDS_PATIENCE: Duration = Duration::from_secs(1);
+const SEEDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Searches without a leader after which the log names outage recovery, and after which it does so again.
 const SEARCHES_UNTIL_ADVICE: u32 = 20;
 const SEARCHES_BETWEEN_ADVICE: u32 = 120;
@@ -135,10 +135,10 @@ pub async fn refuse_copy(
     // Other members would refuse a copy. The only member has none, and its copy may already list the new address.
     if found.is_none() && peers.members.len() == 1 {
         let late = async {
-            sleep(SEEDS_PATIENCE).await;
+            sleep(SEEDS_TIMEOUT).await;
             None
         };
-        found = twin_among_seeds(config, greeter, &own).or(late).await;
+        found = duplicate_among_seeds(config, greeter, &own).or(late).await;
     }
     found.map_or(Ok(()), |Greeting { hello, .. }| {
         Err(format!(
@@ -150,13 +150,13 @@ pub async fn refuse_copy(
 }
 
 /// The greeting of a server at a `-retry-join` address that has the raft id of `own`.
-async fn twin_among_seeds(
+async fn duplicate_among_seeds(
     config: &AgentConfig,
     greeter: &Greeter,
     own: &Greeting,
 ) -> Option<Greeting> {
     let (seeds, own_port) = (seeds(config), config.server_bind.port());
-    look_up(&seeds, SEEDS_PATIENCE / 2).await;
+    look_up(&seeds, SEEDS_TIMEOUT / 2).await;
     let addresses = seeds.iter().filter_map(|seed| seed.addresses()).flatten();
     // In the order of the answers, so that a silent address hides no other.
     let (answer, mut answers) = futures_channel::mpsc::unbounded();

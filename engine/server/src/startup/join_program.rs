@@ -23,7 +23,7 @@ const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Characters of its error output that are logged.
 const ERROR_CHARS_MAX: usize = 300;
 /// Between two looks at whether it has ended.
-const EXIT_LOOK: Duration = Duration::from_millis(10);
+const EXIT_POLL: Duration = Duration::from_millis(10);
 
 /// The `host:port` values of a program's last run. It is run again if that ended more than `interval` ago.
 pub(crate) fn addresses(program: &JoinProgram, interval: Duration) -> Result<Vec<String>, String> {
@@ -78,7 +78,7 @@ fn run(args: &[String], time_max: Duration) -> Result<String, String> {
     let deadline = Instant::now() + time_max;
     let mut status = child.try_wait();
     while matches!(status, Ok(None)) && Instant::now() < deadline {
-        thread::sleep(EXIT_LOOK);
+        thread::sleep(EXIT_POLL);
         status = child.try_wait();
     }
     // Also what it has left behind, which would keep the pipes open. The group may be empty.

@@ -28,7 +28,7 @@ type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 /// Docker and systemd-resolved say "try again" of a name without a dot that nobody has, and for ever. So long it is
 /// believed.
-const SHORT_NAME_PATIENCE: Duration = Duration::from_secs(30);
+const SHORT_NAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One server to join.
 pub struct Seed {
@@ -92,7 +92,7 @@ impl Seed {
             Err(_)
                 if self.program.is_none()
                     && !self.name.contains('.')
-                    && self.made_at.elapsed() > SHORT_NAME_PATIENCE =>
+                    && self.made_at.elapsed() > SHORT_NAME_TIMEOUT =>
             {
                 self.addresses.borrow_mut().get_or_insert_default();
             }

@@ -33,7 +33,7 @@ const DIAL_DELAY: Duration = Duration::from_millis(200);
 const DIALS_APART_MAX: u32 = 8;
 const DIALS_AT_ONCE: u32 = 32;
 /// Between two looks at whether the certificate of `auto_encrypt` is due.
-const RENEWAL_LOOK: Duration = Duration::from_secs(2);
+const RENEWAL_POLL: Duration = Duration::from_secs(2);
 
 /// A link that has no heartbeat stream yet.
 pub(super) struct Dialled {
@@ -104,7 +104,7 @@ impl ServerSearch {
             return std::future::pending().await;
         };
         loop {
-            sleep(RENEWAL_LOOK).await;
+            sleep(RENEWAL_POLL).await;
             if enrolment.issued.get().is_some() && enrolment.is_due() {
                 let known = self.known.borrow().clone();
                 // A failure is logged, since there is a certificate.

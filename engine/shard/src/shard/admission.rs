@@ -154,7 +154,7 @@ impl Shard {
             let admission = &mut self.admission;
             if admission.admits(growth, command.len(), room) {
                 self.commands.push(command);
-                self.askers.push(Some(ticket));
+                self.proposers.push(Some(ticket));
                 continue;
             }
             // The others lack only a segment, which may come at any moment of a long shortage.

@@ -27,7 +27,7 @@ pub(super) struct Handover {
     /// When the successor was last told to campaign.
     told_ns: Option<u64>,
     /// The operations that wait for the outcome.
-    askers: Vec<Ticket>,
+    requesters: Vec<Ticket>,
     held: Vec<(Ticket, Request)>,
 }
 
@@ -35,7 +35,7 @@ impl Handover {
     /// All requests that wait for this transfer.
     pub(super) fn tickets(&self) -> impl Iterator<Item = Ticket> {
         let held = self.held.iter().map(|(ticket, _)| *ticket);
-        self.askers.iter().copied().chain(held)
+        self.requesters.iter().copied().chain(held)
     }
 }
 
@@ -63,7 +63,7 @@ impl Shard {
             term: self.replica.term(),
             began_ns: now_ns,
             told_ns: None,
-            askers: ticket.into_iter().collect(),
+            requesters: ticket.into_iter().collect(),
             held: Vec::new(),
         });
     }
@@ -71,7 +71,7 @@ impl Shard {
     /// Lets `ticket` wait for the transfer under way. Returns false if there is none.
     pub(super) fn attach_to_transfer(&mut self, ticket: Ticket) -> bool {
         let handover = self.membership.handover.as_mut();
-        handover.map(|it| it.askers.push(ticket)).is_some()
+        handover.map(|it| it.requesters.push(ticket)).is_some()
     }
 
     /// Holds a request that must wait for the transfer under way, and returns any other.
@@ -150,7 +150,7 @@ impl Shard {
                 .push(Notice::Warn(format!("shard {}: {why}", self.shard)));
             Failure::new(FailureKind::Refused, why)
         });
-        for ticket in handover.askers {
+        for ticket in handover.requesters {
             match &failure {
                 None => effects.document(ticket, self.fsm.applied().0, Bytes::new()),
                 Some(failure) => effects.fail(ticket, failure.clone()),

@@ -8,7 +8,7 @@ use curia_io::{
 use super::*;
 use crate::{
     format::{FLAG_CLOSES, RECORD_HEADER_BYTES},
-    verdict::{Body, Head, Later, judge},
+    verdict::{Body, Head, Later, classify},
 };
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -232,7 +232,7 @@ fn the_table_covers_every_combination() {
             .into_iter()
             .zip(verdicts)
         {
-            assert_eq!(judge(head, later), verdict, "{head:?} {later:?}");
+            assert_eq!(classify(head, later), verdict, "{head:?} {later:?}");
         }
     }
 }

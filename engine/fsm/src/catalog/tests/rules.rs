@@ -281,7 +281,7 @@ fn outputs_that_agents_report_are_cut() {
 }
 
 #[test]
-fn gotcha_02_the_same_again_changes_nothing() {
+fn the_same_again_changes_nothing() {
     let mut rig = Rig::default();
     let request = || {
         let mut request = with_check(with_service("a", "web1", "web"), "alive", "web1", "passing");

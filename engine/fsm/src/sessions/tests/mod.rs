@@ -159,7 +159,7 @@ impl From<ServiceCheckNamed> for curia_state::records::ServiceCheck {
     }
 }
 
-/// Consul's gotchas 3 and 4, 11 and 27, in one life of a lock.
+/// Consul's rules for a put, a release, a renewal and the lock delay, in the life of one lock.
 #[test]
 fn a_lock_is_taken_kept_released_and_delayed() {
     let mut fsm = with_catalog();

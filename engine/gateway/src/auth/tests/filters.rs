@@ -204,7 +204,8 @@ fn a_folder_is_shown_if_a_key_in_it_may_be_seen() {
             start_after: Bytes::new(),
             limit: 7,
         };
-        let asked = AuthorizedRead::judge(&acl_resolver(&options()), &principal, &body, 0).unwrap();
+        let asked =
+            AuthorizedRead::authorize(&acl_resolver(&options()), &principal, &body, 0).unwrap();
         assert!(list_all(&mut body) && !list_all(&mut body.clone()));
         assert!(matches!(&body, QueryBody::KvKeys { separator, .. } if separator == "/"));
         assert_eq!(asked.body, body, "names are asked for");
@@ -236,7 +237,7 @@ fn a_folder_is_shown_if_a_key_in_it_may_be_seen() {
         seen.retain(|name| {
             let name = Bytes::from(*name);
             let sees = block_on(folders.sees(&principal, &name, &read)).unwrap();
-            sees != Sees::Nothing
+            sees != Visibility::Nothing
         });
         let mut looked = looked.into_inner();
         looked.dedup();
@@ -380,7 +381,7 @@ fn about(about: About) -> RecordQuery {
 fn a_long_list_says_in_advance_that_something_may_be_hidden() {
     const OF_EACH: usize = 20;
     let run = || async {
-        for (rules, seen, told) in [
+        for (rules, seen, is_filtered) in [
             (r#"node_prefix "" { policy = "read" }"#, 2 * OF_EACH, false),
             (r#"node_prefix "a" { policy = "read" }"#, OF_EACH, true),
             (
@@ -396,7 +397,7 @@ fn a_long_list_says_in_advance_that_something_may_be_hidden() {
             let (text, filtered) = acl_filtered.await.unwrap();
             let json = text.whole().await.unwrap();
             let list: Vec<Value> = serde_json::from_slice(&json).unwrap();
-            assert_eq!((list.len(), filtered), (seen, told), "{rules}");
+            assert_eq!((list.len(), filtered), (seen, is_filtered), "{rules}");
         }
     };
     LocalExecutorBuilder::new(Placement::Unbound)
@@ -413,7 +414,7 @@ fn a_long_list_about_one_thing_hides_nothing_from_who_may_see_that() {
     let sees_all = |rules: &str, question: RecordQuery| {
         let body = QueryBody::Record(question.encode());
         let asked =
-            AuthorizedRead::judge(&acl_resolver(&options()), &bearer(rules), &body, 0).unwrap();
+            AuthorizedRead::authorize(&acl_resolver(&options()), &bearer(rules), &body, 0).unwrap();
         match asked.shown {
             Shown::Filtered(_, sees_all) => sees_all,
             other => panic!("{other:?}"),

@@ -474,7 +474,7 @@ fn no_more_than_so_many_tokens_are_kept() {
     let fake = Fake::default();
     let acl_resolver = acl_resolver(&options());
     let anonymous = fake.principal(&acl_resolver, "").unwrap();
-    assert!(!anonymous.is_told_of_filters());
+    assert!(!anonymous.reports_filtering());
     // All but the first are unknown, and nothing is kept of those.
     for number in 0..10 {
         assert!(fake.principal(&acl_resolver, &uuid(number)).is_err());

@@ -67,7 +67,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ("login" | "logout", "") => &[Method::POST],
         _ => return call.unknown(),
     };
-    if let Some(reply) = call.unless(allowed) {
+    if let Some(reply) = call.refuse_other_methods(allowed) {
         return Ok(reply);
     }
     let method = call.parts.method.clone();
@@ -259,7 +259,7 @@ pub fn management_token(secret: String, description: &str) -> Result<AclToken, H
 async fn own_token<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let secret = call.secret().into_owned();
     // Whoever shows no token has none: the anonymous one is not theirs to read.
-    if secret == ANONYMOUS_SECRET && call.brought().is_empty() {
+    if secret == ANONYMOUS_SECRET && call.presented_token().is_empty() {
         return Err(no_token());
     }
     let view = whole();

@@ -32,7 +32,7 @@ const FAILED: u8 = 4;
 /// How long the list waits for the leader to name the read replicas. It must also work during an outage.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
 /// Between two looks at whether the scan for client agents has caught up with the catalog.
-const SCAN_LOOK: Duration = Duration::from_millis(10);
+const SCAN_POLL: Duration = Duration::from_millis(10);
 
 /// An agent as Consul's gossip would show it.
 #[derive(Debug, Serialize)]
@@ -210,7 +210,7 @@ pub(super) async fn list<G: Gateway>(
 async fn await_pending_scan<G: Gateway>(gateway: &G) {
     let scanned = gateway.client_nodes();
     while gateway.contacts().is_scan_pending && Arc::ptr_eq(&scanned, &gateway.client_nodes()) {
-        glommio::timer::sleep(SCAN_LOOK).await;
+        glommio::timer::sleep(SCAN_POLL).await;
     }
 }
 

@@ -26,7 +26,7 @@ use crate::{
 const GOSSIP_PORTS: [&str; 2] = ["8301", "8302"];
 
 /// `/v1/agent/join/<address>`.
-pub(super) async fn join<G: Gateway>(mut call: Call<'_, G>, address: &str) -> Outcome<G> {
+pub(super) async fn join<G: Gateway>(call: Call<'_, G>, address: &str) -> Outcome<G> {
     super::required(address, "Missing address to join")?;
     call.admit(false)?;
     let gateway = &call.context.gateway;
@@ -79,7 +79,7 @@ fn force_leave_wan<G: Gateway>(context: &Context<G>, node: &str, prune: bool) ->
 }
 
 /// `/v1/agent/leave`.
-pub(super) async fn leave<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     call.admit(false)?;
     let left = call.context.gateway.leave().await;
     left.map_err(operation_error)?;
@@ -87,7 +87,7 @@ pub(super) async fn leave<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// `/v1/agent/force-leave/<node>`.
-pub(super) async fn force_leave<G: Gateway>(mut call: Call<'_, G>, node: &str) -> Outcome<G> {
+pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
     if let Some((_, client)) = context.gateway.client_nodes().named(node) {

@@ -384,11 +384,11 @@ pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 }
 
 /// `/v1/agent/metrics/stream`.
-pub(crate) fn streamed<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     call.admit_as(Demand::Watch)?;
     let source = Source::of(call.context);
-    let told = (source, call.lifeline(), false);
-    let body = stream::unfold(told, |(source, life, begun)| async move {
+    let initial = (source, call.lifeline(), false);
+    let body = stream::unfold(initial, |(source, life, begun)| async move {
         if begun {
             life.until(sleep(INTERVAL)).await?;
         }

@@ -56,7 +56,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         ("service", _) => Method::GET,
         _ => return call.unknown(),
     };
-    if let Some(reply) = call.unless(&[allowed]) {
+    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
         return Ok(reply);
     }
     let (verb, id) = argument.split_once('/').unwrap_or((argument, ""));
@@ -70,7 +70,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         ("service", "maintenance") => {
             required(&id, "Missing service ID")?;
             let (on, reason) = maintenance(&call)?;
-            let token = call.brought().to_owned();
+            let token = call.presented_token().to_owned();
             let request = AgentRequest::MaintainService {
                 id,
                 on,
@@ -82,7 +82,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         ("service", _) => service(call, argument).await,
         ("maintenance", _) => {
             let (on, reason) = maintenance(&call)?;
-            let token = call.brought().to_owned();
+            let token = call.presented_token().to_owned();
             register(call, AgentRequest::MaintainNode { on, reason, token }).await
         }
         ("check", "register") => register_check(call).await,
@@ -106,7 +106,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
 }
 
 /// The CA of `auto_encrypt`, by which applications verify a client agent's HTTPS port.
-async fn ca_roots<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+async fn ca_roots<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     call.admit(false)?;
     let Some(certificate) = call.context.gateway.auto_encrypt_authority().await else {
         let path = "/v1/agent/connect/ca/roots";
@@ -127,7 +127,7 @@ fn required(id: &str, missing: &'static str) -> Result<(), HttpError> {
 }
 
 /// Asks the agent; its answer as it is.
-async fn ask<G: Gateway>(mut call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
+async fn ask<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
     call.admit(false)?;
     let reply = call.context.gateway.agent(request).await;
     replied(&call, reply)
@@ -206,7 +206,7 @@ async fn register_service<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let node = &call.context.info.node_name;
     let checks = definition.checks.iter().map(|check| &check.id);
     auth::check_places(&call.context.gateway, &principal, node, checks).await?;
-    definition.bring(call.brought());
+    definition.bring(call.presented_token());
     let replace = matches!(
         call.params.get("replace-existing-checks"),
         Some("" | "true")
@@ -225,7 +225,7 @@ async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let node = &call.context.info.node_name;
     let (id, service_id) = (&definition.id, &definition.service_id);
     auth::check_check(&call.context.gateway, &principal, node, id, service_id).await?;
-    definition.bring(call.brought());
+    definition.bring(call.presented_token());
     let definition = Box::new(definition);
     register(call, AgentRequest::RegisterCheck { definition }).await
 }
@@ -317,7 +317,7 @@ fn maintenance<G: Gateway>(call: &Call<'_, G>) -> Result<(bool, String), HttpErr
 }
 
 /// One service; with `?hash=` once it has another hash. A client that goes away waits no longer.
-async fn service<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+async fn service<G: Gateway>(call: Call<'_, G>, id: &str) -> Outcome<G> {
     required(id, "Missing service ID")?;
     let hash = call.params.get("hash").unwrap_or_default().to_owned();
     let wait_ms = call.params.wait_ms()?;
@@ -360,7 +360,7 @@ pub(crate) async fn event<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outc
         "list" => Method::GET,
         _ => return call.unknown(),
     };
-    if let Some(reply) = call.unless(&[allowed]) {
+    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
         return Ok(reply);
     }
     match verb {
@@ -386,7 +386,7 @@ pub(crate) async fn event<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outc
     }
 }
 
-async fn events<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+async fn events<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let name = call.params.get("name").unwrap_or_default().to_owned();
     let wait_ms = call.params.wait_ms()?;
     // Not a raft index: any number is one.
@@ -465,7 +465,7 @@ fn wants_text<G: Gateway>(call: &Call<'_, G>) -> bool {
         || call.params.get("format") == Some("text")
 }
 
-async fn health<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
+async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
     let (by, what) = rest.split_once('/').unwrap_or((rest, ""));
     let what = what.to_owned();
     let request = match by {
@@ -500,7 +500,7 @@ async fn health<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
 }
 
 /// What this server says of itself.
-async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
+async fn own<G: Gateway>(call: Call<'_, G>, name: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
     let style = context.style(call.params.pretty);

@@ -29,7 +29,7 @@ struct Lines<G> {
     over: bool,
 }
 
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let level = match call.params.get("loglevel") {
         None | Some("") => LevelFilter::Info,
         Some(text) => {

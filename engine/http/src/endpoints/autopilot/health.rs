@@ -51,7 +51,7 @@ pub(super) async fn health<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     verdict(&call, state.healthy, &document)
 }
 
-pub(super) async fn may_stop<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(super) async fn may_stop<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let given = |name| call.params.get(name).filter(|value| !value.is_empty());
     let selector = match (given("node"), given("id")) {
         (Some(name), None) => Selector::Name(name.to_owned()),

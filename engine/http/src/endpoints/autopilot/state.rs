@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The status is 200 also for an unhealthy cluster: Consul's clients read the document only then.
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(super) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     call.admit(false)?;
     let result = call.context.gateway.operate(Operation::State).await;
     let document = document(&parse(&result.map_err(operation_error)?)?);

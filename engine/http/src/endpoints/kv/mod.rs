@@ -36,7 +36,7 @@ use crate::{
         json,
         reply::{Content, Meta, Reply},
         row_text::RowText,
-        rows::{Listing, RowsBody, Seen},
+        rows::{Listing, RowFilter, RowsBody},
     },
 };
 
@@ -195,10 +195,10 @@ async fn rows<G: Gateway>(
     principal: &Principal,
     hides: bool,
 ) -> Outcome<G> {
-    let seen = Seen::new(principal, hides);
+    let seen = RowFilter::new(principal, hides);
     let style = context.style(params.pretty);
     let Some((first, at)) = next_with_rows(&mut stream, &seen).await? else {
-        let nothing = match page.goes_on() {
+        let nothing = match page.is_continuation() {
             true => {
                 let mut out = Vec::from(*b"[");
                 style.end_array(&mut out, true);
@@ -206,11 +206,11 @@ async fn rows<G: Gateway>(
             }
             false => Reply::new(StatusCode::NOT_FOUND, Content::Empty),
         };
-        return Ok(nothing.filtered(seen.is_told()));
+        return Ok(nothing.filtered(seen.reports_filtered()));
     };
     if page.is_bounded() {
         let reply = page.rows(stream, first, style, &seen).await?;
-        return Ok(reply.filtered(seen.is_told()));
+        return Ok(reply.filtered(seen.reports_filtered()));
     }
     if !params.recurse {
         let row = first.row(at);
@@ -237,11 +237,11 @@ async fn rows<G: Gateway>(
         true => listing.into_text().into(),
         // What follows is not known yet: that something may be left out is said in advance.
         false => {
-            seen.say_in_advance();
+            seen.assume_filtered();
             Content::Rows(RowsBody::new(listing))
         }
     };
-    Ok(Reply::json(content).filtered(seen.is_told()))
+    Ok(Reply::json(content).filtered(seen.reports_filtered()))
 }
 
 /// Watches the keys with a prefix.
@@ -270,7 +270,7 @@ async fn watch<G: Gateway>(
 /// The next batch that has rows to be seen, and where the first of them is.
 async fn next_with_rows<R: RowStream>(
     stream: &mut R,
-    seen: &Seen,
+    seen: &RowFilter,
 ) -> Result<Option<(R::Batch, usize)>, HttpError> {
     while let Some(batch) = stream.next_batch().await {
         let batch = batch?;
@@ -426,7 +426,7 @@ async fn write<G: Gateway>(
     params: &Params<'_>,
     command: KvCommand<'_>,
 ) -> Outcome<G> {
-    let _doing = context.meter.begin(Timed::KvsApply);
+    let _stopwatch = context.meter.begin(Timed::KvsApply);
     let shard = context.gateway.shard_of(command.key);
     let written = context
         .gateway

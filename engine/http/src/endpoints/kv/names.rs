@@ -13,7 +13,7 @@ use super::{
     pages::{self, Page},
 };
 use crate::{
-    auth::{Folders, Principal, Sees},
+    auth::{Folders, Principal, Visibility},
     handler::context::Context,
     request::params::Params,
     response::{
@@ -76,18 +76,18 @@ pub(super) async fn answer<G: Gateway>(
         has_next_page: false,
         has_hidden: false,
     };
-    let is_told = hides_from.is_some_and(Principal::is_told_of_filters);
+    let reports_filtered = hides_from.is_some_and(Principal::reports_filtering);
     while names.write_slice().await? {
         if names.out.len() > WHOLE_BYTES_MAX && !page.is_bounded() {
             // The rest is not known yet, so the header says in advance that names may be left out.
-            return Ok(Reply::json(Content::Text(names.into_body())).filtered(is_told));
+            return Ok(Reply::json(Content::Text(names.into_body())).filtered(reports_filtered));
         }
     }
-    let reply = match names.count == 0 && prefix_length > 0 && !page.goes_on() {
+    let reply = match names.count == 0 && prefix_length > 0 && !page.is_continuation() {
         true => Reply::new(StatusCode::NOT_FOUND, Content::Empty),
         false => Reply::json(Content::Whole(names.out.into())),
     };
-    let reply = reply.filtered(names.has_hidden && is_told);
+    let reply = reply.filtered(names.has_hidden && reports_filtered);
     Ok(match names.has_next_page {
         true => pages::with_next(reply, &names.last),
         false => reply,
@@ -102,8 +102,8 @@ impl<G: Gateway> Names<G> {
         for name in slice.unwrap_or_default() {
             if let Some(filter) = &self.filter {
                 let sees = filter.sees(&name).await?;
-                self.has_hidden |= sees != Sees::All;
-                if sees == Sees::Nothing {
+                self.has_hidden |= sees != Visibility::All;
+                if sees == Visibility::Nothing {
                     continue;
                 }
             }
@@ -117,28 +117,32 @@ impl<G: Gateway> Names<G> {
                 self.last = name;
             }
         }
-        let goes_on = !is_over && !self.has_next_page;
-        if !goes_on {
+        let is_continuation = !is_over && !self.has_next_page;
+        if !is_continuation {
             self.style.end_array(&mut self.out, self.count == 0);
         }
-        Ok(goes_on)
+        Ok(is_continuation)
     }
 
     fn into_body(self) -> JsonBody {
-        let pieces = stream::try_unfold((self, true), |(mut names, mut goes_on)| async move {
-            if names.out.is_empty() && goes_on {
-                goes_on = names.write_slice().await?;
-            }
-            let piece = Bytes::from(std::mem::take(&mut names.out));
-            Ok((goes_on || !piece.is_empty()).then_some((piece, (names, goes_on))))
-        });
+        let pieces = stream::try_unfold(
+            (self, true),
+            |(mut names, mut is_continuation)| async move {
+                if names.out.is_empty() && is_continuation {
+                    is_continuation = names.write_slice().await?;
+                }
+                let piece = Bytes::from(std::mem::take(&mut names.out));
+                Ok((is_continuation || !piece.is_empty())
+                    .then_some((piece, (names, is_continuation))))
+            },
+        );
         // The pieces are in their style already.
         JsonBody::new(JsonStream::made(pieces), Style::Compact)
     }
 }
 
 impl<G: Gateway> Filter<G> {
-    async fn sees(&self, name: &Bytes) -> Result<Sees, Failure> {
+    async fn sees(&self, name: &Bytes) -> Result<Visibility, Failure> {
         let read = |body| {
             self.gateway.read(Query {
                 mode: self.mode,

@@ -19,7 +19,7 @@ use wire::limits::KEY_BYTES_MAX;
 use crate::{
     error::HttpError,
     request::params::Params,
-    response::{json::Style, reply::Reply, row_text::RowText, rows::Seen},
+    response::{json::Style, reply::Reply, row_text::RowText, rows::RowFilter},
 };
 
 /// The last entry of a page that is not the last one, as `start-after` takes it.
@@ -97,7 +97,7 @@ impl Page {
     }
 
     /// Whether an empty answer means the end of a listing, and not that there is none.
-    pub(crate) fn goes_on(&self) -> bool {
+    pub(crate) fn is_continuation(&self) -> bool {
         !self.start_after.is_empty()
     }
 
@@ -112,7 +112,7 @@ impl Page {
         mut stream: R,
         first: R::Batch,
         style: Style,
-        seen: &Seen,
+        seen: &RowFilter,
     ) -> Result<Reply<R>, HttpError> {
         let limit = self.limit.unwrap_or(u64::MAX);
         let mut out = RowText::from(&b"["[..]);

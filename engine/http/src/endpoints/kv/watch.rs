@@ -216,7 +216,7 @@ impl<G: Gateway> Feed<G> {
         self.next = Cursor::behind(answer.index);
         self.rows = Some(rows);
         let mut first = std::mem::take(&mut self.first);
-        self.say_rows(&mut first).await?;
+        self.write_rows(&mut first).await?;
         self.first = first;
         Ok(answer.index)
     }
@@ -226,7 +226,7 @@ impl<G: Gateway> Feed<G> {
         let answer = self.ask(0).await?;
         let mut first = Vec::new();
         let index = answer.changes.next.index;
-        self.tell(&mut first, &answer, true);
+        self.write_changes(&mut first, &answer, true);
         self.first = first;
         Ok(index)
     }
@@ -245,11 +245,11 @@ impl<G: Gateway> Feed<G> {
     }
 
     /// What came behind `next`; waits for it at most `wait_ms`.
-    async fn ask(&self, wait_ms: u32) -> Result<Heard, Failure> {
+    async fn ask(&self, wait_ms: u32) -> Result<Update, Failure> {
         let question = self.question(WatchFrom::Cursor(self.next), wait_ms);
         let answer = self.gateway.read(question).await?;
         let (known_leader, last_contact_ms) = (answer.known_leader, answer.last_contact_ms);
-        Ok(Heard {
+        Ok(Update {
             changes: changes(answer)?,
             known_leader,
             last_contact_ms,
@@ -259,30 +259,30 @@ impl<G: Gateway> Feed<G> {
     /// Writes what was heard, and goes on behind it. `idle`: it is worth a word that there was
     /// nothing.
     ///
-    /// This is the one place where a change becomes words for a client, and [`Self::say_rows`] the
+    /// This is the one place where a change becomes words for a client, and [`Self::write_rows`] the
     /// one where a row of the beginning does. Each is decided by its key and by the rights of this
     /// moment; what may not be seen is left out, and the cursor goes on behind it. A recursive delete
     /// is told if any key under its prefix may be seen.
-    fn tell(&mut self, out: &mut Vec<u8>, heard: &Heard, idle: bool) {
-        let changes = &heard.changes;
+    fn write_changes(&mut self, out: &mut Vec<u8>, update: &Update, idle: bool) {
+        let changes = &update.changes;
         if changes.gone {
             sse::reset(out, GONE);
             self.over = true;
             return;
         }
-        let mut told = false;
+        let mut wrote_any = false;
         for change in changes
             .changes
             .iter()
-            .filter(|change| auth::may_hear(&self.principal, change))
+            .filter(|change| auth::may_read_change(&self.principal, change))
         {
             sse::change(out, self.origin, change);
-            told = true;
+            wrote_any = true;
         }
         self.next = changes.next;
-        if idle && !told && changes.caught_up {
+        if idle && !wrote_any && changes.caught_up {
             let place = self.place();
-            sse::progress(out, place, heard.known_leader, heard.last_contact_ms);
+            sse::progress(out, place, update.known_leader, update.last_contact_ms);
         }
     }
 
@@ -318,7 +318,7 @@ impl<G: Gateway> Feed<G> {
     }
 
     /// Writes rows of the beginning until a piece is full or all are written.
-    async fn say_rows(&mut self, out: &mut Vec<u8>) -> Result<(), Failure> {
+    async fn write_rows(&mut self, out: &mut Vec<u8>) -> Result<(), Failure> {
         while out.len() < ANSWER_PIECE_BYTES {
             if let Some((batch, at)) = self.batch.as_mut().filter(|(batch, at)| *at < batch.len()) {
                 let row = batch.row(*at);
@@ -353,7 +353,7 @@ impl<G: Gateway> Feed<G> {
             return Ok(Some(out));
         }
         if self.rows.is_some() {
-            self.say_rows(&mut out).await?;
+            self.write_rows(&mut out).await?;
             return Ok(Some(out));
         }
         // A change that may not be seen ends a question early. It is passed over in silence: progress
@@ -362,15 +362,15 @@ impl<G: Gateway> Feed<G> {
         while out.is_empty() {
             let passed_ms = begun.elapsed().as_millis() as u32;
             let left_ms = self.patience_ms.saturating_sub(passed_ms);
-            let heard = match self.ask(left_ms.max(1)).await {
-                Ok(heard) => heard,
+            let update = match self.ask(left_ms.max(1)).await {
+                Ok(update) => update,
                 // The client goes on elsewhere, with the id that it has.
                 Err(failure) if failure.kind == FailureKind::ShuttingDown => return Ok(None),
                 Err(failure) => return Err(failure),
             };
             if self.is_still_allowed(&mut out).await {
                 let idle = begun.elapsed().as_millis() >= u128::from(self.patience_ms);
-                self.tell(&mut out, &heard, idle);
+                self.write_changes(&mut out, &update, idle);
             }
         }
         Ok(Some(out))
@@ -395,7 +395,7 @@ impl<G: Gateway> Feed<G> {
 }
 
 /// An answer to a watch's question.
-struct Heard {
+struct Update {
     changes: KvChanges,
     known_leader: bool,
     last_contact_ms: u64,

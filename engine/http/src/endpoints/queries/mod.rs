@@ -54,7 +54,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         (None, "") => &[Method::GET, Method::POST],
         (None, _) => &[Method::GET, Method::PUT, Method::DELETE],
     };
-    if let Some(reply) = call.unless(allowed) {
+    if let Some(reply) = call.refuse_other_methods(allowed) {
         return Ok(reply);
     }
     match (asked, &call.parts.method) {
@@ -182,8 +182,8 @@ async fn list<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let asked = ReadOptions::parse(&call.params)?;
     let question = |hide_tokens| PreparedQueryRead::List { hide_tokens };
     let (meta, document, principal) = ask(&mut call, asked, question).await?;
-    let (document, told) = apply_acls(AclFilter::Queries, &principal, document)?;
-    Ok(reply(&call, asked, meta, document)?.filtered(told))
+    let (document, is_filtered) = apply_acls(AclFilter::Queries, &principal, document)?;
+    Ok(reply(&call, asked, meta, document)?.filtered(is_filtered))
 }
 
 async fn get<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
@@ -233,7 +233,9 @@ async fn explain<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         query: &'a RawValue,
     }
     let shown = curia_query::json(&Shown { query });
-    let document = Level::new(&meta, asked.mode()).told(false).after(&shown);
+    let document = Level::new(&meta, asked.mode())
+        .filtered(false)
+        .after(&shown);
     reply(&call, asked, meta, document)
 }
 
@@ -279,10 +281,10 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         );
         json = Box::pin(wan.fail_over(gateway, &how, asked.mode(), &token, json)).await?;
     }
-    let level = Level::new(&meta, asked.mode()).told(filtered);
+    let level = Level::new(&meta, asked.mode()).filtered(filtered);
     let document = level.after(&json);
     let reply = reply(&call, asked, meta, document)?.filtered(filtered);
-    Ok(cache.told(reply))
+    Ok(cache.add_headers(reply))
 }
 
 /// What the caller may see of a result, and whether the response says that it was filtered.
@@ -295,7 +297,7 @@ fn apply_acls(
         return Ok((document, false));
     }
     let Filtered { json, filtered } = acl_filter.apply_acls(principal, document)?;
-    Ok((json, filtered && principal.is_told_of_filters()))
+    Ok((json, filtered && principal.reports_filtering()))
 }
 
 // -------------------------------------------------------------------------------- parameters

@@ -44,7 +44,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         "info" | "list" | "node" => Method::GET,
         _ => return call.unknown(),
     };
-    if let Some(reply) = call.unless(&[allowed]) {
+    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
         return Ok(reply);
     }
     let missing = |what: &'static str| match argument {

@@ -36,7 +36,7 @@ pub(crate) async fn wait<G: Gateway>(
     let begun = Instant::now();
     let mut wait = Wait::default();
     loop {
-        let (index, is_alive) = look(gateway, node, wait).await?;
+        let (index, is_alive) = read_health(gateway, node, wait).await?;
         let left = hold.saturating_sub(begun.elapsed());
         let ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
         if is_alive || ms == 0 {
@@ -47,7 +47,11 @@ pub(crate) async fn wait<G: Gateway>(
 }
 
 /// The index of a node's checks, and whether they show it as alive.
-async fn look<G: Gateway>(gateway: &G, node: &str, wait: Wait) -> Result<(Index, bool), HttpError> {
+async fn read_health<G: Gateway>(
+    gateway: &G,
+    node: &str,
+    wait: Wait,
+) -> Result<(Index, bool), HttpError> {
     let question = RecordQuery::Catalog(CatalogQuery {
         about: About::ChecksOfNode {
             node: node.to_owned(),

@@ -74,13 +74,13 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         }
     };
     let made_ns = unix_time_ns();
-    let making = Making::Rows {
+    let making = ArchiveJob::Rows {
         shards,
         folder: call.context.info.data_dir.clone(),
         about: about(&call.context.gateway.status(), meta.index, made_ns),
         made_s: made_ns / 1_000_000_000,
     };
-    let archive = JsonStream::made(stream::unfold(making, Making::next));
+    let archive = JsonStream::made(stream::unfold(making, ArchiveJob::next));
     let content = Content::Text(JsonBody::new(archive, Style::Compact));
     let gzip = HeaderValue::from_static("application/x-gzip");
     Ok(Reply::new(StatusCode::OK, content)
@@ -143,7 +143,7 @@ fn about(status: &ClusterStatus, index: u64, made_ns: u64) -> Meta {
 }
 
 /// An archive on its way.
-enum Making {
+enum ArchiveJob {
     /// Its rows are to be gathered.
     Rows {
         shards: Vec<JsonStream>,
@@ -159,7 +159,7 @@ enum Making {
     Over,
 }
 
-impl Making {
+impl ArchiveJob {
     /// The next bytes.
     async fn next(self) -> Option<(Result<Bytes, Failure>, Self)> {
         let next = match self {
@@ -214,10 +214,10 @@ async fn gathered(
     Ok((workshop, spools))
 }
 
-async fn sent(workshop: ArchiveWorker, file: SpoolFile) -> Result<(Bytes, Making), Failure> {
+async fn sent(workshop: ArchiveWorker, file: SpoolFile) -> Result<(Bytes, ArchiveJob), Failure> {
     let read = workshop.with(file, read_on).await;
     let (file, bytes) = read.map_err(|error| not_made(&error))?;
-    Ok((bytes, Making::File { workshop, file }))
+    Ok((bytes, ArchiveJob::File { workshop, file }))
 }
 
 fn not_made(error: &io::Error) -> Failure {

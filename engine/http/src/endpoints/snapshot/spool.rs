@@ -98,12 +98,12 @@ fn unpin() -> rustix::io::Result<()> {
 
 /// How long a disk is, and how much of it is free, bytes.
 #[derive(Clone, Copy, Debug)]
-struct Room {
+struct Space {
     total: u64,
     free: u64,
 }
 
-impl Room {
+impl Space {
     /// That of the disk with this file.
     fn of(file: &File) -> io::Result<Self> {
         let found = rustix::fs::fstatvfs(file)?;
@@ -123,7 +123,7 @@ impl Room {
 #[derive(Clone)]
 struct Place {
     folder: PathBuf,
-    room: fn(&File) -> io::Result<Room>,
+    room: fn(&File) -> io::Result<Space>,
 }
 
 impl Place {
@@ -148,7 +148,7 @@ impl Place {
 /// An unnamed file that grows only while there is room, and is flushed and freed in steps ([`large_files`]).
 pub struct SpoolFile {
     file: File,
-    room: fn(&File) -> io::Result<Room>,
+    room: fn(&File) -> io::Result<Space>,
     unasked_bytes: u64,
     bytes: u64,
 }
@@ -218,7 +218,7 @@ impl Spool {
     /// # Errors
     /// Those of the file system.
     pub fn new(folder: PathBuf) -> io::Result<Self> {
-        let room = Room::of;
+        let room = Space::of;
         Self::at(Place { folder, room })
     }
 
@@ -409,7 +409,7 @@ mod tests {
         assert_eq!(count as usize, given.len());
     }
 
-    fn spool(folder: &tempfile::TempDir, room: fn(&File) -> io::Result<Room>) -> Spool {
+    fn spool(folder: &tempfile::TempDir, room: fn(&File) -> io::Result<Space>) -> Spool {
         let folder = folder.path().to_owned();
         Spool::at(Place { folder, room }).expect("a file")
     }
@@ -419,13 +419,13 @@ mod tests {
     #[test]
     fn an_archive_leaves_the_log_its_room() {
         const GIB: u64 = 1 << 30;
-        const SCARCE: Room = Room {
+        const SCARCE: Space = Space {
             total: 100 * GIB,
             free: GIB + UNASKED_BYTES_MAX - 1,
         };
-        fn enough(_: &File) -> io::Result<Room> {
+        fn enough(_: &File) -> io::Result<Space> {
             let free = SCARCE.free + 1;
-            Ok(Room { free, ..SCARCE })
+            Ok(Space { free, ..SCARCE })
         }
         let is_refused = |error: io::Error| error.kind() == io::ErrorKind::StorageFull;
         let folder = tempfile::tempdir().expect("a folder");
@@ -449,7 +449,7 @@ mod tests {
         rows.place.room = |_| Ok(SCARCE);
         assert!(rows.pack(Meta::default(), 0).is_err_and(is_refused));
 
-        let of_small = |free| Room { total: GIB, free }.has(0);
+        let of_small = |free| Space { total: GIB, free }.has(0);
         assert!(of_small(GIB / FREE_DIVISOR) && !of_small(GIB / FREE_DIVISOR - 1));
     }
 }

@@ -26,10 +26,10 @@ use super::{
 use crate::error::HttpError;
 
 /// How long a step is tried again while leaders change, or a log prepares its next segment.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a restore waits for a new cluster to raise its feature level.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Writes that a shard may apply during a restore that reserves its index: this many, and more for each piece.
 const RESERVED_INDEXES_MIN: u64 = 1_000_000;
 const RESERVED_INDEXES_PER_PIECE: u64 = 10_000;
@@ -37,7 +37,7 @@ const RESERVED_INDEXES_PER_PIECE: u64 = 10_000;
 /// The cluster's feature level, once it has a leader.
 pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpError> {
     index_of(gateway, ShardId(0)).await?;
-    let until = Instant::now() + LEVEL_PATIENCE;
+    let until = Instant::now() + LEVEL_TIMEOUT;
     while gateway.feature_level() < piecewise::LEVEL && Instant::now() < until {
         sleep(PAUSE).await;
     }
@@ -47,7 +47,7 @@ pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpEr
 /// Waits until every shard knows the sessions of shard 0, if the cluster has a session outbox.
 pub(super) async fn sessions_delivered<G: Gateway>(gateway: &G, level: u32) -> Result<(), Failure> {
     match gateway.info().shards > 1 && level >= shards::LEVEL {
-        true => session_outbox::delivered(gateway, PATIENCE).await,
+        true => session_outbox::delivered(gateway, TIMEOUT).await,
         false => Ok(()),
     }
 }
@@ -199,7 +199,7 @@ impl<G: Gateway> Steps<G> {
 
     async fn propose(&self, shard: usize, command: Bytes) -> Result<Written, Failure> {
         use FailureKind::{Busy, DiskFull, NoLeader, NotLeader, OutcomeUnknown};
-        let (shard, until) = (ShardId(shard as u16), Instant::now() + PATIENCE);
+        let (shard, until) = (ShardId(shard as u16), Instant::now() + TIMEOUT);
         let mut unknown = None;
         loop {
             let failure = match self.gateway.write(shard, command.clone()).await {

@@ -162,14 +162,14 @@ async fn put<G: Gateway>(
     let command = Command::Txn(ops).encode();
     rate_limit::admit(context, Rated::of_txn(ops.reads_only()))?;
     if ops.reads_only() {
-        let _doing = context.meter.begin(Timed::TxnRead);
+        let _stopwatch = context.meter.begin(Timed::TxnRead);
         return read(context, principal, params, command, style).await;
     }
     check_length(&command)?;
     let doing = context.meter.begin(Timed::TxnApply);
     let (index, mut result) = context.gateway.txn(command).await?;
     drop(doing);
-    auth::see_rows(principal, &mut result);
+    auth::filter_rows(principal, &mut result);
     Ok(match result.errors.is_empty() {
         true => Reply::json(results::content(result, None, style)).index(index.0),
         false => failed(&result.errors, None, style),
@@ -203,7 +203,7 @@ async fn read<G: Gateway>(
             "internal error: rows for a transaction",
         ));
     };
-    let filtered = auth::see_rows(principal, &mut result);
+    let filtered = auth::filter_rows(principal, &mut result);
     let level = Some(Level::new(&meta, freshness.mode));
     let reply = match result.errors.is_empty() {
         true => Reply::json(results::content(result, level, style)),
@@ -211,7 +211,7 @@ async fn read<G: Gateway>(
     };
     Ok(reply
         .meta(meta)
-        .filtered(filtered && principal.is_told_of_filters()))
+        .filtered(filtered && principal.reports_filtering()))
 }
 
 /// The response to operations that were refused before they ran.
@@ -486,7 +486,7 @@ impl Level {
     }
 
     /// The same, with whether the response says that results were filtered.
-    pub(crate) fn told(self, filtered: bool) -> Self {
+    pub(crate) fn filtered(self, filtered: bool) -> Self {
         Self {
             results_filtered: Some(filtered),
             ..self

@@ -193,16 +193,16 @@ pub(crate) async fn put<G: Gateway>(
                 "internal error: no document for a transaction",
             ));
         };
-        let (document, told) = seen(principal, document.whole().await?)?;
+        let (document, is_filtered) = seen(principal, document.whole().await?)?;
         let document = Level::new(&meta, freshness.mode).after(&document);
-        return Ok(reply(document, style).meta(meta).filtered(told));
+        return Ok(reply(document, style).meta(meta).filtered(is_filtered));
     }
-    let _doing = context.meter.begin(Timed::TxnApply);
+    let _stopwatch = context.meter.begin(Timed::TxnApply);
     let command = RecordOp::Txn(ops).encode();
     check_length(&command)?;
     let (index, document) = context.gateway.record_with_answer(command).await?;
-    let (document, told) = seen(principal, document)?;
-    let reply = reply(document, style).filtered(told);
+    let (document, is_filtered) = seen(principal, document)?;
+    let reply = reply(document, style).filtered(is_filtered);
     Ok(match reply.status {
         StatusCode::OK => reply.index(index.0),
         _ => reply,
@@ -215,7 +215,7 @@ fn seen(principal: &Principal, document: Bytes) -> Result<(Bytes, bool), HttpErr
         return Ok((document, false));
     }
     let Filtered { json, filtered } = AclFilter::Results.apply_acls(principal, document)?;
-    Ok((json, filtered && principal.is_told_of_filters()))
+    Ok((json, filtered && principal.reports_filtering()))
 }
 
 fn reply<R: curia_gateway::RowStream>(document: Bytes, style: Style) -> Reply<R> {

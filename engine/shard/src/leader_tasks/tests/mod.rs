@@ -354,7 +354,7 @@ fn pieces_of_a_restore_that_nobody_goes_on_with_are_dropped() {
 
 /// Consul: 15 minutes, in steps of 30 seconds.
 #[test]
-fn gotcha_28_tombstones_are_reaped_through_the_log_when_they_are_old_and_not_before() {
+fn tombstones_are_reaped_through_the_log_when_they_are_old_and_not_before() {
     let mut store = Store::new();
     let mut txn = store.begin();
     for number in 0..2 * REAPED_AT_ONCE_MAX as u64 {
