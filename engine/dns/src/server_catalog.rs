@@ -45,7 +45,7 @@ impl<G: Gateway> ServerCatalog<G> {
     async fn local(&self, read: Read<'_>) -> Result<Document, ReadError> {
         let resolver = self.acl_resolver.as_deref();
         let principal = match resolver {
-            // Boxed, so that lookups without ACLs keep no room for it.
+            // Boxed, so that it does not enlarge the future of a lookup without ACLs.
             Some(resolver) => Box::pin(resolver.bearer_of(&self.gateway, read.token)).await?,
             None => Principal::ANYONE,
         };

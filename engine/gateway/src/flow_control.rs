@@ -22,7 +22,7 @@ use futures_channel::mpsc;
 use futures_lite::StreamExt;
 use wire::{Query, QueryBody, Reply, WatchFrom, limits};
 
-/// Whether the answer to a query may be of many pieces, and needs a window.
+/// Whether the answer to a query may have many pieces, and so needs a window.
 pub fn may_be_long(query: &Query) -> bool {
     matches!(
         query.body,
@@ -49,7 +49,7 @@ impl Account {
         if pieces == 0 {
             self.ended.set(true);
         }
-        // Credit for what was never sent buys nothing.
+        // Credit never enlarges the window.
         let left = (self.left.get() + pieces).min(limits::REPLY_WINDOW_PIECES);
         self.left.set(left);
         if let Some(waker) = self.waker.borrow_mut().take() {
@@ -60,8 +60,8 @@ impl Account {
 
 type Accounts<K> = RefCell<AHashMap<K, Rc<Account>>>;
 
-/// Windows of the answers that are made here for one connection, or for the other executors;
-/// `K` names them. Dropping it ends them all.
+/// The windows of the answers that are produced for one connection, or for the other executors, by key `K`. Dropping it
+/// closes them all.
 #[derive(Debug)]
 pub struct Windows<K: Eq + Hash>(Rc<Accounts<K>>);
 
@@ -77,7 +77,7 @@ impl<K: Copy + Eq + Hash> Windows<K> {
         Self(Rc::default())
     }
 
-    /// A window for an answer; `None` when there is one of this name already.
+    /// Opens the window of an answer; `None` if `name` is in use.
     pub fn open(&self, name: K) -> Option<Window<K>> {
         match self.0.borrow_mut().entry(name) {
             Entry::Occupied(_) => None,
@@ -103,7 +103,7 @@ impl<K: Copy + Eq + Hash> Windows<K> {
         self.0.borrow().contains_key(&name)
     }
 
-    /// Credit arrived: `pieces` were taken, or with 0 no more are wanted. What it is for may be over.
+    /// Adds credit for `pieces`; 0 closes the window. The answer may have ended already.
     pub fn credit(&self, name: K, pieces: usize) {
         if let Some(account) = self.0.borrow().get(&name) {
             account.give(pieces);
@@ -128,12 +128,12 @@ pub struct Window<K: Eq + Hash> {
 }
 
 impl<K: Eq + Hash> Window<K> {
-    /// Whether anybody still takes the answer.
+    /// Whether the consumer is still there.
     pub fn is_wanted(&self) -> bool {
         !self.account.ended.get()
     }
 
-    /// Waits until one more piece may be sent. False when nobody takes it any more.
+    /// Waits until one more piece may be sent. Returns `false` if the consumer has gone.
     pub async fn ready(&self) -> bool {
         let account = &self.account;
         poll_fn(|cx| {
@@ -166,15 +166,14 @@ impl<K: Eq + Hash> Drop for Window<K> {
 
 /// The return path to the producer of a reply.
 pub trait Producer {
-    /// Tells it that `pieces` of the answer to `question` were taken, or with 0 that no more are
-    /// wanted. Nothing happens when the question is no longer open.
+    /// Sends credit for `pieces` of the answer to `question`; 0 cancels it. Does nothing if that answer has ended.
     fn credit(self: Rc<Self>, question: u64, pieces: usize);
 }
 
-/// Where the pieces of one answer are put as they arrive. Dropping it ends the answer.
+/// The sender of an answer's arriving pieces. Dropping it ends the answer.
 pub type Arrivals = mpsc::Sender<Reply>;
 
-/// An answer that is made elsewhere, as it is taken.
+/// The consumer's end of an answer that is produced elsewhere.
 pub struct ReplyStream {
     arrived: mpsc::Receiver<Reply>,
     maker: Rc<dyn Producer>,
@@ -184,9 +183,9 @@ pub struct ReplyStream {
 }
 
 impl ReplyStream {
-    /// The answer to `question`, of which nothing has come. At most a window of pieces waits here.
+    /// The stream for the answer to `question`. It buffers at most one window.
     pub fn expect(maker: Rc<dyn Producer>, question: u64) -> (Arrivals, Self) {
-        // Each sender has a place besides those asked for.
+        // The channel has one more slot for each sender.
         let (sender, arrived) = mpsc::channel(limits::REPLY_WINDOW_PIECES - 1);
         let pieces = Self {
             arrived,
@@ -197,7 +196,7 @@ impl ReplyStream {
         (sender, pieces)
     }
 
-    /// The next piece, which makes room for a further one; `None` when the answer broke off.
+    /// The next piece, for which credit is returned; `None` if the answer broke off.
     pub async fn next(&mut self) -> Option<Reply> {
         let piece = self.arrived.next().await;
         match &piece {
@@ -291,7 +290,7 @@ mod tests {
         }
     }
 
-    /// Notes what it is told.
+    /// Records the credit that it gets.
     #[derive(Default)]
     struct Recorder(RefCell<Vec<(u64, usize)>>);
 

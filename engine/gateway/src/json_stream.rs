@@ -16,27 +16,27 @@ use wire::{Failure, FailureKind, Reply as WireReply, ReplyBody, limits};
 
 use crate::flow_control::ReplyStream;
 
-/// What is looked into before others get their turn, bytes.
+/// Bytes that are parsed between two yields.
 const SLICE_BYTES: usize = 64 * 1024;
 
-/// The text of a document, as far as it was not taken.
+/// The unread text of a JSON document.
 pub struct JsonStream {
-    /// What is there.
+    /// The buffered text.
     ready: Bytes,
     /// Where the rest comes from.
     rest: Source,
 }
 
 enum Source {
-    /// All of it is there.
+    /// Everything is buffered.
     Over,
     /// This server's state, and whether a piece was taken from it.
     Here(Box<Rest>, bool),
-    /// Where the question was sent.
+    /// Another server or executor.
     There(ReplyStream),
-    /// Another text.
+    /// Another stream, whose elements are transformed.
     Parts(Box<Parts>),
-    /// Whoever makes it of something else.
+    /// Any stream of bytes.
     Made(Pin<Box<dyn Stream<Item = Result<Bytes, Failure>>>>),
 }
 
@@ -68,13 +68,13 @@ impl From<Document> for JsonStream {
 }
 
 impl JsonStream {
-    /// A text that goes on behind `ready`.
+    /// A document that starts with `ready` and continues in `rest`.
     pub fn remote(ready: Bytes, rest: ReplyStream) -> Self {
         let rest = Source::There(rest);
         Self { ready, rest }
     }
 
-    /// What a stream gives, whatever it is.
+    /// A document from a stream of bytes.
     pub fn made(stream: impl Stream<Item = Result<Bytes, Failure>> + 'static) -> Self {
         Self {
             ready: Bytes::new(),
@@ -82,17 +82,17 @@ impl JsonStream {
         }
     }
 
-    /// Whether all that was not taken is there.
+    /// Whether all unread text is buffered.
     pub fn is_whole(&self) -> bool {
         matches!(self.rest, Source::Over)
     }
 
-    /// Bytes that are there and were not taken.
+    /// Number of buffered bytes.
     pub fn buffered(&self) -> usize {
         self.ready.len()
     }
 
-    /// What comes next, never nothing; `None` at the end. An error is final: the text is incomplete.
+    /// The next piece, which is never empty; `None` at the end. An error is final: the text is incomplete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Failure>> {
         if !self.ready.is_empty() {
             return Some(Ok(mem::take(&mut self.ready)));
@@ -126,10 +126,10 @@ impl JsonStream {
         }
     }
 
-    /// Waits until there are so many bytes, or all; whether it is all.
+    /// Buffers at least `bytes`, or the whole document. Returns whether it is whole.
     pub async fn gather(&mut self, bytes: usize) -> Result<bool, Failure> {
         if !self.is_whole() {
-            // In a box: nearly all are whole, and who waits for one keeps no room for this.
+            // Boxed, because it is rare and would enlarge every blocking query's future.
             Box::pin(self.read_on(bytes)).await?;
         }
         Ok(self.is_whole())
@@ -153,8 +153,7 @@ impl JsonStream {
         Ok(())
     }
 
-    /// All of it, for whoever needs that. `TooLarge` for what goes on behind
-    /// [`limits::DOCUMENT_BYTES_MAX`].
+    /// The whole document. Fails with `TooLarge` beyond [`limits::DOCUMENT_BYTES_MAX`].
     pub async fn whole(mut self) -> Result<Bytes, Failure> {
         match self.gather(limits::DOCUMENT_BYTES_MAX + 1).await? {
             true => Ok(self.ready),
@@ -170,8 +169,8 @@ impl JsonStream {
         Ok((piece, !is_all || !self.ready.is_empty()))
     }
 
-    /// The text of a list or an object with its elements changed. `change` is given some of them at a
-    /// time, as a document of the same form, and gives one back.
+    /// Transforms the elements of an array or object. `change` gets a few at a time as a document of the same shape,
+    /// and returns one.
     pub fn through(
         self,
         mut change: impl FnMut(Bytes) -> Result<Bytes, Failure> + 'static,
@@ -198,24 +197,24 @@ fn from_reply(reply: Option<WireReply>) -> (Result<Bytes, Failure>, bool) {
     }
 }
 
-/// What makes of some elements what becomes of them.
+/// Transforms a group of elements.
 type Change = Box<dyn FnMut(Bytes) -> Result<Bytes, Failure>>;
 
-/// A list, or an object, that is cut between its elements and put together again.
+/// Splits an array or object between its elements, and joins the transformed parts.
 struct Parts {
     from: JsonStream,
     change: Change,
-    /// What came and was not read.
+    /// Input that is not parsed yet.
     came: Bytes,
-    /// What was read and not given on: a bracket or a comma, and what follows it.
+    /// Parsed input that is not passed on yet: a bracket or comma, and what follows it.
     read: Vec<u8>,
-    /// The bracket that it begins with; 0 before anything was read.
+    /// The opening bracket; 0 before any input.
     open: u8,
-    /// How many brackets are open where the reading stands.
+    /// The nesting depth at the current position.
     depth: usize,
     in_string: bool,
     is_escaped: bool,
-    /// Nothing was given on.
+    /// Whether no element has been output.
     is_empty: bool,
 }
 
@@ -240,7 +239,7 @@ impl Parts {
     /// The next piece, which may be empty, and whether more follows.
     async fn next(&mut self) -> (Result<Bytes, Failure>, bool) {
         if self.came.is_empty() {
-            // In a box, for it may come here again.
+            // Boxed, because it is recursive.
             let next: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(self.from.next());
             match next.await {
                 Some(Ok(piece)) => self.came = piece,
@@ -256,7 +255,7 @@ impl Parts {
         (changed, goes_on)
     }
 
-    /// Reads on; what becomes of the elements that are whole now.
+    /// Parses a slice, and returns the transformed text of the elements that it completes.
     fn take(&mut self, slice: &[u8]) -> Result<Bytes, Failure> {
         let begun = self.read.len();
         self.read.extend_from_slice(slice);
@@ -389,7 +388,7 @@ mod tests {
                     .into_iter()
                     .eq((0..ENTRIES as u64).step_by(2))
             );
-            // As it travels.
+            // In pieces, as it is forwarded.
             let (mut text, mut all) = (list(), Vec::new());
             loop {
                 let (piece, more) = text.piece(limits::REPLY_BYTES_MAX).await.unwrap();

@@ -14,15 +14,14 @@ use wire::{Failure, FailureKind, ReplyBody};
 
 use crate::flow_control::ReplyStream;
 
-/// Names given at a time: bounds a slice's time well under half a millisecond, and of the longest
-/// keys so many fit a frame.
+/// Names per slice. A slice then takes well under half a millisecond, and fits into a frame even with the longest keys.
 const NAMES_PER_SLICE: usize = 512;
 
-/// Key names of an answer, at one point in time.
+/// The key names of a listing, at one point in time.
 pub struct KeyStream {
-    /// Those that were read already.
+    /// The buffered names.
     ready: vec::IntoIter<Bytes>,
-    /// Where those that follow come from.
+    /// The source of the remaining names.
     rest: Option<Source>,
     has_begun: bool,
 }
@@ -62,7 +61,7 @@ impl From<KvKeys> for KeyStream {
 }
 
 impl KeyStream {
-    /// Names that go on behind `ready`.
+    /// Names that start with `ready` and continue in `rest`.
     pub fn remote(ready: Vec<Bytes>, rest: ReplyStream) -> Self {
         Self {
             rest: Some(Source::Remote(rest)),

@@ -67,13 +67,13 @@ pub enum AnswerBody<S> {
     Rows(S),
     /// Key names, possibly very many.
     Keys(KeyStream),
-    /// The cluster.
+    /// The cluster's status.
     Status(ClusterStatus),
     /// A transaction that only reads.
     Txn(TxnAnswer),
     /// The JSON answer to a question about records, possibly very long.
     Document(JsonStream),
-    /// What a watch is told.
+    /// The changes for a watch.
     Changes(KvChanges),
 }
 
@@ -110,7 +110,7 @@ impl RowBatch for Vec<KvRow> {
     }
 }
 
-/// What a server knows of itself without asking anyone.
+/// An agent's configuration and identity.
 #[derive(Clone, Debug, Default)]
 pub struct ServerInfo {
     /// `-node`.
@@ -123,7 +123,7 @@ pub struct ServerInfo {
     pub primary_datacenter: String,
     /// Server address `ip:port`.
     pub server_address: String,
-    /// How other networks reach it, if not there (`advertise_addr_wan`).
+    /// `advertise_addr_wan`, if it is set.
     pub wan_advertise: Option<IpAddr>,
     /// `node_meta`.
     pub node_meta: BTreeMap<String, String>,
@@ -131,7 +131,7 @@ pub struct ServerInfo {
     pub http_address: String,
     /// Where DNS is served.
     pub dns_addresses: Vec<std::net::SocketAddr>,
-    /// How it forms a cluster, which others were told to do alike.
+    /// `-bootstrap` or `-bootstrap-expect`.
     pub bootstrap: curia_config::BootstrapMode,
     /// Version of this build.
     pub version: String,
@@ -143,15 +143,15 @@ pub struct ServerInfo {
     pub executors: u16,
     /// How long a request waits for a leader (`performance.rpc_hold_timeout`).
     pub hold: std::time::Duration,
-    /// Who may do what (`acl`).
+    /// `acl`.
     pub acl: curia_config::acl::AclOptions,
-    /// What autopilot's configuration begins as.
+    /// The initial autopilot configuration.
     pub autopilot: curia_config::AutopilotOptions,
     /// Whether it is a client agent, and not a server.
     pub is_client: bool,
     /// Whether it is configured never to vote (`read_replica`).
     pub read_replica: bool,
-    /// Its own tokens, where they may change while it runs; otherwise those of `acl`.
+    /// Its reloadable tokens; without them, those of `acl` apply.
     pub tokens: Option<Arc<Tokens>>,
     /// The latest lookup of each token, on any executor.
     pub token_lookups: Arc<TokenLookups>,
@@ -159,9 +159,9 @@ pub struct ServerInfo {
     pub data_dir: std::path::PathBuf,
     /// Started with `-dev`: answers are indented, as Consul's.
     pub dev_mode: bool,
-    /// Under which names metrics are shown, and to whom.
+    /// `telemetry`.
     pub telemetry: TelemetryOptions,
-    /// What all executors together may still answer (`limits.request_limits`).
+    /// The token buckets of `limits.request_limits`, shared by all executors.
     pub buckets: Arc<Buckets>,
 }
 
@@ -185,14 +185,14 @@ pub struct Contacts {
     pub is_scan_pending: bool,
 }
 
-/// The way from a request handler into the cluster. One per executor, cheap to clone.
+/// The interface from a request handler to the cluster. One per executor, cheap to clone.
 ///
 /// No method has a default: an implementation that omits one must not compile.
 pub trait Gateway: Clone + 'static {
     /// Rows of a read.
     type Rows: RowStream;
 
-    /// Has an encoded [`wire::Command`] committed and applied by `shard`, or by all shards if it is a recursive delete of a
+    /// Commits and applies an encoded [`wire::Command`] in `shard`, or in all shards if it is a recursive delete of a
     /// prefix that spans them.
     fn write(
         &self,
@@ -222,9 +222,8 @@ pub trait Gateway: Clone + 'static {
     /// changed nothing.
     fn txn(&self, command: Bytes) -> impl Future<Output = Result<(Index, TxnAnswer), Failure>>;
 
-    /// Answers a query in its mode; a blocking query when its index is greater than the one it
-    /// waits with, or its time is over. One whose future is dropped is forgotten. `SpansShards` for
-    /// a watch or a transaction that spans shards.
+    /// Runs a query in its consistency mode. A blocking query returns when the result's index exceeds its own or its
+    /// wait ends; dropping the future cancels it. A watch or transaction that spans shards fails with `SpansShards`.
     fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
 
     /// As [`read`](Self::read), for a query that every shard answers for itself: its status, or its part of a
@@ -235,7 +234,7 @@ pub trait Gateway: Clone + 'static {
         query: Query,
     ) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
 
-    /// Has a request carried out by this server's agent.
+    /// Sends a request to this process's agent.
     fn agent(&self, request: AgentRequest) -> impl Future<Output = AgentReply>;
 
     /// Which shard a key belongs to.
@@ -247,15 +246,14 @@ pub trait Gateway: Clone + 'static {
     /// This server's view of any shard, at once.
     fn shard_status(&self, shard: ShardId) -> ClusterStatus;
 
-    /// Who this server is.
+    /// This agent's configuration and identity.
     fn info(&self) -> ServerInfo;
 
-    /// Has this server read its configuration again. The error is why it did not: everything is as
-    /// before.
+    /// Reloads the configuration. After an error nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<(), String>>;
 
-    /// Has the leader carry out an operation. Returns its JSON result, which is empty if it has none. A leader
-    /// of release 0.1 knows no operations: the failure is then of kind `Invalid`.
+    /// Runs an operation on the leader. Returns its JSON result, which is empty if it has none. A leader of release 0.1
+    /// knows no operations: the failure is then of kind `Invalid`.
     fn operate(&self, operation: Operation) -> impl Future<Output = Result<Bytes, Failure>>;
 
     /// Contacts the server at `host[:port]`, so that the one of the two that has no cluster joins the other.
@@ -302,7 +300,7 @@ pub trait Gateway: Clone + 'static {
     /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
     fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>>;
 
-    /// What this executor's times and counts are written to.
+    /// This executor's timers and counters.
     fn meter(&self) -> Meter;
 
     /// Counters and gauges by name (`curia.log.batches` …), for `/v1/agent/metrics` and the bench.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use curia_config::http_limits::RequestLimits;
 
-/// For how long tokens are saved up, ns: Consul's buckets hold ten times what comes in a second.
+/// A bucket's capacity as a time, ns. Consul's buckets hold ten seconds of tokens.
 const BURST_NS: u64 = 10_000_000_000;
 
 /// What a request is counted as.
@@ -20,7 +20,7 @@ pub enum Rated {
 }
 
 impl Rated {
-    /// Of a transaction.
+    /// The class of a transaction.
     pub fn of_txn(reads_only: bool) -> Self {
         match reads_only {
             true => Self::Read,

@@ -150,17 +150,17 @@ pub fn at_pattern(pattern: &str) -> Option<usize> {
     ROUTES.iter().position(|served| served.pattern == pattern)
 }
 
-/// By what the times of requests are told apart: Consul's labels `method` and `path`.
+/// The labels `method` and `path` of the request timers, as in Consul.
 pub static TIMED_ROUTES: LazyLock<TimedRoutes> = LazyLock::new(TimedRoutes::new);
 
 /// See [`TIMED_ROUTES`].
 #[derive(Debug)]
 pub struct TimedRoutes {
-    /// Method and path of each, the path as Consul writes it: up to what varies, `_` for `/`.
+    /// Each timer's method and path. As in Consul, the path ends before its variable part and has `_` for `/`.
     pub names: Vec<(&'static str, String)>,
-    /// For each of [`ROUTES`] and each of its methods, which name it has.
+    /// For each of [`ROUTES`] and each of its methods, the index in `names`.
     places: Vec<Vec<usize>>,
-    /// Where keys are in [`ROUTES`].
+    /// The index of the KV route in [`ROUTES`].
     pub keys: usize,
 }
 
@@ -189,7 +189,7 @@ impl TimedRoutes {
         }
     }
 
-    /// Which name a request to one of [`ROUTES`] has; `None` for a method that it does not know.
+    /// The timer of a request to one of [`ROUTES`]; `None` for an unsupported method.
     pub fn name(&self, route: usize, method: &Method) -> Option<usize> {
         let at = ROUTES[route]
             .methods

@@ -29,8 +29,7 @@ use crate::{
     response::reply::{Content, Reply, not_allowed},
 };
 
-/// Answers a request to a family of endpoints. `route`: what follows the family's name, and its place
-/// in [`ROUTES`].
+/// Answers a request to an endpoint family. `route` is the family, the rest of the path, and the index in [`ROUTES`].
 pub(crate) async fn answer<G: Gateway>(
     request: &Request<'_, G>,
     body: &mut Upload,
@@ -64,8 +63,7 @@ pub(crate) async fn answer<G: Gateway>(
         return datacenters::forward(request, call.body, primary).await;
     }
     call.check_path().await?;
-    // Each future is boxed: a connection keeps room for its largest future as long as it lives, and a blocked
-    // query of one family should not pay for the needs of another.
+    // Each future is boxed, so that a blocking query does not hold the memory of the largest one.
     let reply = match family {
         Family::Acl => Box::pin(crate::endpoints::acl::answer(call, rest)).await,
         Family::Agent => Box::pin(agent::answer(call, rest)).await,
@@ -89,8 +87,8 @@ pub(crate) async fn answer<G: Gateway>(
     }
 }
 
-/// What the query string asks of an endpoint. What is asked of this very server is answered whatever
-/// datacenter is named: Consul's client names its own in every request.
+/// Parses the query string. Endpoints about the agent itself ignore `?dc=`, which Consul's client sends with every
+/// request.
 fn params_of<'p>(
     parts: &'p Parts,
     family: Family,
@@ -112,8 +110,7 @@ fn params_of<'p>(
     Params::of(parts, (!is_own).then_some(datacenter), decisive)
 }
 
-/// Leaves out what may not be seen of an answer that did not come through a question, such as
-/// what an agent knows of itself.
+/// Applies the ACL filter to a response that no query has produced, such as the agent's own services.
 async fn apply_acls_to_reply<G: Gateway>(
     context: &Context<G>,
     parts: &Parts,

@@ -8,14 +8,14 @@ use std::borrow::Cow;
 use http::StatusCode;
 use wire::{Failure, FailureKind};
 
-/// An answer that is not a success.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpError {
     pub(crate) status: StatusCode,
     pub(crate) text: Cow<'static, str>,
     /// `Retry-After`, seconds.
     pub(crate) retry_after_s: Option<u32>,
-    /// The rest of the request is not read: the connection ends with this answer.
+    /// Closes the connection after the response, without reading the rest of the request.
     pub(crate) close: bool,
 }
 
@@ -33,12 +33,12 @@ impl HttpError {
         Self::new(StatusCode::BAD_REQUEST, text)
     }
 
-    /// Consul answers `500` to whatever it has no better status for, bad numbers included.
+    /// Status 500, which Consul uses for most errors, even for malformed numbers.
     pub(crate) fn internal(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, text)
     }
 
-    /// Over a bound on what is in flight. Nothing happened.
+    /// Status 429: a limit was reached, and the request had no effect.
     pub(crate) fn busy(text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             retry_after_s: Some(1),
@@ -110,8 +110,8 @@ impl From<Failure> for HttpError {
             FailureKind::NotMember => {
                 Self::internal(said("this server is not in the cluster's peer set"))
             }
-            // Go's client tries again after this status alone: a lock that it watches would be given up
-            // at each rolling restart.
+            // Go's client retries only after status 500. With another, it would give up its locks at each rolling
+            // restart.
             FailureKind::ShuttingDown => Self {
                 retry_after_s: Some(1),
                 ..Self::internal("No cluster leader")

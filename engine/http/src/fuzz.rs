@@ -32,17 +32,17 @@ use crate::{
     response::{json, json::Style, sse::Place},
 };
 
-/// In the place of an id that a handler draws.
+/// Replaces the random id that a handler generates.
 const DRAWN_ID: &str = "11111111-2222-3333-4444-555555555555";
 
-/// What was wrong with a request.
+/// The text of an error response.
 pub type Refused = String;
 
 fn text_of(refusal: HttpError) -> Refused {
     refusal.text.into_owned()
 }
 
-/// Where a client is sent that asks for this path, if it is sent anywhere.
+/// The target of the redirect for this path, if there is one.
 pub fn moved(path: &str) -> Option<String> {
     match path::parse(&Method::GET, path) {
         Route::Moved(to) => Some(to),
@@ -50,8 +50,7 @@ pub fn moved(path: &str) -> Option<String> {
     }
 }
 
-/// What a token must have for this method and path, in words; of keys and transactions their
-/// handlers know.
+/// The permission for this method and path, as text. KV and transaction handlers check their own.
 pub fn need(method: &Method, path: &str) -> String {
     match path::parse(method, path) {
         Route::Family(family, rest) => format!("{:?}", auth::need_of(method, family, &rest, "n1")),
@@ -60,7 +59,7 @@ pub fn need(method: &Method, path: &str) -> String {
     }
 }
 
-/// Reads a query string in every way in which an endpoint does; what it means, in words.
+/// Parses a query string in every way that an endpoint does, and returns the result as text.
 ///
 /// # Errors
 /// The first refusal.
@@ -74,7 +73,7 @@ pub fn query(query: &str, prefix: &[u8]) -> Result<String, Refused> {
     Ok(format!("{given:?} {asked:?} {page:?} {writes:?}"))
 }
 
-/// Where a watch begins that is asked for so, in words.
+/// The start of a watch with these parameters, as text.
 ///
 /// # Errors
 /// A refusal.
@@ -88,7 +87,7 @@ pub fn watch_begins(query: &str, last_event_id: &[u8]) -> Result<String, Refused
     Ok(format!("{begin:?}"))
 }
 
-/// The id of an event, as it is written, of what this text names.
+/// Parses an event id and formats it again.
 pub fn event_id(text: &str) -> Option<String> {
     Place::parse(text).map(|place| place.to_string())
 }
@@ -98,14 +97,14 @@ pub fn indented(compact: Bytes) -> Bytes {
     json::styled(compact, Style::Pretty)
 }
 
-/// A text as it is written in a listing.
+/// A string as a listing encodes it.
 pub fn json_text(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     json::string(&mut out, text);
     out
 }
 
-/// Whose body it is.
+/// The endpoint that parses a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named after their endpoints")]
 pub enum Endpoint {
@@ -151,8 +150,8 @@ impl Endpoint {
     ];
 }
 
-/// The command that a body becomes, read as its endpoint's handler does; none for what the agent keeps, or
-/// where the state has a part in it.
+/// The command for a body, as its handler parses it; `None` for the agent's own endpoints, and if it depends on the
+/// state.
 ///
 /// # Errors
 /// A refusal.
@@ -246,7 +245,7 @@ fn no_command<T>(read: Result<T, HttpError>) -> Result<Option<Bytes>, Refused> {
     read.map(|_| None).map_err(text_of)
 }
 
-/// Whether a question that was asked over HTTP may be put to a shard.
+/// Whether a query that HTTP parameters produced is valid for a shard.
 pub fn may_be_asked(question: &CatalogQuery) -> bool {
     question.check().is_ok()
 }

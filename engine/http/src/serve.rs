@@ -67,7 +67,7 @@ impl<G: Gateway> Clone for HttpService<G> {
 }
 
 impl<G: Gateway> HttpService<G> {
-    /// A service that asks `gateway`, within `limits`. Call it on the executor it is for.
+    /// A service on `gateway`. Call it on the executor that will run it.
     pub fn new(gateway: G, limits: HttpLimits) -> Self {
         let load = Rc::new(Load::default());
         let info = gateway.info();
@@ -101,8 +101,7 @@ impl<G: Gateway> HttpService<G> {
         }))
     }
 
-    /// Changes bounds, rules and the choice of metrics; requests from now on are held to them. Timeouts stay
-    /// as they are.
+    /// Changes the limits, rules and metric settings for later requests. Timeouts do not change.
     pub fn configure(&self, limits: HttpLimits, rules: HttpRules, telemetry: TelemetryOptions) {
         self.0.limits.set(limits);
         *self.0.telemetry.borrow_mut() = telemetry;
@@ -137,7 +136,7 @@ impl<G: Gateway> HttpService<G> {
         self.0.load.connections_to_shed.set(count);
     }
 
-    /// Holds what a native client sent to the bounds of the endpoints.
+    /// Applies the endpoints' validation to a native client's command.
     pub fn check_sent(&self, command: &Command<'_>, op: Option<&RecordOp>) -> Result<(), Failure> {
         validate::check(command, op, &self.0.limits.get())
     }
@@ -162,7 +161,7 @@ impl<G: Gateway> HttpService<G> {
         self.0.load.connections.get()
     }
 
-    /// Ends idle connections now and the others after the answer they wait for.
+    /// Closes idle connections now, and the others after their current response.
     pub fn stop(&self) {
         self.0.stopping.begin();
         self.0.connections.cut_idle();

@@ -25,7 +25,7 @@ use crate::{
     error::HttpError,
 };
 
-/// Refuses a command that no endpoint would have made. `op` is what one on records does.
+/// Refuses a command that no endpoint would produce. `op` is the decoded form of a record command.
 #[inline]
 pub(crate) fn check(
     command: &Command<'_>,
@@ -80,7 +80,7 @@ fn check_command(
     }
 }
 
-/// Its TTL is said twice: as the client wrote it, which others are shown, and in ms, which counts.
+/// A session has its TTL twice: as the text that clients see, and as the effective milliseconds.
 fn session(given: &Session, limits: &HttpLimits) -> Result<(), HttpError> {
     let mut session = Session {
         ttl_ms: 0,
@@ -96,7 +96,7 @@ fn session(given: &Session, limits: &HttpLimits) -> Result<(), HttpError> {
     }
 }
 
-/// What it is found by stands beside its body.
+/// The indexed fields are stored beside the query's body.
 fn query(request: &QueryRequest) -> Result<(), HttpError> {
     let given = &request.query;
     let definition = Definition::of(given)

@@ -78,10 +78,10 @@ use crate::{
     wan::{probes::Prober, replication},
 };
 
-/// How long a stopping server waits for its log and its answers, at most.
+/// Longest wait of a stopping server for its log and its answers.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a stopping executor waits until those who waited for a change have their answers.
+/// How long a stopping executor waits for the answers of blocking queries to leave.
 const WAITERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Polling interval of the waits during a shutdown.
@@ -108,10 +108,10 @@ pub struct Listeners {
 
 /// One executor of a server.
 pub struct Executor {
-    /// As it was at the start; what has changed since is where it has its effect.
+    /// The configuration at the start. Reloaded settings are stored where they take effect.
     config: AgentConfig,
     reload: Arc<Reload>,
-    /// The last configuration that was carried out here.
+    /// The generation of the last configuration that was applied here.
     generation: Cell<u64>,
     /// HTTP connections by client; only the first executor counts.
     clients: Clients,
@@ -142,7 +142,7 @@ pub struct Executor {
     stopping: Latch,
     /// Only on a client agent.
     connector: OnceCell<Connector>,
-    /// Why another executor cannot go on.
+    /// The fatal error of another executor.
     failure: RefCell<String>,
     has_failed: Latch,
 }
@@ -241,7 +241,7 @@ impl Executor {
         Ok(executor)
     }
 
-    /// The first executor: until the server is told to stop, or cannot go on.
+    /// Runs the first executor until the server stops or fails.
     pub async fn run_first(
         self: Rc<Self>,
         data: DataDir,
@@ -307,7 +307,7 @@ impl Executor {
         result
     }
 
-    /// Registrations are taken from the start; the catalog learns of them once there is one.
+    /// The agent accepts registrations from the start, and syncs them once there is a cluster.
     fn start_agent(&self) {
         let config = &self.config;
         let address = config.server_advertise.ip().to_string();
@@ -334,7 +334,7 @@ impl Executor {
         self.calls.settle(agent);
     }
 
-    /// Another executor: until the first one says stop.
+    /// Runs another executor until the first one stops it.
     pub async fn run_worker(self: Rc<Self>) {
         let _balancing = glommio::spawn_local(Rc::clone(&self).balance_http());
         let serving = async {
@@ -362,7 +362,7 @@ impl Executor {
         }
     }
 
-    /// Until this executor is told to stop, and the answers of the shards' last turns have left.
+    /// Serves connections until this executor is stopped, and the answers of the shards' last turns have left.
     async fn serve_connections_only(&self) {
         self.stop_requested(IDLE_SLEEP_MAX).await;
         self.service.stop();
@@ -471,7 +471,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Keeps the ACL in order while this server leads the system shard, which lies on this executor.
+    /// Starts the ACL leader task, on the executor of the system shard.
     fn keep_acl(&self) {
         let event_loop = Rc::clone(&self.event_loop);
         let leads = move || event_loop.leader(ShardId(0)).here;
@@ -479,7 +479,7 @@ impl Executor {
         glommio::spawn_local(acl::keep(self.router.clone(), options, leads)).detach();
     }
 
-    /// Makes the config entries that the configuration names while this server leads, likewise.
+    /// Starts the leader task that creates the configured config entries.
     fn keep_entries(&self) {
         let event_loop = Rc::clone(&self.event_loop);
         let leads = move || event_loop.leader(ShardId(0)).here;
@@ -527,7 +527,7 @@ impl Executor {
         glommio::spawn_local(replication::keep(self.router.clone(), leads)).detach();
     }
 
-    /// Blocking queries were ended by the shards' last turn: lets their answers leave.
+    /// Waits until the answers to the blocking queries that the shards' last turn ended have left.
     async fn waiters_answered(&self) {
         let mut waited = Duration::ZERO;
         while self.service.waiting() > 0 && waited < WAITERS_TIMEOUT {
@@ -568,29 +568,29 @@ impl Executor {
         systemd::report_ready(has_leader, || self.stopping.is_set()).await;
     }
 
-    /// Reads the configuration again at every SIGHUP.
+    /// Reloads the configuration at every SIGHUP.
     async fn reload_on(self: Rc<Self>, hangup: OwnedFd) {
         let Ok(ring) = reactor::ring() else { return };
         let hangups_file = std::fs::File::from(hangup);
         let mut hangups = Readiness::new(ring, Interest::Read);
         loop {
             hangups.ready(hangups_file.as_raw_fd()).await;
-            // Takes all that came since; somebody else cannot have taken them.
+            // Consumes all pending signals. This task is the only reader.
             let mut count = [0; 8];
             if let Err(error) = (&hangups_file).read(&mut count) {
-                // Nobody else takes them, so it stays like this: looking again would never end.
+                // The descriptor would stay readable, so a retry would loop for ever.
                 log::error!(
                     target: "agent",
                     "cannot receive SIGHUP any more: {error}; reload with PUT /v1/agent/reload"
                 );
                 return;
             }
-            // Whatever came of it, `Reload::read_again` has told the log.
+            // `Reload::read_again` has logged the outcome.
             let _ = Rc::clone(&self).read_configuration_again().await;
         }
     }
 
-    /// Reads the configuration again, and has every executor carry it out.
+    /// Reloads the configuration, and applies it on every executor.
     async fn read_configuration_again(self: Rc<Self>) -> Result<(), String> {
         let reload = Arc::clone(&self.reload);
         let read = glommio::executor().spawn_blocking(move || reload.read_again());
@@ -600,9 +600,9 @@ impl Executor {
         Ok(())
     }
 
-    /// Carries out what can change while the server runs.
+    /// Applies the reloadable settings.
     fn configure(&self, in_force: &InForce) {
-        // Two that were read at the same time may arrive in either order.
+        // Concurrent reloads may arrive in either order.
         if in_force.generation <= self.generation.get() {
             return;
         }
@@ -616,7 +616,7 @@ impl Executor {
         self.clients.set_max(http.client_connections_max);
         *self.entries.borrow_mut() = in_force.config.config_entries.clone();
         if let Some(agent) = self.calls.agent().cloned() {
-            // Once, where they are set: all executors see them.
+            // Set once, because all executors share the tokens.
             let tokens = in_force.config.acl.tokens.clone();
             self.place.tokens.reconfigure(tokens);
             let meta = in_force.config.node_meta.clone();
@@ -691,7 +691,7 @@ fn own(config: &AgentConfig, place: &ExecutorSpec) -> Own {
     }
 }
 
-/// What this server says of itself at the start of every connection.
+/// The greeter with this server's Hello.
 fn greeter(
     config: &AgentConfig,
     place: &ExecutorSpec,

@@ -35,11 +35,10 @@ impl Reload {
         })
     }
 
-    /// Reads the configuration again. Blocks. What is given back is in force from now on; the
-    /// caller has it carried out wherever nothing later was.
+    /// Reads the configuration again; blocks. The caller applies the result on each executor that has no later one.
     ///
     /// # Errors
-    /// When the new configuration has a mistake; everything is as before.
+    /// If the new configuration is invalid. Nothing has changed then.
     pub fn read_again(&self) -> Result<Arc<InForce>, String> {
         self.apply().inspect_err(|why| {
             log::error!(target: "agent", "configuration not reloaded, nothing has changed: {why}");
@@ -67,7 +66,7 @@ impl Reload {
         Ok(Arc::new(in_force.clone()))
     }
 
-    /// The server stops: its watches are to see nothing of that. Does not wait.
+    /// Stops the watches, so that they do not observe the shutdown. Does not wait.
     pub fn stopping(&self) {
         self.watches.stop();
     }

@@ -7,9 +7,9 @@ pub type StopSignal = OwnedFd;
 
 /// The signals of a server, as descriptors that become readable.
 pub struct Signals {
-    /// Ends it.
+    /// Stops the server.
     pub stop: StopSignal,
-    /// Has it read its configuration again. Reading 8 bytes takes what came; never blocks.
+    /// Reloads the configuration. A read of 8 bytes consumes all pending signals and never blocks.
     pub reload: OwnedFd,
     /// Whether the stop signal was SIGINT, and not SIGTERM.
     pub was_interrupted: Box<dyn Fn() -> bool>,

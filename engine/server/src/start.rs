@@ -151,7 +151,7 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     });
     if result.is_ok() {
         for worker in workers {
-            // A worker's own trouble was already said, and ended the first executor.
+            // A worker's failure has been logged, and has ended the first executor.
             let _ = worker.join();
         }
     }
@@ -185,7 +185,7 @@ fn open_data_dir(path: &Path, config: &AgentConfig, logs: u16) -> Result<DataDir
     Ok(data)
 }
 
-/// Takes every port and socket of the configuration, and puts the chosen port for port 0.
+/// Binds every port and socket of the configuration, and replaces port 0 by the chosen port.
 fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), String> {
     let mut listeners = Listeners {
         server: Vec::new(),
@@ -214,7 +214,7 @@ fn listen(config: &mut AgentConfig) -> Result<(Listeners, Vec<UnixSocketFile>), 
             HttpAddress::Tcp(address) => {
                 let http = bind_after_predecessor(*address, "-client, -http-port")
                     .map_err(|error| error.to_string())?;
-                // Of port 0, the one that was chosen: it is logged, and told to clients.
+                // For port 0, logs and clients get the port that the kernel chose.
                 address.set_port(http.local_addr().map_err(|error| error.to_string())?.port());
                 listeners.http.push(http.into());
             }
@@ -285,7 +285,7 @@ fn prepare_rejoin(data: &mut DataDir, config: &mut AgentConfig) -> Result<(), St
 
 type Worker = JoinHandle<()>;
 
-/// Starts an executor on a thread of its own; returns once it is made.
+/// Starts an executor on its own thread, and returns once it is created.
 fn start_worker(
     config: &AgentConfig,
     reload: &Arc<Reload>,
@@ -300,7 +300,7 @@ fn start_worker(
     let run = move || {
         let (executor, watchdog) = match make_executor(&config, &place, usize::from(index)) {
             Ok(made) => made,
-            // Whoever started the thread waits for this.
+            // The thread's starter waits for this result.
             Err(why) => return sender.send(Err(why)).unwrap_or_default(),
         };
         sender.send(Ok(())).unwrap_or_default();
@@ -327,7 +327,7 @@ fn start_worker(
     Ok(worker)
 }
 
-/// An executor of this thread, and what keeps it awake until its main task runs.
+/// Creates this thread's executor, and the watchdog that keeps it awake until its main task runs.
 fn make_executor(
     config: &AgentConfig,
     place: &ExecutorSpec,
@@ -343,7 +343,7 @@ fn make_executor(
     Ok((executor, watchdog))
 }
 
-/// As glommio makes it, on a processor of its own if every executor has shards ([`affinity`]).
+/// The executor's builder. It is pinned to a processor if every executor has shards ([`affinity`]).
 fn builder(config: &AgentConfig, place: &ExecutorSpec, index: usize) -> LocalExecutorBuilder {
     // Otherwise some processors are idle, and the scheduler should be free to move the busy executors there.
     let unpinned = config.executors_chosen || config.is_client() || place.logs() < config.executors;

@@ -43,27 +43,26 @@ const PAUSE_MAX: Duration = Duration::from_secs(180);
 /// Longest line that goes to the log in one piece, bytes.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// The way to a server's watches. Clones lead to the same ones.
+/// A handle on a server's watches.
 #[derive(Clone, Debug)]
 pub struct Watches(Sender<Order>);
 
 #[derive(Debug)]
 enum Order {
-    /// These are to run, and no others.
+    /// Run exactly these watches.
     Run(Vec<WatchDefinition>),
-    /// None is to run ever again. Dropped when all are gone.
+    /// End all watches for good. The sender is dropped when they are gone.
     End(Sender<()>),
 }
 
 impl Watches {
-    /// Starts the thread that starts the others; there is no watch yet. `config` says where HTTP is
-    /// served, `descriptors` how many of them a handler may have.
+    /// Starts the supervisor thread, without any watch. `config` has the HTTP address, and `descriptors` is a handler's
+    /// limit on open files.
     ///
-    /// Called before the executors are made: whatever is started from here may run on the processors
-    /// that this thread may run on.
+    /// Call it before the executors are created: watches inherit this thread's CPU affinity.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// If the thread cannot be started.
     pub fn start(config: &AgentConfig, descriptors: Rlimit) -> io::Result<Self> {
         let (tell, orders) = mpsc::channel();
         let launch = Arc::new(Launch {
@@ -76,29 +75,28 @@ impl Watches {
         Ok(Self(tell))
     }
 
-    /// From now on these run, and no others. Those that run already run on. Does not wait.
+    /// Runs exactly these watches from now on. Unchanged ones keep running. Does not wait.
     pub fn run(&self, wanted: Vec<WatchDefinition>) {
-        // Only one that was told to end does not listen.
+        // Sending fails only after the watches were ended.
         let _ = self.0.send(Order::Run(wanted));
     }
 
-    /// Ends all of them for good: none runs after that, whoever asks for it. Does not wait.
+    /// Ends all watches for good. Does not wait.
     pub fn stop(&self) {
         let (done, _) = mpsc::channel();
         let _ = self.0.send(Order::End(done));
     }
 
-    /// Ends all of them for good, and waits until they are gone.
+    /// Ends all watches for good, and waits until they are gone.
     pub fn end(&self) {
         let (done, all_gone) = mpsc::channel();
         let _ = self.0.send(Order::End(done));
-        // Nothing is ever sent: it returns when the other end is dropped, as it is at once where nobody
-        // listens any more.
+        // Nothing is sent: this returns when the sender is dropped.
         let _ = all_gone.recv();
     }
 }
 
-/// Where a process of this machine finds HTTP; empty if it is not served.
+/// The HTTP address for a local process; empty if HTTP is not served.
 fn address(config: &AgentConfig) -> String {
     let Some(mut address) = config.http_address() else {
         let unix = config.http_addresses.first();
@@ -130,7 +128,7 @@ fn run_orders(orders: &Receiver<Order>, launch: &Arc<Launch>) {
     }
 }
 
-/// Ends what is not wanted any more, and starts what does not run yet.
+/// Ends the watches that are no longer wanted, and starts the new ones.
 fn change(running: &mut Vec<Running>, mut wanted: Vec<WatchDefinition>, launch: &Arc<Launch>) {
     running.retain(|one| !one.thread.is_finished());
     for one in running.iter_mut() {
@@ -156,11 +154,11 @@ struct Running {
     thread: JoinHandle<()>,
 }
 
-/// What a watch's thread is told.
+/// A message to a watch's thread.
 enum Notice {
-    /// It is to end, after its handler if one runs.
+    /// End after the running handler, if any.
     End,
-    /// It is to end at once.
+    /// End at once.
     Stop,
     /// Its process has ended.
     Ended,
@@ -193,16 +191,16 @@ impl Running {
     }
 }
 
-/// What the processes of all watches have in common.
+/// The settings that the processes of all watches share.
 struct Launch {
     /// Where HTTP is served.
     address: String,
-    /// How many descriptors a handler may have: more than it expects can take it long to close.
+    /// A handler's limit on open files. Some programs close every possible descriptor, which is slow with a high limit.
     descriptors: Rlimit,
 }
 
 impl Launch {
-    /// Has a watch run until it is told to end.
+    /// Runs a watch, and restarts it, until it is told to end.
     fn keep(&self, watch: &WatchDefinition, tell: &Sender<Notice>, news: &Receiver<Notice>) {
         let mut pause = PAUSE_MIN;
         loop {
@@ -232,7 +230,7 @@ impl Launch {
         }
     }
 
-    /// Starts a watch's process. Its end is told.
+    /// Starts a watch's process, whose exit is reported to `tell`.
     fn start(&self, watch: &WatchDefinition, tell: &Sender<Notice>) -> io::Result<Child> {
         if self.address.is_empty() {
             // Its configuration had no watches when it was started.
@@ -249,7 +247,7 @@ impl Launch {
             .arg(format!("-agent={}", process::id()))
             // Only the server reports to its service manager.
             .env_remove(NOTIFY_SOCKET)
-            // What a terminal sends to the server is not for its watches.
+            // Signals from the server's terminal must not reach its watches.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -264,14 +262,14 @@ impl Launch {
         attended.map(|()| process)
     }
 
-    /// Says to a new process what to watch, and puts what it says into the log.
+    /// Sends a new process its definition, and logs its output.
     fn attend(
         &self,
         process: &mut Child,
         watch: &WatchDefinition,
         tell: &Sender<Notice>,
     ) -> io::Result<()> {
-        // There is no handler yet: it does not know what to watch.
+        // No handler runs yet, because the process has no definition.
         let pid = Pid::from_child(process);
         let _ = prlimit(Some(pid), Resource::Nofile, self.descriptors);
         let lines = || thread::Builder::new().name("watch-output".into());
@@ -280,13 +278,13 @@ impl Launch {
             lines().spawn(move || log_lines(output, &name, Level::Debug))?;
         }
         if let Some(mut input) = process.stdin.take() {
-            // One that has ended already is told of below.
+            // An early exit is reported below.
             let _ = input.write_all(watch.text.expose().as_bytes());
         }
         if let Some(errors) = process.stderr.take() {
             let (name, tell) = (watch.name.clone(), tell.clone());
             lines().spawn(move || {
-                // Handlers do not have this one: it ends with the process.
+                // Handlers do not inherit this stream, so it ends with the process.
                 log_lines(errors, &name, Level::Warn);
                 let _ = tell.send(Notice::Ended);
             })?;
@@ -295,7 +293,7 @@ impl Launch {
     }
 }
 
-/// Has a watch end, and waits for it and its handler unless the server stops.
+/// Ends a watch, and waits for it and its handler unless the server stops.
 fn end(process: Child, news: &Receiver<Notice>) {
     let _ = kill_process(Pid::from_child(&process), Signal::TERM);
     // It has ended, or is not waited for any longer.
@@ -303,13 +301,13 @@ fn end(process: Child, news: &Receiver<Notice>) {
     kill(process);
 }
 
-/// Ends a watch at once, if it has not ended yet. Its handler runs on, but for one reached by HTTP.
+/// Kills a watch's process. A running script handler continues; an HTTP handler's request ends.
 fn kill(mut process: Child) {
     let _ = process.kill();
     let _ = process.wait();
 }
 
-/// Puts into the log what is said there, until nobody is left who could say more.
+/// Logs the lines of a stream until all its writers have closed it.
 fn log_lines(from: impl Read, name: &str, level: Level) {
     let mut from = BufReader::new(from);
     let mut line = Vec::new();

@@ -7,7 +7,7 @@ use curia_registry::request::{AgentReply, AgentRequest};
 
 use crate::transport::cross_core::CoreChannels;
 
-/// One executor's way to the agent.
+/// One executor's handle on the agent.
 pub struct AgentRpc {
     channels: Rc<CoreChannels>,
     /// Only on the first executor.
@@ -15,13 +15,13 @@ pub struct AgentRpc {
 }
 
 impl AgentRpc {
-    /// A way without an agent at its end yet.
+    /// A handle whose agent is not set yet.
     pub fn new(channels: Rc<CoreChannels>) -> Rc<Self> {
         let agent = OnceCell::new();
         Rc::new(Self { channels, agent })
     }
 
-    /// The agent runs on this executor.
+    /// Sets the agent, on the executor that runs it.
     pub fn settle(&self, agent: Rc<Agent>) {
         self.channels.provide(&agent);
         assert!(self.agent.set(agent).is_ok(), "a server has one agent");
@@ -32,7 +32,7 @@ impl AgentRpc {
         self.agent.get()
     }
 
-    /// Has a request carried out. Dropping the future cancels it.
+    /// Sends a request to the agent. Dropping the future cancels it.
     pub async fn ask(&self, request: AgentRequest) -> AgentReply {
         let asked = (self.channels).ask(0, |agent: Rc<Agent>| {
             Box::pin(async move { agent.serve(request).await })

@@ -13,7 +13,7 @@ pub fn spawn_connection(
 ) {
     let service = service.clone();
     glommio::spawn_local(async move {
-        // Created here: the task would have room for a captured future twice.
+        // The future is created inside the task, because a captured one would be stored twice.
         if let Some(connection) = service.serve_connection(stream).await {
             on_shed(connection);
         }

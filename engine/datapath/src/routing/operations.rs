@@ -26,7 +26,7 @@ pub(crate) fn is_for_router(request: &Request) -> bool {
 }
 
 impl Router {
-    /// Has the shard's leader carry out an operation, or for `StepDown` this server's own replica.
+    /// Runs an operation on the shard's leader, or `StepDown` on this server's own replica.
     pub async fn run_operation(
         &self,
         shard: ShardId,
@@ -40,9 +40,9 @@ impl Router {
         carried.await.unwrap_or_else(|| Err(stopping()))
     }
 
-    /// Has the leaders of all shards carry out an operation without a result. Returns the first failure.
+    /// Runs an operation without a result on the leaders of all shards. Returns the first failure.
     pub(super) async fn run_on_all_shards(&self, operation: &Operation) -> Result<Bytes, Failure> {
-        // First alone, because it refuses a wrong request for all.
+        // Shard 0 goes first, so that an invalid request is refused once.
         self.run_operation(ShardId(0), operation).await?;
         if self.feature_level() < ALL_SHARDS_LEVEL {
             return Ok(Bytes::new());

@@ -20,7 +20,7 @@ use super::{sessions::is_outbox_call, spanning::deleted_prefix};
 /// Most bytes of a key that an error message quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
-/// The cluster's number of shards, and what follows from it.
+/// The placement of keys for a number of shards.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Placement(
     /// Number of shards, at least 1.
@@ -35,8 +35,8 @@ enum Operand<'a> {
 }
 
 impl Placement {
-    /// Whether the sender of a command or query for `shard` knows where its key belongs: one that
-    /// counts other shards than there are would write where nobody reads.
+    /// Refuses a command or query whose key does not belong to `shard`. A sender with the wrong number of shards would
+    /// write where no reader looks.
     pub(crate) fn check(&self, shard: ShardId, request: &Request) -> Result<(), Failure> {
         if self.0 == 1 {
             return Ok(());

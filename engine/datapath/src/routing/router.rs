@@ -59,15 +59,14 @@ use crate::{
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// The way into the cluster for the tasks of one executor.
+/// One executor's [`Gateway`].
 #[derive(Clone)]
 pub struct Router(pub(super) Rc<Inner>);
 
 pub(super) struct Inner {
     pub(super) event_loop: Rc<EventLoop>,
     calls: Rc<AgentRpc>,
-    /// 0 until the cluster is known. Where a key belongs is a guess until then, and nothing is
-    /// asked of a guessed shard.
+    /// 0 until the cluster is known. Requests wait until then, because a key's shard depends on it.
     shards: Cell<u16>,
     pub(super) hold: Duration,
     info: ServerInfo,
@@ -122,7 +121,7 @@ impl Router {
         router
     }
 
-    /// The way to the other executors.
+    /// The channels to the other executors.
     pub fn channels(&self) -> &Rc<CoreChannels> {
         &self.0.event_loop.channels
     }
@@ -145,13 +144,13 @@ impl Router {
     /// On the first executor: another server has fired a user event.
     pub fn user_event(&self, bytes: &[u8]) {
         self.client_agents().broadcast(bytes);
-        // One of a later version is not understood here, and nothing hangs on it.
+        // An event of a later release may not decode, and is then dropped.
         if let (Some(agent), Ok(event)) = (self.0.calls.agent(), UserEvent::decode(bytes)) {
             agent.hear(event);
         }
     }
 
-    /// Sets what carries out the requests to the process. It is called once, before any request.
+    /// Sets the handler of requests to the process. It is called once, before any request.
     pub fn set_control(&self, control: Box<dyn Control>) {
         assert!(self.0.control.set(control).is_ok(), "it is set once");
     }
@@ -182,17 +181,16 @@ impl Router {
         refusal.map_or(Ok(()), |why| Err(Failure::new(FailureKind::NotMember, why)))
     }
 
-    /// How many shards the cluster turned out to have.
+    /// Sets the cluster's number of shards.
     pub fn set_shards(&self, shards: u16) {
         self.0.shards.set(shards);
     }
 
-    /// Which shards things belong to.
     fn placement(&self) -> Placement {
         Placement(self.shards())
     }
 
-    /// Whether the sender of a command or query for `shard` knows where its key belongs.
+    /// Refuses a command or query whose key does not belong to `shard`.
     pub fn check_placement(&self, shard: ShardId, request: &Request) -> Result<(), Failure> {
         self.placement().check(shard, request)
     }
@@ -245,8 +243,8 @@ impl Router {
         self.hold_until(shard, &deadline, attempt).await
     }
 
-    /// [`Self::hold`] for a read. One that waits for a change may lose its leader at any time: it
-    /// is asked again, of the next one, for what is left of its wait, and has the hold time anew.
+    /// [`Self::hold`] for a read. A blocking query that loses its leader is retried on the next one with its remaining
+    /// wait, and its hold time starts again.
     pub async fn hold_read(&self, shard: ShardId, query: Query) -> Result<Answer<Rows>, Failure> {
         if !query.waits() {
             return self.hold(shard, || self.try_read(shard, &query)).await;
@@ -293,7 +291,7 @@ impl Router {
                 return Err(Failure::new(FailureKind::NoLeader, "No cluster leader"));
             }
             let changed = self.0.event_loop.leader_changes.after(leader_changes);
-            // In a box, so that other requests keep no room for the timer.
+            // Boxed, so that the timer does not enlarge every request's future.
             Box::pin(changed.or(sleep(pause))).await;
             pause = (pause * 2).min(HOLD_PAUSE_MAX);
         }
@@ -325,7 +323,7 @@ impl Router {
                 return settled;
             }
         }
-        // In a box, so that reads which this server answers keep no room for it.
+        // Boxed, so that it does not enlarge the future of a local read.
         Box::pin(async {
             match self
                 .forward(FrameKind::Query, shard, query.encode(), waits)
@@ -356,7 +354,7 @@ impl Router {
         sent.await.ok()
     }
 
-    /// Has a command committed and applied, wherever the leader is.
+    /// Commits and applies a command, here or on the leader.
     pub async fn commit(&self, shard: ShardId, command: Bytes) -> Result<WriteResult, Failure> {
         let shard = match self.0.shards.get() {
             0 => {
@@ -366,7 +364,7 @@ impl Router {
             _ => shard,
         };
         if self.awaits_shards(shard, &command) {
-            // In a box, so that other writes keep no room for it.
+            // Boxed, so that it does not enlarge the future of other writes.
             return Box::pin(self.change_session(command)).await;
         }
         self.hold(shard, || self.try_write(shard, command.clone()))

@@ -69,7 +69,7 @@ impl Router {
         self.shards() > 1 && shard == ShardId(0) && creates_or_destroys(command)
     }
 
-    /// Carries out a command that [awaits the shards](Self::awaits_shards).
+    /// Commits a command that [awaits the shards](Self::awaits_shards).
     pub(super) async fn change_session(&self, command: Bytes) -> Result<WriteResult, Failure> {
         self.require_level().await?;
         let attempt = || self.try_write(ShardId(0), command.clone());

@@ -1,4 +1,4 @@
-//! Carries out listings and recursive deletes of a prefix that spans shards, by one request to each shard.
+//! Runs listings and recursive deletes of a prefix that spans shards, by one request to each shard.
 //!
 //! Only a client's request is split. A server that gets such a prefix from a peer answers for the named shard alone.
 
@@ -97,7 +97,8 @@ impl Router {
         self.commit(shard, command).await
     }
 
-    /// Carries out a command that [`Self::is_spanning_delete`]. In a box, so that other writes keep no room for it.
+    /// Commits a command that [`Self::is_spanning_delete`]. Boxed, so that it does not enlarge the future of other
+    /// writes.
     pub(super) fn delete_prefix(
         &self,
         command: Bytes,
@@ -115,7 +116,7 @@ impl Router {
         })
     }
 
-    /// Answers a listing from all shards. In a box, so that other reads keep no room for it.
+    /// Answers a listing from all shards. Boxed, so that it does not enlarge the future of other reads.
     pub(super) fn list_all_shards(
         &self,
         query: Query,

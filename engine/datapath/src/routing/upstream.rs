@@ -1,4 +1,4 @@
-//! A client agent's way to the servers: its current link, and what it knows of the cluster.
+//! A client agent's connection to the servers: its current link, and what it knows of the cluster.
 //!
 //! `curia_server`'s `Connector` keeps the link. Requests wait for one during a move, and
 //! fail at once when there has been none for the hold time.

@@ -38,7 +38,7 @@ pub enum Bearer<'t> {
 
 /// Authorizes the catalog writes of one server's agent.
 pub struct SyncAuthorizer<G> {
-    /// Not there with ACLs off.
+    /// `None` with ACLs disabled.
     acl_resolver: Option<Rc<AclResolver>>,
     gateway: G,
 }
@@ -90,7 +90,7 @@ impl<G: Gateway> SyncAuthorizer<G> {
         let secret = secret(&acl_resolver.own_tokens(), bearer);
         match acl_resolver.bearer_of(&self.gateway, &secret).await {
             Ok(principal) => Ok(may(&principal)),
-            // There is no such token any more.
+            // The token no longer exists.
             Err(failure) if failure.kind == FailureKind::Forbidden => Ok(false),
             Err(failure) => Err(failure),
         }

@@ -32,8 +32,8 @@ use super::{
 };
 use crate::Gateway;
 
-/// Refuses a command that its sender may not have carried out. Of a transaction the first operation
-/// that may not be done decides; [`wrong_ops`] names all.
+/// Refuses a command that its sender may not run. For a transaction the error is that of the first denied operation;
+/// [`wrong_ops`] lists all.
 pub async fn check_command<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -62,8 +62,7 @@ pub async fn check_command<G: Gateway>(
             }
         }
         RecordOp::PreparedQuery(request) => query(gateway, principal, request).await,
-        // The first works once, for anyone. To do it again takes a file in the data directory, which
-        // is looked for where it is asked for over HTTP.
+        // The first bootstrap needs no token. Another needs the reset file, which only the HTTP endpoint reads.
         RecordOp::AclBootstrap(request) if request.reset_index == 0 => {
             Box::pin(check_bootstrap(gateway, 0)).await.map(drop)
         }
@@ -108,8 +107,8 @@ async fn session<G: Gateway>(
     }
 }
 
-/// It takes the right to the name that a query has, and to the one that it gets. Without a name it is
-/// for those who know its id, unless it is a template for all names.
+/// Requires write access to a query's old and new name. A query without a name is open to callers that know its id,
+/// unless it is a catch-all template.
 async fn query<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -130,7 +129,7 @@ async fn query<G: Gateway>(
     }
 }
 
-/// Its id, which is its name where none is given.
+/// A service's id, which defaults to its name.
 fn id_of(service: &Service) -> &str {
     match &*service.id {
         "" => &service.service,
@@ -149,7 +148,7 @@ pub fn must_register(principal: &Principal, service: &Service) -> Result<(), Fai
     }
 }
 
-/// A node, and with it a service and checks.
+/// Authorizes the registration of a node with its service and checks.
 async fn register<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -160,16 +159,16 @@ async fn register<G: Gateway>(
     let service = request.service.as_ref();
     if let Some(service) = service {
         must_register(principal, service)?;
-        // One that takes the place of another takes it from that other's owner.
+        // Replacing a service also requires write access to the old one.
         if let Some(held) = service_of(gateway, node, id_of(service), "").await? {
             write(Resource::Service, &held)?;
         }
     }
     let mut checks = request.check.iter().chain(&request.checks).peekable();
-    // One that is of nothing else is of the node.
+    // A registration without a service or check concerns the node.
     let mut of_node = service.is_none() && checks.peek().is_none();
     for check in checks {
-        // One that takes the place of another, too.
+        // Replacing a check also requires write access to the old one.
         match held_check(gateway, node, check).await? {
             None => {}
             Some(service) if service.is_empty() => of_node = true,
@@ -250,9 +249,8 @@ async fn must_rename<G: Gateway>(
     }
 }
 
-/// Whether a registration would make or change its node. Whoever registers a service repeats what
-/// is known of the node, and needs no right to it, as in Consul; but one that is not there is made
-/// even by a registration that is to leave it as it is.
+/// Whether a registration would create or change its node. As in Consul, repeating a node's fields needs no
+/// `node:write`. A missing node is created even with `SkipNodeUpdate`.
 async fn changes_node<G: Gateway>(gateway: &G, request: &RegisterRequest) -> Result<bool, Failure> {
     let Some(held) = held_node(gateway, "", &request.node).await? else {
         return Ok(true);
@@ -269,7 +267,7 @@ async fn changes_node<G: Gateway>(gateway: &G, request: &RegisterRequest) -> Res
         || request.node_meta != meta)
 }
 
-/// Whoever may change the node, or the service that this is or is about.
+/// Requires write access to the node, or to the service concerned.
 async fn owner<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -322,8 +320,7 @@ async fn service_of<G: Gateway>(
     ask(gateway, ReadMode::Default, &question).await
 }
 
-/// What is wrong with each operation of a transaction that its sender may not do. `Err`: it cannot be
-/// found out.
+/// The errors of a transaction's denied operations. `Err` if a lookup fails.
 pub async fn wrong_ops<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -347,7 +344,7 @@ pub async fn wrong_ops<G: Gateway>(
     Ok(wrong)
 }
 
-/// Of which service the check is whose place this one would take; empty for one of the node.
+/// The service of the check that this one would replace; empty for a node check.
 async fn held_check<G: Gateway>(
     gateway: &G,
     node: &str,
@@ -363,7 +360,7 @@ async fn held_check<G: Gateway>(
     }
 }
 
-/// Names of the services that a transaction puts in, by node and id.
+/// The names of the services that a transaction registers, by node and id.
 type Put = BTreeMap<(String, String), String>;
 
 async fn check_op<G: Gateway>(

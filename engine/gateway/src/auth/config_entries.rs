@@ -2,7 +2,7 @@
 
 use curia_acl::{Access, Resource};
 
-/// What it takes to see or change a config entry: so much of this. `None`: anyone may.
+/// The resource that guards this access to a config entry; `None` if it needs no permission.
 pub fn config_entry<'n>(kind: &str, name: &'n str, access: Access) -> Option<(Resource, &'n str)> {
     Some(match (kind, access) {
         ("service-defaults" | "service-resolver" | "service-router" | "service-splitter", _)

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::json_stream::JsonStream;
 
-/// The form of an answer, which says where its names are.
+/// The JSON shape of a result, which determines where its names are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AclFilter {
     /// `[{Node}]`.
@@ -40,7 +40,7 @@ pub enum AclFilter {
     Members,
     /// `{id: {Service}}`.
     OwnServices,
-    /// `{id: {Node, ServiceName}}`: a service's by the right to the service alone, as in Consul.
+    /// `{id: {Node, ServiceName}}`. A service's check needs only access to the service, as in Consul.
     OwnChecks,
     /// `{Service}`, or `{Service: {Service}}`; the whole answer or none.
     OwnService,
@@ -56,11 +56,11 @@ pub enum AclFilter {
     ConfigEntries,
 }
 
-/// An answer that is not given at all, for what it is about.
+/// The resource and name for which a whole result is denied.
 #[derive(Debug, PartialEq, Eq)]
 struct Hidden(Resource, String);
 
-/// The names within an element, as far as it has them.
+/// The names that an element has.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Names<'a> {
@@ -114,8 +114,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Named<'a> {
     }
 }
 
-/// Whether no rule hides anything from `principal` in the answer to a question, if that may be a long list. Names
-/// that differ in nothing but their case are one here, as in the catalog.
+/// Whether `principal` may read the whole result of a query that may return a long list. Names compare without case, as
+/// in the catalog.
 pub fn sees_all(principal: &Principal, question: &RecordQuery) -> bool {
     let all = |resource| principal.may_read_all(resource);
     let one = |resource, name: &str| principal.may(resource, name.as_bytes(), Access::Read);
@@ -123,7 +123,7 @@ pub fn sees_all(principal: &Principal, question: &RecordQuery) -> bool {
         RecordQuery::Catalog(question) => match &question.about {
             About::Nodes => all(Resource::Node),
             About::Services => all(Resource::Service),
-            // What speaks for a service has a name of its own.
+            // A proxy has a service name of its own.
             About::Service(asked) | About::Health(asked) if !asked.connect => {
                 all(Resource::Node) && one(Resource::Service, &asked.service)
             }
@@ -162,7 +162,7 @@ pub fn sees_none(principal: &Principal, question: &RecordQuery) -> bool {
     asked.connect && !principal.may(Resource::Service, asked.service.as_bytes(), Access::Read)
 }
 
-/// What is left of an answer.
+/// A filtered result.
 pub struct Filtered {
     /// The document.
     pub json: Bytes,
@@ -171,7 +171,7 @@ pub struct Filtered {
 }
 
 impl AclFilter {
-    /// What of this document may be seen, or why it is not given at all.
+    /// Filters a document, or denies it as a whole.
     pub fn apply_acls(self, principal: &Principal, json: Bytes) -> Result<Filtered, Failure> {
         let acl_filtered = self
             .apply(principal, json)
@@ -181,8 +181,8 @@ impl AclFilter {
         })
     }
 
-    /// What of a document of any length may be seen, and whether anything was left out. That stands before
-    /// the document: of a list that is too long to be gathered it is said unless `principal` [sees all](sees_all).
+    /// Filters a document of any length, and returns whether anything was removed. That flag is sent before the
+    /// document, so for a streamed list it is set unless `principal` [sees all](sees_all).
     pub async fn apply_acls_to_stream(
         self,
         principal: &Principal,
@@ -216,7 +216,7 @@ impl AclFilter {
         }
     }
 
-    /// Whether a document of this form is no plain list, and has to be there as a whole.
+    /// Whether a document of this shape is not a plain list, and so cannot be streamed.
     fn is_of_one_piece(self) -> bool {
         matches!(
             self,
@@ -228,7 +228,7 @@ impl AclFilter {
         )
     }
 
-    /// What of this document may be seen. One that is not of the form is an error, not let through.
+    /// Filters a document. One of another shape is an error, and is never passed through.
     fn apply(
         self,
         principal: &Principal,
@@ -269,7 +269,7 @@ impl AclFilter {
             return result(principal, element);
         }
         if self == Self::ConfigEntries {
-            // The rest is what somebody has written, of whatever types.
+            // The other fields are user input of any type.
             #[derive(Deserialize)]
             #[serde(rename_all = "PascalCase")]
             struct Entry {
@@ -305,8 +305,8 @@ impl AclFilter {
                 may(Resource::Service, &names.service.0)
             }
             Self::Events => may(Resource::Event, &names.name),
-            // One without a name is for those who know its id, or manage all; a template without
-            // one is of the name that all names begin with.
+            // A query without a name is listed only for management tokens. An unnamed template counts as having the
+            // empty name.
             Self::Queries => {
                 let is_named = !names.name.is_empty() || !names.template.0.is_empty();
                 principal.may(Resource::Acl, b"", Access::Write)
@@ -329,7 +329,7 @@ impl AclFilter {
                 (Self::NodeServices | Self::NodeServiceList, "Node") => {
                     let node: Named<'_> = serde_json::from_str(value.get())?;
                     if !principal.may(Resource::Node, node.0.as_bytes(), Access::Read) {
-                        // What is said of a node that is not there.
+                        // The result for a missing node.
                         let nothing: &'static [u8] = match self {
                             Self::NodeServiceList => b"{\"Node\":null,\"Services\":[]}",
                             _ => b"null",
@@ -366,7 +366,7 @@ impl AclFilter {
     }
 }
 
-/// Whether a result of a transaction may be seen. One of a kind that is not known may not.
+/// Whether a transaction's result is visible. One of an unknown kind is not.
 fn result(principal: &Principal, element: &RawValue) -> Result<bool, serde_json::Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]

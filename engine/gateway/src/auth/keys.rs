@@ -11,7 +11,7 @@ use wire::{ChangeOp, Failure, KvChange, KvVerb, QueryBody, TxnError, TxnOps, Txn
 use super::resolver::{AclResolver, Principal, forbidden, internal};
 use crate::{Answer, AnswerBody, RowBatch, txn_answer::TxnAnswer};
 
-/// Refuses a read as a whole; `many` for all that begin with `key`.
+/// Authorizes a read of `key`, or with `many` of the prefix `key`.
 pub fn must_read(
     acl_resolver: &AclResolver,
     principal: &Principal,
@@ -25,8 +25,8 @@ pub fn must_read(
     }
 }
 
-/// Has a listing of which something may be hidden answered to its end: only with the hidden ones gone it is
-/// known where a page ends. Whether that was not so already.
+/// Removes the limit of a listing that may have hidden keys, because a page's end is known only after filtering.
+/// Returns whether there was a limit.
 pub fn list_all(body: &mut QueryBody) -> bool {
     match body {
         QueryBody::KvList { limit, .. } | QueryBody::KvKeys { limit, .. } => {
@@ -36,26 +36,26 @@ pub fn list_all(body: &mut QueryBody) -> bool {
     }
 }
 
-/// What may be seen of a name in a listing.
+/// How much of a name in a listing is visible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
-    /// The key; of a folder all keys in it.
+    /// The key, or all keys in the folder.
     All,
-    /// A key in the folder, and maybe not all.
+    /// At least one key in the folder.
     Part,
     /// No key.
     Nothing,
 }
 
-/// Which names of a listing are folders: those that end behind the first separator past the prefix. As in
-/// Consul a folder is shown if there is a key in it that may be seen, whoever may read what.
+/// Recognises the folders of a listing: names that end with the first separator after the prefix. As in Consul, a
+/// folder is shown if it has a readable key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folders {
     prefix_length: usize,
     separator: Bytes,
 }
 
-/// Keys of a folder that are asked for at a time.
+/// Keys of a folder that are read at a time.
 const KEYS_PER_LOOK: u64 = 512;
 
 impl Folders {
@@ -67,8 +67,8 @@ impl Folders {
         }
     }
 
-    /// What of a name may be seen. Most often the rules say so; for a folder of which they hide a part, `read`
-    /// is asked for its keys until there is one that may be.
+    /// The visibility of a name. The rules usually decide it; for a partly hidden folder, `read` fetches its keys until
+    /// one is readable.
     pub async fn sees<R, F>(
         &self,
         principal: &Principal,
@@ -112,13 +112,12 @@ impl Folders {
     }
 }
 
-/// Refuses an operation on a key that its sender may not do, in Consul's words. What is only read is
-/// not refused but left out of the answer.
+/// Authorizes an operation on a key, with Consul's error text. A denied read is not an error: its result is filtered.
 pub fn check_key(principal: &Principal, verb: TxnVerb, key: &[u8]) -> Result<(), String> {
     let wanted = match verb {
         TxnVerb::Get | TxnVerb::GetOrEmpty | TxnVerb::GetTree => return Ok(()),
         TxnVerb::CheckIndex | TxnVerb::CheckSession => Access::Read,
-        // It only looks, but Consul asks for the right to write.
+        // `check-not-exists` changes nothing, but Consul requires write access.
         TxnVerb::CheckNotExists | TxnVerb::Kv(_) => Access::Write,
     };
     let may = match verb {
@@ -131,12 +130,12 @@ pub fn check_key(principal: &Principal, verb: TxnVerb, key: &[u8]) -> Result<(),
     }
 }
 
-/// Refuses a change of a key, or of all that begin with it.
+/// Authorizes a change of a key or prefix.
 pub fn must_change(principal: &Principal, verb: KvVerb, key: &[u8]) -> Result<(), Failure> {
     check_key(principal, TxnVerb::Kv(verb), key).map_err(forbidden)
 }
 
-/// What is wrong with each operation on a key that its sender may not do.
+/// The errors of a transaction's denied KV operations.
 pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
     let checked = ops.iter().map(|op| check_key(principal, op.verb, op.key));
     let wrong = checked.zip(0..).filter_map(|(checked, op)| {
@@ -146,7 +145,7 @@ pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
     wrong.collect()
 }
 
-/// Leaves out the rows of a transaction that may not be seen; returns whether there were any.
+/// Removes the unreadable rows of a transaction's result. Returns whether there were any.
 pub fn filter_rows(principal: &Principal, result: &mut TxnAnswer) -> bool {
     if principal.is_anyone() {
         return false;
@@ -156,7 +155,7 @@ pub fn filter_rows(principal: &Principal, result: &mut TxnAnswer) -> bool {
     result.len() < all
 }
 
-/// Whether a change may be told. A recursive delete is, if any key under its prefix may be seen.
+/// Whether a watch may see a change. It sees a recursive delete if any key under the prefix is readable.
 pub fn may_read_change(principal: &Principal, change: &KvChange) -> bool {
     match change.op {
         ChangeOp::DeleteTree => principal.may_read_some(&change.row.key),

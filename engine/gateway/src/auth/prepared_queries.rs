@@ -23,7 +23,7 @@ use super::{
 };
 use crate::Gateway;
 
-/// What decides who may see a query.
+/// The fields that decide who may see a query.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Named {
@@ -38,7 +38,7 @@ struct Kind {
     kind: String,
 }
 
-/// The name that rules are asked about, if there is one.
+/// The name that ACL rules are matched against, if the query has one.
 fn name_of(query: &RawValue) -> Result<Option<String>, Failure> {
     let Named { name, template } = read(query.get().as_bytes())?;
     Ok((!name.is_empty() || !template.kind.is_empty()).then_some(name))
@@ -48,12 +48,12 @@ fn read<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Failure> {
     serde_json::from_slice(document).map_err(|error| internal(format!("internal error: {error}")))
 }
 
-/// Whether whoever asks sees no secrets.
+/// Whether secrets are hidden from the caller.
 pub fn hides_secrets(principal: &Principal) -> bool {
     !principal.may(Resource::Acl, b"", Access::Write)
 }
 
-/// Refuses a query that was asked for by its id; the document is a list with it, or `null`.
+/// Authorizes reading a query by id. The document is a list with the query, or `null`.
 pub fn must_see(principal: &Principal, document: &[u8]) -> Result<(), Failure> {
     let found: Option<[&RawValue; 1]> = read(document)?;
     let Some([query]) = found else {
@@ -67,7 +67,7 @@ pub fn must_see(principal: &Principal, document: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// What was found for a name, if anything was. `Err`: it cannot be rendered for it.
+/// The query that a name resolved to, if any. `Err` if its template cannot be rendered for that name.
 pub fn found(document: &[u8]) -> Result<Option<&RawValue>, Failure> {
     let explained: Option<Explained<'_>> = read(document)?;
     let Some(Explained { failed, query }) = explained else {
@@ -79,7 +79,7 @@ pub fn found(document: &[u8]) -> Result<Option<&RawValue>, Failure> {
     }
 }
 
-/// Refuses to show a query that was found for a name.
+/// Authorizes showing the query that a name resolved to.
 pub fn must_explain(principal: &Principal, query: &RawValue) -> Result<(), Failure> {
     match name_of(query)? {
         Some(name) if hides_secrets(principal) => {
@@ -89,8 +89,8 @@ pub fn must_explain(principal: &Principal, query: &RawValue) -> Result<(), Failu
     }
 }
 
-/// What an execution found, as far as the query's token may see it, or else whoever asks; at most
-/// `limit` instances, all for 0.
+/// Filters an execution's result by the query's token, or else the caller's. Keeps at most `limit` instances; 0 for
+/// all.
 pub async fn executed<G: Gateway>(
     acl_resolver: Option<&AclResolver>,
     gateway: &G,

@@ -28,29 +28,29 @@ use crate::{Gateway, json_stream::JsonStream};
 pub struct AuthorizedRead {
     /// What is read.
     pub body: QueryBody,
-    /// What of it is shown.
+    /// How its result is filtered.
     pub shown: Shown,
 }
 
-/// What of an answer is shown.
+/// How a result is filtered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// All of it.
+    /// Not at all.
     Whole,
-    /// Keys that may be read, and of them at most so many; 0 for all.
+    /// The readable keys, up to this limit; 0 for all.
     Keys(u64),
-    /// The names of such keys and of folders with such keys, likewise.
+    /// The same for key names and folders.
     Names(u64, Folders),
     /// What passes the ACL filter, and whether that is [everything](sees_all).
     Filtered(AclFilter, bool),
-    /// The same, of rows that a filter has selected among hidden ones too. That something was left out is always
-    /// said: whether it was would tell of them.
+    /// The same for rows that a filter expression has selected. The result is always marked as filtered, or the mark
+    /// would reveal whether hidden rows match.
     Selected(AclFilter),
     /// A prepared query or nothing.
     Query,
     /// The prepared query that a name stands for, or nothing.
     Explained,
-    /// What a prepared query finds, and of that at most so many instances; 0 for all.
+    /// The instances of an executed query, up to this limit; 0 for all.
     Executed(u64),
 }
 
@@ -103,7 +103,7 @@ impl AuthorizedRead {
     }
 }
 
-/// What is shown of a listing by whom something may be hidden from.
+/// The filter for a listing that may have hidden keys.
 fn listed(body: &QueryBody) -> Shown {
     match body {
         QueryBody::KvKeys {
@@ -178,11 +178,11 @@ fn authorize_record_query(
                 *hide_tokens = hides_secrets(principal);
                 Shown::Explained
             }
-            // What may not be seen does not count.
+            // The limit applies after filtering.
             PreparedQueryRead::Execute(how) => Shown::Executed(std::mem::take(&mut how.limit)),
         },
         RecordQuery::Session(_) => acl_filtered(AclFilter::Sessions),
-        // All secrets are in it.
+        // An archive contains all secrets.
         RecordQuery::Archive => {
             must(Resource::Acl, "", Access::Write)?;
             Shown::Whole
@@ -207,7 +207,7 @@ fn authorize_acl_query(
     now_ns: u64,
 ) -> Result<(), Failure> {
     match question {
-        // To know its secret is the right.
+        // The token's secret is the credential.
         AclQuery::TokenSelf { view, .. } => {
             let hide_secrets = false;
             *view = View {
@@ -241,7 +241,7 @@ fn authorize_acl_query(
 }
 
 impl Shown {
-    /// What of a document is shown, and whether anything was left out.
+    /// Filters a document, and returns whether anything was removed.
     pub async fn document<G: Gateway>(
         self,
         acl_resolver: &AclResolver,
@@ -289,7 +289,7 @@ impl Shown {
     }
 }
 
-/// The answer to an execution without the secret that it was made with.
+/// An execution's result without the query's token.
 fn without_token(executed: &[u8]) -> Result<Bytes, Failure> {
     let executed: &RawValue = serde_json::from_slice(executed)
         .map_err(|error| internal(format!("internal error: {error}")))?;

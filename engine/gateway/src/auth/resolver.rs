@@ -282,7 +282,7 @@ impl AclResolver {
         }
         let meter = gateway.meter();
         let _timer = meter.begin(crate::metrics::Timed::AclResolveToken);
-        // Boxed, so that the futures of requests keep no room for a lookup.
+        // Boxed, so that a lookup does not enlarge every request's future.
         let resolved = Box::pin(self.resolve(gateway, secret)).await;
         resolved.unwrap_or_else(|why| self.while_down(gateway, secret, why))
     }
@@ -409,7 +409,7 @@ impl AclResolver {
         self.tokens.now()
     }
 
-    /// The token that a request brought, else the agent's for such requests, else the anonymous one.
+    /// The request's token, else the agent's default token, else the anonymous one.
     pub fn token_of<'a>(&self, brought: Option<&'a str>) -> Cow<'a, str> {
         match (brought, &self.tokens.now().default) {
             (Some(brought), _) => Cow::Borrowed(brought),
@@ -603,7 +603,7 @@ async fn ask_leader<G: Gateway>(
             return Ok(Some(resolved));
         }
         let (hold, exists) = (gateway.info().hold, |duties: &Duties| !duties.management);
-        // Boxed, so that the futures of other requests keep no room for it.
+        // Boxed, so that it does not enlarge the futures of other requests.
         Box::pin(ready::until(gateway, secret, hold, exists)).await?;
     }
     match ask(gateway, ReadMode::Default, question).await? {

@@ -8,13 +8,13 @@ pub const BUCKETS: usize = 240;
 /// Buckets of an octave, as a power of two.
 const OCTAVE_BITS: u32 = 3;
 
-/// Where a time is counted, µs.
+/// The bucket of a duration in µs.
 pub fn bucket(us: u64) -> usize {
     if us < 1 << OCTAVE_BITS {
         return us as usize;
     }
     let shift = us.ilog2() - OCTAVE_BITS;
-    // The leading one counts the octave up.
+    // The leading 1 bit carries into the octave.
     let bucket = ((shift as usize) << OCTAVE_BITS) + (us >> shift) as usize;
     bucket.min(BUCKETS - 1)
 }
@@ -29,7 +29,7 @@ fn middle(bucket: usize) -> u64 {
     (first << shift) + (1 << shift) / 2
 }
 
-/// The time that this part of all was not over, µs; `None` of none.
+/// The quantile `part`, µs; `None` for an empty histogram.
 pub fn quantile(counts: &[u32], part: f64) -> Option<u64> {
     let all: u64 = counts.iter().map(|count| u64::from(*count)).sum();
     let rank = ((all as f64 * part).ceil() as u64).max(1);

@@ -22,10 +22,10 @@ use histogram::BUCKETS;
 
 use crate::route_table::TIMED_ROUTES;
 
-/// Length of an interval. Consul's: the same.
+/// Length of an interval, as in Consul.
 pub const INTERVAL: Duration = Duration::from_secs(10);
 
-/// What is timed, beside requests by their routes.
+/// The timers, apart from those of HTTP routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timed {
     /// A key was written or deleted.
@@ -44,7 +44,7 @@ pub enum Timed {
     CatalogDeregister,
     /// As the leader: an entry, from its proposal until a quorum has it.
     Commit,
-    /// As the leader: how long ago another server was heard of.
+    /// As the leader: the time since the last contact with a peer.
     LastContact,
     /// As the leader: a durable write of the log.
     LeaderWrite,
@@ -52,7 +52,7 @@ pub enum Timed {
     FollowerWrite,
     /// A snapshot was written.
     ImageWritten,
-    /// A snapshot was taken: the same, for a view of the state takes no time.
+    /// The same under Consul's other name: taking a view of the state takes no time.
     ImageTaken,
     /// A DNS question about a name in the domain was resolved.
     DnsDomainQuery,
@@ -85,17 +85,17 @@ pub static TIMED: [&str; 17] = [
     "consul.acl.apply",
 ];
 
-/// Name of the times of requests, whose labels say which.
+/// The name of the timers of HTTP routes, which differ in their labels.
 const REQUESTS: &str = "consul.api.http";
 
-/// What is counted.
+/// The counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
     /// A request to the API.
     Request,
-    /// One that was answered with a status from 500.
+    /// A response with a status of 500 or more.
     RequestError,
-    /// A question to the state.
+    /// A query.
     Query,
     /// A connection to the server port.
     Connection,
@@ -105,13 +105,13 @@ pub enum Counted {
     Leader,
     /// It became a follower.
     Follower,
-    /// It asked to be elected.
+    /// It became a candidate.
     Candidate,
-    /// A request came too soon after others (`limits.request_limits`).
+    /// A request exceeded `limits.request_limits`.
     RateExceeded,
-    /// As a follower: it did not hear of its leader in time.
+    /// As a follower: the leader's heartbeat timed out.
     LeaderSilent,
-    /// As the leader: it gave up, since it heard of no quorum in time or its disk stood still.
+    /// As the leader: it stepped down, because it lost its quorum or its disk stalled.
     GaveUp,
     /// A DNS lookup was answered by a server that has not heard from its leader for more than 5 s.
     DnsStale,
@@ -133,10 +133,10 @@ pub const COUNTED: [&str; 12] = [
     "consul.dns.stale_queries",
 ];
 
-/// Times of one kind, together.
+/// The statistics of one timer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Times {
-    /// How many.
+    /// Number of samples.
     pub count: u64,
     /// Their sum, µs.
     pub sum_us: u64,
@@ -164,7 +164,7 @@ impl Default for Times {
 }
 
 impl Times {
-    /// Takes away what there was before. Shortest and longest are of the running interval.
+    /// Subtracts an earlier reading. Minimum and maximum are those of the current interval.
     fn less(&mut self, before: &Self) {
         self.count -= before.count;
         self.sum_us -= before.sum_us;
@@ -192,14 +192,14 @@ impl Times {
         (squares.max(0.0) / (count - 1.0)).sqrt() / 1e3
     }
 
-    /// The time that this part of them did not take longer than, ms; none without any.
+    /// The quantile `part`, ms; `None` without samples.
     pub fn quantile_ms(&self, part: f64) -> Option<f64> {
         let us = histogram::quantile(&self.spread, part)?;
         Some(us.clamp(self.min_us, self.max_us.max(self.min_us)) as f64 / 1e3)
     }
 }
 
-/// What times are of.
+/// A timer's name and labels.
 #[derive(Clone, Copy, Debug)]
 pub struct Timer {
     /// Consul's name.
@@ -219,7 +219,7 @@ pub fn timers() -> impl Iterator<Item = Timer> {
     fixed.chain(routes)
 }
 
-/// Everything that was measured in some time.
+/// All timers and counters over some period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Figures {
     /// By [`timers`].
@@ -257,7 +257,7 @@ pub struct Interval {
     pub figures: Figures,
 }
 
-/// One executor's part.
+/// One executor's timers and counters.
 #[derive(Debug)]
 struct Block {
     /// By [`timers`].
@@ -305,12 +305,12 @@ impl Default for Cells {
     }
 }
 
-/// A number that one thread writes: no other may come between.
+/// Adds without an atomic read-modify-write, because each cell has one writer.
 fn add(cell: &AtomicU64, more: u64) {
     cell.store(cell.load(Relaxed).wrapping_add(more), Relaxed);
 }
 
-/// What one executor writes to. Cheap to clone.
+/// One executor's handle for recording. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Meter {
     meters: Arc<Meters>,
@@ -324,17 +324,17 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Something was done; it had begun at `begun`.
+    /// Records the time since `begun`.
     pub fn time(&self, what: Timed, begun: Instant) {
         self.add(what as usize, begun.elapsed(), 1);
     }
 
-    /// So many things took so long each.
+    /// Records `count` samples of the same duration.
     pub fn took(&self, what: Timed, each: Duration, count: u32) {
         self.add(what as usize, each, count);
     }
 
-    /// A request was answered, of the route with this place among [`TIMED_ROUTES`].
+    /// Records a request to the route with this index in [`TIMED_ROUTES`].
     pub fn answered(&self, route: usize, took: Duration) {
         self.add(TIMED.len() + route, took, 1);
     }
@@ -352,7 +352,7 @@ impl Meter {
         bucket.store(bucket.load(Relaxed).wrapping_add(count), Relaxed);
     }
 
-    /// Something is done from now on until what is given back is dropped.
+    /// Starts a timer, which records when it is dropped.
     pub fn begin(&self, what: Timed) -> Doing<'_> {
         Doing {
             meter: self,
@@ -361,17 +361,17 @@ impl Meter {
         }
     }
 
-    /// Something has happened.
+    /// Increments a counter.
     pub fn count(&self, what: Counted) {
         self.count_many(what, 1);
     }
 
-    /// Something has happened so often.
+    /// Adds `count` to a counter.
     pub fn count_many(&self, what: Counted, count: u64) {
         add(&self.block().counts.0[what as usize], count);
     }
 
-    /// Those of the whole server.
+    /// The meters of all executors.
     pub fn meters(&self) -> &Arc<Meters> {
         &self.meters
     }
@@ -381,7 +381,7 @@ impl Meter {
     }
 }
 
-/// Something that is being done.
+/// A running timer, which records when it is dropped.
 #[must_use]
 pub struct Doing<'m> {
     meter: &'m Meter,
@@ -395,7 +395,7 @@ impl Drop for Doing<'_> {
     }
 }
 
-/// What a server measures.
+/// The timers and counters of all executors.
 #[derive(Debug)]
 pub struct Meters {
     blocks: Box<[Block]>,
@@ -404,7 +404,7 @@ pub struct Meters {
 }
 
 impl Meters {
-    /// Of a server with so many executors.
+    /// Meters for `executors` executors.
     pub fn new(executors: u16) -> Arc<Self> {
         Arc::new(Self {
             blocks: (0..executors.max(1)).map(|_| Block::default()).collect(),
@@ -416,7 +416,7 @@ impl Meters {
         })
     }
 
-    /// What this executor writes to.
+    /// The meter of one executor.
     pub fn of(self: &Arc<Self>, executor: u16) -> Meter {
         Meter {
             meters: Arc::clone(self),
@@ -424,7 +424,7 @@ impl Meters {
         }
     }
 
-    /// Everything since the start; shortest and longest are of the running interval.
+    /// The totals since the start. Minimum and maximum are those of the current interval.
     pub fn totals(&self) -> Figures {
         self.sum(|cell| cell.load(Relaxed))
     }
@@ -443,7 +443,7 @@ impl Meters {
                 times.sum_us += cells.sum_us.load(Relaxed);
                 times.squares_us2 =
                     (times.squares_us2).wrapping_add(cells.squares_us2.load(Relaxed));
-                // As the cells hold it, until all were looked at.
+                // The minimum stays in the cells' inverted form until all are summed.
                 times.min_us = times.min_us.max(bound(&cells.min_left_us));
                 times.max_us = times.max_us.max(bound(&cells.max_us));
                 for (count, cell) in times.spread.iter_mut().zip(&cells.spread) {
@@ -463,7 +463,7 @@ impl Meters {
         figures
     }
 
-    /// Closes the interval that began at `begun`, where there was `before`; the totals now.
+    /// Closes the interval that began at `begun` with the totals `before`. Returns the current totals.
     fn close(&self, begun: SystemTime, before: &Figures) -> Figures {
         let now = self.sum(|cell| cell.swap(0, Relaxed));
         let mut figures = now.clone();

@@ -19,7 +19,7 @@ use wire::Failure;
 
 use super::permissions::Permission;
 
-/// Refuses what a path shows to be without right. `node` is this server's.
+/// Checks the permission that the path alone determines. `node` is this agent's node.
 pub(crate) async fn check_path<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -32,7 +32,7 @@ pub(crate) async fn check_path<G: Gateway>(
         }
         Permission::OwnService(id, access) => match service(gateway, id).await {
             Some(name) => principal.must(Resource::Service, name.as_bytes(), *access),
-            // There is no such service, as its handler says.
+            // The handler reports the unknown service.
             None => Ok(()),
         },
         Permission::OwnCheck(id) => check(gateway, principal, node, id).await,
@@ -44,7 +44,7 @@ pub(crate) async fn check_path<G: Gateway>(
     }
 }
 
-/// Refuses to register a service that its sender may not change.
+/// Checks the permission to register a service.
 pub(crate) async fn check_service<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -64,14 +64,14 @@ pub(crate) async fn check_service<G: Gateway>(
             ..Service::default()
         },
     )?;
-    // One that takes the place of another takes it from that other's owner.
+    // Replacing a service also requires write access to the old one.
     match service(gateway, &definition.id).await {
         Some(held) => principal.must(Resource::Service, held.as_bytes(), Access::Write),
         None => Ok(()),
     }
 }
 
-/// Refuses to register a service with checks that take the place of others which its sender may not change.
+/// Checks write access to the existing checks that a service registration replaces.
 pub(crate) async fn check_places<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -86,7 +86,7 @@ pub(crate) async fn check_places<G: Gateway>(
     Ok(())
 }
 
-/// Refuses to register a check of what its sender may not change.
+/// Checks the permission to register a check.
 pub(crate) async fn check_check<G: Gateway>(
     gateway: &G,
     principal: &Principal,
@@ -103,12 +103,12 @@ pub(crate) async fn check_check<G: Gateway>(
     }
     match service(gateway, service_id).await {
         Some(name) => principal.must(Resource::Service, name.as_bytes(), Access::Write),
-        // Its handler says that there is no such service.
+        // The handler reports the unknown service.
         None => Ok(()),
     }
 }
 
-/// The name of a service that the agent has under an id.
+/// The name of the agent's service with this id.
 async fn service<G: Gateway>(gateway: &G, id: &str) -> Option<String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -127,8 +127,8 @@ async fn service<G: Gateway>(gateway: &G, id: &str) -> Option<String> {
     held.map(|held| held.service)
 }
 
-/// Refuses a change to a check that the agent has: it takes the right to change its service, or the
-/// node if it is of none. One that is not there may be changed by anyone: nothing happens.
+/// Requires write access to a check's service, or to the node if it has none. An unknown check needs no permission,
+/// because nothing is changed.
 async fn check<G: Gateway>(
     gateway: &G,
     principal: &Principal,

@@ -21,21 +21,21 @@ use crate::request::path::{Endpoint, Family};
 /// What a request needs.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Permission<'p> {
-    /// Nothing, or its handler asks by itself.
+    /// No permission, or the handler checks it.
     Nothing,
-    /// No right, but no token either that is none.
+    /// No permission, but the token must be valid.
     Anyone,
-    /// This.
+    /// This access to this resource.
     Of(Resource, Cow<'p, str>, Access),
-    /// Nothing, but what may not be seen is left out of the answer.
+    /// No permission; the ACL filter is applied to the result.
     Filter(AclFilter),
     /// What the resulting command requires: the command is authorized before it is proposed.
     Command,
-    /// The right to what is registered with the agent: its handler asks once it has read it.
+    /// Write access to what is registered with the agent. The handler checks it after parsing the body.
     Registration,
-    /// So much of this service, by its id, on this server's node.
+    /// This access to the agent's service with this id.
     OwnService(&'p str, Access),
-    /// To change what this check of this server's node is about.
+    /// Write access to the service or node of the agent's check with this id.
     OwnCheck(&'p str),
 }
 
@@ -43,15 +43,15 @@ fn of_name<'p>(resource: Resource, name: &'p str, access: Access) -> Permission<
     Permission::Of(resource, Cow::Borrowed(name), access)
 }
 
-/// What a request to a family of endpoints needs; `rest` is what follows the family's name, decoded,
-/// `node` this server's.
+/// The permission for a request to an endpoint family. `rest` is the decoded path after the family's name, and `node`
+/// this agent's node.
 pub(crate) fn of<'p>(
     method: &Method,
     family: Family,
     rest: &'p str,
     node: &'p str,
 ) -> Permission<'p> {
-    // Answered with the names of the methods, and nothing else.
+    // The response only lists the allowed methods.
     if *method == Method::OPTIONS {
         return Permission::Nothing;
     }
@@ -68,13 +68,13 @@ pub(crate) fn of<'p>(
         Family::Health => health(rest),
         Family::Query => query(method, rest),
         Family::Session => session(rest),
-        // Who reads it has everybody's secrets.
+        // An archive contains all secrets.
         Family::Snapshot => of_name(Resource::Acl, "", Access::Write),
         Family::Usage => of_name(Resource::Operator, "", Access::Read),
     }
 }
 
-/// What a request to an endpoint without a variable part needs.
+/// The permission for an endpoint with a fixed path.
 pub(crate) fn of_fixed(endpoint: Endpoint, node: &str) -> Permission<'_> {
     match endpoint {
         Endpoint::Reload => of_name(Resource::Agent, node, Access::Write),
@@ -95,7 +95,7 @@ fn unlisted() -> Permission<'static> {
 fn acl(method: &Method, rest: &str) -> Permission<'static> {
     let (what, _) = rest.split_once('/').unwrap_or((rest, ""));
     match what {
-        // One's own: to know its secret is the right.
+        // The token's secret is the credential.
         "token" if rest == "token/self" => Permission::Anyone,
         "tokens" | "token" | "policies" | "policy" | "roles" | "role" | "auth-methods"
         | "auth-method" | "binding-rules" | "binding-rule" => {
@@ -103,7 +103,7 @@ fn acl(method: &Method, rest: &str) -> Permission<'static> {
         }
         // A preview is a POST that changes nothing.
         "templated-policies" | "templated-policy" => of_name(Resource::Acl, "", Access::Read),
-        // It works once; the others say the same to everyone, and nothing of anyone.
+        // Bootstrap works only once, and the replication status holds no secrets.
         "bootstrap" | "replication" => Permission::Nothing,
         // The JWT, or the token that is deleted, is the credential.
         "login" | "logout" => Permission::Nothing,
@@ -205,7 +205,7 @@ fn query(method: &Method, rest: &str) -> Permission<'static> {
     match (method, rest) {
         (&Method::POST, "") => Permission::Command,
         (&Method::PUT | &Method::DELETE, id) if !id.is_empty() => Permission::Command,
-        // What may be seen depends on the query that is found.
+        // The handler authorizes the query that it finds.
         (&Method::GET, _) => Permission::Nothing,
         _ => unlisted(),
     }
@@ -237,7 +237,6 @@ mod tests {
         *,
     };
 
-    /// What this path needs, by the route that it leads to.
     fn need(method: Method, path: &str) -> Permission<'static> {
         match path::parse(&method, path) {
             Route::Family(family, rest) => of(&method, family, rest.leak(), "n1"),

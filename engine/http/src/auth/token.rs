@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, header};
 
-/// The token that a request brought: `?token=`, else `X-Consul-Token`, else a bearer's.
+/// The request's token: `?token=`, else `X-Consul-Token`, else `Authorization: Bearer`.
 pub(crate) fn presented_token<'a>(
     headers: &'a HeaderMap,
     param: Option<&'a str>,

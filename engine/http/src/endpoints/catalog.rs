@@ -142,10 +142,10 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
         .check()
         .map_err(|error| HttpError::internal(error.to_string()))?;
     let principal = call.principal().await?;
-    // Whether something was left out would tell of hidden rows that the filter selects.
+    // The header would otherwise reveal whether `?filter=` matches hidden rows.
     let is_filtered =
         auth::selects_among_hidden(&principal, &question) && principal.reports_filtering();
-    // No other cluster is known here, so there is nothing of it.
+    // Cluster peering is not supported, so a peer has no rows.
     let is_of_another = !call.params.get("peer").unwrap_or_default().is_empty();
     let nothing = match &question.about {
         About::Services => "{}",
@@ -171,7 +171,7 @@ async fn ask<G: Gateway>(mut call: Call<'_, G>, about: About) -> Outcome<G> {
     Ok(cache.add_headers(reply))
 }
 
-/// Whether Consul's agents keep the answer to a question.
+/// Whether Consul's agents cache the result of this query.
 fn has_cache(about: &About) -> bool {
     matches!(
         about,
@@ -261,7 +261,7 @@ fn is_elsewhere<G: Gateway>(call: &Call<'_, G>, datacenter: &str) -> bool {
     !datacenter.is_empty() && datacenter != call.context.info.datacenter
 }
 
-/// What is not known is refused, as in Consul: without a service or a check the whole node goes.
+/// Unknown fields are refused, as in Consul: a misspelt service or check would remove the whole node.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct DeregisterBody {
@@ -270,7 +270,7 @@ pub(crate) struct DeregisterBody {
     pub(crate) serviceid: String,
     pub(crate) checkid: String,
     peername: String,
-    // What clients also say, and what decides nothing here.
+    // Fields that clients send and that are ignored.
     #[serde(rename = "address")]
     _address: IgnoredAny,
     #[serde(rename = "namespace")]
@@ -318,7 +318,7 @@ pub(crate) struct ServiceBody {
     proxy: Option<Value>,
     #[serde(deserialize_with = "connect")]
     connect: Option<Value>,
-    /// What a cas expects.
+    /// The index for a `cas` in a transaction.
     modifyindex: u64,
 }
 
@@ -377,7 +377,7 @@ pub(crate) struct CheckBody {
     exposedport: u32,
     #[serde(deserialize_with = "definition")]
     definition: Option<Value>,
-    /// What a cas expects.
+    /// The index for a `cas` in a transaction.
     modifyindex: u64,
 }
 
@@ -393,7 +393,7 @@ fn definition<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value
     part(deserializer, service_fields::definition)
 }
 
-/// A part that is kept as JSON; `None` for one that says nothing.
+/// A field that is stored as JSON; `None` if it is empty.
 fn part<'de, D: Deserializer<'de>>(
     deserializer: D,
     read: fn(&Value) -> Result<Value, String>,
@@ -404,7 +404,6 @@ fn part<'de, D: Deserializer<'de>>(
     Ok(part.filter(|part| part.as_object().is_some_and(|fields| !fields.is_empty())))
 }
 
-/// What was read as JSON is JSON.
 fn text(json: &Option<Value>) -> JsonText {
     let text = json.as_ref().map(Value::to_string);
     text.map_or(JsonText::NONE, |text| {
@@ -453,7 +452,7 @@ impl ServiceBody {
             meta: stored_meta("Service", self.meta, self.locality, level)?,
             port: self.port.into(),
             socket_path: self.socketpath,
-            // Go's client always sends some, 0 and 0 where nobody gave any.
+            // Go's client always sends weights, 0 and 0 if none were set.
             weights: match self.weights {
                 Some(given)
                     if (1..=WEIGHT_MAX).contains(&given.passing) && given.warning <= WEIGHT_MAX =>
@@ -498,7 +497,7 @@ impl CheckBody {
     }
 }
 
-/// The kind of a check whose definition says what is looked at, as Consul derives it.
+/// A check's type, derived from its definition as in Consul.
 fn kind_of(definition: &Option<Value>) -> &'static str {
     let fields = definition.as_ref().and_then(Value::as_object);
     let given = |wanted: &str| {

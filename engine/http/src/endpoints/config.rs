@@ -69,9 +69,9 @@ async fn get<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Outco
     Ok(Reply::json(Content::Whole(call.styled(document))).meta(meta))
 }
 
-/// The entries of a list that pass.
+/// The entries of a list that match `filter`.
 fn filtered(list: Bytes, filter: &Filter) -> Bytes {
-    // Each by itself: one may be nested as deeply as can be read, and not once more.
+    // Parsed one by one: an entry at the nesting limit would exceed it inside a list.
     let entries: Vec<&RawValue> = serde_json::from_slice(&list).expect("it was just written");
     let entries = entries.into_iter().map(RawValue::get);
     let passes = |entry: &&str| {
@@ -144,7 +144,7 @@ fn known(kind: &str) -> Result<(), HttpError> {
     Ok(())
 }
 
-/// An entry as clients write it.
+/// Parses an entry.
 pub(crate) fn parse(body: &[u8]) -> Result<ConfigEntry, HttpError> {
     let failed = |why: &str| HttpError::bad(format!("Request decoding failed: {why}"));
     let given = serde_json::from_slice(body).map_err(|error| failed(&error.to_string()))?;

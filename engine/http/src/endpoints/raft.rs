@@ -72,8 +72,7 @@ pub(crate) fn configuration(status: &ClusterStatus, Index(index): Index, style: 
     document(&RaftConfiguration { servers, index }, style)
 }
 
-/// The last entry that a server is known to have. Only the leader knows: of anybody else's status it
-/// is 0 for all, as in Consul.
+/// The index of a server's last known entry. Only the leader knows it; other servers report 0 for all, as in Consul.
 fn last_index(status: &ClusterStatus, member: &Member) -> u64 {
     let leads = status.peers.len() + 1 == status.members.len();
     let mut peers = status.peers.iter();

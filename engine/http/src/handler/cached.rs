@@ -24,19 +24,19 @@ use crate::{
 
 pub(super) const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
 
-/// Whether an answer came from what this server has.
+/// Whether a `?cached` read was served from the local state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cache {
-    /// That was not asked for.
+    /// The request has no `?cached`.
     Unasked,
-    /// It did not.
     Miss,
-    /// It did, and is so old.
-    Hit { age_ms: u64 },
+    Hit {
+        age_ms: u64,
+    },
 }
 
 impl Cache {
-    /// Says so in the answer's headers.
+    /// Adds `X-Cache` and `Age`.
     pub(crate) fn add_headers<R: RowStream>(self, reply: Reply<R>) -> Reply<R> {
         match self {
             Self::Unasked => reply,
@@ -48,10 +48,10 @@ impl Cache {
     }
 }
 
-/// What was found, how it was asked for in the end, and whether it came from here.
+/// A result, the options with which it was finally read, and its cache status.
 type Found = (Meta, JsonStream, ReadOptions, Cache);
 
-/// Asks a question of this server's own state, or the leader if the request wants it fresher.
+/// Runs a query on this server's state, or on the leader if that state is too old.
 pub(crate) async fn ask<G: Gateway>(
     call: &mut Call<'_, G>,
     asked: ReadOptions,
@@ -61,7 +61,7 @@ pub(crate) async fn ask<G: Gateway>(
     let mut fresh = asked;
     let mut is_young = limits.max_age_ms > 0;
     if is_young && limits.max_age_ms < u64::MAX && asked.waits() {
-        // What is too old already would be older after the wait, which is the leader's then.
+        // A state that is too old now would be older after a wait, so the leader does the waiting.
         let now = here(call, asked.at_once(), question.clone(), limits.max_age_ms).await?;
         is_young = now.is_some();
     }
@@ -83,7 +83,7 @@ pub(crate) async fn ask<G: Gateway>(
     }
 }
 
-/// What this server has, unless that is older.
+/// The local result, unless it is too old.
 async fn here<G: Gateway>(
     call: &mut Call<'_, G>,
     asked: ReadOptions,
@@ -98,12 +98,12 @@ async fn here<G: Gateway>(
     Ok(fits.then_some((meta, text, asked, Cache::Hit { age_ms })))
 }
 
-/// How old an answer may be: what counts of `Cache-Control`.
+/// The age limits in `Cache-Control`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AgeLimits {
-    /// At most; 0 for one that has to be fresh.
+    /// 0 requires a fresh result.
     pub(super) max_age_ms: u64,
-    /// If there is no fresh one.
+    /// The limit if a fresh read fails.
     pub(super) stale_if_error_ms: u64,
 }
 

@@ -38,7 +38,7 @@ use crate::{
 /// Longest body of a request about records, bytes.
 pub(crate) const RECORD_BODY_BYTES_MAX: usize = 512 * 1024;
 
-/// How long a long list is still made for a client that has closed its sending side: it may wait, or be gone.
+/// How long a listing continues after its client has closed its sending side. The client may still be reading.
 const GONE_GRACE: Duration = Duration::from_secs(1);
 
 /// One request about records.
@@ -46,9 +46,9 @@ pub(crate) struct Call<'c, G: Gateway> {
     pub(crate) request: &'c Request<'c, G>,
     pub(crate) params: Params<'c>,
     pub(crate) body: &'c mut Upload,
-    /// What the endpoint needs; nothing with ACLs off.
+    /// The permission that the endpoint requires.
     pub(crate) need: Permission<'c>,
-    /// Who asks, once that was looked at.
+    /// The caller, once resolved.
     pub(crate) principal: Option<Principal>,
     /// Set by the ACL filter: something was removed, and the response must say so.
     pub(crate) acl_filtered: &'c Cell<Option<bool>>,
@@ -63,7 +63,7 @@ impl<'c, G: Gateway> Deref for Call<'c, G> {
 }
 
 impl<G: Gateway> Call<'_, G> {
-    /// The answer to a method that the endpoint does not know.
+    /// The response to a method that is not in `allowed`.
     pub(crate) fn refuse_other_methods(&self, allowed: &[Method]) -> Option<Reply<G::Rows>> {
         not_allowed(&self.parts.method, allowed)
     }
@@ -73,12 +73,12 @@ impl<G: Gateway> Call<'_, G> {
         self.connection.origin_node(&self.context.info.node_name)
     }
 
-    /// The answer to a path that names nothing in its family.
+    /// The response to an unknown path in the family.
     pub(crate) fn unknown(&self) -> Outcome<G> {
         Err(HttpError::no_endpoint())
     }
 
-    /// Takes in the request's body, which says what to do in JSON.
+    /// Reads a JSON body.
     pub(crate) async fn body(&mut self) -> Result<Bytes, HttpError> {
         self.body_within(RECORD_BODY_BYTES_MAX).await
     }
@@ -90,20 +90,19 @@ impl<G: Gateway> Call<'_, G> {
         Ok(body)
     }
 
-    /// Takes in the request's body, whatever it is.
+    /// Reads a body of any content.
     pub(crate) async fn payload(&mut self) -> Result<Bytes, HttpError> {
         (self.request)
             .read_body(self.body, RECORD_BODY_BYTES_MAX)
             .await
     }
 
-    /// Refuses a body that says that it is longer than `max` bytes.
+    /// Refuses a body whose announced length exceeds `max` bytes.
     pub(crate) fn announced(&self, max: usize) -> Result<(), HttpError> {
         self.body.announced(max).map(drop)
     }
 
-    /// The next piece of a body that is too long to be gathered; `None` at its end. Each has the time that
-    /// other bodies have as a whole.
+    /// The next piece of a streamed body; `None` at its end. The body timeout applies to each piece.
     pub(crate) async fn next_piece(&mut self) -> Result<Option<Bytes>, HttpError> {
         self.connection.enter(Phase::Body);
         let piece = self.body.next_piece(self.request.connection).await;
@@ -111,7 +110,7 @@ impl<G: Gateway> Call<'_, G> {
         piece
     }
 
-    /// Refuses what the path alone shows to be without right.
+    /// Checks the permission that the path alone determines.
     pub(crate) async fn check_path(&mut self) -> Result<(), HttpError> {
         if self.context.acl_resolver.is_none() || self.need == Permission::Nothing {
             return Ok(());
@@ -121,12 +120,12 @@ impl<G: Gateway> Call<'_, G> {
         let context = self.context;
         let node = &context.info.node_name;
         let checked = auth::check_path(&context.gateway, &principal, &self.need, node).await;
-        // What follows is admitted with its own size or wait.
+        // The handler acquires a permit for its own body or wait.
         drop(self.take_permit());
         Ok(checked?)
     }
 
-    /// Who asks.
+    /// The caller, resolved once.
     pub(crate) async fn principal(&mut self) -> Result<Principal, HttpError> {
         if let Some(principal) = &self.principal {
             return Ok(principal.clone());
@@ -136,13 +135,13 @@ impl<G: Gateway> Call<'_, G> {
         Ok(principal)
     }
 
-    /// Who asks, by the rights of this moment: for after a wait.
+    /// The caller, resolved again after a wait.
     pub(crate) async fn principal_now(&mut self) -> Result<Principal, HttpError> {
         self.principal = None;
         self.principal().await
     }
 
-    /// The token that the request brought; empty with ACLs off.
+    /// The token in the request; empty with ACLs disabled.
     pub(crate) fn presented_token(&self) -> &str {
         match &self.context.acl_resolver {
             Some(_) => {
@@ -152,7 +151,7 @@ impl<G: Gateway> Call<'_, G> {
         }
     }
 
-    /// The token that was shown, or stands for none.
+    /// The request's token, else the default or anonymous one; empty with ACLs disabled.
     pub(crate) fn secret(&self) -> Cow<'_, str> {
         let presented_token = auth::presented_token(&self.parts.headers, self.params.get("token"));
         match &self.context.acl_resolver {
@@ -161,8 +160,8 @@ impl<G: Gateway> Call<'_, G> {
         }
     }
 
-    /// What of a document whoever asks may see, with the rights that they have now: those of when
-    /// a wait began may be gone, as a whole or in part. `question`: what it answers, if it may be long.
+    /// Applies the ACL filter to a result. After a wait the caller is authorized again, because its permissions may
+    /// have changed. `question` is the query of a result that may be long.
     pub(crate) async fn acl_filtered(
         &mut self,
         waited: bool,
@@ -200,19 +199,19 @@ impl<G: Gateway> Call<'_, G> {
         Ok(text)
     }
 
-    /// Takes in the request's body as JSON of this form.
+    /// Reads and decodes a JSON body.
     pub(crate) async fn json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, HttpError> {
         decode(&self.body().await?)
     }
 
-    /// Asks a question in the mode and with the wait that the request wants.
+    /// Runs a query with the request's consistency mode and wait.
     pub(crate) async fn read(&mut self, question: RecordQuery) -> Outcome<G> {
         let asked = ReadOptions::parse(&self.params)?;
         let (meta, text) = self.ask_list(asked, question).await?;
         Ok(Reply::json(self.content(text).await?).meta(meta))
     }
 
-    /// Asks a question; the compact document and what surrounds it.
+    /// Runs a query, and returns its metadata and its whole compact result.
     pub(crate) async fn ask(
         &mut self,
         asked: ReadOptions,
@@ -222,7 +221,7 @@ impl<G: Gateway> Call<'_, G> {
         Ok((meta, text.whole().await?))
     }
 
-    /// The same where the document may be of any length.
+    /// As [`Self::ask`], for a result of any length.
     pub(crate) async fn ask_list(
         &mut self,
         asked: ReadOptions,
@@ -272,8 +271,7 @@ impl<G: Gateway> Call<'_, G> {
         }
     }
 
-    /// A document of any length in the style that was asked for. A short or cached one leaves
-    /// whole; a longer one piece by piece.
+    /// A result in the requested style. A short or cached one is sent whole, a longer one is streamed.
     pub(crate) async fn content(
         &self,
         mut text: JsonStream,
@@ -284,8 +282,8 @@ impl<G: Gateway> Call<'_, G> {
         })
     }
 
-    /// Waits until there are [`WHOLE_BYTES_MAX`] of a document, or all; whether it is all. Of a list that
-    /// leaves nothing this makes every slice, so it ends when the client has gone.
+    /// Buffers up to [`WHOLE_BYTES_MAX`] of a result, and returns whether that is all. A filter that matches nothing
+    /// scans every row here, so this stops when the client disconnects.
     async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
         if text.is_whole() {
             return Ok(true);
@@ -299,11 +297,11 @@ impl<G: Gateway> Call<'_, G> {
             sleep(GONE_GRACE).await;
             Err(HttpError::internal("the client has gone"))
         };
-        // In a box: nearly all are whole, and who waits for one keeps no room for this.
+        // Boxed, because it is rare and would enlarge every blocking query's future.
         Box::pin(gathered.or(gone)).await
     }
 
-    /// A document in the style that was asked for.
+    /// A compact document in the requested style.
     pub(crate) fn styled(&self, compact: Bytes) -> Bytes {
         json::styled(compact, self.context.style(self.params.pretty))
     }
@@ -319,7 +317,7 @@ impl<G: Gateway> Call<'_, G> {
     }
 }
 
-/// What a command is timed as.
+/// The timer of a command.
 fn timed(op: &RecordOp) -> Option<Timed> {
     Some(match op {
         RecordOp::Register(_) => Timed::CatalogRegister,
@@ -339,7 +337,7 @@ fn timed(op: &RecordOp) -> Option<Timed> {
     })
 }
 
-/// A body as JSON of this form. Consul's words for what is not.
+/// Decodes a JSON body, with Consul's error text.
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
     lenient_json::from_slice(body)
         .map_err(|error| HttpError::bad(format!("Request decode failed: {error}")))

@@ -30,14 +30,13 @@ use crate::{
     response::{gzip::Gzip, json::Style, send::Sender, streams::Stopping},
 };
 
-/// The handler of a request with its route and that route's place in the route table.
+/// A handler, which gets the route and its index in the route table.
 pub(crate) type RouteHandler<G> = for<'a> fn(
     &'a Request<'a, G>,
     &'a mut Upload,
     (Route<'a>, Option<usize>),
 ) -> LocalFuture<'a, Outcome<G>>;
 
-/// What the handlers of one executor share.
 pub(crate) struct Context<G: Gateway> {
     pub(crate) gateway: G,
     pub(crate) info: ServerInfo,
@@ -48,7 +47,7 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) load: Rc<Load>,
     pub(crate) meter: Meter,
     pub(crate) connections: Rc<Connections>,
-    /// Not there with ACLs off.
+    /// `None` with ACLs disabled.
     pub(crate) acl_resolver: Option<Rc<AclResolver>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
@@ -67,7 +66,7 @@ pub(crate) struct Context<G: Gateway> {
 }
 
 impl<G: Gateway> Context<G> {
-    /// Who sent this request. With ACLs off, anyone.
+    /// Resolves the request's token. With ACLs disabled, everything is allowed.
     pub(crate) async fn principal(
         &self,
         parts: &Parts,
@@ -107,13 +106,13 @@ impl<G: Gateway> Context<G> {
         }
     }
 
-    /// The rights of whoever sent this request, for as long as it goes on.
+    /// The caller's permissions, for a response that must check them again while it streams.
     pub(crate) fn rights(&self, parts: &Parts, params: &Params<'_>) -> Rights<G> {
         let presented_token = auth::presented_token(&parts.headers, params.get("token"));
         Rights::new(self.acl_resolver.as_ref(), &self.gateway, presented_token)
     }
 
-    /// Refuses a request to one of the fixed endpoints that its sender may not make.
+    /// Authorizes a request to an endpoint with a fixed path.
     pub(crate) async fn check(
         &self,
         endpoint: Endpoint,
@@ -129,7 +128,6 @@ impl<G: Gateway> Context<G> {
         Ok(auth::check_path(&self.gateway, &principal, &need, node).await?)
     }
 
-    /// Bounds in force.
     pub(crate) fn limits(&self) -> HttpLimits {
         self.limits.get()
     }

@@ -73,8 +73,8 @@ impl Destination {
         }
     }
 
-    /// Whether a request that is not local is forwarded. A client agent without a server lists itself as the
-    /// only member. So it does for the recovery token while the servers do not accept the agent's own.
+    /// Whether a request that is not local is forwarded. A client agent answers `/v1/agent/members` itself if it has no
+    /// server, and for the recovery token while the servers have not admitted it.
     pub(crate) async fn takes<G: Gateway>(
         &self,
         context: &Context<G>,

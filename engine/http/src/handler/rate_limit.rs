@@ -15,8 +15,8 @@ const ELSEWHERE: &str = "rate limit exceeded, try again later or against a diffe
 const LATER: &str =
     "rate limit exceeded for operation that can only be performed by the leader, try again later";
 
-/// What a request to `route` is counted as. `None` for what is not limited, as in Consul: what the agent answers alone,
-/// status and operator's endpoints; and for a transaction, which shows only later what it is.
+/// The rate limit that applies to a request. As in Consul, agent, status and operator endpoints have none. A
+/// transaction is counted after it is parsed.
 #[inline]
 pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
     match route {
@@ -32,7 +32,7 @@ pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
     }
 }
 
-/// Lets a request in, unless there were too many of late.
+/// Takes a token from the rate limit's bucket, or refuses the request.
 pub(crate) fn admit<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<(), HttpError> {
     let limits = context.limits().requests;
     if limits.mode == RateMode::Disabled || context.info.buckets.take(&limits, rated, boottime_ns())
@@ -54,7 +54,7 @@ pub(crate) fn admit<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<()
     }
     let refused = &context.load.requests_refused;
     refused.set(refused.get() + 1);
-    // Another server would only send a write here.
+    // Another server would only forward the write to this leader.
     let is_leader = || context.gateway.status().leader == context.info.server_address;
     Err(match rated {
         Rated::Write if is_leader() => HttpError {

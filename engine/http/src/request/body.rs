@@ -19,10 +19,10 @@ use crate::{
 
 const LATE: &str = "Request body was not received in time";
 
-/// A request's body, until it was read or thrown away.
+/// A request's body.
 pub(crate) struct Upload {
     source: Source,
-    /// Its client sends it only when asked for it (`Expect: 100-continue`), which reading does.
+    /// The client waits for `100 Continue`, which the first read sends.
     waits: bool,
     /// All of it, if it was read and [put back](Self::unread).
     unread: Option<Bytes>,
@@ -61,8 +61,8 @@ impl Upload {
         self.unread = Some(body);
     }
 
-    /// How many bytes it may turn out to have, for admission. One that announces more than `max` is
-    /// refused before a byte of it is read, and before `100 Continue` asks for it.
+    /// The most bytes that the body can have. One that announces more than `max` is refused before it is read, and
+    /// before `100 Continue` is sent.
     #[inline]
     pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
         let unread = self.unread.as_ref().map(|body| body.len() as u64);
@@ -74,7 +74,7 @@ impl Upload {
         }
     }
 
-    /// Reads all of it. The common case, one that arrived with its header, is not copied.
+    /// Reads the whole body. One that arrived with its header is not copied.
     pub(crate) async fn read(
         &mut self,
         connection: &Connection,
@@ -107,7 +107,7 @@ impl Upload {
         Err(HttpError::body_too_large(whole.len() as u64, max))
     }
 
-    /// Reads on; `None` at the end.
+    /// The next piece; `None` at the end.
     pub(crate) async fn next_piece(
         &mut self,
         connection: &Connection,
@@ -116,14 +116,14 @@ impl Upload {
         next(&mut self.source, connection).await
     }
 
-    /// Whether nothing of it is left to be read.
+    /// Whether the whole body has been read.
     #[inline]
     pub(crate) fn is_over(&self) -> bool {
         self.source.is_over()
     }
 
-    /// Reads what is left of it and throws it away. False if that is too much, or the client waits
-    /// to be asked for it: then the connection cannot go on.
+    /// Discards the rest. Returns `false` if it is too long or the client waits for `100 Continue`; the connection must
+    /// then be closed.
     pub(crate) async fn discard(&mut self, connection: &Connection) -> bool {
         if self.waits || self.source.remaining() > Some(UNWANTED_BYTES_MAX as u64) {
             return false;
@@ -175,7 +175,7 @@ async fn next(body: &mut Source, connection: &Connection) -> Result<Option<Bytes
             *missing -= piece.len();
             Ok(Some(piece))
         }
-        // In hyper's words.
+        // The same text as hyper's.
         _ => Err(broken(connection, &"error reading a body from connection")),
     }
 }

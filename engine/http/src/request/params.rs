@@ -21,17 +21,17 @@ use wire::{Index, ReadMode, Wait, limits};
 use super::tenant;
 use crate::error::HttpError;
 
-/// Names that decide what a request changes.
+/// The parameters that decide what a write changes.
 pub(crate) type Decisive = &'static [&'static str];
 
-/// Of keys and config entries.
+/// For keys and config entries.
 pub(crate) const OF_KEYS: Decisive = &["acquire", "cas", "flags", "recurse", "release"];
-/// Of an event: for whom it is.
+/// For events.
 pub(crate) const OF_EVENTS: Decisive = &["node", "service", "tag"];
-/// Of what is registered with the agent.
+/// For the agent's endpoints.
 pub(crate) const OF_AGENTS: Decisive = &["enable", "prune", "replace-existing-checks"];
 
-/// Headers by which clients name a tenant, and the parameter that says the same.
+/// The headers that name a tenant, each with its equivalent parameter.
 const TENANTS: [(&str, &str); 2] = [
     ("x-consul-namespace", "ns"),
     ("x-consul-partition", "partition"),
@@ -51,7 +51,7 @@ pub(crate) struct Params<'q> {
     pub(crate) cached: bool,
     pub(crate) separator: Option<Cow<'q, str>>,
     pub(crate) limit: Option<Cow<'q, str>>,
-    /// As it came: a key may be of any bytes.
+    /// Not decoded yet, because a key need not be UTF-8.
     pub(crate) start_after: Option<&'q str>,
     pub(crate) cas: Option<Cow<'q, str>>,
     pub(crate) flags: Option<Cow<'q, str>>,
@@ -63,11 +63,11 @@ pub(crate) struct Params<'q> {
     waits: WaitBounds,
     /// `?dc=`. After [`Self::of`] it is set only if the request must be forwarded there.
     pub(crate) dc: Option<Cow<'q, str>>,
-    /// All others, in their order: those that single endpoints ask for, and those that nobody does.
+    /// All other parameters, in order.
     others: Vec<(Cow<'q, str>, Cow<'q, str>)>,
 }
 
-/// Bounds of a wait; Consul's unless configured.
+/// The default and the longest wait.
 #[derive(Clone, Copy, Debug)]
 struct WaitBounds {
     default_ms: u32,
@@ -113,7 +113,7 @@ impl<'q> Params<'q> {
         Ok(params)
     }
 
-    /// The same, with waits as they are configured.
+    /// Applies the configured default and longest wait.
     #[inline]
     pub(crate) fn within(mut self, limits: &HttpLimits) -> Self {
         self.waits = WaitBounds {
@@ -181,7 +181,7 @@ impl<'q> Params<'q> {
         Ok(())
     }
 
-    /// Refuses names that are slips of those that decide what is changed.
+    /// Refuses likely misspellings of the `decisive` names.
     fn refuse_misspellings(&self, decisive: Decisive) -> Result<(), HttpError> {
         for (name, _) in &self.others {
             if decisive.contains(&&**name) {
@@ -198,7 +198,7 @@ impl<'q> Params<'q> {
         Ok(())
     }
 
-    /// Whether the value of a switch says no. Consul looks at its name alone.
+    /// Whether a switch has a value that means false. Consul ignores the value.
     pub(crate) fn denies(&self, switch: &str) -> bool {
         let mut pairs = self
             .query
@@ -220,15 +220,14 @@ impl<'q> Params<'q> {
         named.map(|(_, value)| &**value)
     }
 
-    /// How long a read waits for a change. Bad values are refused; too long ones are cut, and an
-    /// index of 0 waits for nothing.
+    /// The wait of a blocking query. A wait above the limit is shortened, and index 0 does not block.
     #[inline]
     pub(crate) fn wait(&self) -> Result<Wait, HttpError> {
         let ms = self.wait_ms()?;
         let index = self.index()?;
         Ok(match index {
             0 => Wait::default(),
-            // None is ever greater: it waits its whole time in either case.
+            // No index exceeds `INDEX_MAX`, so clamping does not change the wait.
             _ => Wait {
                 index: Index(index.min(limits::INDEX_MAX)),
                 ms,
@@ -236,7 +235,7 @@ impl<'q> Params<'q> {
         })
     }
 
-    /// `?index=`, if it says anything.
+    /// `?index=`, unless it is empty.
     pub(crate) fn index_text(&self) -> Option<&str> {
         self.index.as_deref().filter(|text| !text.is_empty())
     }
@@ -280,7 +279,7 @@ impl<'q> Params<'q> {
         }
     }
 
-    /// How long whoever waits would wait, ms, whatever for.
+    /// `?wait=` within its limits, ms.
     pub(crate) fn wait_ms(&self) -> Result<u32, HttpError> {
         let WaitBounds { default_ms, max_ms } = self.waits;
         let Some(text) = self.wait.as_deref().filter(|text| !text.is_empty()) else {
@@ -293,7 +292,7 @@ impl<'q> Params<'q> {
         })
     }
 
-    /// Refuses two of the things that a request can do at once.
+    /// Refuses mutually exclusive parameters.
     #[inline]
     pub(crate) fn exclusive(&self, given: &[bool]) -> Result<(), HttpError> {
         if given.iter().filter(|given| **given).count() < 2 {
@@ -322,10 +321,10 @@ impl<'q> Params<'q> {
     }
 }
 
-/// Whether a name is another one by a slip: in other case, with one letter wrong, missing, too many
-/// or swapped with its neighbour, or with another ending (`recursive`).
+/// Whether `name` differs from `meant` only in case, by one wrong, missing, extra or swapped letter, or in its ending
+/// (`recursive`).
 fn is_misspelling(name: &str, meant: &str) -> bool {
-    /// Letters that a name shares with a word that it is another form of.
+    /// Length of the common prefix by which two endings count as one word.
     const STEM: usize = 5;
     let (name, meant) = (name.to_ascii_lowercase(), meant.as_bytes());
     let name = name.as_bytes();
@@ -346,7 +345,7 @@ fn is_misspelling(name: &str, meant: &str) -> bool {
     }
 }
 
-/// As [`decode`], with a mark for what is no text.
+/// As [`decode`], with U+FFFD for invalid UTF-8.
 fn leniently(text: &str) -> Cow<'_, str> {
     if !text.bytes().any(|b| matches!(b, b'%' | b'+')) {
         return Cow::Borrowed(text);
@@ -376,7 +375,6 @@ fn decode(text: &str) -> Result<Cow<'_, str>, HttpError> {
 mod tests {
     use super::*;
 
-    /// The parts of a request with this query.
     fn parts(method: Method, query: &str) -> Parts {
         let request = http::Request::builder().method(method);
         let request = request.uri(format!("/v1/kv/k?{query}"));
@@ -514,7 +512,7 @@ mod tests {
         assert_eq!(wait("index=7&wait=10m1ms"), (7, limits::WAIT_MS_MAX));
         assert_eq!(wait("index=7&wait=1500us"), (7, 1));
         assert_eq!(wait("index=7&wait=1ns"), (7, 1));
-        // As in Consul: what is not positive is no wish.
+        // As in Consul, a wait that is not positive means the default.
         assert_eq!(wait("index=7&wait=0s"), (7, limits::WAIT_MS_DEFAULT));
         assert_eq!(wait("index=7&wait=-5s"), (7, limits::WAIT_MS_DEFAULT));
         for at_once in ["", "index=0", "index=0&wait=5s", "wait=5s", "index="] {

@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use curia_syntax::go_compat::is_print;
 use http::Method;
 
-/// What a path names.
+/// A parsed path.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Route<'p> {
     /// `/v1/kv/<key>`; the key is decoded and may be empty.
@@ -30,16 +30,16 @@ pub(crate) enum Route<'p> {
     Root,
     /// The dashboard: what follows `/ui`, decoded.
     Ui(String),
-    /// Not an endpoint; whether it is below `/v1/`.
+    /// An unknown path.
     Unknown {
         /// Below `/v1/`.
         v1: bool,
     },
-    /// Not clean: the path to go to.
+    /// The path is not clean; this is its redirect target.
     Moved(String),
-    /// Contains what cannot be printed.
+    /// The path has unprintable characters.
     Unprintable,
-    /// Of a family whose names are text, and not UTF-8.
+    /// The path is not UTF-8, which its family requires.
     NotText,
     /// A `%` without two hexadecimal digits: the text around it.
     BadEscape(String),
@@ -61,10 +61,10 @@ impl Route<'_> {
     }
 }
 
-/// Endpoints whose path is always the same, and that know one method.
+/// Endpoints with a fixed path and one method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
-    /// `/v1/agent/reload`: of the executors, not of the agent.
+    /// `/v1/agent/reload`, which the executors handle, not the agent.
     Reload,
     /// `/v1/status/leader`.
     StatusLeader,
@@ -81,7 +81,6 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// All of them.
     pub(crate) const ALL: [(&'static str, Self); 7] = [
         ("/v1/agent/reload", Self::Reload),
         ("/v1/status/leader", Self::StatusLeader),
@@ -98,13 +97,12 @@ impl Endpoint {
         found.map(|(_, endpoint)| *endpoint)
     }
 
-    /// Its path.
     pub(crate) fn path(self) -> &'static str {
         let found = Self::ALL.iter().find(|(_, endpoint)| *endpoint == self);
         found.map_or("", |(path, _)| path)
     }
 
-    /// The one method that it knows.
+    /// The endpoint's only method.
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Reload => Method::PUT,

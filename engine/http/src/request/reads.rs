@@ -13,7 +13,7 @@ use wire::{Index, Query, QueryBody, ReadMode, Wait, limits};
 use super::params::{Freshness, Params};
 use crate::{connection::socket::Connection, error::HttpError};
 
-/// What a read's parameters ask for.
+/// The consistency mode and wait of a read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadOptions {
     freshness: Freshness,
@@ -29,7 +29,6 @@ impl ReadOptions {
         })
     }
 
-    /// The mode.
     pub(crate) fn mode(&self) -> ReadMode {
         self.freshness.mode
     }
@@ -42,7 +41,7 @@ impl ReadOptions {
         }
     }
 
-    /// The same, and the leader asks whether it still is the one.
+    /// The same in `consistent` mode.
     pub(crate) fn confirmed(self) -> Self {
         let mode = match self.freshness.mode {
             ReadMode::Default => ReadMode::Consistent,
@@ -55,7 +54,7 @@ impl ReadOptions {
         Self { freshness, ..self }
     }
 
-    /// The same of what this server has.
+    /// The same in `stale` mode.
     pub(crate) fn stale(self) -> Self {
         let freshness = Freshness {
             mode: ReadMode::Stale,
@@ -64,7 +63,7 @@ impl ReadOptions {
         Self { freshness, ..self }
     }
 
-    /// Whether it may have to wait for a change.
+    /// Whether this is a blocking query.
     #[inline]
     pub(crate) fn waits(&self) -> bool {
         self.wait.ms > 0
@@ -73,8 +72,8 @@ impl ReadOptions {
 
 /// Reads; a blocking query waits for as long as its client does.
 ///
-/// A client that has only closed its sending side cannot be told from one that is gone, so that
-/// it waits no longer either: it gets the answer as it is now.
+/// A half-closed connection cannot be told from a closed one, so both end the wait. The client then gets the current
+/// result.
 pub(crate) async fn read<G: Gateway>(
     gateway: &G,
     connection: &Connection,
@@ -83,7 +82,7 @@ pub(crate) async fn read<G: Gateway>(
 ) -> Result<Answer<G::Rows>, HttpError> {
     match asked.waits() {
         false => fresh(gateway, asked.freshness, body).await,
-        // In a box, so that a connection does not keep room for it that only reads.
+        // Boxed, so that it does not enlarge the future of a plain read.
         true => Box::pin(parked(gateway, connection, asked, body)).await,
     }
 }
@@ -106,7 +105,7 @@ async fn parked<G: Gateway>(
     }
 }
 
-/// Reads at once.
+/// Reads without blocking.
 pub(crate) fn fresh<G: Gateway>(
     gateway: &G,
     freshness: Freshness,
@@ -137,7 +136,7 @@ fn query(mode: ReadMode, wait: Wait, body: QueryBody) -> Query {
     }
 }
 
-/// Reads, and once more from the leader when a stale answer is older than the client bears.
+/// Reads, and repeats the read on the leader if the result is older than `max_stale`.
 async fn fresh_enough<G: Gateway>(
     gateway: &G,
     freshness: Freshness,
@@ -159,7 +158,7 @@ async fn fresh_enough<G: Gateway>(
     Ok(gateway.read(query(ReadMode::Default, wait, body)).await?)
 }
 
-/// Lengthens a wait by up to a sixteenth, as the drawn number says.
+/// Lengthens a wait by up to a sixteenth, in proportion to the random number `drawn`.
 fn with_jitter(wait: Wait, drawn: u32) -> Wait {
     let most = u64::from(wait.ms / limits::WAIT_JITTER_DIVISOR);
     let jitter = (u64::from(drawn) * (most + 1)) >> 32;
@@ -170,7 +169,7 @@ fn with_jitter(wait: Wait, drawn: u32) -> Wait {
 }
 
 fn draw() -> u32 {
-    // Without a random number the clients come back together, which is no reason to refuse them.
+    // Without a random number there is no jitter, which is acceptable.
     getrandom::u32().unwrap_or(0)
 }
 

@@ -7,7 +7,7 @@ use curia_gateway::route_table::{ROUTES, TIMED_ROUTES, at_pattern};
 
 use super::path::{Family, Route};
 
-/// The place in [`ROUTES`] of what a path leads to, if that is served.
+/// The index of a route in [`ROUTES`], if it is served.
 #[inline]
 pub(crate) fn place_of(route: &Route<'_>) -> Option<usize> {
     match route {
@@ -64,7 +64,7 @@ mod tests {
     };
     use crate::auth::{Permission, need_of, need_of_fixed};
 
-    /// The path of a route with something in each of its places.
+    /// A route's path with its placeholders filled in.
     fn filled(pattern: &str) -> String {
         let segments = pattern.split('/').map(|segment| match segment {
             "{kind}" => "mesh",
@@ -103,7 +103,7 @@ mod tests {
         }
     }
 
-    /// One that is not would be answered as unknown.
+    /// Otherwise the route would be answered as unknown.
     #[test]
     fn every_route_is_led_to_by_its_own_path() {
         for served in ROUTES {
@@ -116,8 +116,7 @@ mod tests {
                     assert_eq!(served.methods, [endpoint.method()], "{path}");
                 }
                 Route::Family(..) | Route::Kv(_) | Route::Txn | Route::Root | Route::Ui(_) => {}
-                // What else a path may be is not served. A new kind of route goes above, and into
-                // the table.
+                // The other variants are not served. A new kind of route goes above, and into the table.
                 other @ (Route::Unknown { .. }
                 | Route::Moved(_)
                 | Route::Unprintable

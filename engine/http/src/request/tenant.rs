@@ -8,10 +8,10 @@ use serde_json::{Map, Value};
 
 use crate::error::HttpError;
 
-/// Fields of a body whose objects are themselves registered, changed or taken out.
+/// The fields whose objects a body registers, changes or removes.
 const CONCERNED: [&str; 5] = ["node", "service", "check", "checks", "servicechecks"];
 
-/// Refuses another tenant than the one there is.
+/// Refuses any tenant but the default.
 pub(crate) fn only(name: &str, value: &str) -> Result<(), HttpError> {
     let what = match name.to_ascii_lowercase().as_str() {
         "ns" | "namespace" => "Namespaces",
@@ -26,9 +26,9 @@ pub(crate) fn only(name: &str, value: &str) -> Result<(), HttpError> {
     }
 }
 
-/// Refuses a body that names another tenant. What is no JSON is for others to refuse.
+/// Refuses a body that names another tenant. Malformed JSON is left to the handler.
 pub(crate) fn only_in(body: &[u8]) -> Result<(), HttpError> {
-    // Hardly any body names one, and most are read only once for that.
+    // Few bodies name a tenant, so a byte search saves most of them a second parse.
     let names = |word: &[u8]| {
         body.windows(word.len())
             .any(|part| part.eq_ignore_ascii_case(word))

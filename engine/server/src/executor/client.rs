@@ -164,7 +164,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Carries out `curia join` on a client agent.
+    /// Handles `curia join` on a client agent.
     pub(super) async fn join_as_client(
         &self,
         connector: &Connector,

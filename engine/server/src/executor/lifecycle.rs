@@ -1,4 +1,4 @@
-//! A server's way into and out of its cluster: joining, leaving, and handing over before it stops.
+//! Joining and leaving the cluster, and the leadership transfer before a stop.
 
 use std::{
     os::fd::{FromRawFd, IntoRawFd, OwnedFd},
@@ -124,7 +124,7 @@ impl Executor {
         Ok(Some(system))
     }
 
-    /// Carries out `curia join`.
+    /// Handles `curia join`.
     async fn join_server(self: &Rc<Self>, address: &str) -> Result<(), JoinError> {
         if let Some(connector) = self.connector.get() {
             self.join_as_client(connector, address).await?;
@@ -284,7 +284,7 @@ impl Executor {
         // SAFETY: the descriptor is an open eventfd, and its ownership passes to the file.
         let file = unsafe { BufferedFile::from_raw_fd(stop.into_raw_fd()) };
         if let Err(error) = file.read_at(0, 8).await {
-            // No signal can be waited for any more: stopping is the safe answer.
+            // Signals can no longer be received, so stopping is the safe choice.
             log::error!(target: "agent", "cannot wait for signals, so stopping: {error}");
         }
         self.announce_stop();

@@ -25,13 +25,13 @@ use curia_state::records::{AclPolicy, AclToken};
 use glommio::timer::sleep;
 use wire::ReadMode;
 
-/// Between two looks until everything is there: a server serves within a second of its start.
+/// Polling interval until all built-in records exist, so that a server serves within a second of its start.
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
 
-/// Between two looks afterwards (Consul reaps tokens once a second).
+/// Polling interval afterwards. Consul also reaps tokens once a second.
 const POLL: Duration = Duration::from_secs(1);
 
-/// Keeps the ACL in order for as long as `leads` says that this server is the leader; for ever.
+/// Runs for ever, and works whenever `leads` is true.
 pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() -> bool) {
     loop {
         let settled = leads() && initialize(&gateway, &options).await;
@@ -39,7 +39,7 @@ pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() 
     }
 }
 
-/// Looks once, and writes what is missing. True if nothing was.
+/// Writes the missing built-in records. Returns `true` if none was missing.
 async fn initialize(gateway: &Router, options: &AclOptions) -> bool {
     let initial = match gateway.access_state(Kind::Token).await {
         // Global tokens come from the primary datacenter.
@@ -82,7 +82,7 @@ fn due(duties: &Duties, initial: &str) -> Vec<RecordOp> {
     }
     if duties.management {
         let description = "Initial Management Token";
-        // Without a random number there is a next look.
+        // Without a random number, the next poll tries again.
         let Ok(token) = management_token(initial.to_owned(), description) else {
             return ops;
         };

@@ -18,7 +18,7 @@ use curia_runtime::{security::auto_encrypt::Authority, worker_thread::WorkerThre
 use glommio::timer::sleep;
 use wire::{Failure, ShardId};
 
-/// Between two looks for the CA in the state.
+/// How often the state is polled for the CA.
 const CA_POLL: Duration = Duration::from_millis(100);
 
 /// Issues the certificates of client agents.

@@ -19,20 +19,19 @@ use glommio::timer::sleep;
 use serde_json::Value;
 use wire::{Failure, FailureKind, ReadMode};
 
-/// Between two looks while this server does not lead or some are missing.
+/// Polling interval while this server does not lead or entries are missing.
 const LOOK_AT_FIRST: Duration = Duration::from_millis(100);
 
-/// Between two looks when all is done.
+/// Polling interval afterwards.
 const POLL: Duration = Duration::from_secs(1);
 
-/// Writes those of `wanted` that are missing when `leads` begins to say that this server is the leader, and
-/// when others are wanted; for ever.
+/// Runs for ever, and writes the missing entries of `wanted` when this server becomes the leader or `wanted` changes.
 pub(crate) async fn keep(
     gateway: Router,
     wanted: Rc<RefCell<Vec<ConfigEntry>>>,
     leads: impl Fn() -> bool,
 ) {
-    // Those that have been there since this server leads.
+    // The entries that are known to have existed during this leadership.
     let mut made = Vec::new();
     loop {
         let entries = wanted.borrow().clone();
@@ -59,7 +58,7 @@ async fn write_missing(gateway: &Router, entries: &[ConfigEntry]) -> Result<(), 
             continue;
         }
         let op = RecordOp::ConfigEntry(ConfigRequest {
-            // Only if there is none.
+            // Writes only if the entry does not exist.
             op: ConfigVerb::UpsertCas,
             entry: entry.clone(),
         });

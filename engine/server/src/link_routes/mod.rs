@@ -33,7 +33,7 @@ const NODE_ID_BYTES: usize = 36;
 
 /// The internal routes of one executor.
 pub struct InternalRoutes {
-    /// The way into the cluster.
+    /// Routes requests to the shards.
     pub router: Router,
     /// Validates commands.
     pub service: HttpService<Router>,
@@ -46,7 +46,7 @@ pub struct InternalRoutes {
 impl LinkRoutes for InternalRoutes {
     fn answer(self: Rc<Self>, call: LinkCall) -> LocalFuture<'static, Result<LinkBody, Failure>> {
         Box::pin(async move {
-            // The table of internal routes. Each is boxed, so that none keeps room for another.
+            // Each route is boxed, so that its size does not add to the others'.
             match call.name.as_str() {
                 "heartbeat" | PROBE_ROUTE if self.router.channels().index() != 0 => {
                     Box::pin(self.router.answer_on_first::<Self>(call)).await
@@ -93,7 +93,7 @@ async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, 
     };
     let mut token = None;
     match RecordQuery::decode(question).map_err(invalid)? {
-        // The secret in the query entitles to the token's rules.
+        // The secret in the query is the credential for the token's rules.
         RecordQuery::Acl(AclQuery::Resolve { secret, .. }) => {
             call.admit_as(&Method::GET, "/v1/acl/token/self")?;
             token = (query.mode != ReadMode::Stale).then_some(secret);
@@ -116,7 +116,7 @@ async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, 
     Ok(json.into())
 }
 
-/// Carries out a client agent's registration or deregistration, and answers with its index.
+/// Commits a client agent's registration or deregistration, and answers with its index.
 async fn sync(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, Failure> {
     let payload = call.payload(limits::CLIENT_FRAME_BYTES_MAX).await?;
     let write = CatalogWrite::decode(&payload).map_err(invalid)?;
@@ -183,7 +183,7 @@ async fn authorize(
 }
 
 impl InternalRoutes {
-    /// The rights of a link's caller.
+    /// The permissions of a link's caller.
     async fn principal(&self, token: &str) -> Result<Principal, Failure> {
         match &self.acl_resolver {
             Some(acl_resolver) => acl_resolver.bearer_of(&self.router, token).await,

@@ -41,9 +41,9 @@ use super::{
 const ROUND: Duration = Duration::from_millis(100);
 /// Between two rounds once a cluster was found that has not admitted this server.
 const ROUND_UNLISTED: Duration = Duration::from_millis(500);
-/// The same state is said again after so many rounds.
+/// An unchanged state is logged again after this many rounds.
 const SAY_AGAIN_ROUNDS: u32 = 100;
-/// Between two lines of log about proposals that this server has refused.
+/// Between two log lines about refused proposals.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(10);
 /// Most addresses of `curia join` that are probed. A further one replaces the oldest.
 const JOIN_SEEDS_MAX: usize = 32;
@@ -62,7 +62,7 @@ pub struct BootstrapState {
     /// The peer sets of a cluster that has admitted this server to all its shards.
     admitted: RefCell<Option<Vec<PeerSet>>>,
     seen: RefCell<Seen>,
-    /// Whether it has asked all whom it was told to join. One of them may have a cluster.
+    /// Whether all seeds have been probed. One of them may have a cluster.
     asked_all: Cell<bool>,
     promise: RefCell<Promise>,
     decided: RefCell<Option<Bootstrap>>,
@@ -132,7 +132,7 @@ impl BootstrapState {
         own
     }
 
-    /// Why this server may promise itself to nobody now.
+    /// Why this server must not accept a proposal now.
     fn forbids(&self) -> Option<String> {
         if !self.asked_all.get() {
             let name = &self.own.member.name;
@@ -227,7 +227,7 @@ fn initial_peer_sets(bootstrap: Bootstrap) -> Vec<PeerSet> {
     vec![PeerSet::from(bootstrap); shards]
 }
 
-/// A cluster to be part of, and whom to tell once that is durable.
+/// A cluster that was formed or found, and the members to notify once that is durable.
 pub struct Formed {
     /// The peer set of each shard.
     pub peer_sets: Vec<PeerSet>,
@@ -236,7 +236,7 @@ pub struct Formed {
 }
 
 impl Formed {
-    /// Tells the members: to be called once this server has made the cluster durable.
+    /// Notifies the members. Call it once this server has made the cluster durable.
     pub async fn announce(self) {
         let Some((bootstrap, promised)) = self.proposed else {
             return;
@@ -298,7 +298,7 @@ pub async fn find_cluster(
             Step::Adopt(Bootstrap { cluster_id, .. }) => format!(
                 "cluster {cluster_id} lists this server, which has promised itself to another proposal"
             ),
-            // Not the end: the server that has to change may be another one.
+            // Not fatal: it may be another server that has to change.
             Step::Conflict(why) => {
                 level = log::Level::Error;
                 why
@@ -355,7 +355,7 @@ fn unless_unknown(step: Step, unknown: Option<&str>) -> Step {
         (Step::Propose(_), Some(seed)) => Step::Wait(format!(
             "waiting for a name server to resolve -retry-join={seed}"
         )),
-        // Until then it promises itself to nobody, either.
+        // Until then it accepts no proposal either.
         (Step::Wait(why), Some(seed)) => Step::Wait(format!(
             "{why}; no name server has resolved -retry-join={seed} yet"
         )),
@@ -363,8 +363,7 @@ fn unless_unknown(step: Step, unknown: Option<&str>) -> Step {
     }
 }
 
-/// One round. Gives the addresses that it has tried, and a seed that has none because it was never looked
-/// up to the end.
+/// One round of probes. Returns the addresses that it tried, and a seed whose first lookup has not finished.
 async fn probe_all<'s>(
     config: &AgentConfig,
     bootstrap_state: &Rc<BootstrapState>,
@@ -403,7 +402,7 @@ async fn probe_all<'s>(
         .filter_map(|address| address.parse::<SocketAddr>().ok())
         .map(ask)
         .collect();
-    // What is no address is answered for by nobody, and holds up nothing.
+    // An invalid address gets no answer, and must not block the bootstrap.
     asked.extend(heard_of);
     for (seed, mut answers, probes) in probed {
         let mut failed = None;
@@ -430,7 +429,7 @@ async fn probe_all<'s>(
         }
     }
     for probe in others {
-        // Whoever has named it to join complains.
+        // The server that has this address as a seed logs the failure.
         let _ = probe.await;
     }
     (asked, unknown)
@@ -448,7 +447,7 @@ async fn propose(
     };
     bootstrap_state.promise.borrow_mut().give(&bootstrap)?;
     let mut result = collect_promises(bootstrap_state, greeter, &bootstrap).await;
-    // From here on nothing waits until the cluster is durable: this is the last look.
+    // The last check: nothing awaits between here and making the cluster durable.
     if let Some(why) = bootstrap_state
         .seen
         .borrow()
@@ -492,7 +491,7 @@ async fn collect_promises(
         } = greeted.map_err(|error| failed(error.to_string()))?;
         bootstrap_state.seen(&theirs);
         let hello = theirs.hello;
-        // It was wiped, or another one is there now: nobody promises for somebody else.
+        // The server at this address was wiped or replaced, and cannot promise for the old one.
         if hello.raft_id != member.raft_id {
             return Err(failed(format!(
                 "{} is there now, with raft id {} instead of {}",
@@ -542,7 +541,7 @@ mod tests {
         }
     }
 
-    /// That of the second of three servers, before it has asked anyone.
+    /// The state of the second of three servers, before any probe.
     fn new_state() -> Rc<BootstrapState> {
         BootstrapState::new(
             Own {
@@ -723,7 +722,7 @@ mod tests {
         assert!(bootstrap_state.propose(&proposal).accepted);
     }
 
-    /// A name server that is slow must not make two clusters of one.
+    /// A slow name server must not split one cluster into two.
     #[test]
     fn nothing_is_proposed_while_a_seed_may_be_anywhere() {
         let propose = || Step::Propose(vec![member(1)]);

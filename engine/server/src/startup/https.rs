@@ -37,7 +37,7 @@ pub fn serve_watches(config: &mut AgentConfig, data_dir: &Path) {
     }
 }
 
-/// Logs who else can pass for a server on the server port.
+/// Warns if the security settings let others impersonate a server on the server port.
 pub fn warn_of_exposure(config: &AgentConfig) {
     let exposure = config.security().settings.exposure(config.acl.enabled);
     if let Some(exposure) = exposure.filter(|_| config.listens_for_servers()) {

@@ -22,7 +22,7 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(30);
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Characters of its error output that are logged.
 const ERROR_CHARS_MAX: usize = 300;
-/// Between two looks at whether it has ended.
+/// How often to check whether the program has ended.
 const EXIT_POLL: Duration = Duration::from_millis(10);
 
 /// The `host:port` values of a program's last run. It is run again if that ended more than `interval` ago.
@@ -81,7 +81,7 @@ fn run(args: &[String], time_max: Duration) -> Result<String, String> {
         thread::sleep(EXIT_POLL);
         status = child.try_wait();
     }
-    // Also what it has left behind, which would keep the pipes open. The group may be empty.
+    // Also kills its children, which would keep the pipes open. The group may be empty.
     let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     child.wait().map_err(cannot)?;
     let text = |stream: mpsc::Receiver<Vec<u8>>| {

@@ -69,8 +69,8 @@ pub(super) fn log_config(config: &AgentConfig) -> LogConfig {
 }
 
 pub(crate) fn image_config(config: &AgentConfig, id: ServerId) -> SnapshotConfig {
-    // Between once and twice the interval, as Consul's, and each server at its own pace: or all
-    // would write their snapshots at the same time.
+    // Between one and two intervals, as in Consul, and different for each server, so that they do not all write
+    // snapshots at once.
     let stretch = 1.0 + (id.0 % 1024) as f64 / 1024.0;
     SnapshotConfig {
         threshold_entries: config.raft.snapshot_threshold,
@@ -99,8 +99,8 @@ pub(crate) fn profile(config: &AgentConfig) -> Profile {
     }
 }
 
-/// Makes the logs of a server that joins a cluster, with the peer set of each shard in its first checkpoint.
-/// What a start that was cut short left there is removed: the directory names no cluster yet.
+/// Creates the logs of a server that joins a cluster, with each shard's peer set in the first checkpoint. Files of an
+/// interrupted start are removed, which is safe while the directory names no cluster.
 pub fn create_logs(
     config: &AgentConfig,
     place: &ExecutorSpec,
@@ -340,16 +340,16 @@ async fn open(
     Ok(opened)
 }
 
-/// Where a server's data lies, and whose it is.
+/// What every executor needs from the server's startup.
 #[derive(Clone, Debug)]
 pub struct ExecutorSpec {
     /// The data directory.
     pub path: PathBuf,
-    /// What it says of itself.
+    /// The data directory's identity.
     pub identity: Identity,
     /// The server's own tokens, those kept there included.
     pub tokens: Arc<Tokens>,
-    /// How many requests the server may still answer.
+    /// The token buckets of the rate limits.
     pub buckets: Arc<Buckets>,
     /// The latest lookup of each ACL token.
     pub token_lookups: Arc<curia_gateway::auth::TokenLookups>,
@@ -386,7 +386,7 @@ impl ExecutorSpec {
     }
 }
 
-/// Puts the path before an error.
+/// Prefixes an error with the path.
 pub(crate) fn in_dir<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> String {
     let path = path.display().to_string();
     move |error| format!("{path}: {error}")

@@ -23,24 +23,24 @@ use glommio::timer::sleep;
 
 use super::join_program;
 
-/// Gives the addresses of a `host:port`; may block. Only an error of the kind `NotFound` says that it has none.
+/// Resolves a `host:port`; may block. Only an error of kind `NotFound` means that the name does not exist.
 type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
-/// Docker and systemd-resolved say "try again" of a name without a dot that nobody has, and for ever. So long it is
-/// believed.
+/// How long "try again" is believed for a name without a dot. Docker and systemd-resolved return it for ever if the
+/// name does not exist.
 const SHORT_NAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One server to join.
 pub struct Seed {
     /// `host:port` as it was given, or the name of a program.
     pub name: String,
-    /// That it cannot be resolved or does not answer is said once in each `-retry-interval`.
+    /// Limits the log to one failure per `-retry-interval`.
     pub complaints: LogThrottle,
     resolver: Resolver,
     /// The program that prints its addresses, and the time between two runs.
     program: Option<(JoinProgram, Duration)>,
     worker_thread: Rc<WorkerThread>,
-    /// A look-up is under way. There is one at a time: behind a silent name server they would pile up.
+    /// Whether a lookup is in progress. There is one at a time, or they would pile up behind a silent name server.
     is_asked: Cell<bool>,
     made_at: Instant,
     addresses: RefCell<Option<Vec<SocketAddr>>>,
@@ -60,7 +60,7 @@ impl Seed {
         }
     }
 
-    /// What the last look-up that was answered has found; `None` before there was one.
+    /// The result of the last answered lookup; `None` before the first.
     pub fn addresses(&self) -> Option<Vec<SocketAddr>> {
         self.addresses.borrow().clone()
     }
@@ -149,8 +149,8 @@ pub(crate) fn resolve_printed(
     }
 }
 
-/// Asks the system's resolver. The standard library does so, too, but does not tell a name that does not exist
-/// from a name server that is away.
+/// Calls the system's resolver directly, because the standard library does not tell an unknown name from an unreachable
+/// name server.
 fn resolve(seed: &str) -> io::Result<Vec<SocketAddr>> {
     let not_a_name = || io::Error::new(ErrorKind::NotFound, "it is not host:port");
     let (host, port) = seed.rsplit_once(':').ok_or_else(not_a_name)?;
@@ -204,10 +204,10 @@ fn resolve(seed: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-/// What the resolver means by a code; to be asked at once.
+/// The error for a `getaddrinfo` code. Call it before `errno` changes.
 fn unresolved(code: libc::c_int) -> io::Error {
     if code == libc::EAI_SYSTEM {
-        // Of another kind than the system's error: a file that is missing is no name that does not exist.
+        // Not the system error's own kind: `NotFound` for a missing file would pass for an unknown name.
         return io::Error::other(io::Error::last_os_error());
     }
     let kind = match code {
@@ -219,7 +219,7 @@ fn unresolved(code: libc::c_int) -> io::Error {
     io::Error::new(kind, why.to_string_lossy().into_owned())
 }
 
-/// Looks up all of them at once. An answer that takes longer than `patience` is not waited for again.
+/// Looks up all seeds concurrently. A lookup that takes longer than `patience` is not waited for again.
 pub async fn look_up(seeds: &[Rc<Seed>], patience: Duration) {
     let mut asked = Vec::new();
     for seed in seeds {
@@ -252,7 +252,7 @@ mod tests {
     static SILENT: AtomicBool = AtomicBool::new(true);
 
     fn resolver(name: &str) -> io::Result<Vec<SocketAddr>> {
-        // Not for ever: who waits for it is to fail.
+        // Bounded, so that a test that waits for it fails instead of hanging.
         for _ in 0..30_000 {
             if !name.starts_with("slow") || !SILENT.load(Ordering::Relaxed) {
                 break;

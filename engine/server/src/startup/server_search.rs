@@ -32,7 +32,7 @@ const DIAL_DELAY: Duration = Duration::from_millis(200);
 /// dialled [`DIALS_AT_ONCE`] together.
 const DIALS_APART_MAX: u32 = 8;
 const DIALS_AT_ONCE: u32 = 32;
-/// Between two looks at whether the certificate of `auto_encrypt` is due.
+/// How often to check whether the certificate of `auto_encrypt` is due.
 const RENEWAL_POLL: Duration = Duration::from_secs(2);
 
 /// A link that has no heartbeat stream yet.

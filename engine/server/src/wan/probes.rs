@@ -33,7 +33,7 @@ use super::pool_file;
 pub(crate) const PROBE_ROUTE: &str = "wan/probe";
 /// A server with more members than this probes each of them less often.
 const PROBES_PER_INTERVAL_MAX: u32 = 20;
-/// Between two looks at which probes are due.
+/// How often to check which probes are due.
 const TICK: Duration = Duration::from_millis(250);
 
 const DISABLED: &str = "WAN federation is disabled on this server by ports.serf_wan = -1";

@@ -376,7 +376,7 @@ fn about(about: About) -> RecordQuery {
     RecordQuery::Catalog(CatalogQuery { about, narrow })
 }
 
-/// That something was left out stands in front of a list, which is long gone when its end is made.
+/// The header that marks a list as filtered is sent long before the list's end is produced.
 #[test]
 fn a_long_list_says_in_advance_that_something_may_be_hidden() {
     const OF_EACH: usize = 20;

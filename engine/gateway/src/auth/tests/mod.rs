@@ -109,7 +109,7 @@ struct Inside {
     here: State,
     /// The leader's; as here if there is none.
     there: Option<State>,
-    /// What `here` becomes for who waits for a change.
+    /// The states that `here` takes during blocking queries.
     next: Vec<State>,
     asked: BTreeMap<&'static str, usize>,
     down: bool,
@@ -369,7 +369,7 @@ fn a_token_that_only_the_leader_knows_works_here() {
     fake.0.borrow_mut().there = Some(leader);
     assert!(reads_a(&fake.principal(&acl_resolver, &uuid(102)).unwrap()));
     assert_eq!(fake.asked(), (1, 1));
-    // And is looked up anew as soon as this server hears of a change.
+    // The token is looked up again as soon as this server applies a change.
     fake.0.borrow_mut().here.policy(1, "", true);
     assert!(reads_a(&fake.principal(&acl_resolver, &uuid(102)).unwrap()));
     assert_eq!(fake.asked(), (2, 2));

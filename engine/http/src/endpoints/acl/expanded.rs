@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::templates::synthetic_policy;
 use crate::{error::HttpError, handler::call::Call, request::reads::ReadOptions};
 
-/// The token's document with what it links to.
+/// The token's document with its policies and roles.
 pub(crate) async fn token<G: Gateway>(
     call: &mut Call<'_, G>,
     asked: ReadOptions,
@@ -72,7 +72,7 @@ pub(crate) async fn token<G: Gateway>(
     Ok(Value::Object(token).to_string().into_bytes())
 }
 
-/// Ids of what a document links to.
+/// The ids in a document's list of policies or roles.
 fn linked(document: &Map<String, Value>, links: &str) -> Vec<String> {
     let links = document.get(links).and_then(Value::as_array);
     let ids = links

@@ -14,8 +14,8 @@ use crate::error::HttpError;
 /// Shortest life of a token, ns: a minute.
 pub(crate) const EXPIRES_NS_MIN: i64 = 60 * 1_000_000_000;
 
-/// The time, ns since 1970, that a token with this `ExpirationTime` and `ExpirationTTL` ends at; 0
-/// for none. `now_ns`: it is new, and must live long enough.
+/// The expiration time, ns since 1970, for this `ExpirationTime` and `ExpirationTTL`; 0 for none. `now_ns` is given for
+/// a new token, whose minimum lifetime is then checked.
 pub(crate) fn ends(time: &str, ttl: Option<&Value>, now_ns: Option<u64>) -> Result<u64, HttpError> {
     let refuse = |why: String| Err(HttpError::internal(why));
     let ttl = ttl.map_or(Ok(0), ttl_ns)?;

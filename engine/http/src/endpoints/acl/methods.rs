@@ -159,7 +159,7 @@ pub(super) async fn write<G: Gateway>(
 ) -> Result<Written, HttpError> {
     call.admit(false)?;
     let gateway = &call.context.gateway;
-    // A leader of an earlier release could not say this.
+    // A leader of an earlier release would fail the query.
     if gateway.feature_level() < login::LEVEL {
         return Err(HttpError::internal(format!(
             "auth methods need feature level {}, which the cluster has not reached: upgrade every server",

@@ -92,7 +92,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     }
 }
 
-/// How whoever asks sees tokens.
+/// Whether the caller sees the secrets of tokens, and the time for expiry.
 fn view(principal: &Principal) -> View {
     View {
         now_ns: unix_time_ns(),
@@ -100,8 +100,7 @@ fn view(principal: &Principal) -> View {
     }
 }
 
-/// Refuses secrets to whom may no longer see them once they are there: an answer may have been
-/// waited for.
+/// Refuses a result with secrets if the caller lost `acl:write` during a blocking query.
 async fn still_shown<G: Gateway>(call: &mut Call<'_, G>, hidden: bool) -> Result<(), HttpError> {
     let principal = call.principal().await?;
     match hidden {
@@ -110,7 +109,7 @@ async fn still_shown<G: Gateway>(call: &mut Call<'_, G>, hidden: bool) -> Result
     }
 }
 
-/// All of a token, now.
+/// A view that includes secrets.
 fn whole() -> View {
     View {
         now_ns: unix_time_ns(),
@@ -129,7 +128,7 @@ fn not_found(kind: &str) -> HttpError {
     HttpError::new(StatusCode::NOT_FOUND, why)
 }
 
-/// A document that was asked for, or `missing` if it is not there.
+/// The result of a query for one object, or `missing` if it does not exist.
 async fn one<G: Gateway>(
     call: &mut Call<'_, G>,
     question: AclQuery,
@@ -154,7 +153,7 @@ async fn one<G: Gateway>(
     Ok(reply.meta(meta))
 }
 
-/// What was written, as it is now.
+/// Reads back the object that was just written.
 async fn written<G: Gateway>(call: &mut Call<'_, G>, question: AclQuery) -> Outcome<G> {
     let (_, document) = call.ask(ReadOptions::default(), question.into()).await?;
     match &document[..] {
@@ -165,7 +164,7 @@ async fn written<G: Gateway>(call: &mut Call<'_, G>, question: AclQuery) -> Outc
     }
 }
 
-/// `true`, or the 404 of what was not there.
+/// `true`, or a 404 if the object did not exist.
 async fn deleted<G: Gateway>(
     call: &mut Call<'_, G>,
     op: RecordOp,
@@ -226,7 +225,7 @@ async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::json(Content::Whole(call.styled(with_id.into()))))
 }
 
-/// The index that the file holds; 0 without a file that can be read.
+/// The index in the reset file; 0 if the file cannot be read.
 fn reset_index(file: &Path) -> u64 {
     let Ok(bytes) = std::fs::read(file) else {
         return 0;
@@ -239,7 +238,7 @@ fn reset_index(file: &Path) -> u64 {
     })
 }
 
-/// A token with all rights and this secret.
+/// A management token with this secret.
 pub fn management_token(secret: String, description: &str) -> Result<AclToken, HttpError> {
     Ok(AclToken {
         accessor_id: random_uuid()?,
@@ -258,7 +257,7 @@ pub fn management_token(secret: String, description: &str) -> Result<AclToken, H
 
 async fn own_token<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let secret = call.secret().into_owned();
-    // Whoever shows no token has none: the anonymous one is not theirs to read.
+    // A request without a token must not read the anonymous token.
     if secret == ANONYMOUS_SECRET && call.presented_token().is_empty() {
         return Err(no_token());
     }

@@ -25,7 +25,7 @@ pub(crate) const ROLE_NAME_BYTES_MAX: usize = 256;
 /// The byte-order mark that Windows editors put at the start of a file.
 const BOM: &str = "\u{feff}";
 
-/// A link by id, else by name.
+/// A reference to a policy or role: by id, else by name.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Link {
@@ -64,7 +64,7 @@ struct Variables {
     name: String,
 }
 
-/// A token's body. Exactly what Consul's has; unknown fields are refused, as Consul does.
+/// A token's body, with exactly Consul's fields. Unknown fields are refused, as in Consul.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct TokenBody {
@@ -123,22 +123,21 @@ struct RoleBody {
     partition: String,
 }
 
-/// Reads a body; `what` it is stands in the error.
+/// Parses a body; `what` names it in errors.
 fn parse<T: DeserializeOwned>(body: &[u8], what: &str) -> Result<T, HttpError> {
     let failed = |why: String| HttpError::bad(format!("{what} decoding failed: {why}"));
     let body = body.strip_prefix(BOM.as_bytes()).unwrap_or(body);
     let value: Value = serde_json::from_slice(body).map_err(|error| failed(error.to_string()))?;
     let members = match lowered(value) {
-        // Nothing is given.
         Value::Null => Value::Object(Map::new()),
-        // Its items would be taken for the fields in their order.
+        // serde would take the items for the fields, in order.
         Value::Array(_) => return Err(failed("a list where an object is needed".to_owned())),
         value => value,
     };
     serde_json::from_value(members).map_err(|error| failed(error.to_string()))
 }
 
-/// With the names of fields in lower case, and without those that are `null`.
+/// Lowercases field names and removes `null` fields.
 fn lowered(value: Value) -> Value {
     match value {
         Value::Object(members) => {
@@ -151,7 +150,7 @@ fn lowered(value: Value) -> Value {
     }
 }
 
-/// What `PUT /v1/acl/bootstrap` wants the secret to be; empty for any.
+/// The secret that `PUT /v1/acl/bootstrap` asks for; empty for a random one.
 pub(crate) fn bootstrap_secret(body: &[u8]) -> Result<String, HttpError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -170,8 +169,7 @@ pub(crate) fn bootstrap_secret(body: &[u8]) -> Result<String, HttpError> {
     }
 }
 
-/// What the body for a clone wants it to be described as; empty for as the first. Nothing else of it
-/// counts, as in Consul.
+/// The description in the body of a clone request; empty keeps the original's. Other fields are ignored, as in Consul.
 pub(crate) fn description(body: &[u8]) -> Result<String, HttpError> {
     match body.iter().all(u8::is_ascii_whitespace) {
         true => Ok(String::new()),
@@ -183,7 +181,7 @@ fn reserved(id: &str) -> bool {
     id.to_lowercase().starts_with(RESERVED_ID_PREFIX)
 }
 
-/// A token; its ids and times are as far as they were given. `now_ns` decides when it ends.
+/// Parses a token. Ids and times that the body omits stay empty. A TTL counts from `now_ns`.
 pub(crate) fn token(body: &[u8], create: bool, now_ns: u64) -> Result<AclToken, HttpError> {
     let wanted: TokenBody = parse(body, "Token")?;
     one_tenant(&wanted.namespace, &wanted.partition)?;
@@ -248,7 +246,7 @@ pub(crate) fn token(body: &[u8], create: bool, now_ns: u64) -> Result<AclToken, 
     })
 }
 
-/// A policy; its id as far as it was given.
+/// Parses a policy. Its id may be empty.
 pub(crate) fn policy(body: &[u8]) -> Result<AclPolicy, HttpError> {
     let wanted: PolicyBody = parse(body, "Policy")?;
     one_tenant(&wanted.namespace, &wanted.partition)?;
@@ -275,7 +273,7 @@ pub(crate) fn policy(body: &[u8]) -> Result<AclPolicy, HttpError> {
     })
 }
 
-/// A role; its id as far as it was given.
+/// Parses a role. Its id may be empty.
 pub(crate) fn role(body: &[u8]) -> Result<AclRole, HttpError> {
     let wanted: RoleBody = parse(body, "Role")?;
     one_tenant(&wanted.namespace, &wanted.partition)?;

@@ -32,7 +32,7 @@ pub(crate) fn document(value: &impl Serialize, style: Style) -> Bytes {
     out.into()
 }
 
-/// How much is registered with the agent.
+/// Numbers of the agent's services and checks.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Counts {
@@ -58,7 +58,7 @@ fn configuration_text(status: &ClusterStatus) -> String {
     format!("[{}]", servers.join(" "))
 }
 
-/// `/v1/agent/host`: what can be read of the machine without a privilege.
+/// `/v1/agent/host`: the host data that needs no privileges.
 pub(crate) fn host(info: &ServerInfo, style: Style) -> Bytes {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let memory = read("/proc/meminfo");
@@ -120,7 +120,7 @@ fn cpus(cpuinfo: &str) -> Vec<Value> {
         .collect()
 }
 
-/// The file system of the data directory; `null` where it cannot be asked.
+/// The file system of the data directory; `null` on an error.
 fn disk(data_dir: &std::path::Path) -> Value {
     let Ok(found) = rustix::fs::statvfs(data_dir) else {
         return Value::Null;
@@ -139,8 +139,8 @@ fn disk(data_dir: &std::path::Path) -> Value {
     })
 }
 
-/// `DebugConfig`: what clients read of Consul's, and what else there is here. Ports of what is not
-/// served are -1; there is no gossip, so that a server is joined where servers meet.
+/// `DebugConfig`: the fields of Consul's that clients read, and curia's own. Unserved ports are -1. There is no gossip,
+/// so the Serf ports name the server port.
 fn debug_config(info: &ServerInfo) -> Value {
     let port = |port: &str| port.parse::<u16>().map_or(-1, i32::from);
     let (ip, server_port) = split(&info.server_address);

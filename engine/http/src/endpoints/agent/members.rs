@@ -31,7 +31,7 @@ const FAILED: u8 = 4;
 
 /// How long the list waits for the leader to name the read replicas. It must also work during an outage.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
-/// Between two looks at whether the scan for client agents has caught up with the catalog.
+/// How often to check whether the scan for client agents has caught up with the catalog.
 const SCAN_POLL: Duration = Duration::from_millis(10);
 
 /// An agent as Consul's gossip would show it.
@@ -271,7 +271,7 @@ async fn read_replicas<G: Gateway>(context: &Context<G>, status: &ClusterStatus)
     replicas.map(|server| server.raft_id).collect()
 }
 
-/// How the catalog shows the members, in their order, as far as this server has heard.
+/// Each member's health in this server's copy of the catalog, in the order of the members.
 pub(super) async fn healths<G: Gateway>(
     context: &Context<G>,
     status: &ClusterStatus,
@@ -297,7 +297,7 @@ pub(super) async fn healths<G: Gateway>(
             Ok(json) => serde_json::from_slice(&json).unwrap_or_default(),
             Err(_) => Vec::new(),
         },
-        // Without a state to ask nobody is known to be dead.
+        // Without a readable state, no member is known to have failed.
         _ => Vec::new(),
     }
 }

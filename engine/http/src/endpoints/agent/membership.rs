@@ -22,10 +22,9 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-/// Ports at which Consul's agents gossip, which scripts name to join them.
+/// Consul's gossip ports, which scripts use in join addresses.
 const GOSSIP_PORTS: [&str; 2] = ["8301", "8302"];
 
-/// `/v1/agent/join/<address>`.
 pub(super) async fn join<G: Gateway>(call: Call<'_, G>, address: &str) -> Outcome<G> {
     super::required(address, "Missing address to join")?;
     call.admit(false)?;
@@ -78,7 +77,6 @@ fn force_leave_wan<G: Gateway>(context: &Context<G>, node: &str, prune: bool) ->
     name.map(|name| pool.force_leave(&name, prune)).is_some()
 }
 
-/// `/v1/agent/leave`.
 pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     call.admit(false)?;
     let left = call.context.gateway.leave().await;
@@ -86,7 +84,6 @@ pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::new(StatusCode::OK, Content::Empty))
 }
 
-/// `/v1/agent/force-leave/<node>`.
 pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;
@@ -189,10 +186,10 @@ fn look_up(info: &ServerInfo, status: &ClusterStatus, address: &str) -> Target {
     target
 }
 
-/// Host and port of an address, which may have none.
+/// Splits an address into host and optional port.
 pub(crate) fn split(address: &str) -> (&str, &str) {
     let (host, port) = match address.rsplit_once(':') {
-        // One with colons of its own stands in brackets if a port follows.
+        // An IPv6 address is in brackets if a port follows.
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port),
         _ => (address, ""),
     };

@@ -45,7 +45,7 @@ use crate::{
 
 const CONSUL: &str = "consul.";
 
-/// What is told of the spread of times, as Consul's sink for Prometheus.
+/// The quantiles of a summary, as in Consul's Prometheus sink.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
 #[derive(Debug, Serialize)]
@@ -81,7 +81,7 @@ struct Document {
     samples: Vec<Sampled>,
 }
 
-/// Under which names what is shown.
+/// The prefix and filter of metric names.
 pub(super) struct Names<'t> {
     telemetry: &'t TelemetryOptions,
     /// Empty for none.
@@ -105,7 +105,7 @@ impl<'t> Names<'t> {
         }
     }
 
-    /// The name of something that is `name` in this code; `None` for what is not to be shown.
+    /// The exported name of the metric `name`; `None` if it is filtered out.
     pub(super) fn shown(&self, name: &str, is_gauge: bool) -> Option<String> {
         let prefix = &self.telemetry.metrics_prefix;
         let Some(rest) = name.strip_prefix(CONSUL) else {
@@ -130,7 +130,7 @@ impl<'t> Names<'t> {
 
     pub(super) fn gauges(&self, gauges: &BTreeMap<String, f64>) -> Vec<Gauge> {
         let shown = gauges.iter().filter_map(|(name, value)| {
-            // A gauge's label, if it has one, stands behind its name: `name;label=value`.
+            // A gauge's label follows its name: `name;label=value`.
             let (name, label) = name.split_once(';').unwrap_or((name, ""));
             let label = label.split_once('=');
             Some(Gauge {
@@ -167,7 +167,7 @@ impl<'t> Names<'t> {
         }
     }
 
-    /// Everything as Prometheus's text, version 0.0.4.
+    /// All metrics in Prometheus's text format, version 0.0.4.
     fn prometheus(
         &self,
         gauges: &BTreeMap<String, f64>,
@@ -200,7 +200,7 @@ impl<'t> Names<'t> {
             }
         }
         for (timer, (times, last)) in timers().zip(totals.times.iter().zip(&last.times)) {
-            // A route is there once somebody has asked for it.
+            // A route appears after its first request.
             let is_there = timer.route.is_none() || times.count > 0;
             if let Some(name) = self.shown(timer.name, false).filter(|_| is_there) {
                 let lines = summary(&timer, times, last);
@@ -214,7 +214,7 @@ impl<'t> Names<'t> {
     }
 }
 
-/// What follows a summary's name on each of its lines, and its values.
+/// The suffix and value of each line of a summary.
 fn summary(timer: &Timer, times: &Times, last: &Times) -> Vec<(String, String)> {
     let route = timer
         .route
@@ -226,7 +226,7 @@ fn summary(timer: &Timer, times: &Times, last: &Times) -> Vec<(String, String)> 
     let mut lines: Vec<_> = QUANTILES
         .iter()
         .map(|part| {
-            // Of nothing there is no quantile, which Prometheus knows as a number that is none.
+            // Prometheus expects NaN for the quantiles of an empty summary.
             let ms = last.quantile_ms(*part).unwrap_or(f64::NAN);
             (format!("{{{before}quantile=\"{part}\"}}"), ms.to_string())
         })
@@ -291,7 +291,7 @@ fn underscored(name: &str) -> String {
     name.chars().map(plain).collect()
 }
 
-/// What the kernel says of this process's memory, bytes: what it allocated and uses, and all of it.
+/// This process's data and total memory, bytes, from the kernel.
 fn memory() -> [(&'static str, f64); 2] {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |name: &str| {
@@ -305,13 +305,13 @@ fn memory() -> [(&'static str, f64); 2] {
     ]
 }
 
-/// What Prometheus's client libraries say of every process, by the names that they give it.
+/// The standard `process_*` metrics of Prometheus's client libraries.
 fn process() -> String {
-    // Clock ticks of the kernel's accounting, which are these on every Linux.
+    // `USER_HZ`, which is the same on every Linux.
     const TICKS_PER_S: f64 = 100.0;
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let stat = read("/proc/self/stat");
-    // The name in brackets may hold anything; its fields follow the last one.
+    // The command name may contain parentheses, so the fields follow the last one.
     let fields = stat.rsplit(')').next().unwrap_or_default();
     let fields: Vec<f64> = fields
         .split_whitespace()
@@ -400,7 +400,7 @@ pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::json(body).header(header::CACHE_CONTROL, no_store))
 }
 
-/// Where figures come from.
+/// The source of a stream's metrics.
 pub(super) struct Source<G> {
     gateway: G,
     pub(super) telemetry: TelemetryOptions,

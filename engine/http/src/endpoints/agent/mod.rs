@@ -126,7 +126,7 @@ fn required(id: &str, missing: &'static str) -> Result<(), HttpError> {
     }
 }
 
-/// Asks the agent; its answer as it is.
+/// Sends a request to the agent, and responds with its reply.
 async fn ask<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
     call.admit(false)?;
     let reply = call.context.gateway.agent(request).await;
@@ -230,7 +230,7 @@ async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     register(call, AgentRequest::RegisterCheck { definition }).await
 }
 
-/// Has this server use another token itself.
+/// Sets one of the agent's own tokens.
 async fn set_token<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     if !call.context.info.acl.enabled {
         let text = "ACL support disabled";
@@ -316,7 +316,7 @@ fn maintenance<G: Gateway>(call: &Call<'_, G>) -> Result<(bool, String), HttpErr
     Ok((on, reason))
 }
 
-/// One service; with `?hash=` once it has another hash. A client that goes away waits no longer.
+/// One service. With `?hash=` it blocks until the hash changes or the client disconnects.
 async fn service<G: Gateway>(call: Call<'_, G>, id: &str) -> Outcome<G> {
     required(id, "Missing service ID")?;
     let hash = call.params.get("hash").unwrap_or_default().to_owned();
@@ -334,8 +334,8 @@ async fn service<G: Gateway>(call: Call<'_, G>, id: &str) -> Outcome<G> {
     replied(&call, reply)
 }
 
-/// Waits as long as the client does, then asks `at_once`: a client that has only closed its sending
-/// side cannot be told from one that is gone.
+/// Waits until the client closes its sending side, then calls `at_once`: a half-closed client may still read the
+/// response.
 async fn while_connected<G: Gateway, F: Future<Output = AgentReply>>(
     call: &Call<'_, G>,
     waiting: F,
@@ -389,7 +389,7 @@ pub(crate) async fn event<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outc
 async fn events<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let name = call.params.get("name").unwrap_or_default().to_owned();
     let wait_ms = call.params.wait_ms()?;
-    // Not a raft index: any number is one.
+    // Event indexes are not Raft indexes, so any number is valid.
     let index = call.params.index()?;
     call.admit(index > 0)?;
     let ask = |index: u64| {
@@ -413,7 +413,7 @@ async fn events<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     }
 }
 
-/// Rows by id, those that a filter lets through.
+/// The agent's services or checks by id, with `?filter=` applied.
 async fn listing<G: Gateway>(
     mut call: Call<'_, G>,
     request: AgentRequest,
@@ -426,7 +426,7 @@ async fn listing<G: Gateway>(
     let reply = call.context.gateway.agent(request).await;
     let reply = match reply {
         AgentReply::Document { json, .. } if !filter.is_empty() => {
-            // Among what may not be seen nothing is selected: that would tell of it.
+            // ACLs apply first, so that `?filter=` cannot probe hidden rows.
             let seen = call
                 .acl_filtered(false, json.into(), None)
                 .await?
@@ -444,7 +444,7 @@ async fn listing<G: Gateway>(
     replied(&call, reply)
 }
 
-/// The members of an object that pass.
+/// The members of a JSON object that match `filter`.
 fn filtered(json: &[u8], filter: &Filter) -> Bytes {
     let rows: std::collections::BTreeMap<String, Box<serde_json::value::RawValue>> =
         serde_json::from_slice(json).expect("it was just written");
@@ -458,7 +458,7 @@ fn filtered(json: &[u8], filter: &Filter) -> Bytes {
         .into()
 }
 
-/// Whether a client would rather have one word than a document; the header counts first, as in Consul.
+/// Whether the client wants plain text instead of JSON. The header has precedence, as in Consul.
 fn wants_text<G: Gateway>(call: &Call<'_, G>) -> bool {
     let accept = call.parts.headers.get(http::header::ACCEPT);
     accept.is_some_and(|accept| accept.as_bytes().starts_with(b"text/plain"))
@@ -494,12 +494,12 @@ async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
     };
     Ok(match reason {
         Ok(reason) => reply.header(X_CONSUL_REASON, reason),
-        // It names a service in letters that no header takes.
+        // The service name is not valid in a header.
         Err(_) => reply,
     })
 }
 
-/// What this server says of itself.
+/// The endpoints that describe this agent.
 async fn own<G: Gateway>(call: Call<'_, G>, name: &str) -> Outcome<G> {
     call.admit(false)?;
     let context = call.context;

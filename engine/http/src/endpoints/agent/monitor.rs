@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// A monitor under way.
+/// The state of a log stream.
 struct Lines<G> {
     monitor: Monitor,
     life: Lifeline<G>,

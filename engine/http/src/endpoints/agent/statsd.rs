@@ -27,7 +27,7 @@ use crate::HttpService;
 const PACKET_BYTES_MAX: usize = 1400;
 /// Values that stand for one timer's interval.
 const SAMPLES_MAX: u64 = 20;
-/// Between two looks at whether an interval has ended.
+/// How often to check whether an interval has ended.
 const INTERVAL_LOOK: Duration = Duration::from_secs(1);
 /// Between two log lines about a sink that cannot be reached.
 const COMPLAINTS_PAUSE: Duration = Duration::from_secs(300);
@@ -74,7 +74,7 @@ impl<G: Gateway> HttpService<G> {
     }
 }
 
-/// Keeps the characters that end a part of a line out of a name or a tag.
+/// Replaces the protocol's delimiters in a name or a tag.
 fn plain(text: &str, also: &[char]) -> String {
     text.replace(
         |it: char| it.is_control() || "|,#@ ".contains(it) || also.contains(&it),
@@ -114,7 +114,7 @@ fn lines(
             .iter()
             .map(|(name, value)| (&**name, &**value))
             .collect();
-        // To StatsD a sign means a change.
+        // In StatsD a signed value is a delta.
         if gauge.value < 0.0 && sink.tags.is_none() {
             lines.push(line(&gauge.name, &labels, "0|g".to_owned()));
         }

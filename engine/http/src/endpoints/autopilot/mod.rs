@@ -63,7 +63,7 @@ async fn configuration<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::json(Content::Whole(document)))
 }
 
-/// What a client may say of it; what it leaves out is Consul's default.
+/// The body of an update. Omitted fields get Consul's defaults.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Wanted {

@@ -146,13 +146,13 @@ async fn get<G: Gateway>(
     if hides {
         auth::list_all(&mut body);
     }
-    // Only whoever may be refused afterwards pays for remembering what was asked.
+    // Only with ACLs is the query kept, to authorize it again after a wait.
     let named = context.acl_resolver.is_some().then(|| body.clone());
     let mut answer = reads::read(&context.gateway, request.connection, asked, body).await?;
     if let Some(mut named) = named
         && asked.waits()
     {
-        // Rights may have changed while it waited.
+        // Permissions may have changed during the wait.
         principal = context.principal(parts, params).await?;
         must_read(context, &principal, named_key(&named), many)?;
         hides = many && !principal.may_read_prefix(named_key(&named));
@@ -186,7 +186,7 @@ async fn get<G: Gateway>(
     Ok(reply.meta(meta))
 }
 
-/// Rows, without those that may not be seen. `hides`: there may be such.
+/// Responds with the rows that the caller may read. `hides`: some rows may be hidden from it.
 async fn rows<G: Gateway>(
     context: &Context<G>,
     params: &Params<'_>,
@@ -235,7 +235,7 @@ async fn rows<G: Gateway>(
     let mut listing = Listing::new(stream, first, style, seen.clone());
     let content = match listing.gather().await? {
         true => listing.into_text().into(),
-        // What follows is not known yet: that something may be left out is said in advance.
+        // The remaining rows are not known yet, so the header says in advance that some may be left out.
         false => {
             seen.assume_filtered();
             Content::Rows(RowsBody::new(listing))
@@ -267,7 +267,7 @@ async fn watch<G: Gateway>(
     .await
 }
 
-/// The next batch that has rows to be seen, and where the first of them is.
+/// The next batch with a visible row, and that row's position.
 async fn next_with_rows<R: RowStream>(
     stream: &mut R,
     seen: &RowFilter,
@@ -281,7 +281,7 @@ async fn next_with_rows<R: RowStream>(
     Ok(None)
 }
 
-/// Refuses a read as a whole. Of many keys, those that may not be seen are left out instead.
+/// Authorizes a read as a whole. A listing omits unreadable keys instead.
 fn must_read<G: Gateway>(
     context: &Context<G>,
     principal: &Principal,
@@ -374,7 +374,7 @@ async fn write_value<G: Gateway>(
     written.map_err(|refusal| with_uuid_error(refusal, &session))
 }
 
-/// Adds to the refusal of an unknown session what is wrong with the form of its id.
+/// Adds to the error for an unknown session why its id is not a UUID.
 fn with_uuid_error(refusal: HttpError, session: &str) -> HttpError {
     match ids::check_uuid(session) {
         Err(why) if refusal.text.starts_with(INVALID_SESSION) => {
@@ -390,8 +390,7 @@ async fn delete<G: Gateway>(
     key: &[u8],
     params: &Params<'_>,
 ) -> Outcome<G> {
-    // Whoever says `recurse=false` (rs-consul always does) means one key. In Consul it deletes all there is
-    // under it.
+    // `recurse=false`, which rs-consul always sends, deletes one key. Consul would delete the whole prefix.
     let recurse = params.recurse && !params.denies("recurse");
     check_key(key, recurse)?;
     Page::refuse(params)?;

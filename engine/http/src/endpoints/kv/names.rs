@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// Names on their way into a JSON array.
+/// Writes key names as a JSON array.
 struct Names<G> {
     found: KeyStream,
     filter: Option<Filter<G>>,
@@ -37,7 +37,7 @@ struct Names<G> {
     has_hidden: bool,
 }
 
-/// Decides which names a caller sees who may not see all.
+/// The ACL filter for key names.
 struct Filter<G> {
     gateway: G,
     principal: Principal,
@@ -62,7 +62,7 @@ pub(super) async fn answer<G: Gateway>(
             gateway: context.gateway.clone(),
             principal: principal.clone(),
             folders: Folders::new(prefix_length, separator.as_bytes()),
-            // What was too old for `max_stale` was read from the leader.
+            // A result older than `max_stale` was read from the leader.
             mode: match freshness.max_stale_ms {
                 None => freshness.mode,
                 Some(_) => ReadMode::Default,
@@ -136,7 +136,7 @@ impl<G: Gateway> Names<G> {
                     .then_some((piece, (names, is_continuation))))
             },
         );
-        // The pieces are in their style already.
+        // The pieces are already formatted.
         JsonBody::new(JsonStream::made(pieces), Style::Compact)
     }
 }

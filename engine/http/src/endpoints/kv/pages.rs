@@ -28,7 +28,7 @@ pub(crate) const NEXT: HeaderName = HeaderName::from_static("x-curia-next");
 /// Text of rows after which a page ends, bytes. It has at least one row, whatever its length.
 pub const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
-/// What a key is written with in a query string.
+/// The characters of a key that are escaped in a query string.
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -36,12 +36,12 @@ const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~')
     .remove(b'/');
 
-/// Which part of a listing is asked for.
+/// The requested page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Page {
-    /// Entries at most; `None`: no pages are asked for.
+    /// Most entries; `None` without pagination.
     limit: Option<u64>,
-    /// Only what is greater; empty for all.
+    /// The page starts after this key; empty for the first page.
     pub(crate) start_after: Bytes,
 }
 
@@ -68,7 +68,7 @@ impl Page {
         Ok(Self { limit, start_after })
     }
 
-    /// Refuses parameters of pages where there is no listing: a delete deletes all that it names.
+    /// Refuses pagination parameters outside a listing: a delete is never partial.
     #[inline]
     pub(crate) fn refuse(params: &Params<'_>) -> Result<(), HttpError> {
         let given = [
@@ -85,23 +85,22 @@ impl Page {
         }
     }
 
-    /// Entries to ask for, one more than the page holds, which says whether another follows; 0 for
-    /// all there are.
+    /// The query's limit: one more than the page holds, which shows whether another page follows; 0 for no limit.
     pub(crate) fn wanted(&self) -> u64 {
         self.limit.map_or(0, |limit| limit.saturating_add(1))
     }
 
-    /// Whether a page is asked for, and not all that there is.
+    /// Whether a limit was given.
     pub(crate) fn is_bounded(&self) -> bool {
         self.limit.is_some()
     }
 
-    /// Whether an empty answer means the end of a listing, and not that there is none.
+    /// Whether this is a later page, so that an empty result is `[]` and not a 404.
     pub(crate) fn is_continuation(&self) -> bool {
         !self.start_after.is_empty()
     }
 
-    /// Whether a page with so many names ends there.
+    /// Whether this many names fill the page.
     pub(crate) fn is_full(&self, names: u64) -> bool {
         self.limit == Some(names)
     }
@@ -145,7 +144,7 @@ impl Page {
     }
 }
 
-/// The answer, with word of where the next page starts.
+/// Adds the header that says where the next page starts.
 pub(crate) fn with_next<R: RowStream>(reply: Reply<R>, last: &[u8]) -> Reply<R> {
     let text = percent_encode(last, UNRESERVED).to_string();
     let value = HeaderValue::try_from(text).expect("percent-encoded text is plain");

@@ -1,8 +1,8 @@
 //! `GET /v1/kv/<prefix>?watch`: streams each change once, in order, as it is applied.
 //!
-//! A watch repeatedly queries this server's own state for the changes after a cursor. A query whose cursor is
-//! older than the retained history is told so, and nothing is held back for a client that does not read. A
-//! slow client therefore costs one result of bounded size and never delays a write.
+//! A watch repeatedly queries this server's own state for the changes after a cursor. A cursor older than the retained
+//! history gets a reset, and nothing is buffered for a client that does not read. A slow client therefore costs one
+//! result of bounded size and never delays a write.
 //!
 //! ```text
 //! starting point                          freshness of the start
@@ -47,14 +47,14 @@ use crate::{
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// Where a client wants to begin.
+/// Where a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Begin {
-    /// With the rows as they are.
+    /// With the current rows.
     Rows,
-    /// Behind this index.
+    /// After this index.
     Index(Index),
-    /// Behind this event.
+    /// After this event.
     Place(Place),
 }
 
@@ -73,7 +73,7 @@ impl Begin {
             }
         }
         params.wait()?;
-        // A client that comes back sends the URL that it came with at first.
+        // A reconnecting client repeats its original URL, so the header has precedence.
         if let Some(id) = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty()) {
             let place = id.to_str().ok().and_then(Place::parse);
             let bad = || {
@@ -124,7 +124,7 @@ pub(crate) async fn watch<G: Gateway>(
         first: Vec::new(),
         over: false,
     };
-    // The leader said so, too, where a stale answer was older than the client bears.
+    // This also holds if `max_stale` sent the read to the leader.
     feed.catch_up().await?;
     let confirmed = freshness.mode != ReadMode::Stale;
     let behind = match begin {
@@ -142,8 +142,8 @@ pub(crate) async fn watch<G: Gateway>(
         Some(cursor) => {
             feed.next = cursor;
             meta.index = feed.resume().await?.0;
-            // Where its prefix is quieter than the cluster, a listing's index is older than the
-            // history, and the next listing would have the same one.
+            // The index of a rarely changed prefix may be older than the history, and another listing would return the
+            // same index.
             if feed.over && matches!(begin, Begin::Index(_)) {
                 feed.over = false;
                 meta.index = feed.start().await?.0;
@@ -167,32 +167,32 @@ const GONE: &str = "the history of this server begins later: start over";
 
 type Batch<G> = <<G as Gateway>::Rows as RowStream>::Batch;
 
-/// A watch under way.
+/// The state of a watch.
 struct Feed<G: Gateway> {
     gateway: G,
     connection: Rc<Connection>,
-    /// Who is told, as it was looked at last.
+    /// The caller, as last resolved.
     principal: Principal,
     rights: Rights<G>,
-    /// Not there with ACLs off.
+    /// `None` with ACLs disabled.
     acl_resolver: Option<Rc<AclResolver>>,
     prefix: Bytes,
     origin: u64,
-    /// Behind everything that was said.
+    /// The position after everything that was sent.
     next: Cursor,
-    /// Without a change for so long, progress is told, ms.
+    /// Idle time after which a progress event is sent, ms.
     patience_ms: u32,
-    /// Rows of the beginning that were not said yet: those read, and those to be read.
+    /// Initial rows that are not sent yet: the current batch, and the remaining stream.
     batch: Option<(Batch<G>, usize)>,
     rows: Option<G::Rows>,
-    /// What is said with the headers.
+    /// The events that are sent with the headers.
     first: Vec<u8>,
-    /// Nothing more is said.
+    /// The watch has ended.
     over: bool,
 }
 
 impl<G: Gateway> Feed<G> {
-    /// Waits until this server has applied what it is to begin with.
+    /// Waits until this server has applied the start index.
     async fn catch_up(&mut self) -> Result<(), HttpError> {
         let query = Query {
             min_index: self.next.index,
@@ -207,7 +207,7 @@ impl<G: Gateway> Feed<G> {
         Ok(())
     }
 
-    /// Begins with the rows as they are, behind what is to be said first; at which index.
+    /// Starts with the current rows, after the events in `first`. Returns their index.
     async fn start(&mut self) -> Result<Index, HttpError> {
         let answer = self.gateway.read(self.question(WatchFrom::Rows, 0)).await?;
         let AnswerBody::Rows(rows) = answer.body else {
@@ -221,7 +221,7 @@ impl<G: Gateway> Feed<G> {
         Ok(answer.index)
     }
 
-    /// Goes on behind `next`; at which index this server is.
+    /// Resumes after `next`. Returns this server's index.
     async fn resume(&mut self) -> Result<Index, HttpError> {
         let answer = self.ask(0).await?;
         let mut first = Vec::new();
@@ -244,7 +244,7 @@ impl<G: Gateway> Feed<G> {
         }
     }
 
-    /// What came behind `next`; waits for it at most `wait_ms`.
+    /// The changes after `next`; blocks for at most `wait_ms`.
     async fn ask(&self, wait_ms: u32) -> Result<Update, Failure> {
         let question = self.question(WatchFrom::Cursor(self.next), wait_ms);
         let answer = self.gateway.read(question).await?;
@@ -256,13 +256,11 @@ impl<G: Gateway> Feed<G> {
         })
     }
 
-    /// Writes what was heard, and goes on behind it. `idle`: it is worth a word that there was
-    /// nothing.
+    /// Writes the events of an update, and advances the cursor. With `idle`, an empty update gets a progress event.
     ///
-    /// This is the one place where a change becomes words for a client, and [`Self::write_rows`] the
-    /// one where a row of the beginning does. Each is decided by its key and by the rights of this
-    /// moment; what may not be seen is left out, and the cursor goes on behind it. A recursive delete
-    /// is told if any key under its prefix may be seen.
+    /// Only this method and [`Self::write_rows`] send data to the client. Both authorize each key with the current
+    /// permissions, and the cursor skips hidden ones. A recursive delete is sent if any key under its prefix is
+    /// readable.
     fn write_changes(&mut self, out: &mut Vec<u8>, update: &Update, idle: bool) {
         let changes = &update.changes;
         if changes.gone {
@@ -286,7 +284,7 @@ impl<G: Gateway> Feed<G> {
         }
     }
 
-    /// Looks at the rights anew. Whoever has none any longer is told so, and nothing more.
+    /// Resolves the token again. If it has lost access, writes an error event and ends the watch.
     async fn is_still_allowed(&mut self, out: &mut Vec<u8>) -> bool {
         let principal = self.rights.now().await;
         let principal = principal.and_then(|principal| match &self.acl_resolver {
@@ -317,7 +315,7 @@ impl<G: Gateway> Feed<G> {
         self.over = true;
     }
 
-    /// Writes rows of the beginning until a piece is full or all are written.
+    /// Writes initial rows until a piece is full or all are written.
     async fn write_rows(&mut self, out: &mut Vec<u8>) -> Result<(), Failure> {
         while out.len() < ANSWER_PIECE_BYTES {
             if let Some((batch, at)) = self.batch.as_mut().filter(|(batch, at)| *at < batch.len()) {
@@ -347,7 +345,6 @@ impl<G: Gateway> Feed<G> {
         if self.over {
             return Ok(None);
         }
-        // Others get their turn between two pieces.
         let_others_run().await;
         if !self.is_still_allowed(&mut out).await {
             return Ok(Some(out));
@@ -356,15 +353,15 @@ impl<G: Gateway> Feed<G> {
             self.write_rows(&mut out).await?;
             return Ok(Some(out));
         }
-        // A change that may not be seen ends a question early. It is passed over in silence: progress
-        // at that moment would tell of it.
+        // A hidden change ends the query early. A progress event at that moment would reveal the change, so none is
+        // sent.
         let begun = Instant::now();
         while out.is_empty() {
             let passed_ms = begun.elapsed().as_millis() as u32;
             let left_ms = self.patience_ms.saturating_sub(passed_ms);
             let update = match self.ask(left_ms.max(1)).await {
                 Ok(update) => update,
-                // The client goes on elsewhere, with the id that it has.
+                // The client resumes on another server with its last event id.
                 Err(failure) if failure.kind == FailureKind::ShuttingDown => return Ok(None),
                 Err(failure) => return Err(failure),
             };
@@ -394,7 +391,7 @@ impl<G: Gateway> Feed<G> {
     }
 }
 
-/// An answer to a watch's question.
+/// The result of one query for changes.
 struct Update {
     changes: KvChanges,
     known_leader: bool,

@@ -40,9 +40,9 @@ use crate::{
     response::reply::{Content, Meta, Reply},
 };
 
-/// Stands before what the state machine has against a command.
+/// Prefix of the state machine's reason for a refusal.
 const APPLY_FAILED: &str = "raft apply failed: ";
-/// Stands before what is wrong with the id in a command.
+/// Prefix of the error for a malformed id in a command.
 const LOOKUP_FAILED: &str = "Prepared Query lookup failed: ";
 
 pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
@@ -72,7 +72,7 @@ fn not_found() -> HttpError {
     HttpError::new(StatusCode::NOT_FOUND, "Query not found")
 }
 
-/// Refuses an id that is no UUID. `said` stands before the reason, as Consul's endpoints differ in it.
+/// Refuses an id that is not a UUID. `said` is the error's prefix, which differs between Consul's endpoints.
 fn check_id(id: &str, said: &str) -> Result<(), HttpError> {
     ids::check_uuid(id).map_err(|why| {
         HttpError::internal(format!(
@@ -106,7 +106,7 @@ async fn update<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
         false => wanted_query(&body)?,
     };
     check_id(id, LOOKUP_FAILED)?;
-    // The one of the path counts, as in Consul.
+    // The id in the path has precedence, as in Consul.
     id.clone_into(&mut query.id);
     request::check(&query)?;
     let index = write(&mut call, QueryVerb::Update, &query).await?;
@@ -123,7 +123,7 @@ async fn delete<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
     Ok(Reply::new(StatusCode::OK, Content::Empty).index(index))
 }
 
-/// Has a command carried out; its index.
+/// Commits a command, and returns its index.
 async fn write<G: Gateway>(
     call: &mut Call<'_, G>,
     op: QueryVerb,
@@ -151,7 +151,7 @@ async fn is_missing<G: Gateway>(gateway: &G, id: String) -> bool {
 
 // --------------------------------------------------------------------------------- questions
 
-/// Asks about queries; whoever asks, by the rights of the moment when the answer leaves.
+/// Runs a query. Also returns the caller, resolved again after any wait.
 async fn ask<G: Gateway>(
     call: &mut Call<'_, G>,
     asked: ReadOptions,
@@ -163,7 +163,7 @@ async fn ask<G: Gateway>(
     if hidden || !hides_secrets(&principal) {
         return Ok((meta, document, principal));
     }
-    // It may no longer see the secrets that it was to see when it began to wait.
+    // The caller lost the permission to see secrets during the wait.
     let (meta, document) = call.ask(asked.at_once(), question(true).into()).await?;
     Ok((meta, document, principal))
 }
@@ -189,8 +189,7 @@ async fn list<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 async fn get<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
     let mut asked = ReadOptions::parse(&call.params)?;
     check_id(id, "")?;
-    // One that is not there is not waited for, since ids are never given anew, nor one that may
-    // not be seen.
+    // A missing or hidden query does not block, because ids are never reused.
     if asked.waits() && one(&mut call, asked.at_once(), id).await?.1.is_none() {
         asked = asked.at_once();
     }
@@ -200,7 +199,7 @@ async fn get<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
     }
 }
 
-/// A query that may be seen, in a list; `None` if there is none of this id.
+/// The query with this id in a list, if the caller may see it; `None` if it does not exist.
 async fn one<G: Gateway>(
     call: &mut Call<'_, G>,
     asked: ReadOptions,
@@ -249,9 +248,9 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         near: near(&call),
         agent: call.agent_node().to_owned(),
         ip: source_ip(&call),
-        // What may not be seen does not count, and is known only here.
+        // With ACLs the limit applies after filtering, which happens here.
         limit: if guarded { 0 } else { limit },
-        // Without a random number the order is the same each time, which is no reason to refuse.
+        // Without a random seed the order is fixed, which is acceptable.
         seed: getrandom::u64().unwrap_or(0),
         datacenter: call.context.info.datacenter.clone(),
     };
@@ -302,7 +301,7 @@ fn apply_acls(
 
 // -------------------------------------------------------------------------------- parameters
 
-/// `?limit=`; 0 for none. What is negative is none, as in Consul.
+/// `?limit=`; 0 for none. A negative value means none, as in Consul.
 fn limit<G: Gateway>(call: &Call<'_, G>) -> Result<u64, HttpError> {
     let given = call.params.limit.as_deref().filter(|text| !text.is_empty());
     let Some(text) = given else {
@@ -330,7 +329,7 @@ fn near<G: Gateway>(call: &Call<'_, G>) -> String {
     }
 }
 
-/// Whom the request is for: the first that it was forwarded for, else who sent it.
+/// The client's address: the first in `X-Forwarded-For`, else the connection's.
 fn source_ip<G: Gateway>(call: &Call<'_, G>) -> String {
     let forwarded = call.parts.headers.get("x-forwarded-for");
     let forwarded = forwarded.and_then(|value| value.to_str().ok());

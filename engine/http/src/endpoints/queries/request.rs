@@ -74,7 +74,7 @@ struct DnsBody {
     ttl: String,
 }
 
-/// Reads a body.
+/// Parses a body.
 pub(crate) fn query(body: &[u8]) -> Result<Definition, HttpError> {
     let QueryBody {
         id,
@@ -127,7 +127,7 @@ impl ServiceBody {
     }
 }
 
-/// Whether a query may be kept; Consul's texts if not.
+/// Validates a query, with Consul's error texts.
 pub(crate) fn check(query: &Definition) -> Result<(), HttpError> {
     problem(query).map_err(|why| HttpError::internal(format!("Invalid prepared query: {why}")))?;
     if query.template.kind.is_empty() {

@@ -82,7 +82,7 @@ async fn check_id<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Result<(), Ht
     };
     let asked = ReadOptions::parse(&call.params)?.at_once();
     let question = SessionQuery::Info { id: id.to_owned() };
-    // Boxed, so that a blocking query keeps no room for it.
+    // Boxed, so that it does not enlarge the future of a blocking query.
     let (_, document) = Box::pin(call.ask(asked, question.into())).await?;
     match &document[..] {
         b"[]" => Err(HttpError::internal(format!(
@@ -153,7 +153,7 @@ async fn renew<G: Gateway>(mut call: Call<'_, G>, id: String) -> Outcome<G> {
     }
 }
 
-/// The body of `create`, as far as clients may give it. Names in any case, as Go reads them.
+/// The body of `create`. Field names match in any case, as in Go.
 #[derive(Deserialize)]
 #[serde(default)]
 #[derive(Default)]
@@ -170,7 +170,7 @@ struct Wanted {
     servicechecks: Vec<WantedCheck>,
 }
 
-/// A check of a service, likewise.
+/// An element of `ServiceChecks`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct WantedCheck {
@@ -211,9 +211,8 @@ pub(crate) fn parse(body: &[u8]) -> Result<Session, HttpError> {
     })
 }
 
-/// The checks of its node that a session is bound to. `Checks` is what they were called before Consul
-/// 1.7: an empty one still unbinds the session, what it names comes beside `NodeChecks`, and `serfHealth`
-/// there says nothing.
+/// The node checks that a session is bound to. `Checks` is the field's name before Consul 1.7: an empty list there
+/// still unbinds the session, its entries are added to `NodeChecks`, and `serfHealth` in it is ignored.
 fn node_checks(node_checks: Option<Vec<String>>, checks: Option<Vec<String>>) -> Vec<String> {
     let serf_health = || vec![SERF_HEALTH.to_owned()];
     let mut bound = node_checks.unwrap_or_else(serf_health);

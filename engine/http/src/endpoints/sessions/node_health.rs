@@ -18,7 +18,7 @@ use wire::{Index, Query, QueryBody, ReadMode, Wait};
 
 use crate::error::HttpError;
 
-/// What counts of a check.
+/// The fields of a check that are read here.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Check {
@@ -27,7 +27,7 @@ struct Check {
     status: String,
 }
 
-/// Waits until `node` is shown as alive, at most `hold`. Whether it is.
+/// Waits at most `hold` until the catalog shows `node` as alive. Returns whether it does.
 pub(crate) async fn wait<G: Gateway>(
     gateway: &G,
     node: &str,

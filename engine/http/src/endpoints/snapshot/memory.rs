@@ -7,12 +7,12 @@
 
 use std::{fs, path::Path};
 
-/// Where control groups say how much memory they have, by version.
+/// The memory files of one cgroup version.
 struct Groups {
     root: &'static str,
     limit: &'static str,
     used: &'static str,
-    /// Pages of files among what is used, in `memory.stat`.
+    /// The page cache fields of `memory.stat`.
     files: [&'static str; 2],
 }
 
@@ -29,7 +29,7 @@ const V2: Groups = Groups {
     files: ["inactive_file", "active_file"],
 };
 
-/// Memory that this process may still take, bytes; `u64::MAX` where nobody says.
+/// Memory that this process may still allocate, bytes; `u64::MAX` if unknown.
 pub(super) fn available_bytes() -> u64 {
     available(|path| fs::read_to_string(path).ok())
 }
@@ -47,7 +47,7 @@ fn available(read: impl Fn(&str) -> Option<String>) -> u64 {
             _ if controllers.split(',').any(|name| name == "memory") => V1,
             _ => continue,
         };
-        // In a container the path may be one of outside, and what is there is the root.
+        // In a container the path may be the host's, while its own cgroup is mounted at the root.
         for group in Path::new(path).ancestors() {
             let group = group.to_string_lossy();
             let folder = format!("{}{}", groups.root, group.trim_end_matches('/'));
@@ -57,7 +57,7 @@ fn available(read: impl Fn(&str) -> Option<String>) -> u64 {
     least
 }
 
-/// What a group has left; `None` for one without a limit.
+/// A cgroup's available memory; `None` if it has no limit.
 fn left(groups: &Groups, folder: &str, read: &impl Fn(&str) -> Option<String>) -> Option<u64> {
     let one = |name: &str| {
         read(&format!("{folder}/{name}"))?
@@ -71,7 +71,7 @@ fn left(groups: &Groups, folder: &str, read: &impl Fn(&str) -> Option<String>) -
     Some(limit.saturating_sub(used.saturating_sub(files.sum())))
 }
 
-/// The number behind a name that begins a line.
+/// The number on the line that starts with `name`.
 fn number(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines().map(str::split_whitespace);
     let mut words = lines.find_map(|mut words| (words.next() == Some(name)).then_some(words))?;
@@ -97,7 +97,7 @@ mod tests {
         );
         assert_eq!(of(&[]), u64::MAX);
         assert_eq!(of(&[machine]), 4096);
-        // The process's own group has no limit, the one around it has.
+        // The process's own cgroup has no limit, but its parent has.
         let second = [
             machine,
             ("/proc/self/cgroup", "0::/a/b\n"),
@@ -111,7 +111,7 @@ mod tests {
             ),
         ];
         assert_eq!(of(&second), 400);
-        // A container that is told its path outside.
+        // A container that sees the host's path of its cgroup.
         let first = [
             machine,
             ("/proc/self/cgroup", "5:cpu:/\n4:memory:/docker/1\n0::/\n"),

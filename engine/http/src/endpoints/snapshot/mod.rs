@@ -88,7 +88,7 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         .meta(meta))
 }
 
-/// The rows of every shard, each at an index of its own, and the headers with the sum of those.
+/// The rows of every shard, each at its own index, and headers with the sum of those indexes.
 async fn read_shards<G: Gateway>(
     gateway: &G,
     shards: u16,
@@ -142,16 +142,16 @@ fn about(status: &ClusterStatus, index: u64, made_ns: u64) -> Meta {
     }
 }
 
-/// An archive on its way.
+/// The state of a save.
 enum ArchiveJob {
-    /// Its rows are to be gathered.
+    /// The rows are still to be read.
     Rows {
         shards: Vec<JsonStream>,
         folder: PathBuf,
         about: Meta,
         made_s: u64,
     },
-    /// It is there, and is sent.
+    /// The archive is complete and being sent.
     File {
         workshop: ArchiveWorker,
         file: SpoolFile,
@@ -313,8 +313,8 @@ async fn target<G: Gateway>(gateway: &G) -> Result<Target, HttpError> {
     })
 }
 
-/// What the log is to be told. Refuses what would end this server while it reads, or all of them later, and again at
-/// each start, for it would be in their logs.
+/// Unpacks and verifies an archive. Refuses one that would exhaust this server's memory now, or all servers' memory
+/// once it is in their logs.
 fn unpacked(
     spool: Spool,
     bytes_max: u64,
@@ -334,7 +334,7 @@ fn unpacked(
             staged.last_index
         )));
     }
-    // Only now it is known how long the keys are, and others took memory meanwhile.
+    // Checked again: the size of the keys is known only now, and available memory may have changed.
     let keys_bytes = staged.bytes_left().iter().sum::<u64>() - staged.records_bytes;
     let for_keys = match target.feature_level >= piecewise::LEVEL {
         true => (keys_bytes + staged.keys * KEY_OVERHEAD_BYTES) * 3 / 2,
@@ -359,7 +359,7 @@ fn not_read(error: io::Error) -> HttpError {
     HttpError::internal(format!("failed to create temp snapshot file: {error}"))
 }
 
-/// The request's body in a file.
+/// Writes the request body to a file.
 async fn taken_in<G: Gateway>(
     call: &mut Call<'_, G>,
     workshop: &ArchiveWorker,

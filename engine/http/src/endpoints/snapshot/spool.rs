@@ -33,31 +33,31 @@ use wire::shard_of;
 
 /// Bytes of a file that are read or written at a time.
 pub const FILE_PIECE_BYTES: usize = 256 * 1024;
-/// What is left of a disk for the log, bytes, or on a small one a twentieth.
+/// Disk space that is left for the WAL, bytes; a twentieth of a small disk.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 const FREE_DIVISOR: u64 = 20;
-/// Most that is written to a file before it is asked again how much room there is, bytes.
+/// Bytes that are written between two checks of the free space.
 const UNASKED_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// How much lower than the server's its priority is.
+/// The worker thread's nice value.
 const NICE: i32 = 10;
 
 /// Runs file operations one after the other on a worker thread.
 pub struct ArchiveWorker(Rc<WorkerThread>);
 
 impl ArchiveWorker {
-    /// One with a thread of its own, which ends with it.
+    /// Starts the worker thread, which ends when the worker is dropped.
     ///
     /// # Errors
-    /// When there is no thread to be had.
+    /// If the thread cannot be started.
     pub async fn open() -> io::Result<Self> {
         let workshop = Self(WorkerThread::new("curia-archive"));
-        // Who cannot go elsewhere, or be nice, works all the same.
+        // Failing to change affinity or priority is harmless.
         let stand_back = || (unpin(), rustix::process::nice(NICE));
         let _ = workshop.run(stand_back).await?;
         Ok(workshop)
     }
 
-    /// What `job` returns.
+    /// Runs `job` on the worker thread.
     ///
     /// # Errors
     /// When the thread has ended.
@@ -68,10 +68,10 @@ impl ArchiveWorker {
         self.0.run(job).await
     }
 
-    /// Does something to what it is given, and gives it back.
+    /// Runs `job` on a value that moves to the worker thread and back.
     ///
     /// # Errors
-    /// Those of `job`, and when the thread has ended.
+    /// If `job` fails, or the thread has ended.
     pub async fn with<S: Send + 'static, T: Send + 'static>(
         &self,
         mut state: S,
@@ -86,7 +86,7 @@ impl ArchiveWorker {
     }
 }
 
-/// Lets this thread run wherever the process may. What a pinned executor starts is pinned beside it.
+/// Restores the process's CPU affinity, because a thread inherits that of a pinned executor.
 fn unpin() -> rustix::io::Result<()> {
     let mut all = CpuSet::new();
     let given = affinity::given().iter().copied();
@@ -96,7 +96,7 @@ fn unpin() -> rustix::io::Result<()> {
     sched_setaffinity(None, &all)
 }
 
-/// How long a disk is, and how much of it is free, bytes.
+/// A disk's size and free space, bytes.
 #[derive(Clone, Copy, Debug)]
 struct Space {
     total: u64,
@@ -104,7 +104,7 @@ struct Space {
 }
 
 impl Space {
-    /// That of the disk with this file.
+    /// The space of the disk that holds `file`.
     fn of(file: &File) -> io::Result<Self> {
         let found = rustix::fs::fstatvfs(file)?;
         Ok(Self {
@@ -113,13 +113,13 @@ impl Space {
         })
     }
 
-    /// Whether the log has enough once so much more is written.
+    /// Whether the WAL keeps enough space after `bytes` more are written.
     fn has(self, bytes: u64) -> bool {
         self.free.saturating_sub(bytes) >= FREE_BYTES_MIN.min(self.total / FREE_DIVISOR)
     }
 }
 
-/// Where the files are made, and who says how much room there is.
+/// The directory for the files, and the function that measures its free space.
 #[derive(Clone)]
 struct Place {
     folder: PathBuf,
@@ -127,7 +127,7 @@ struct Place {
 }
 
 impl Place {
-    /// A file that is gone as soon as nobody has it open, also after a crash.
+    /// An unnamed file, which is freed when it is closed, also by a crash.
     fn nameless(&self) -> io::Result<BufWriter<SpoolFile>> {
         let name = format!("archive-{:016x}.tmp", getrandom::u64().unwrap_or_default());
         let path = self.folder.join(name);
@@ -198,14 +198,14 @@ impl Drop for SpoolFile {
     }
 }
 
-/// What was written, from its beginning.
+/// Flushes a file and seeks to its start.
 fn rewound(file: BufWriter<SpoolFile>) -> io::Result<SpoolFile> {
     let mut written = file.into_inner().map_err(|error| error.into_error())?;
     written.file.rewind()?;
     Ok(written)
 }
 
-/// What comes, in a file.
+/// A temporary file that is being written.
 pub struct Spool {
     place: Place,
     file: BufWriter<SpoolFile>,
@@ -213,10 +213,10 @@ pub struct Spool {
 }
 
 impl Spool {
-    /// An empty one in this folder.
+    /// An empty spool in `folder`.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// On an I/O error.
     pub fn new(folder: PathBuf) -> io::Result<Self> {
         let room = Space::of;
         Self::at(Place { folder, room })
@@ -228,10 +228,10 @@ impl Spool {
         Ok(Self { place, file, bytes })
     }
 
-    /// Adds a piece.
+    /// Appends a piece.
     ///
     /// # Errors
-    /// Those of the file system, and when the log needs the room.
+    /// On an I/O error, or if the WAL needs the space.
     pub fn take(&mut self, piece: &[u8]) -> io::Result<()> {
         self.bytes += piece.len() as u64;
         self.file.write_all(piece)
@@ -240,7 +240,7 @@ impl Spool {
     /// Makes an archive of rows. `made_s`: the time, s since 1970.
     ///
     /// # Errors
-    /// Those of the file system, and when the log needs the room.
+    /// On an I/O error, or if the WAL needs the space.
     pub fn pack(self, mut meta: Meta, made_s: u64) -> io::Result<SpoolFile> {
         meta.size = self.bytes;
         let packed = self.place.nameless()?;
@@ -251,7 +251,7 @@ impl Spool {
     /// Merges the rows of all shards, in shard order, into the rows of one archive.
     ///
     /// # Errors
-    /// Those of the file system, and when the log needs the room.
+    /// On an I/O error, or if the WAL needs the space.
     pub fn merge(mut shards: Vec<Self>) -> io::Result<Self> {
         if shards.len() == 1 {
             return Ok(shards.remove(0));
@@ -271,7 +271,7 @@ impl Spool {
     /// rows, and `records_bytes_max` the converted records, which are held in memory.
     ///
     /// # Errors
-    /// When it is no archive that can be restored, or too long, and those of the file system.
+    /// If the archive is invalid or too large, or on an I/O error.
     pub fn unpack(
         self,
         unpacked_bytes_max: u64,
@@ -316,7 +316,7 @@ impl Spool {
     }
 }
 
-/// What an archive unpacks to, as far as there is room for it: a few bytes may stand for very many.
+/// A reader with a limit on the decompressed size.
 struct Bounded {
     spool: Spool,
     bytes_max: u64,
@@ -340,11 +340,11 @@ impl Write for Bounded {
     }
 }
 
-/// An archive that was found to be whole, on its way into the log.
+/// A verified archive that is ready to be proposed.
 pub struct Staged {
-    /// What it says of itself.
+    /// The archive's metadata.
     pub meta: Meta,
-    /// What of it has no place here, and what will not work, in words.
+    /// Warnings about content that is dropped or will not work.
     pub notes: Vec<String>,
     /// Its sessions that the restore may end.
     pub sessions: GossipSessions,
@@ -367,7 +367,7 @@ impl Staged {
     /// The next piece of a shard's rows.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// On an I/O error.
     pub fn next_piece(&mut self, shard: usize, bytes_max: usize) -> io::Result<Vec<u8>> {
         let rows = &mut self.shards[shard];
         let mut piece = vec![0; rows.limit().min(bytes_max as u64) as usize];
@@ -376,10 +376,10 @@ impl Staged {
     }
 }
 
-/// The next bytes of a file, which may be fewer; none at the end.
+/// The next piece of a file; empty at its end.
 ///
 /// # Errors
-/// Those of the file system.
+/// On an I/O error.
 pub fn read_on(file: &mut SpoolFile) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity(FILE_PIECE_BYTES);
     file.take(FILE_PIECE_BYTES as u64).read_to_end(&mut bytes)?;
@@ -429,7 +429,7 @@ mod tests {
         }
         let is_refused = |error: io::Error| error.kind() == io::ErrorKind::StorageFull;
         let folder = tempfile::tempdir().expect("a folder");
-        // Of bytes that do not become fewer when they are packed.
+        // Incompressible bytes.
         let mut piece = vec![0u8; UNASKED_BYTES_MAX as usize];
         getrandom::fill(&mut piece).expect("random bytes");
 
@@ -444,7 +444,7 @@ mod tests {
             rows
         };
         assert!(full().pack(Meta::default(), 0).is_ok());
-        // It became scarce while the rows came.
+        // Space runs low while the rows are written.
         let mut rows = full();
         rows.place.room = |_| Ok(SCARCE);
         assert!(rows.pack(Meta::default(), 0).is_err_and(is_refused));

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::error::HttpError;
 
-/// How long a step is tried again while leaders change, or a log prepares its next segment.
+/// How long a step is retried while leaders change or a WAL prepares its next segment.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a restore waits for a new cluster to raise its feature level.
@@ -113,8 +113,8 @@ impl<G: Gateway> Steps<G> {
             cluster_index,
             reserve: RESERVED_INDEXES_MIN + RESERVED_INDEXES_PER_PIECE * pieces,
         };
-        // A leader aborts a restore that rests. So a shard is opened when its turn comes, and the one with the
-        // most bytes left goes next: all finish together.
+        // A leader aborts an idle restore. So a shard is opened only before its first piece, and the one with the most
+        // bytes left goes next, so that all finish together.
         let mut loaded = vec![0; sizes.len()];
         while let Some(shard) = largest(&staged.bytes_left()) {
             if loaded[shard] == 0 {
@@ -213,7 +213,7 @@ impl<G: Gateway> Steps<G> {
             if !is_transient {
                 return Err(failure);
             }
-            // That this try did nothing does not say so of an earlier one.
+            // An earlier attempt with an unknown outcome may still have taken effect.
             let failure = unknown.take().unwrap_or(failure);
             if Instant::now() >= until {
                 return Err(failure);

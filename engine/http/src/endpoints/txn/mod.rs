@@ -70,14 +70,14 @@ pub(crate) struct KvItem<'a> {
     pub(crate) index: u64,
     #[serde(alias = "session", borrow, deserialize_with = "text")]
     pub(crate) session: Cow<'a, str>,
-    /// There is one of each; clients name it all the same.
+    /// Only the default namespace and partition exist, but clients send both fields.
     #[serde(alias = "namespace", borrow, deserialize_with = "text")]
     namespace: Cow<'a, str>,
     #[serde(alias = "partition", borrow, deserialize_with = "text")]
     partition: Cow<'a, str>,
 }
 
-/// To Go `null` is what was not given, and there are clients that write all of it.
+/// Go treats `null` as absent, and some clients send it for every unset field.
 fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Cow<'de, str>, D::Error> {
     #[derive(Deserialize)]
     #[serde(transparent)]
@@ -234,7 +234,7 @@ async fn refused<G: Gateway>(
     Ok(failed(errors, Some(level), style).meta(meta))
 }
 
-/// The list of operations, or what is wrong with the request as a whole.
+/// Parses the list of operations. An error concerns the request as a whole.
 fn parse(body: &[u8], ops_max: usize) -> Result<Vec<Item<'_>>, HttpError> {
     // The strict parser takes one pass and copies nothing. What it accepts, the lenient one reads alike.
     let items: Vec<Item<'_>> = serde_json::from_slice(body)
@@ -253,7 +253,7 @@ fn parse(body: &[u8], ops_max: usize) -> Result<Vec<Item<'_>>, HttpError> {
     }
 }
 
-/// Whether a transaction has no more operations than it may.
+/// Enforces the limit on operations.
 pub(crate) fn check_count(ops: usize, ops_max: usize) -> Result<(), HttpError> {
     if ops <= ops_max {
         return Ok(());
@@ -262,7 +262,7 @@ pub(crate) fn check_count(ops: usize, ops_max: usize) -> Result<(), HttpError> {
     Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text))
 }
 
-/// A transaction that is about records too.
+/// A transaction with catalog operations.
 async fn mixed<G: Gateway>(
     context: &Context<G>,
     principal: &Principal,
@@ -312,7 +312,7 @@ async fn mixed<G: Gateway>(
     }
 }
 
-/// As Go says it, where clients may look for it.
+/// Go's text for a JSON error, where clients may match on it.
 fn go_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.split_once("unknown field `") {
@@ -339,7 +339,7 @@ fn decode_value(item: &KvItem<'_>, bytes_max: usize) -> Result<Vec<u8>, HttpErro
     Ok(value)
 }
 
-/// Whether a value is short enough to be kept.
+/// Enforces the limit on a value's size.
 pub(crate) fn check_value(key: &[u8], value: &[u8], bytes_max: usize) -> Result<(), HttpError> {
     if value.len() <= bytes_max {
         return Ok(());
@@ -377,7 +377,7 @@ impl KvItem<'_> {
     }
 }
 
-/// What is wrong with one operation whatever the state.
+/// Validates one operation, independently of the state.
 fn check(item: &KvItem<'_>) -> Result<TxnVerb, String> {
     let verb = item.verb()?;
     tenant::only("ns", &item.namespace)
@@ -399,7 +399,7 @@ fn check(item: &KvItem<'_>) -> Result<TxnVerb, String> {
     Ok(verb)
 }
 
-/// The command that a body becomes, of a server with the usual limits.
+/// The command for a body, with the default limits.
 pub(crate) fn command(body: &[u8]) -> Result<Bytes, String> {
     use curia_fsm::{FEATURE_LEVEL, records::RecordOp, txn_catalog::MixedTxn};
 
@@ -454,7 +454,7 @@ fn failed<R: curia_gateway::RowStream>(
     reply
 }
 
-/// Consul's `QueryMeta`, as far as it is shown.
+/// The fields of Consul's `QueryMeta` that responses include.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Level {
@@ -485,7 +485,7 @@ impl Level {
         }
     }
 
-    /// The same, with whether the response says that results were filtered.
+    /// Sets whether the response says that results were filtered.
     pub(crate) fn filtered(self, filtered: bool) -> Self {
         Self {
             results_filtered: Some(filtered),
@@ -493,7 +493,7 @@ impl Level {
         }
     }
 
-    /// An object, compact, with these fields after its own.
+    /// Appends these fields to a compact JSON object.
     pub(crate) fn after(&self, object: &[u8]) -> Bytes {
         let level = serde_json::to_vec(self).expect("plain numbers");
         [&object[..object.len() - 1], b",", &level[1..]]

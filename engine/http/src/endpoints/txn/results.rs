@@ -16,7 +16,7 @@ use crate::response::{
     row_text::RowText,
 };
 
-/// Rows on their way into the compact document.
+/// Writes rows into the compact document.
 struct Results {
     rows: Rc<TxnAnswer>,
     written: usize,
@@ -25,7 +25,7 @@ struct Results {
     end: Bytes,
 }
 
-/// The document of a result; one that was only read also says how fresh it is.
+/// The body for a result. That of a read-only transaction also has its `QueryMeta`.
 pub(super) fn content<R: RowStream>(
     rows: TxnAnswer,
     read: Option<Level>,

@@ -33,7 +33,7 @@ use crate::{
     },
 };
 
-/// One operation, read or found wrong (Consul's text).
+/// One operation, or Consul's error text for it.
 pub(crate) type Parsed = Result<MixedOp, String>;
 
 #[derive(Default, Deserialize)]
@@ -107,7 +107,7 @@ pub(crate) fn node(raw: &RawValue, datacenter: &str, level: u32) -> Result<Parse
         ..Node::default()
     };
     Ok(verb("Node", &name).and_then(|verb| {
-        // It is got by its id too, and changed by its name alone.
+        // `get` also accepts an id; the other verbs need the name.
         if node.node.is_empty() && verb != CatalogVerb::Get {
             return Err("Must provide node".to_owned());
         }
@@ -126,7 +126,7 @@ pub(crate) fn service(raw: &RawValue, level: u32) -> Result<Parsed, HttpError> {
     Ok(verb("Service", &name).and_then(|verb| {
         let mut service = body.record(level)?;
         service.node = node;
-        // As a registration does, before anything is compared or deleted.
+        // The id defaults to the name, as in a registration.
         if service.id.is_empty() && verb != CatalogVerb::Get {
             service.id.clone_from(&service.service);
         }
@@ -162,7 +162,7 @@ pub(crate) fn check(raw: &RawValue) -> Result<Parsed, HttpError> {
     }))
 }
 
-/// An operation on a key, once its verb and value were read.
+/// Converts a KV operation whose verb and value are parsed.
 pub(crate) fn key(verb: wire::TxnVerb, item: &KvItem<'_>, value: Vec<u8>) -> MixedOp {
     MixedOp::Kv(KvOp {
         verb,
@@ -174,7 +174,7 @@ pub(crate) fn key(verb: wire::TxnVerb, item: &KvItem<'_>, value: Vec<u8>) -> Mix
     })
 }
 
-/// Has a transaction carried out, or answered where it only reads.
+/// Commits a transaction, or runs a read-only one as a query.
 pub(crate) async fn put<G: Gateway>(
     context: &Context<G>,
     principal: &Principal,
