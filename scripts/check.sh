@@ -71,7 +71,7 @@ mutants+=,SessionEndsEarly,TxnNotUndone,DamagedGiveNothing,RestoreKeepsKeys,Rest
 stage format cargo fmt --all -- --check
 stage shellcheck shellcheck -x .ci/run scripts/{check.sh,check-long,stages,toolchain,lint-rustc,quick,campaign} \
   scripts/{package,test-package,track,build-release,record-data} \
-  scripts/{install-seaweedfs,test-ui,test-move} scripts/packaging/{postinst,prerm,postrm}
+  scripts/{install-seaweedfs,test-ui,test-move,test-manual} scripts/packaging/{postinst,prerm,postrm}
 stage install-seaweedfs scripts/install-seaweedfs
 background install-ui scripts/test-ui --install
 # A target folder of its own, or its build would block the other stages' calls of cargo.
@@ -99,6 +99,7 @@ stage nemesis noting_skips "$bench" nemesis --kills 10 --no-report \
 # A run of their own, since ten kills are too few for every fault to have its turn.
 stage nemesis-membership noting_skips "$bench" nemesis --servers 3 --kills 14 --no-report \
   --faults kill,cut,wipe,transfer,grow-shrink,move
+stage manual noting_skips scripts/test-manual "$curia"
 stage ui scripts/test-ui "$curia"
 finish benches
 finish install-clients

@@ -218,6 +218,7 @@ fn links_between_documents_resolve() {
             "ARCHITECTURE.md",
             "CHANGELOG.md",
             "CONTRIBUTING.md",
+            "SECURITY.md",
         ]
         .map(|page| root().join(page)),
     );
@@ -280,6 +281,7 @@ fn the_top_level_is_what_it_should_be() {
         "LICENSE",
         "CHANGELOG.md",
         "CONTRIBUTING.md",
+        "SECURITY.md",
     ];
     let usual = [
         "Cargo.lock",

@@ -1,0 +1,85 @@
+# Prometheus alert rules for curia servers. alerts.md has the scrape configuration and the remedies.
+groups:
+  - name: curia
+    rules:
+      - alert: CuriaNoLeader
+        expr: max by (job) (curia_raft_is_leader) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster {{ $labels.job }} has no leader."
+
+      - alert: CuriaShardWithoutLeader
+        expr: min_over_time(curia_session_outbox_pending[2m]) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "A shard of {{ $labels.job }} does not apply changes of sessions."
+
+      - alert: CuriaServerDown
+        expr: up{job=~"curia.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+
+      - alert: CuriaServerUnhealthy
+        expr: consul_autopilot_healthy == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A server of {{ $labels.job }} is down or lags."
+
+      - alert: CuriaNoFailureTolerance
+        expr: consul_autopilot_failure_tolerance == 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "One more failure loses the quorum of {{ $labels.job }}."
+
+      - alert: CuriaFrequentElections
+        expr: max by (job) (changes(curia_raft_term[15m])) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster {{ $labels.job }} holds elections repeatedly."
+
+      - alert: CuriaSlowDisk
+        expr: >-
+          rate(consul_raft_leader_dispatchLog_sum[5m]) / rate(consul_raft_leader_dispatchLog_count[5m]) > 50
+          or rate(consul_raft_rpc_appendEntries_storeLogs_sum[5m]) / rate(consul_raft_rpc_appendEntries_storeLogs_count[5m]) > 50
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Durable writes are slow on {{ $labels.instance }}."
+
+      - alert: CuriaDiskNearlyFull
+        expr: curia_disk_room_bytes < 2^30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has room for less than 1 GiB of new data."
+
+      - alert: CuriaWritesRefused
+        expr: increase(curia_disk_writes_refused[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes for lack of disk space."
+
+      - alert: CuriaDiskDamage
+        expr: curia_scrub_damaged > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has returned damaged data."
+
+      - alert: CuriaCertificateExpires
+        expr: consul_agent_tls_cert_expiry < 30 * 86400 or curia_tls_ca_expiry < 30 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }}, or its CA, expires within 30 days."
+
+      - alert: CuriaRequestsRefused
+        expr: increase(curia_http_requests_refused[5m]) > 0 or increase(curia_http_connections_refused[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses requests or connections at a limit."
