@@ -33,6 +33,4 @@ pub mod harness;
 pub mod measure;
 pub mod verify;
 
-pub mod error;
-
-pub use error::{Context, Error, Result};
+pub use curia_harness::{Context, Error, Result};

@@ -16,15 +16,8 @@ use crate::cluster::{
 const ROOT: &str = "5f2a8c1e-0000-4000-8000-000000000001";
 
 fn agent(group: &Group, slot: usize, config: &Value) -> Server {
-    let (ip, name) = (group.ip(slot), format!("a{slot}"));
-    let flags = [
-        format!("-bind={ip}"),
-        format!("-client={ip}"),
-        format!("-data-dir={}", group.home().join(&name).display()),
-        format!("-retry-join={}", group.ip(0)),
-        format!("-node={name}"),
-    ];
-    let mut agent = Server::new(group.home(), &name, ip, flags.to_vec());
+    let (name, join) = (format!("a{slot}"), format!("-retry-join={}", group.ip(0)));
+    let mut agent = group.client(slot, &name, &name, &[&join]);
     agent.configure(config);
     agent.start();
     agent.wait_for_log("agent running");

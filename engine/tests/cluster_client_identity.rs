@@ -159,7 +159,7 @@ fn a_clone_is_refused_and_a_client_that_has_moved_keeps_its_session() {
     let both = format!("is alive at {}, so the agent at {}", a.ip, clone.ip);
     wait_for_refusal(&clone, &both);
     clone.wait_for_log(&both);
-    let logs = || group.servers.iter().map(Server::log_text);
+    let logs = || group.servers.iter().map(|server| server.log_text());
     assert!(logs().any(|log| log.contains(&both)));
     clone.stop();
     assert_eq!(holder(&a, "lock"), session);

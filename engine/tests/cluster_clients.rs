@@ -17,16 +17,9 @@ use crate::cluster::{
 
 /// A started client agent that knows only the server at `seed`. `slot` picks its address.
 pub fn client(group: &Group, slot: usize, name: &str, seed: usize, more: &[&str]) -> Server {
-    let (ip, label) = (group.ip(slot), format!("{name}-{slot}"));
-    let mut flags = vec![
-        format!("-node={name}"),
-        format!("-bind={ip}"),
-        format!("-client={ip}"),
-        format!("-data-dir={}", group.home().join(&label).display()),
-        format!("-retry-join={}", group.ip(seed)),
-    ];
-    flags.extend(more.iter().map(|flag| (*flag).to_owned()));
-    let mut client = Server::new(group.home(), &label, ip, flags);
+    let join = format!("-retry-join={}", group.ip(seed));
+    let flags = [&[join.as_str()], more].concat();
+    let mut client = group.client(slot, name, &format!("{name}-{slot}"), &flags);
     client.start();
     client.wait_for_log("agent running");
     client

@@ -207,3 +207,29 @@ fn held(address: SocketAddr, what: &str) -> (u16, String, Duration) {
     let answer = answer.expect("an answer");
     (answer.status, answer.text(), began.elapsed())
 }
+
+#[test]
+fn servers_that_are_killed_while_they_form_a_cluster_form_one() {
+    for first in 0..3 {
+        let mut group = Group::new(3, &[]);
+        // The delay is the input here: each kill meets another step of the bootstrap.
+        for (step, delay_ms) in [10, 30, 60, 100, 150, 200].into_iter().enumerate() {
+            group.start_all();
+            thread::sleep(Duration::from_millis(delay_ms));
+            for victim in 0..=(first + step / 2) % 3 {
+                group[(step + victim) % 3].kill();
+            }
+        }
+        group.start_all();
+        group.wait_for_leader();
+        let cluster = |server: &Server| {
+            let text = std::fs::read_to_string(server.data.join("identity.json")).unwrap();
+            serde_json::from_str::<serde_json::Value>(&text).unwrap()["cluster_id"].clone()
+        };
+        let ids: Vec<_> = group.servers.iter().map(cluster).collect();
+        assert!(
+            ids[0].is_string() && ids.iter().all(|id| *id == ids[0]),
+            "{ids:?}"
+        );
+    }
+}

@@ -32,14 +32,7 @@ fn client_agents_need_a_certificate_and_the_key_and_serve_https() {
     let rules = json!({"http_config": {"block_endpoints": ["/v1/kv/"]}});
     group.start_with(&merged(&with(&ca.issue("-server")), rules));
     let (server, ip) = (&group[0], group.ip(1));
-    let flags = [
-        format!("-bind={ip}"),
-        format!("-client={ip}"),
-        format!("-data-dir={}", group.home().join("a").display()),
-        format!("-retry-join={}", server.ip),
-        "-node=a".to_owned(),
-    ];
-    let mut agent = Server::new(group.home(), "a", ip, flags.to_vec());
+    let mut agent = group.client(1, "a", "a", &[&format!("-retry-join={}", server.ip)]);
     let no_certificate = json!({"ca_file": ca.file, "verify_outgoing": true});
     for (config, agent_says, server_says) in [
         (common.clone(), "requires TLS", "requires TLS"),

@@ -59,7 +59,6 @@ mod cluster_storage;
 mod cluster_tls;
 mod cluster_tls_links;
 mod cluster_token_cache;
-mod cluster_torment;
 mod cluster_txn;
 mod cluster_usage;
 mod cluster_watch;

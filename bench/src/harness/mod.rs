@@ -2,10 +2,11 @@
 
 pub mod cluster;
 pub mod command;
-pub mod guard;
 pub mod http;
 pub mod machine;
 pub mod process;
 pub mod quorum;
 pub mod report;
 pub mod volume;
+
+pub use curia_harness::guard;

@@ -21,6 +21,7 @@ use std::{
 
 use base64::Engine as _;
 use bytes::{Bytes, BytesMut};
+use curia_harness::{HTTP_PORT, SERVER_PORT};
 use wire::{
     Command, Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, KvRow, Query,
     QueryBody, Reply, ReplyBody, limits,
@@ -47,18 +48,22 @@ fn serve() {
     let Ok(arguments) = std::env::var(ARGUMENTS) else {
         return;
     };
-    let flags: HashMap<String, String> = arguments
+    let mut flags: HashMap<String, String> = arguments
         .split_whitespace()
         .filter_map(|flag| flag.trim_start_matches('-').split_once('='))
         .map(|(name, value)| (name.into(), value.into()))
         .collect();
+    let seeds = arguments
+        .split_whitespace()
+        .filter_map(|flag| flag.strip_prefix("-retry-join="));
+    let seeds = Vec::from_iter(seeds.map(|ip| format!("{ip}:{SERVER_PORT}")));
+    flags.insert("retry-join".into(), seeds.join(","));
     let data = PathBuf::from(&flags["data-dir"]);
     let store = data.parent().unwrap().join("shared");
     fs::create_dir_all(&store).unwrap();
-    let listen = |ip: &str, port: &str| {
-        TcpListener::bind(format!("{}:{}", flags[ip], flags[port])).expect("port in use")
-    };
-    let (peers, http) = (listen("bind", "server-port"), listen("client", "http-port"));
+    let listen =
+        |ip: &str, port: u16| TcpListener::bind((flags[ip].as_str(), port)).expect("port in use");
+    let (peers, http) = (listen("bind", SERVER_PORT), listen("client", HTTP_PORT));
     let fake = Arc::new(Fake {
         flags,
         store,

@@ -1,11 +1,10 @@
 //! Starts test servers with ACLs enabled and sends them requests with a token.
 
+use curia_harness::acl;
+pub use curia_harness::acl::{ROOT, with};
 use serde_json::{Value, json};
 
-use super::{check, group::Group, http::Answer, server::Server, wait_for};
-
-/// The initial management token of [`guarded`] servers.
-pub const ROOT: &str = "a1b2c3d4-0000-4000-8000-000000000001";
+use super::{group::Group, http::Answer, must, server::Server};
 
 /// A group with ACLs on, nothing allowed by default, and [`ROOT`] for everything.
 pub fn guarded(size: usize, more: Value) -> Group {
@@ -14,21 +13,13 @@ pub fn guarded(size: usize, more: Value) -> Group {
 
 /// The same with these flags for each server.
 pub fn guarded_with(size: usize, more: Value, flags: &[&str]) -> Group {
-    let mut acl = json!({
-        "enabled": true,
-        "default_policy": "deny",
-        "tokens": {"initial_management": ROOT},
-    });
+    let mut config = acl::config(json!({"initial_management": ROOT}));
     for (name, value) in more.as_object().into_iter().flatten() {
-        acl[name] = value.clone();
+        config["acl"][name] = value.clone();
     }
-    let group = configured_with(size, &json!({ "acl": acl }), flags);
+    let group = configured_with(size, &config, flags);
     for server in &group.servers {
-        wait_for("the initial management token", || {
-            let answer = server.http().get(&with("/v1/acl/token/self", ROOT));
-            let answer = answer.map_err(|why| format!("{why:?}"))?;
-            check(answer.status == 200, || answer.text())
-        });
+        must(acl::wait_for_root(server));
     }
     group
 }
@@ -48,11 +39,6 @@ fn configured_with(size: usize, config: &Value, flags: &[&str]) -> Group {
     group.start_all();
     group.wait_for_leader();
     group
-}
-
-pub fn with(path: &str, token: &str) -> String {
-    let separator = if path.contains('?') { '&' } else { '?' };
-    format!("{path}{separator}token={token}")
 }
 
 pub fn get(server: &Server, path: &str, token: &str) -> Answer {
@@ -79,17 +65,13 @@ pub fn said(answer: &Answer) -> (u16, String) {
 
 /// A policy with these rules; its id.
 pub fn policy(server: &Server, name: &str, rules: &str) -> String {
-    let body = json!({"Name": name, "Rules": rules}).to_string();
-    let made = put(server, "/v1/acl/policy", ROOT, body);
-    assert_eq!(made.status, 200, "{}", made.text());
-    made.json()["ID"].as_str().expect("an id").to_owned()
+    let made = must(acl::policy(server, name, rules));
+    made["ID"].as_str().expect("an id").to_owned()
 }
 
 /// A token as it is answered.
 pub fn token(server: &Server, body: Value) -> Value {
-    let made = put(server, "/v1/acl/token", ROOT, body.to_string());
-    assert_eq!(made.status, 200, "{}", made.text());
-    made.json()
+    must(acl::token(server, &body))
 }
 
 /// The secret of a new token with these rules.

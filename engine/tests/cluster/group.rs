@@ -7,9 +7,10 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
+use curia_harness::{agent::agreed_leader, flags};
 use tempfile::TempDir;
 
-use super::{check, http::Row, server::Server, wait_for};
+use super::{PATIENCE, check, http::Row, server::Server, wait_for};
 
 /// Addresses of one test.
 const ADDRESSES_PER_TEST: u8 = 8;
@@ -74,12 +75,10 @@ impl Group {
     /// One more server, not started, that expects a cluster of `expect`.
     pub fn add(&mut self, expect: usize, flags: &[&str]) -> &mut Server {
         let at = self.servers.len();
-        let joins: Vec<String> = (0..expect.max(at))
-            .map(|at| format!("{}:8300", self.ip(at)))
-            .collect();
+        let seeds = (0..expect.max(at)).map(|at| format!("{}:8300", self.ip(at)));
         let mut all = vec![
             format!("-bootstrap-expect={expect}"),
-            format!("-retry-join={}", joins.join(",")),
+            format!("-retry-join={}", Vec::from_iter(seeds).join(",")),
         ];
         all.extend(flags.iter().map(|flag| (*flag).to_owned()));
         self.add_plain(&all)
@@ -90,17 +89,15 @@ impl Group {
         let at = self.servers.len();
         let (name, ip) = (format!("s{}", at + 1), self.ip(at));
         let executors = std::env::var(EXECUTORS_VARIABLE).unwrap_or_else(|_| "1".to_owned());
-        let mut all = vec![
-            "-server".to_owned(),
-            format!("-node={name}"),
-            format!("-bind={ip}"),
-            format!("-client={ip}"),
-            "-http-port=8500".to_owned(),
-            "-server-port=8300".to_owned(),
-            format!("-data-dir={}", self.home.join(&name).display()),
-            format!("-executors={executors}"),
-            "-log-level=debug".to_owned(),
+        let mut all = flags::placed(&name, ip, &self.home.join(&name));
+        all.push(format!("-executors={executors}"));
+        let common = [
+            "-server",
+            "-http-port=8500",
+            "-server-port=8300",
+            "-log-level=debug",
         ];
+        all.extend(common.map(String::from));
         // A few small segments, or a hundred servers would spend the test on zero-filling.
         all.push("-set=log.segment_mb=4".to_owned());
         let name_of = |flag: &str| flag.split('=').next().unwrap_or_default().to_owned();
@@ -112,6 +109,13 @@ impl Group {
         let server = Server::new(&self.home, &name, ip, all);
         self.servers.push(server);
         self.servers.last_mut().expect("just added")
+    }
+
+    /// A client agent with the address `slot` and these further flags, not started. Its files are named `label`.
+    pub fn client(&self, slot: usize, name: &str, label: &str, more: &[&str]) -> Server {
+        let mut all = flags::placed(name, self.ip(slot), &self.home.join(label));
+        all.extend(more.iter().map(|flag| (*flag).to_owned()));
+        Server::new(&self.home, label, self.ip(slot), all)
     }
 
     /// Address of the server at `at`, there or to come.
@@ -147,26 +151,8 @@ impl Group {
 
     /// The leader, when all running servers name the same one and it leads.
     pub fn leader(&self) -> Result<usize, String> {
-        let mut named: Option<String> = None;
-        for server in self.servers.iter().filter(|server| server.is_running()) {
-            let answer = server
-                .http()
-                .get("/v1/status/leader")
-                .map_err(|why| format!("{}: {why:?}", server.name))?;
-            let leader = answer.text().trim().trim_matches('"').to_owned();
-            if leader.is_empty() || named.as_ref().is_some_and(|other| *other != leader) {
-                return Err(format!(
-                    "{} names {leader:?}, others {named:?}",
-                    server.name
-                ));
-            }
-            named = Some(leader);
-        }
-        let named = named.ok_or("no server runs")?;
-        self.servers
-            .iter()
-            .position(|server| server.is_running() && server.server_address().to_string() == named)
-            .ok_or_else(|| format!("{named} does not run"))
+        let servers = self.servers.iter().map(|server| &**server);
+        agreed_leader(servers, |_, server| server.leader(PATIENCE)).map_err(|why| why.to_string())
     }
 
     /// Positions of running servers that do not lead.

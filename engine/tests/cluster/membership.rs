@@ -1,6 +1,6 @@
 //! Adds and moves test servers, and observes the peer set and the data while membership changes.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeMap;
 
 use serde_json::Value;
 
@@ -13,33 +13,16 @@ pub const FAST_PROMOTION: [&str; 2] = [
 ];
 
 impl Server {
-    /// Gives the next start `-name=value` in place of any earlier value.
-    pub fn set_flag(&mut self, name: &str, value: impl std::fmt::Display) {
-        let prefix = format!("-{name}=");
-        self.flags.retain(|flag| !flag.starts_with(&prefix));
-        self.flags.push(format!("{prefix}{value}"));
-    }
-
     /// Gives the next start another node name.
     pub fn rename(&mut self, name: &str) {
         self.set_flag("node", name);
         self.name = name.to_owned();
     }
 
-    /// Gives the next start another address.
-    pub fn move_to(&mut self, ip: IpAddr) {
-        self.set_flag("bind", ip);
-        self.set_flag("client", ip);
-        self.ip = ip;
-    }
-
     /// The document at `path`, if the server answers with 200.
     pub fn document(&self, path: &str) -> Result<Value, String> {
-        let failed = |why: String| format!("{}: {path}: {why}", self.name);
-        let answer = self.http().get(path);
-        let answer = answer.map_err(|why| failed(format!("{why:?}")))?;
-        check(answer.status == 200, || failed(answer.text()))?;
-        Ok(answer.json())
+        let document = self.http().document("GET", path, &Value::Null);
+        document.map_err(|why| format!("{}: {why}", self.name))
     }
 
     pub fn node_id(&self) -> String {

@@ -1,4 +1,4 @@
-//! The harness that starts real servers, injects faults and checks the servers from outside.
+//! The process tests' view of `curia-harness`: its operations panic on a failure, and wait for their effect.
 //!
 //! Every test has its own loopback addresses and its own directory on the real disk, so tests can run in
 //! parallel. Servers are `curia` processes, started as a user starts them; the checks use no engine code
@@ -15,7 +15,6 @@ pub mod acl;
 pub mod dig;
 pub mod frames;
 pub mod group;
-pub mod http;
 pub mod load;
 pub mod membership;
 pub mod mounts;
@@ -23,25 +22,23 @@ pub mod network;
 pub mod pki;
 pub mod server;
 
-use std::{
-    thread::sleep,
-    time::{Duration, Instant},
-};
+pub use curia_harness::{PATIENCE, http};
 
-/// How long a loaded machine may take for what an idle one does at once.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The executable under test.
+pub const CURIA: &str = env!("CARGO_BIN_EXE_curia");
 
 /// Polls until `check` gives something; panics with its last word when patience is over.
-pub fn wait_for<T>(what: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match check() {
-            Ok(found) => return found,
-            Err(why) if Instant::now() > deadline => {
-                panic!("{what}: not within {PATIENCE:?}: {why}")
-            }
-            Err(_) => sleep(Duration::from_millis(20)),
-        }
+pub fn wait_for<T>(what: &str, check: impl FnMut() -> Result<T, String>) -> T {
+    curia_harness::poll(PATIENCE, check)
+        .unwrap_or_else(|why| panic!("{what}: not within {PATIENCE:?}: {why}"))
+}
+
+/// The value of an operation that must succeed.
+#[track_caller]
+pub fn must<T>(result: curia_harness::Result<T>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("{error}"),
     }
 }
 

@@ -9,8 +9,9 @@ use std::{
     io,
     os::{fd::AsRawFd, unix::ffi::OsStrExt},
     path::{Path, PathBuf},
-    process::Command,
 };
+
+use curia_harness::tool;
 
 const FIFREEZE: libc::c_ulong = 0xc004_5877;
 const FITHAW: libc::c_ulong = 0xc004_5878;
@@ -121,7 +122,7 @@ fn on_loop(
 ) -> io::Result<SmallDisk> {
     File::create(&image)?.set_len((mib as u64) << 20)?;
     let image_name = image.to_string_lossy().into_owned();
-    let device = run("losetup", &["--find", "--show", &image_name])?;
+    let device = tool("losetup", &["--find", "--show", &image_name])?;
     let backing = Backing {
         device: device.clone(),
         image,
@@ -131,19 +132,10 @@ fn on_loop(
         path,
         backing: Some(backing),
     };
-    run("mkfs.ext4", &["-q", "-m", "0", &device])?;
+    tool("mkfs.ext4", &["-q", "-m", "0", &device])?;
     let source = CString::new(device).expect("a device has no 0 in its name");
     mount(&source, c"ext4", &disk.path, "")?;
     Ok(disk)
-}
-
-fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
-    let output = Command::new(program).args(arguments).output()?;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(io::Error::other(format!("{program}: {said}")));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 fn mount(source: &CStr, kind: &CStr, path: &Path, options: &str) -> io::Result<()> {
@@ -186,7 +178,7 @@ impl Drop for SmallDisk {
         // SAFETY: the pointer is to a string that ends in 0 and lives through the call.
         unsafe { libc::umount2(target.as_ptr(), libc::MNT_DETACH) };
         if let Some(backing) = &self.backing {
-            let _ = run("losetup", &["--detach", &backing.device]);
+            let _ = tool("losetup", &["--detach", &backing.device]);
         }
     }
 }

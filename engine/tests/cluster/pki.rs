@@ -1,16 +1,14 @@
 //! Certificates from `curia tls` and `openssl`, and servers that are configured with them.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, ops::Deref, path::Path, process::Command};
 
 use curia_config::AgentConfig;
+use curia_harness::pki;
+pub use curia_harness::pki::{Issued, merged};
 use rcgen::{CertificateParams, Issuer, KeyPair};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{check, group::Group, server::Server, wait_for};
+use super::{CURIA, check, group::Group, must, server::Server, wait_for};
 
 /// The exit status of a program, and all that it printed.
 pub fn run(command: &mut Command) -> (bool, String) {
@@ -23,33 +21,28 @@ pub fn run(command: &mut Command) -> (bool, String) {
     )
 }
 
-/// The files of a certificate and of its key.
-#[derive(Clone, Debug)]
-pub struct Issued {
-    pub cert: PathBuf,
-    pub key: PathBuf,
-}
-
 /// A certificate authority in a directory of its own.
-pub struct Authority {
-    pub dir: PathBuf,
-    pub file: PathBuf,
+pub struct Authority(pki::Authority);
+
+impl Deref for Authority {
+    type Target = pki::Authority;
+    fn deref(&self) -> &pki::Authority {
+        &self.0
+    }
 }
 
 impl Authority {
     /// One from `curia tls ca create`.
     pub fn new(home: &Path, name: &str) -> Self {
-        let authority = Self::empty(home, name);
-        authority.tool(env!("CARGO_BIN_EXE_curia"), "tls ca create");
-        authority
+        Self(must(pki::Authority::create(
+            CURIA.as_ref(),
+            home.join(name),
+        )))
     }
 
     /// One whose files are still to be made.
     pub fn empty(home: &Path, name: &str) -> Self {
-        let dir = home.join(name);
-        fs::create_dir(&dir).unwrap();
-        let file = dir.join("consul-agent-ca.pem");
-        Self { dir, file }
+        Self(must(pki::Authority::empty(CURIA.as_ref(), home.join(name))))
     }
 
     /// Runs a program in the directory. It must succeed.
@@ -61,21 +54,9 @@ impl Authority {
         text
     }
 
-    pub fn files(&self, stem: &str) -> Issued {
-        Issued {
-            cert: self.dir.join(format!("{stem}.pem")),
-            key: self.dir.join(format!("{stem}-key.pem")),
-        }
-    }
-
     /// A certificate from `curia tls cert create` with these flags.
     pub fn issue(&self, flags: &str) -> Issued {
-        let text = self.tool(
-            env!("CARGO_BIN_EXE_curia"),
-            &format!("tls cert create {flags}"),
-        );
-        let (_, key) = text.trim_end().rsplit_once("==> Saved ").unwrap();
-        self.files(key.strip_suffix("-key.pem").unwrap())
+        must(self.0.issue(flags))
     }
 
     /// A certificate for a server of dc1 that has expired.
@@ -91,20 +72,6 @@ impl Authority {
         fs::write(&files.cert, params.signed_by(&key, &issuer).unwrap().pem()).unwrap();
         fs::write(&files.key, key.serialize_pem()).unwrap();
         files
-    }
-
-    /// The configuration of an agent that presents `own` and verifies everything.
-    pub fn config(&self, own: &Issued) -> Value {
-        json!({"tls": {
-            "defaults": {
-                "ca_file": self.file,
-                "cert_file": own.cert,
-                "key_file": own.key,
-                "verify_incoming": true,
-                "verify_outgoing": true,
-            },
-            "internal_rpc": {"verify_server_hostname": true},
-        }})
     }
 
     /// `curl` for a path of an agent's HTTPS port 8501, which it knows as `name`.
@@ -133,21 +100,13 @@ impl Authority {
 
 /// A new key from `curia keygen`.
 pub fn keygen() -> String {
-    let (_, key) = run(Command::new(env!("CARGO_BIN_EXE_curia")).arg("keygen"));
-    key.trim_end().to_owned()
+    must(pki::keygen(CURIA.as_ref()))
 }
 
 /// What `curia agent -dev` makes of a configuration.
 pub fn parse(config: &Value) -> Result<AgentConfig, String> {
     let args = ["curia", "agent", "-dev", &format!("-hcl={config}")].map(Into::into);
     engine::cli::parse_agent(args).map_err(|error| error.to_string())
-}
-
-/// `base` with the top-level keys of `more`.
-pub fn merged(base: &Value, more: Value) -> Value {
-    let mut all = base.as_object().unwrap().clone();
-    all.extend(more.as_object().unwrap().clone());
-    all.into()
 }
 
 impl Group {

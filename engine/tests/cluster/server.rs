@@ -1,36 +1,38 @@
-//! Starts, observes and stops one `curia agent` process.
+//! One `curia agent` process of a test.
 
 use std::{
     fs,
-    fs::File,
     net::{IpAddr, SocketAddr},
-    os::unix::process::{CommandExt, ExitStatusExt},
+    ops::{Deref, DerefMut},
+    os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
-    thread::sleep,
-    time::{Duration, Instant},
+    process::ExitStatus,
 };
 
-use super::{PATIENCE, http::Http, wait_for};
+use curia_harness::{Agent, HTTP_PORT, SERVER_PORT};
+
+use super::{CURIA, must, wait_for};
 
 /// Lines of a server's log that a failing test prints.
 const LOG_LINES_SHOWN: usize = 60;
 
-/// A server that can be started, killed, paused and started again on the same data.
+/// An [`Agent`] whose operations must succeed. A test that fails prints the end of its log.
 pub struct Server {
-    pub name: String,
-    pub ip: IpAddr,
-    pub data: PathBuf,
-    /// What is common to all its starts.
-    pub flags: Vec<String>,
-    /// The same of its environment.
-    pub env: Vec<(String, String)>,
-    /// Its hard limit of open files, if not the test's.
-    pub descriptors_max: Option<u64>,
-    log: PathBuf,
+    agent: Agent,
     temporary: PathBuf,
-    child: Option<Child>,
-    paused: bool,
+}
+
+impl Deref for Server {
+    type Target = Agent;
+    fn deref(&self) -> &Agent {
+        &self.agent
+    }
+}
+
+impl DerefMut for Server {
+    fn deref_mut(&mut self) -> &mut Agent {
+        &mut self.agent
+    }
 }
 
 impl Server {
@@ -38,31 +40,17 @@ impl Server {
     pub fn new(home: &Path, name: &str, ip: IpAddr, flags: Vec<String>) -> Self {
         let temporary = home.join(format!("{name}.tmp"));
         fs::create_dir_all(&temporary).expect("the test's directory is writable");
-        Self {
-            name: name.to_owned(),
-            ip,
-            data: home.join(name),
-            flags,
-            env: Vec::new(),
-            descriptors_max: None,
-            log: home.join(format!("{name}.log")),
-            temporary,
-            child: None,
-            paused: false,
-        }
+        let mut agent = Agent::new(CURIA.as_ref(), home, name, ip, flags);
+        (agent.env).push(("TMPDIR".into(), temporary.display().to_string()));
+        Self { agent, temporary }
     }
 
     pub fn http_address(&self) -> SocketAddr {
-        SocketAddr::new(self.ip, 8500)
+        self.at(HTTP_PORT)
     }
 
     pub fn server_address(&self) -> SocketAddr {
-        SocketAddr::new(self.ip, 8300)
-    }
-
-    /// A client with the harness's patience.
-    pub fn http(&self) -> Http {
-        Http::new(self.http_address(), PATIENCE)
+        self.at(SERVER_PORT)
     }
 
     /// Writes what may be written twice: again if a busy host cost the leader its place meanwhile.
@@ -83,9 +71,8 @@ impl Server {
 
     /// Starts the process. Its output is appended to its log.
     pub fn start(&mut self) {
-        assert!(self.child.is_none(), "{} runs already", self.name);
-        self.child = Some(self.command().spawn().expect("the curia binary starts"));
-        self.paused = false;
+        assert!(!self.is_running(), "{} runs already", self.name);
+        must(self.agent.start());
     }
 
     /// Runs the process to its end, which must come by itself; its status and what it said.
@@ -96,55 +83,16 @@ impl Server {
         (status, self.log_text()[before..].to_owned())
     }
 
-    fn command(&self) -> Command {
-        let output = File::options()
-            .create(true)
-            .append(true)
-            .open(&self.log)
-            .expect("the log can be opened");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_curia"));
-        command
-            .arg("agent")
-            .args(&self.flags)
-            .env("TMPDIR", &self.temporary)
-            .env("RUST_BACKTRACE", "1")
-            .envs(self.env.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
-            .stdout(output.try_clone().expect("a descriptor can be duplicated"))
-            .stderr(output);
-        let descriptors_max = self.descriptors_max.map(|most| libc::rlimit {
-            rlim_cur: most,
-            rlim_max: most,
-        });
-        // SAFETY: between fork and exec only prctl and setrlimit are called, which are async-signal-safe.
-        unsafe {
-            command.pre_exec(move || {
-                let limited = descriptors_max
-                    .is_none_or(|most| libc::setrlimit(libc::RLIMIT_NOFILE, &raw const most) == 0);
-                match limited && libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) == 0 {
-                    true => Ok(()),
-                    false => Err(std::io::Error::last_os_error()),
-                }
-            });
-        }
-        command
-    }
-
-    pub fn is_running(&self) -> bool {
-        self.child.is_some()
-    }
-
     pub fn pid(&self) -> i32 {
-        self.child
-            .as_ref()
-            .unwrap_or_else(|| panic!("{} does not run", self.name))
-            .id() as i32
+        (self.agent.pid()).unwrap_or_else(|| panic!("{} does not run", self.name))
     }
 
     pub fn signal(&self, signal: i32) {
-        // SAFETY: kill takes no pointers; the child is ours and not yet waited for.
-        let sent = unsafe { libc::kill(self.pid(), signal) };
-        assert_eq!(sent, 0, "signal {signal} to {}", self.name);
+        assert!(
+            self.agent.signal(signal),
+            "signal {signal} to {}",
+            self.name
+        );
     }
 
     /// `kill -9`, and waits until the process is gone.
@@ -170,22 +118,9 @@ impl Server {
         );
     }
 
-    /// The same for a server that may just have been started: the signal may come before it is
-    /// awaited, and ends the process then and there.
-    pub fn stop_at_any_time(&mut self) {
-        self.signal(libc::SIGTERM);
-        let status = self.wait_for_exit();
-        assert!(
-            status.success() || status.signal() == Some(libc::SIGTERM),
-            "{} did not stop cleanly: {status}",
-            self.name
-        );
-    }
-
     /// Stops the process from running, and knows that it has.
     pub fn pause(&mut self) {
-        self.signal(libc::SIGSTOP);
-        self.paused = true;
+        self.agent.pause();
         let stat = format!("/proc/{}/stat", self.pid());
         wait_for("a stopped process", || {
             let text = fs::read_to_string(&stat).map_err(|e| e.to_string())?;
@@ -194,43 +129,9 @@ impl Server {
         });
     }
 
-    /// Lets it run on.
-    pub fn resume(&mut self) {
-        self.signal(libc::SIGCONT);
-        self.paused = false;
-    }
-
     /// Waits until the process ends by itself.
     pub fn wait_for_exit(&mut self) -> ExitStatus {
-        let mut child = self
-            .child
-            .take()
-            .unwrap_or_else(|| panic!("{} does not run", self.name));
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = child.try_wait().expect("a child can be waited for") {
-                return status;
-            }
-            if Instant::now() > deadline {
-                self.child = Some(child);
-                panic!("{} did not end within {PATIENCE:?}", self.name);
-            }
-            sleep(Duration::from_millis(5));
-        }
-    }
-
-    /// The status of a process that has ended by itself.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.child
-            .as_mut()?
-            .try_wait()
-            .expect("a child can be waited for")
-    }
-
-    pub fn log_text(&self) -> String {
-        fs::read(&self.log)
-            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-            .unwrap_or_default()
+        must(self.agent.wait_for_exit())
     }
 
     /// Waits until the log holds `text`.
@@ -240,24 +141,9 @@ impl Server {
         });
     }
 
-    /// Prints the end of the log.
-    pub fn show_log(&self) {
-        let text = self.log_text();
-        let lines: Vec<&str> = text.lines().collect();
-        eprintln!(
-            "---- {} ({} lines, the last shown; data in {})",
-            self.name,
-            lines.len(),
-            self.data.display()
-        );
-        for line in &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..] {
-            eprintln!("{line}");
-        }
-    }
-
     /// Removes what the server stored.
     pub fn wipe(&self) {
-        assert!(self.child.is_none(), "{} still runs", self.name);
+        assert!(!self.is_running(), "{} still runs", self.name);
         fs::remove_dir_all(&self.data).expect("the data directory can be removed");
     }
 
@@ -311,13 +197,8 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // It may have ended by itself; then there is nothing to kill.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
         if std::thread::panicking() {
-            self.show_log();
+            eprintln!("{}", self.log_tail(LOG_LINES_SHOWN));
         }
     }
 }

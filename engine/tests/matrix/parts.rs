@@ -112,7 +112,9 @@ impl World {
         let number = self.asked.to_string();
         let mut id = String::new();
         if let Some(before) = &row.before {
-            let made = self.root_as(before, &number, "").json();
+            let made = self.root_as(before, &number, "").body;
+            // Some routes answer with an empty body.
+            let made: serde_json::Value = serde_json::from_slice(&made).unwrap_or_default();
             let named = made["AccessorID"].as_str().or(made["ID"].as_str());
             named.unwrap_or_default().clone_into(&mut id);
         }

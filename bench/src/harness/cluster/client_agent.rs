@@ -1,20 +1,11 @@
 //! Runs one real client agent for a benchmark.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    net::{Ipv4Addr, TcpListener},
-    path::Path,
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::{collections::BTreeSet, fs, net::Ipv4Addr, path::Path, time::Duration};
 
-use super::{
-    Node,
-    curia::{HTTP_PORT, SERVER_PORT},
-    operator, wait_until,
-};
-use crate::{Context, Error, Result, harness::guard::ChildGuard};
+use curia_harness::{Agent, SERVER_PORT, flags};
+
+use super::{Node, operator, wait_until};
+use crate::{Context, Error, Result};
 
 const ATTACH_TRIES_MAX: usize = 60;
 const REQUEST_MAX: Duration = Duration::from_secs(10);
@@ -23,8 +14,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct ClientAgent {
     pub(crate) name: String,
     pub(crate) node: Node,
-    command: Command,
-    child: Option<ChildGuard>,
+    agent: Agent,
 }
 
 impl ClientAgent {
@@ -35,39 +25,24 @@ impl ClientAgent {
         ip: Ipv4Addr,
         server: &Node,
         home: &Path,
-        flags: &[String],
+        more: &[String],
     ) -> Result<Self> {
+        let mut agent = Agent::new(binary, home, name, ip.into(), Vec::new());
+        agent.place(flags::joining([server.ip]).chain(more.iter().cloned()));
+        agent.flags.insert(0, "-log-level=err".into());
+        agent.start()?;
         let node = Node {
             position: 0,
             ip,
-            data_dir: home.join(name),
+            data_dir: agent.data.clone(),
         };
-        let mut command = Command::new(binary);
-        command
-            .arg("agent")
-            .arg(format!("-node={name}"))
-            .arg(format!("-bind={ip}"))
-            .arg(format!("-client={ip}"))
-            .arg(format!("-retry-join={}", server.ip))
-            .arg(format!("-data-dir={}", node.data_dir.display()))
-            .arg("-log-level=err")
-            .args(flags)
-            .stdin(Stdio::null());
-        let mut agent = Self {
-            name: name.into(),
-            node,
-            command,
-            child: None,
-        };
-        agent.restart()?;
-        Ok(agent)
+        let name = name.into();
+        Ok(Self { name, node, agent })
     }
 
     /// Starts the process, after [`Self::kill`].
     pub(crate) fn restart(&mut self) -> Result<()> {
-        let child = ChildGuard::spawn(&mut self.command);
-        self.child = Some(child.context(|| format!("start the client {}", self.name))?);
-        Ok(())
+        self.agent.start()
     }
 
     /// Restarts the client until it is attached to `server`. A client chooses its server at random.
@@ -84,8 +59,7 @@ impl ClientAgent {
             self.kill();
             // The kernel closes the sockets of a killed process's rings a little later.
             wait_until("the sockets of a killed client closed", || {
-                let is_free = TcpListener::bind(self.node.at(HTTP_PORT)).is_ok();
-                Ok((is_free && self.servers()?.is_empty()).then_some(()))
+                Ok(self.servers()?.is_empty().then_some(()))
             })?;
             self.restart()?;
         }
@@ -116,16 +90,15 @@ impl ClientAgent {
 
     /// `kill -9`.
     pub(crate) fn kill(&mut self) {
-        self.child = None;
+        self.agent.kill();
     }
 
     /// SIGSTOP.
     pub(crate) fn pause(&self) {
-        // SAFETY: a plain system call on a child that has not been reaped.
-        unsafe { libc::kill(self.pid(), libc::SIGSTOP) };
+        self.agent.signal(libc::SIGSTOP);
     }
 
     pub(crate) fn pid(&self) -> i32 {
-        self.child.as_ref().expect("the client runs").pid()
+        self.agent.pid().expect("the client runs")
     }
 }

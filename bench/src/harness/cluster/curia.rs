@@ -1,10 +1,11 @@
-//! Starts and probes curia servers, and encodes HTTP requests for them.
+//! Probes curia servers, and encodes HTTP requests for them.
 //!
 //! Only Consul's flags and paths are used, so the same requests also work against Consul.
 
-use std::{fmt, net::SocketAddr, path::Path, process::Command, str::FromStr, time::Duration};
+use std::{fmt, net::SocketAddr, str::FromStr, time::Duration};
 
 use bytes::BytesMut;
+pub use curia_harness::{HTTP_PORT, SERVER_PORT};
 use serde_json::Value;
 
 use super::{Node, Status};
@@ -13,11 +14,6 @@ use crate::{
     harness::{http, http::Response},
     measure::load::{Consistency, Dialect, Op, Verdict},
 };
-
-/// Port of the HTTP API.
-pub const HTTP_PORT: u16 = 8500;
-/// Port that servers and native clients speak frames on.
-pub const SERVER_PORT: u16 = 8300;
 
 /// Flags that a server gets besides its addresses and its data directory.
 ///
@@ -61,27 +57,6 @@ impl fmt::Display for Flags {
             false => f.write_str(&self.0.join(" ")),
         }
     }
-}
-
-/// The command that starts one server with default flags.
-pub fn command(binary: &Path, node: &Node, nodes: &[Node]) -> Command {
-    let join: Vec<String> = nodes
-        .iter()
-        .map(|n| n.at(SERVER_PORT).to_string())
-        .collect();
-    let mut command = Command::new(binary);
-    command
-        .arg("agent")
-        .arg("-server")
-        .arg(format!("-bootstrap-expect={}", nodes.len()))
-        .arg(format!("-retry-join={}", join.join(",")))
-        .arg(format!("-node={}", node.name()))
-        .arg(format!("-bind={}", node.ip))
-        .arg(format!("-client={}", node.ip))
-        .arg(format!("-http-port={HTTP_PORT}"))
-        .arg(format!("-server-port={SERVER_PORT}"))
-        .arg(format!("-data-dir={}", node.data_dir.display()));
-    command
 }
 
 /// Asks `/v1/status/*`.

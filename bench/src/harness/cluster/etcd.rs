@@ -4,7 +4,7 @@
 //! JSON gateway serves for probes and verification, and as a second, slower way to apply load: inside
 //! etcd the gateway is a gRPC client of its own server.
 
-use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::BytesMut;
@@ -22,28 +22,27 @@ pub const CLIENT_PORT: u16 = 2379;
 /// Port that servers talk to each other on.
 pub const PEER_PORT: u16 = 2380;
 
-/// The command that starts one server, with etcd's defaults but for a quota that a benchmark
+/// The flags of one server: etcd's defaults but for a quota that a benchmark
 /// does not reach (the default of 2 GiB makes it refuse writes).
-pub fn command(binary: &Path, node: &Node, nodes: &[Node]) -> Command {
+pub fn flags(node: &Node, nodes: &[Node]) -> Vec<String> {
     let url = |port| format!("http://{}", node.at(port));
     let peers: Vec<String> = nodes
         .iter()
         .map(|n| format!("{}=http://{}", n.name(), n.at(PEER_PORT)))
         .collect();
-    let mut command = Command::new(binary);
-    command
-        .arg(format!("--name={}", node.name()))
-        .arg(format!("--data-dir={}", node.data_dir.display()))
-        .arg(format!("--listen-peer-urls={}", url(PEER_PORT)))
-        .arg(format!("--initial-advertise-peer-urls={}", url(PEER_PORT)))
-        .arg(format!("--listen-client-urls={}", url(CLIENT_PORT)))
-        .arg(format!("--advertise-client-urls={}", url(CLIENT_PORT)))
-        .arg(format!("--initial-cluster={}", peers.join(",")))
-        .arg("--initial-cluster-state=new")
-        .arg("--quota-backend-bytes=8589934592")
-        .arg("--logger=zap")
-        .arg("--log-level=warn");
-    command
+    vec![
+        format!("--name={}", node.name()),
+        format!("--data-dir={}", node.data_dir.display()),
+        format!("--listen-peer-urls={}", url(PEER_PORT)),
+        format!("--initial-advertise-peer-urls={}", url(PEER_PORT)),
+        format!("--listen-client-urls={}", url(CLIENT_PORT)),
+        format!("--advertise-client-urls={}", url(CLIENT_PORT)),
+        format!("--initial-cluster={}", peers.join(",")),
+        "--initial-cluster-state=new".into(),
+        "--quota-backend-bytes=8589934592".into(),
+        "--logger=zap".into(),
+        "--log-level=warn".into(),
+    ]
 }
 
 /// Asks `Maintenance.Status`. It tells who leads only by member id, so every server is asked

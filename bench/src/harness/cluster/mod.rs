@@ -14,25 +14,19 @@ mod usage;
 
 use std::{
     fs,
-    fs::File,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
-    time::{Duration, Instant},
+    process::Command,
+    time::Duration,
 };
 
-use crate::{
-    Context, Error, Result,
-    harness::guard::{ChildGuard, Scratch},
-};
+use curia_harness::{Agent, agent::agreed_leader, flags, poll};
+pub use curia_harness::{PATIENCE as READY_MAX, network::own_network};
 
-/// How long a cluster may take until every server knows the same leader.
-pub const READY_MAX: Duration = Duration::from_secs(60);
+use crate::{Context, Error, Result, harness::guard::Scratch};
+
 /// Timeout of one probe.
 const PROBE_MAX: Duration = Duration::from_secs(2);
-/// How long a killed server's addresses are waited for; after that its successor says what is wrong.
-const ADDRESSES_FREE_MAX: Duration = Duration::from_secs(5);
-const PROBE_EVERY: Duration = Duration::from_millis(20);
 /// Most servers that fit into an address block beside the floor's.
 pub const SERVERS_MAX: usize = 200;
 
@@ -119,18 +113,24 @@ impl Product {
         }
     }
 
-    fn ports(&self) -> [u16; 2] {
+    /// Gives `agent` the program and the flags of this product's server at `node`.
+    fn prepare(&self, agent: &mut Agent, node: &Node, founders: &[Node], curia: &curia::Flags) {
+        agent.data.clone_from(&node.data_dir);
+        agent.program = vec![self.binary().into(), "agent".into()];
+        agent.place(flags::server(
+            founders.len(),
+            founders.iter().map(|it| it.ip),
+        ));
         match self {
-            Self::Curia(_) | Self::Consul(_) => [curia::HTTP_PORT, curia::SERVER_PORT],
-            Self::Etcd(_) => [etcd::CLIENT_PORT, etcd::PEER_PORT],
-        }
-    }
-
-    fn command(&self, node: &Node, nodes: &[Node]) -> Command {
-        match self {
-            Self::Curia(binary) => curia::command(binary, node, nodes),
-            Self::Consul(binary) => consul::command(binary, node, nodes),
-            Self::Etcd(binary) => etcd::command(binary, node, nodes),
+            Self::Curia(_) => agent.flags.extend_from_slice(&curia.0),
+            Self::Consul(_) => {
+                agent.flags.extend(consul::flags());
+                agent.env = vec![("CHECKPOINT_DISABLE".into(), "1".into())];
+            }
+            Self::Etcd(_) => {
+                agent.program.truncate(1);
+                agent.flags = etcd::flags(node, founders);
+            }
         }
     }
 
@@ -140,13 +140,6 @@ impl Product {
             Self::Etcd(_) => etcd::status(node, nodes, PROBE_MAX),
         }
     }
-}
-
-/// Address block of this run: 127.a.b.0/24 from our process id, so that runs side by side do not
-/// meet.
-pub fn own_network() -> [u8; 3] {
-    let pid = std::process::id();
-    [127, 16 + (pid % 200) as u8, 1 + (pid / 200 % 250) as u8]
 }
 
 /// Reads `--network 127.5.6`.
@@ -164,7 +157,7 @@ pub fn parse_network(text: &str) -> std::result::Result<[u8; 3], String> {
 pub struct Cluster {
     product: Product,
     nodes: Vec<Node>,
-    children: Vec<Option<ChildGuard>>,
+    agents: Vec<Agent>,
     /// How many of the first servers formed the cluster; later ones join these.
     founders: usize,
     flags: curia::Flags,
@@ -206,23 +199,36 @@ impl Cluster {
             )));
         }
         let scratch = Scratch::create(data_dir, product.name(), keep_data)?;
-        let [a, b, c] = network;
-        let nodes: Vec<Node> = (0..servers)
-            .map(|position| Node {
-                position,
-                ip: Ipv4Addr::new(a, b, c, 1 + position as u8),
-                data_dir: scratch.path().join(format!("node-{}", position + 1)),
-            })
-            .collect();
-        Ok(Self {
+        let mut cluster = Self {
             product,
-            children: nodes.iter().map(|_| None).collect(),
-            nodes,
+            nodes: Vec::new(),
+            agents: Vec::new(),
             founders: servers,
             flags: curia::Flags::default(),
             arguments: Vec::new(),
             scratch,
-        })
+        };
+        let [a, b, c] = network;
+        (1..=servers).for_each(|host| cluster.add_place(Ipv4Addr::new(a, b, c, host as u8)));
+        Ok(cluster)
+    }
+
+    fn add_place(&mut self, ip: Ipv4Addr) {
+        let (position, home) = (self.nodes.len(), self.scratch.path());
+        let node = Node {
+            position,
+            ip,
+            data_dir: home.join(format!("node-{}", position + 1)),
+        };
+        let agent = Agent::new(
+            self.product.binary(),
+            home,
+            &node.name(),
+            ip.into(),
+            Vec::new(),
+        );
+        self.agents.push(agent);
+        self.nodes.push(node);
     }
 
     /// Sets the flags of the curia servers that start from now on.
@@ -248,101 +254,49 @@ impl Cluster {
     /// Starts one more server, which joins the others, and returns its position.
     pub fn add_server(&mut self) -> Result<usize> {
         let position = self.nodes.len();
-        self.nodes.push(Node {
-            position,
-            ip: Ipv4Addr::from_bits(self.nodes[position - 1].ip.to_bits() + 1),
-            data_dir: self.scratch.path().join(format!("node-{}", position + 1)),
-        });
-        self.children.push(None);
+        self.add_place(Ipv4Addr::from_bits(
+            self.nodes[position - 1].ip.to_bits() + 1,
+        ));
         self.start_server(position)?;
         Ok(position)
     }
 
     /// Starts one server on the data that its place has; no effect if it runs.
     pub fn start_server(&mut self, position: usize) -> Result<()> {
-        if self.children[position].is_some() {
-            return Ok(());
-        }
-        let node = &self.nodes[position];
+        let (node, agent) = (&self.nodes[position], &mut self.agents[position]);
         fs::create_dir_all(&node.data_dir)
             .context(|| format!("create {}", node.data_dir.display()))?;
-        let log = self.log_path(node);
-        let output = File::options()
-            .create(true)
-            .append(true)
-            .open(&log)
-            .context(|| format!("create {}", log.display()))?;
-        let errors = output
-            .try_clone()
-            .context(|| "duplicate a descriptor".into())?;
-        let mut command = self.product.command(node, &self.nodes[..self.founders]);
-        if matches!(self.product, Product::Curia(_)) {
-            command.args(&self.flags.0);
-        }
-        command.args(&self.arguments);
-        command.stdin(Stdio::null()).stdout(output).stderr(errors);
-        let child = ChildGuard::spawn(&mut command)
-            .context(|| format!("start {}", command.get_program().to_string_lossy()))?;
-        self.children[position] = Some(child);
-        Ok(())
+        (self.product).prepare(agent, node, &self.nodes[..self.founders], &self.flags);
+        agent.flags.extend_from_slice(&self.arguments);
+        agent.start()
     }
 
-    /// `kill -9` of one server; no effect if it does not run.
-    ///
-    /// Returns once its addresses can be bound again: the kernel ends a killed process's io_uring
-    /// instances in the background, and they hold its sockets for some milliseconds longer.
+    /// `kill -9` of one server; no effect if it does not run. Returns once its addresses are free.
     pub fn kill(&mut self, position: usize) {
-        if self.children[position].take().is_none() {
-            return;
-        }
-        let deadline = Instant::now() + ADDRESSES_FREE_MAX;
-        for port in self.product.ports() {
-            let address = self.nodes[position].at(port);
-            while TcpListener::bind(address).is_err() && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        }
+        self.agents[position].kill();
     }
 
     /// Sends SIGTERM to a server, and waits until it has exited.
     pub fn terminate(&mut self, position: usize) -> Result<()> {
         self.check_alive()?;
-        if let Some(pid) = self.pid(position) {
-            // SAFETY: a plain system call on a child that has not been reaped.
-            unsafe { libc::kill(pid, libc::SIGTERM) };
-        }
+        self.agents[position].signal(libc::SIGTERM);
         self.wait_exit(position)
     }
 
-    /// Waits until a server that was told to stop has exited, and its addresses are free.
+    /// Waits until a server that was told to stop has exited.
     pub fn wait_exit(&mut self, position: usize) -> Result<()> {
-        let deadline = Instant::now() + READY_MAX;
-        while let Some(child) = &mut self.children[position]
-            && child.ended().is_none()
-        {
-            if Instant::now() > deadline {
-                let name = self.nodes[position].name();
-                return Err(self.failure(&format!("{name} did not stop within {READY_MAX:?}")));
-            }
-            std::thread::sleep(PROBE_EVERY);
-        }
-        self.kill(position);
-        Ok(())
+        let exit = self.agents[position].wait_for_exit();
+        exit.map(drop).map_err(|why| self.failure(&why.to_string()))
     }
 
     /// Process id of a running server.
     pub fn pid(&self, position: usize) -> Option<i32> {
-        self.children[position].as_ref().map(ChildGuard::pid)
+        self.agents[position].pid()
     }
 
     /// Everything that a server has written to its standard output and error.
     pub fn output(&self, position: usize) -> String {
-        fs::read_to_string(self.log_path(&self.nodes[position])).unwrap_or_default()
-    }
-
-    /// Outside the data directory, which belongs to the server alone and may be full.
-    fn log_path(&self, node: &Node) -> PathBuf {
-        self.scratch.path().join(format!("{}.output", node.name()))
+        self.agents[position].log_text()
     }
 
     /// Which product this is.
@@ -357,17 +311,13 @@ impl Cluster {
 
     /// Positions of the servers that were started and not killed.
     pub fn running(&self) -> Vec<usize> {
-        let started = |p: &usize| self.children[*p].is_some();
+        let started = |p: &usize| self.agents[*p].is_running();
         (0..self.nodes.len()).filter(started).collect()
     }
 
     /// Process ids of the running servers.
     pub fn pids(&self) -> Vec<i32> {
-        self.children
-            .iter()
-            .flatten()
-            .map(ChildGuard::pid)
-            .collect()
+        self.agents.iter().filter_map(Agent::pid).collect()
     }
 
     /// HTTP addresses of all places.
@@ -393,106 +343,40 @@ impl Cluster {
     /// Waits until all running servers name the same running leader and know the whole peer set,
     /// and returns its position.
     pub fn wait_ready(&mut self) -> Result<usize> {
-        let deadline = Instant::now() + READY_MAX;
-        loop {
-            match self.agreed_leader() {
-                Ok(leader) => return Ok(leader),
-                Err(why) if Instant::now() > deadline => {
-                    return Err(self.failure(&format!("not ready after {READY_MAX:?}: {why}")));
-                }
-                Err(_) => {}
-            }
-            self.check_alive()?;
-            std::thread::sleep(PROBE_EVERY);
-        }
+        let ready = poll(READY_MAX, || match self.check_alive() {
+            Ok(()) => self.agreed_leader().map(Ok),
+            Err(ended) => Ok(Err(ended)),
+        });
+        ready.map_err(|why| self.failure(&format!("not ready after {READY_MAX:?}: {why}")))?
     }
 
-    fn agreed_leader(&self) -> std::result::Result<usize, String> {
-        let mut agreed = None;
-        let running = self.running();
-        for &position in &running {
-            let name = self.nodes[position].name();
-            let status = self.status(position).map_err(|e| format!("{name}: {e}"))?;
-            let leader = status
-                .leader
-                .ok_or_else(|| format!("{name} knows no leader"))?;
-            if !running.contains(&leader) {
-                return Err(format!("{name} still takes a killed server for the leader"));
-            }
-            if status.members.is_some_and(|n| n != self.nodes.len()) {
-                return Err(format!("{name} knows {:?} members", status.members));
-            }
-            match agreed {
-                Some(other) if other != leader => return Err("two leaders are named".into()),
-                _ => agreed = Some(leader),
-            }
-        }
-        agreed.ok_or_else(|| "no server runs".into())
+    fn agreed_leader(&self) -> Result<usize> {
+        agreed_leader(&self.agents, |position, agent| {
+            let status = self.status(position)?;
+            let is_whole = status.members.is_none_or(|n| n == self.nodes.len());
+            let leader = status.leader.filter(|_| is_whole);
+            let leader = leader.map(|leader| self.agents[leader].ip);
+            leader.ok_or_else(|| Error::Server(format!("{} says {status:?}", agent.name)))
+        })
     }
 
     /// `Err` with its log if a server that should run has ended.
     pub fn check_alive(&mut self) -> Result<()> {
-        let mut ended = None;
-        for (position, child) in self.children.iter_mut().enumerate() {
-            if let Some(status) = child.as_mut().and_then(ChildGuard::ended) {
-                ended = Some((position, status));
-            }
-        }
-        match ended {
-            None => Ok(()),
-            Some((position, status)) => {
-                let name = self.nodes[position].name();
-                Err(self.failure(&format!("{name} ended by itself with {status}")))
-            }
-        }
+        self.agents.iter_mut().try_for_each(Agent::check_alive)
     }
 
-    /// An error with the last lines that each server wrote, and the last panic before them.
+    /// An error with the last lines that each server wrote.
     pub fn failure(&self, what: &str) -> Error {
-        let mut text = format!(
-            "{} with {} servers: {what}",
-            self.product.name(),
-            self.nodes.len()
-        );
-        for node in &self.nodes {
-            let log = self.output(node.position);
-            let shown = last_words(&log);
-            if !shown.is_empty() {
-                text += &format!("\n--- last lines of {}:\n{}", node.name(), shown.join("\n"));
-            }
-        }
-        Error::Server(text)
+        let (product, servers) = (self.product.name(), self.nodes.len());
+        let logs = Vec::from_iter(self.agents.iter().map(|agent| agent.log_tail(8))).join("\n");
+        Error::Server(format!("{product} with {servers} servers: {what}\n{logs}"))
     }
 }
 
 /// Polls until `attempt` has a result. Its errors count only when the time is up.
 pub fn wait_until<T>(what: &str, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    let deadline = Instant::now() + READY_MAX;
-    loop {
-        match attempt() {
-            Ok(Some(result)) => return Ok(result),
-            _ if Instant::now() < deadline => std::thread::sleep(PROBE_EVERY),
-            Ok(None) => return Err(Error::Server(format!("not {what} within {READY_MAX:?}"))),
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// The last lines, and where the last panic speaks further up, its place and message.
-fn last_words(log: &str) -> Vec<&str> {
-    const LINES: usize = 8;
-    let lines: Vec<&str> = log.lines().collect();
-    let tail = lines.len().saturating_sub(LINES);
-    let mut shown = Vec::new();
-    if let Some(at) = lines[..tail]
-        .iter()
-        .rposition(|line| line.contains("panicked at"))
-    {
-        shown.extend_from_slice(&lines[at..tail.min(at + 2)]);
-        shown.push("…");
-    }
-    shown.extend_from_slice(&lines[tail..]);
-    shown
+    let late = || Error::Server(format!("not {what} within {READY_MAX:?}"));
+    poll(READY_MAX, || attempt()?.ok_or_else(late))
 }
 
 #[cfg(test)]
@@ -517,17 +401,6 @@ mod tests {
         assert!(text.contains("node-1 ended by itself"), "{text}");
         drop(cluster);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "data removed");
-    }
-
-    #[test]
-    fn a_panic_above_its_backtrace_is_among_the_last_words() {
-        let backtrace: String = (0..30).map(|n| format!("  {n}: frame\n")).collect();
-        let log =
-            format!("started\nthread 'main' panicked at src/x.rs:1:1:\nwhy it did\n{backtrace}");
-        let shown = last_words(&log);
-        assert_eq!(shown[1], "why it did");
-        assert_eq!(shown.len(), 3 + 8);
-        assert_eq!(last_words("a\nb\n"), ["a", "b"]);
     }
 
     #[test]

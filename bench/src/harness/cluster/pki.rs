@@ -1,67 +1,41 @@
-//! Certificates and a cluster key for agents that verify each other, made by `curia tls`.
+//! Configuration files with TLS and a cluster key, and the load generator's side of them.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, path::Path};
 
+use curia_harness::pki::{Authority, keygen, merged};
 use curia_tls::{
     Connector,
-    cluster_key::ClusterKey,
     pem::{self, FileError, Identity},
 };
 use serde_json::{Value, json};
 
 use crate::{Context, Error, Result};
 
-const CA_FILE: &str = "consul-agent-ca.pem";
-
-/// A directory with a CA, and one certificate for each of the roles `server`, `client` and `cli`.
+/// A CA and a cluster key.
+#[derive(Debug)]
 pub struct Pki {
-    dir: PathBuf,
+    /// The CA.
+    pub authority: Authority,
     cluster_key: String,
 }
 
 impl Pki {
-    /// Creates the files in `dir`, with the curia executable `binary`.
+    /// Creates the files below `dir`, with the curia executable `binary`.
     pub fn create(binary: &Path, dir: &Path) -> Result<Self> {
-        let binary = fs::canonicalize(binary).context(|| format!("find {}", binary.display()))?;
-        for command in [
-            "tls ca create",
-            "tls cert create -server",
-            "tls cert create -client",
-            "tls cert create -cli",
-        ] {
-            let output = Command::new(&binary)
-                .args(command.split(' '))
-                .current_dir(dir)
-                .output();
-            let output = output.context(|| format!("run curia {command}"))?;
-            if !output.status.success() {
-                let why = String::from_utf8_lossy(&output.stderr);
-                return Err(Error::Server(format!("curia {command}: {why}")));
-            }
-        }
         Ok(Self {
-            dir: dir.into(),
-            cluster_key: ClusterKey::generate(),
+            authority: Authority::create(binary, dir.join("pki"))?,
+            cluster_key: keygen(binary)?,
         })
     }
 
-    /// Writes `config` with the TLS settings of `role` added, and returns the flag that loads it.
+    /// Writes `config` with a new certificate for `role`, `server` or `client`, in the configuration's
+    /// datacenter. Returns the flag that loads it.
     pub fn config_flag(&self, role: &str, mut config: Value) -> Result<String> {
-        let [cert_file, key_file] = self.files(role);
+        let datacenter = config["datacenter"].as_str().unwrap_or("dc1");
+        let own = self.authority.issue(&format!("-{role} -dc={datacenter}"))?;
         config["encrypt"] = json!(self.cluster_key);
-        config["tls"] = json!({"defaults": {
-            "ca_file": self.dir.join(CA_FILE),
-            "cert_file": cert_file,
-            "key_file": key_file,
-            "verify_incoming": true,
-            "verify_outgoing": true,
-            "verify_server_hostname": true,
-        }});
-        let file = self.dir.join(format!("{role}.json"));
+        let config = merged(&config, self.authority.config(&own));
+        let file = own.cert.with_extension("json");
         fs::write(&file, config.to_string()).context(|| format!("write {}", file.display()))?;
         Ok(format!("-config-file={}", file.display()))
     }
@@ -69,14 +43,9 @@ impl Pki {
     /// What the load generator connects with.
     pub fn connector(&self) -> Result<Connector> {
         let unusable = |error: FileError| Error::Server(error.to_string());
-        let [cert, key] = self.files("cli");
-        let identity = Identity::load(&cert, &key).map_err(unusable)?;
-        let authorities = pem::authorities(&self.dir.join(CA_FILE)).map_err(unusable)?;
+        let own = self.authority.issue("-cli")?;
+        let identity = Identity::load(&own.cert, &own.key).map_err(unusable)?;
+        let authorities = pem::authorities(&self.authority.file).map_err(unusable)?;
         Ok(Connector::new(authorities, Some(identity)))
-    }
-
-    /// The certificate and the key of `role`.
-    fn files(&self, role: &str) -> [PathBuf; 2] {
-        ["", "-key"].map(|kind| self.dir.join(format!("dc1-{role}-consul-0{kind}.pem")))
     }
 }

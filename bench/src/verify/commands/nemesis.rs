@@ -264,7 +264,10 @@ impl Run {
         };
         let spare = self.faults.contains(&Fault::GrowShrink);
         let mut servers = Servers::new(&self.binary, home, self.network, self.size, spare, disk)?;
-        (servers.executors, servers.shards) = (self.executors, self.shards);
+        servers.flags = vec![
+            format!("-executors={}", self.executors),
+            format!("-shards={}", self.shards),
+        ];
         let mut torment = Torment::new(place, self.faults.clone(), self.size, self.seed);
         let mut counts = Counts::default();
         let progress = Progress::new();

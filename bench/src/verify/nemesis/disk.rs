@@ -17,8 +17,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_harness::tool;
+
 use super::{
-    network::{tell_kernel, tool},
+    network::tell_kernel,
     random::Dice,
     recorder::{Loss, Recorder},
 };

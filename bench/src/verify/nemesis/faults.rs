@@ -9,6 +9,8 @@ use serde::Serialize;
 pub enum Fault {
     /// `kill -9` of a set of servers, up to all of them.
     Kill,
+    /// SIGTERM to a set of servers, which must exit cleanly.
+    Stop,
     /// SIGSTOP, and SIGCONT later.
     Pause,
     /// A partition in both directions, between two servers or between a minority and the rest.
@@ -95,7 +97,7 @@ impl Fault {
     /// What it needs.
     pub fn need(self) -> Need {
         match self {
-            Self::Kill | Self::Pause | Self::Rot => Need::Nothing,
+            Self::Kill | Self::Stop | Self::Pause | Self::Rot => Need::Nothing,
             Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move => Need::Nothing,
             Self::Cut | Self::OneWay | Self::Flapping => Need::Network,
             Self::Loss => Need::Filter,
@@ -117,7 +119,7 @@ mod tests {
         let names: Vec<String> = Fault::all().iter().map(|fault| fault.name()).collect();
         assert_eq!(
             names.join(","),
-            "kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power"
+            "kill,stop,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power"
         );
     }
 }

@@ -13,11 +13,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_harness::tool;
+
 use super::{
     client::Stage,
     http::{Http, Mode, row},
     link::Heard,
-    network::tool,
     servers::Servers,
 };
 use crate::{
@@ -38,33 +39,20 @@ type Rows = BTreeMap<String, Row>;
 
 /// Waits until every server's own copy is what a consistent listing shows; its rows.
 pub fn wait_equal(servers: &mut Servers, prefix: &str) -> Result<Rows> {
-    let deadline = Instant::now() + EQUAL_MAX;
     servers.wait_agreed(EQUAL_MAX)?;
     let mut links: Vec<Http> = servers.http().into_iter().map(Http::new).collect();
-    loop {
-        servers.check_alive()?;
-        let newest = list(&mut links[0], prefix, "consistent");
-        let own: Vec<Option<Rows>> = links
-            .iter_mut()
-            .map(|link| list(link, prefix, "stale"))
-            .collect();
-        if let Some(newest) = newest
-            && own.iter().all(|rows| rows.as_ref() == Some(&newest))
-        {
-            return Ok(newest);
-        }
-        if Instant::now() > deadline {
-            let counts: Vec<Option<usize>> = own
-                .iter()
-                .map(|rows| rows.as_ref().map(Rows::len))
-                .collect();
-            return Err(Error::Violation(format!(
-                "{EQUAL_MAX:?} after the end of all faults the servers' copies still differ; rows: {counts:?}\n{}",
-                servers.all_last_words()
-            )));
-        }
-        sleep(ASK_EVERY);
-    }
+    servers.wait(
+        "the servers' copies did not become equal",
+        EQUAL_MAX,
+        |_| {
+            let newest = list(&mut links[0], prefix, "consistent");
+            let own = Vec::from_iter(links.iter_mut().map(|link| list(link, prefix, "stale")));
+            let equal =
+                newest.filter(|newest| own.iter().all(|rows| rows.as_ref() == Some(newest)));
+            let counts = own.iter().map(|rows| rows.as_ref().map(Rows::len));
+            equal.ok_or_else(|| Error::Server(format!("rows: {:?}", Vec::from_iter(counts))))
+        },
+    )
 }
 
 fn list(link: &mut Http, prefix: &str, mode: &str) -> Option<Rows> {
@@ -216,8 +204,8 @@ pub fn save_data(servers: &mut Servers, home: &Path) {
         if server.disk.is_none() {
             continue;
         }
-        let to = home.join(format!("{}.data", server.node.name()));
-        let from = server.node.data_dir.display().to_string();
+        let to = home.join(format!("{}.data", server.agent.name));
+        let from = server.agent.data.display().to_string();
         if let Err(error) = tool("cp", &["-a", &from, &to.display().to_string()]) {
             eprintln!("not kept: {error}");
         }

@@ -1,9 +1,6 @@
 //! Transfers leadership, removes servers, and waits for the peer set to settle.
 
-use std::{
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{thread::sleep, time::Duration};
 
 use super::servers::Servers;
 use crate::{
@@ -15,7 +12,6 @@ use crate::{
 const CHANGE_MAX: Duration = Duration::from_secs(90);
 /// How long a transfer is awaited; the server that was asked may be paused.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
-const ASK_EVERY: Duration = Duration::from_millis(50);
 /// Time for the clients' writes to make the commit index of the last change durable on every server. A
 /// server that restarted with the configuration before it could need the vote of the next one wiped.
 const COMMIT_DURABLE: Duration = Duration::from_millis(200);
@@ -34,7 +30,7 @@ pub enum Removal {
 /// Waits until the servers, which all run, are the healthy voters of the cluster and its only members.
 pub fn settle(servers: &mut Servers) -> Result<()> {
     servers.wait_agreed(CHANGE_MAX)?;
-    retry(servers, "the peer set did not settle", |servers| {
+    servers.wait("the peer set did not settle", CHANGE_MAX, |servers| {
         operator::check_settled(servers.nodes())
     })?;
     sleep(COMMIT_DURABLE);
@@ -66,7 +62,7 @@ pub fn remove(servers: &mut Servers, position: usize, removal: Removal) -> Resul
         Removal::ForceLeave => (&other, "PUT", format!("/v1/agent/force-leave/{name}")),
     };
     servers.at(position).leaving = removal == Removal::Leave;
-    retry(servers, &format!("{name} was not removed"), |_| {
+    servers.wait(&format!("{name} was not removed"), CHANGE_MAX, |_| {
         let answer = operator::request(through, method, &path, operator::ANSWER_MAX);
         let listed =
             operator::peers(&other).map(|peers| peers.iter().any(|peer| peer.node == name));
@@ -77,24 +73,4 @@ pub fn remove(servers: &mut Servers, position: usize, removal: Removal) -> Resul
             false => Ok(()),
         }
     })
-}
-
-/// Repeats `attempt` until it succeeds, a server exits, or the time is up.
-fn retry(
-    servers: &mut Servers,
-    failure: &str,
-    attempt: impl Fn(&Servers) -> Result<()>,
-) -> Result<()> {
-    let deadline = Instant::now() + CHANGE_MAX;
-    while let Err(error) = attempt(servers) {
-        servers.check_alive()?;
-        if Instant::now() > deadline {
-            return Err(Error::Violation(format!(
-                "{failure} within {CHANGE_MAX:?} without faults: {error}\n{}",
-                servers.all_last_words()
-            )));
-        }
-        sleep(ASK_EVERY);
-    }
-    Ok(())
 }

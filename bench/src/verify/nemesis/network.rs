@@ -8,12 +8,11 @@
 //!
 //! Invariant: the host's capabilities are detected here, once, by trying each.
 
-use std::{
-    fmt::Display,
-    fs, io,
-    net::Ipv4Addr,
-    path::Path,
-    process::{Command, Stdio},
+use std::{fmt::Display, fs, io, net::Ipv4Addr, path::Path};
+
+use curia_harness::{
+    network::{self, Cuts, unshare},
+    tool,
 };
 
 use super::faults::Need;
@@ -34,7 +33,7 @@ pub struct Place {
     mounts: bool,
     queues: bool,
     filter: bool,
-    cuts: Vec<(Ipv4Addr, Ipv4Addr)>,
+    cuts: Cuts,
     narrow: bool,
     lossy: bool,
 }
@@ -42,10 +41,7 @@ pub struct Place {
 impl Place {
     /// Moves this thread, and what it starts, into namespaces of its own.
     pub fn enter() -> Self {
-        // Without `ip` the loopback of a new namespace would stay down.
-        let network = tool("ip", &["-V"])
-            .and_then(|_| unshare(libc::CLONE_NEWNET))
-            .and_then(|()| prepare_network());
+        let network = network::enter();
         let mounts = unshare(libc::CLONE_NEWNS)
             .and_then(|()| tool("mount", &["--make-rprivate", "/"]).map(drop));
         let mut place = Self {
@@ -66,7 +62,7 @@ impl Place {
     /// The same place, for the next servers: its faults are over.
     pub fn again(&self) -> Self {
         Self {
-            cuts: Vec::new(),
+            cuts: Cuts::default(),
             narrow: false,
             lossy: false,
             ..*self
@@ -80,7 +76,7 @@ impl Place {
             mounts: false,
             queues: false,
             filter: false,
-            cuts: Vec::new(),
+            cuts: Cuts::default(),
             narrow: false,
             lossy: false,
         }
@@ -114,20 +110,12 @@ impl Place {
 
     /// Drops what goes from one to the other; what comes back passes.
     pub fn cut(&mut self, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
-        if !self.cuts.contains(&(from, to)) {
-            rule("add", from, to).context(|| format!("cut {from} off from {to}"))?;
-            self.cuts.push((from, to));
-        }
-        Ok(())
+        self.cuts.cut_one_way(from.into(), to.into())
     }
 
-    /// Lets it pass again.
-    pub fn mend(&mut self, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
-        if let Some(at) = self.cuts.iter().position(|cut| *cut == (from, to)) {
-            self.cuts.swap_remove(at);
-            rule("del", from, to).context(|| format!("connect {from} with {to} again"))?;
-        }
-        Ok(())
+    /// Ends all cuts.
+    pub fn mend(&mut self) -> Result<()> {
+        self.cuts.heal()
     }
 
     /// Drops so many of a hundred packets that go from one to the other, each by chance.
@@ -160,55 +148,33 @@ impl Place {
     pub fn narrow(&mut self, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
         let what = || format!("narrow the way from {from} to {to}");
         if !self.narrow {
-            tool(
-                "tc",
-                &["qdisc", "add", "dev", "lo", "root", "handle", "1:", "htb"],
-            )
-            .context(what)?;
+            tc("qdisc add dev lo root handle 1: htb").context(what)?;
             self.narrow = true;
-            let class = [
-                "class",
-                "add",
-                "dev",
-                "lo",
-                "parent",
-                "1:",
-                "classid",
-                "1:10",
-                "htb",
-                "rate",
-                NARROW_RATE,
-            ];
-            tool("tc", &class).context(what)?;
+            let class = format!("class add dev lo parent 1: classid 1:10 htb rate {NARROW_RATE}");
+            tc(&class).context(what)?;
         }
-        let (from, to) = (from.to_string(), to.to_string());
-        let filter = [
-            "filter", "add", "dev", "lo", "parent", "1:", "protocol", "ip", "u32", "match", "ip",
-            "src", &from, "match", "ip", "dst", &to, "flowid", "1:10",
-        ];
-        tool("tc", &filter).map(drop).context(what)
+        let matches = format!("match ip src {from} match ip dst {to}");
+        tc(&format!(
+            "filter add dev lo parent 1: protocol ip u32 {matches} flowid 1:10"
+        ))
+        .context(what)
     }
 
     /// Everybody hears everybody again, at once.
     pub fn heal(&mut self) -> Result<()> {
-        for (from, to) in std::mem::take(&mut self.cuts) {
-            rule("del", from, to).context(|| format!("connect {from} with {to} again"))?;
-        }
+        self.mend()?;
         if std::mem::take(&mut self.lossy) {
             tool("nft", &["delete table ip nemesis"]).context(|| "stop losing packets".into())?;
         }
         if std::mem::take(&mut self.narrow) {
-            tool("tc", &["qdisc", "del", "dev", "lo", "root"])
-                .map(drop)
-                .context(|| "widen all ways again".into())?;
+            tc("qdisc del dev lo root").context(|| "widen all ways again".into())?;
         }
         Ok(())
     }
+}
 
-    /// How many cuts are in force.
-    pub fn cuts(&self) -> usize {
-        self.cuts.len()
-    }
+fn tc(line: &str) -> io::Result<()> {
+    tool("tc", &Vec::from_iter(line.split(' '))).map(drop)
 }
 
 fn said(what: &str, tried: std::result::Result<(), impl Display>) -> bool {
@@ -219,53 +185,6 @@ fn said(what: &str, tried: std::result::Result<(), impl Display>) -> bool {
 
 fn said_once(tried: io::Result<String>) -> bool {
     said("time namespace", tried.map(drop))
-}
-
-fn unshare(flags: i32) -> io::Result<()> {
-    // SAFETY: takes no pointers; only this thread, and what it starts, sees other namespaces.
-    match unsafe { libc::unshare(flags) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-fn prepare_network() -> io::Result<()> {
-    tool("ip", &["link", "set", "lo", "up"])?;
-    // Local addresses are looked up first by default; ours must come before that.
-    tool("ip", &["rule", "add", "pref", "100", "lookup", "local"])?;
-    tool("ip", &["rule", "del", "pref", "0"]).map(drop)
-}
-
-fn rule(what: &str, from: Ipv4Addr, to: Ipv4Addr) -> io::Result<()> {
-    let (from, to) = (from.to_string(), to.to_string());
-    let rule = [
-        "rule",
-        what,
-        "pref",
-        "50",
-        "from",
-        &from,
-        "to",
-        &to,
-        "blackhole",
-    ];
-    tool("ip", &rule).map(drop)
-}
-
-/// Runs a tool of the system to its end; what it printed.
-pub(super) fn tool(program: &str, arguments: &[&str]) -> io::Result<String> {
-    let output = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .output()?;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        return Err(io::Error::other(format!(
-            "{program} {}: {said}",
-            arguments.join(" ")
-        )));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// A file of the kernel's that takes what is written to it as a command.

@@ -156,7 +156,9 @@ impl Torment {
     /// The faults of a cycle, in order. Half of the membership changes get a second fault.
     fn combine(&mut self, fault: Fault) -> Vec<Fault> {
         let mut others = self.faults.clone();
-        others.retain(|other| !other.is_membership() && !matches!(other, Fault::Kill | Fault::Rot));
+        others.retain(|other| {
+            !other.is_membership() && !matches!(other, Fault::Kill | Fault::Stop | Fault::Rot)
+        });
         if !fault.is_membership() || others.is_empty() || self.dice.once_in(2) {
             return vec![fault];
         }
@@ -223,9 +225,15 @@ impl Torment {
             Fault::Kill => {}
             Fault::Pause => {
                 for at in self.dice.some_servers(count) {
-                    servers.pause(at);
+                    servers.at(at).agent.pause();
                 }
                 self.rest(100, 1800);
+            }
+            Fault::Stop => {
+                for at in self.dice.some_servers(count) {
+                    servers.stop(at)?;
+                }
+                self.rest(0, 1000);
             }
             Fault::Cut => self.cut(servers, one, other)?,
             Fault::OneWay => self.cut_one_way(servers, one, other)?,
@@ -334,8 +342,7 @@ impl Torment {
                 self.place.cut(b, a)?;
             }
             self.rest(10, 70);
-            self.place.mend(a, b)?;
-            self.place.mend(b, a)?;
+            self.place.mend()?;
             self.rest(10, 120);
         }
         Ok(())
@@ -432,7 +439,7 @@ impl Torment {
         self.end(servers)?;
         servers.wait_agreed(WHOLE_MAX)?;
         self.kill_these(servers, &[self.rotten])?;
-        let data = servers.at(self.rotten).node.data_dir.clone();
+        let data = servers.at(self.rotten).agent.data.clone();
         let files = damageable(&data);
         let mut flipped = Vec::new();
         for _ in 0..=self.dice.below(3) {
@@ -495,8 +502,8 @@ impl Torment {
     fn end(&mut self, servers: &mut Servers) -> Result<()> {
         self.done.packets_lost += self.place.lost()?;
         self.place.heal()?;
-        servers.resume();
         for at in 0..servers.count() {
+            servers.at(at).agent.resume();
             let pid = servers.pid(at);
             if let Some(disk) = &mut servers.at(at).disk {
                 disk.release(pid)?;
@@ -556,18 +563,15 @@ pub fn wait_for_service(
     patience: Duration,
     servers: &mut Servers,
 ) -> Result<()> {
-    let (goal, deadline) = (decided() + more, Instant::now() + patience);
-    while decided() < goal {
-        servers.check_alive()?;
-        if Instant::now() > deadline {
-            return Err(Error::Violation(format!(
-                "the faults are over, and within {patience:?} only {} of {more} calls were decided",
-                decided() + more - goal
-            )));
+    let goal = decided() + more;
+    servers.wait("clients were not served", patience, |_| {
+        match goal.saturating_sub(decided()) {
+            0 => Ok(()),
+            left => Err(Error::Server(format!(
+                "{left} of {more} calls were not decided"
+            ))),
         }
-        sleep(Duration::from_millis(10));
-    }
-    Ok(())
+    })
 }
 
 #[cfg(test)]

@@ -1,29 +1,21 @@
-//! Starts, kills and monitors the server processes of a nemesis run.
+//! The servers of a nemesis run, while they are added, removed and moved.
 //!
-//! They are ordinary `curia agent` processes on loopback addresses, with limits so small that
-//! snapshots, compaction and new segments occur constantly. Each server's output is appended to a file,
-//! which is kept with the data when a run fails.
-//!
-//! Invariant: a server that exits by itself is never mistaken for one that was killed.
+//! Their limits are so small that snapshots, compaction and new segments occur constantly.
 
 use std::{
     fs,
     fs::File,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
+    os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use curia_harness::{Agent, HTTP_PORT, agent::agreed_leader, flags, poll};
+
 use super::disk::Disk;
-use crate::{
-    Context, Error, Result,
-    harness::{
-        cluster::{Node, Status, curia},
-        guard::ChildGuard,
-    },
-};
+use crate::{Context, Error, Result, harness::cluster::Node};
 
 /// Small limits, so that everything that happens rarely happens often.
 const SMALL_LIMITS: [&str; 7] = [
@@ -36,11 +28,9 @@ const SMALL_LIMITS: [&str; 7] = [
     "-set=autopilot.server_stabilization_time=300ms",
     "-log-level=info",
 ];
-/// How long the kernel may take to free a killed server's addresses: its io_uring instances are
-/// ended in the background.
-const ADDRESSES_FREE_MAX: Duration = Duration::from_secs(5);
 const PROBE_MAX: Duration = Duration::from_secs(2);
-const PROBE_EVERY: Duration = Duration::from_millis(20);
+/// Lines of a log that a failure shows.
+const LOG_LINES: usize = 12;
 
 /// The distance between a server's two addresses.
 const MOVE_DISTANCE: u8 = 128;
@@ -67,12 +57,10 @@ impl Addresses {
 #[derive(Debug)]
 pub struct Server {
     /// Goes first: a disk is unmounted when nobody uses it.
-    child: Option<ChildGuard>,
-    paused: bool,
+    pub agent: Agent,
     /// It was told to leave, so it may exit with success.
     pub leaving: bool,
-    /// Position, address and data directory.
-    pub node: Node,
+    node: Node,
     /// What its data lies on; `None` for the host's file system.
     pub disk: Option<Disk>,
     /// Its monotonic clocks are this many seconds ahead, from its next start on.
@@ -83,12 +71,9 @@ pub struct Server {
 /// differ from [`Node::position`], which names the server.
 #[derive(Debug)]
 pub struct Servers {
-    /// Executors of each server.
-    pub executors: u16,
-    /// Shards of the cluster; set before the first start.
-    pub shards: u16,
+    /// Further flags of each server; set before the first start.
+    pub flags: Vec<String>,
     binary: PathBuf,
-    home: PathBuf,
     nodes: Vec<Node>,
     all: Vec<Server>,
     /// The size at which the cluster formed.
@@ -121,20 +106,19 @@ impl Servers {
                 ip: Ipv4Addr::new(a, b, c, 1 + position as u8),
                 data_dir: place.join("disk").join("data"),
             };
+            let mut agent = Agent::new(binary, home, &node.name(), node.ip.into(), Vec::new());
+            agent.data.clone_from(&node.data_dir);
             all.push(Server {
+                agent,
                 node,
                 disk,
                 ahead_s: 0,
-                child: None,
-                paused: false,
                 leaving: false,
             });
         }
         let mut servers = Self {
-            executors: 1,
-            shards: 1,
+            flags: Vec::new(),
             binary: binary.to_owned(),
-            home: home.to_owned(),
             nodes: Vec::new(),
             size: count,
             spare: all.split_off(count).pop(),
@@ -177,8 +161,6 @@ impl Servers {
     /// its position.
     pub fn retire(&mut self, position: usize) -> Result<()> {
         self.check_alive()?;
-        // Dropping the guard signals no process that has been reaped.
-        self.all[position].child = None;
         self.kill_after_power_cut(&[position]);
         self.erase(position)?;
         self.all[position].leaving = false;
@@ -197,8 +179,9 @@ impl Servers {
 
     /// Gives a stopped server the other of its two addresses.
     pub fn change_address(&mut self, position: usize) {
-        let ip = &mut self.all[position].node.ip;
-        *ip = Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(MOVE_DISTANCE));
+        let Server { node, agent, .. } = &mut self.all[position];
+        node.ip = Ipv4Addr::from_bits(node.ip.to_bits() ^ u32::from(MOVE_DISTANCE));
+        agent.move_to(node.ip.into());
         self.publish();
     }
 
@@ -219,50 +202,38 @@ impl Servers {
 
     /// Where HTTP is spoken.
     pub fn http(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|n| n.at(curia::HTTP_PORT)).collect()
+        self.nodes.iter().map(|n| n.at(HTTP_PORT)).collect()
     }
 
     /// Starts one that does not run.
     pub fn start(&mut self, position: usize) -> Result<()> {
-        if self.all[position].child.is_some() {
-            return Ok(());
+        let Server { agent, ahead_s, .. } = &mut self.all[position];
+        let seeds = self.nodes[..self.size].iter().map(|node| node.ip);
+        agent.place(flags::server(self.size, seeds));
+        agent.flags.extend(SMALL_LIMITS.map(String::from));
+        agent.flags.extend_from_slice(&self.flags);
+        agent.program = vec![self.binary.clone().into(), "agent".into()];
+        if *ahead_s > 0 {
+            // `unshare` becomes the server, so the process stays the one that is watched and killed.
+            let shift = format!("unshare --time --boottime {ahead_s} --monotonic {ahead_s}");
+            agent.program.splice(..0, shift.split(' ').map(Into::into));
         }
-        let log = self.log(position);
-        let output = File::options()
-            .create(true)
-            .append(true)
-            .open(&log)
-            .context(|| format!("open {}", log.display()))?;
-        let errors = output
-            .try_clone()
-            .context(|| "duplicate a descriptor".into())?;
-        let mut command = self.command(position);
-        command.stdin(Stdio::null()).stdout(output).stderr(errors);
-        let child = ChildGuard::spawn(&mut command)
-            .context(|| format!("start {}", command.get_program().to_string_lossy()))?;
-        let server = &mut self.all[position];
-        (server.child, server.paused) = (Some(child), false);
-        Ok(())
+        agent.start()
     }
 
-    fn command(&self, position: usize) -> Command {
-        let server = &self.all[position];
-        let mut plain = curia::command(&self.binary, &server.node, &self.nodes[..self.size]);
-        plain.arg(format!("-executors={}", self.executors));
-        plain.arg(format!("-shards={}", self.shards));
-        plain.args(SMALL_LIMITS).env("RUST_BACKTRACE", "1");
-        if server.ahead_s == 0 {
-            return plain;
+    /// SIGTERM, and a violation unless the server exits cleanly.
+    pub fn stop(&mut self, position: usize) -> Result<()> {
+        let agent = &mut self.all[position].agent;
+        agent.signal(libc::SIGTERM);
+        let status = agent.wait_for_exit()?;
+        // A server that has just been started does not handle the signal yet.
+        if status.success() || status.signal() == Some(libc::SIGTERM) {
+            return Ok(());
         }
-        let ahead = server.ahead_s.to_string();
-        let mut command = Command::new("unshare");
-        // It becomes the server: the process stays the one that is watched and killed.
-        command
-            .args(["--time", "--boottime", &ahead, "--monotonic", &ahead])
-            .arg(plain.get_program())
-            .args(plain.get_args())
-            .env("RUST_BACKTRACE", "1");
-        command
+        let log = agent.log_tail(LOG_LINES);
+        Err(Error::Violation(format!(
+            "SIGTERM ended a server with {status}\n{log}"
+        )))
     }
 
     /// `kill -9` of several at once; returns how many of them ran. `Err` if one of them had ended
@@ -274,155 +245,96 @@ impl Servers {
 
     /// The same of servers whose disks are gone: those may have ended because of that.
     pub fn kill_after_power_cut(&mut self, positions: &[usize]) -> usize {
-        for &position in positions {
-            self.signal(position, libc::SIGKILL);
+        for &at in positions {
+            self.all[at].agent.signal(libc::SIGKILL);
         }
-        let ran = positions.iter().filter(|at| self.is_running(**at)).count();
-        for &position in positions {
-            self.all[position].child = None;
-            self.all[position].paused = false;
-        }
-        let deadline = Instant::now() + ADDRESSES_FREE_MAX;
-        for &position in positions {
-            for port in [curia::HTTP_PORT, curia::SERVER_PORT] {
-                let address = self.nodes[position].at(port);
-                while TcpListener::bind(address).is_err() && Instant::now() < deadline {
-                    std::thread::sleep(Duration::from_millis(1));
-                }
-            }
-        }
-        ran
-    }
-
-    /// SIGSTOP.
-    pub fn pause(&mut self, position: usize) {
-        self.signal(position, libc::SIGSTOP);
-        self.all[position].paused = self.is_running(position);
-    }
-
-    /// SIGCONT to all that are paused.
-    pub fn resume(&mut self) {
-        for position in 0..self.count() {
-            if std::mem::take(&mut self.all[position].paused) {
-                self.signal(position, libc::SIGCONT);
-            }
-        }
-    }
-
-    fn signal(&self, position: usize, signal: i32) {
-        if let Some(child) = &self.all[position].child {
-            // SAFETY: a plain system call on our own child, which is not reaped while we hold it.
-            unsafe { libc::kill(child.pid(), signal) };
-        }
-    }
-
-    /// Whether it was started and not killed.
-    pub fn is_running(&self, position: usize) -> bool {
-        self.all[position].child.is_some()
+        positions
+            .iter()
+            .filter(|at| self.all[**at].agent.kill())
+            .count()
     }
 
     /// Process id of one that runs.
     pub fn pid(&self, position: usize) -> Option<i32> {
-        self.all[position].child.as_ref().map(ChildGuard::pid)
+        self.all[position].agent.pid()
     }
 
-    /// `Err` with its last words if one has ended by itself.
+    /// `Err` with the end of its log if one has ended by itself.
     pub fn check_alive(&mut self) -> Result<()> {
-        for position in 0..self.count() {
-            let server = &mut self.all[position];
-            if let Some(status) = server.child.as_mut().and_then(ChildGuard::ended)
-                && !(server.leaving && status.success())
-            {
-                let words = self.last_words(position);
-                return Err(Error::Violation(format!(
-                    "{} ended by itself with {status}; it said last:\n{words}",
-                    self.nodes[position].name()
-                )));
+        self.all.iter_mut().try_for_each(|server| {
+            let has_left = server.leaving && server.agent.ended().is_none_or(|it| it.success());
+            if has_left {
+                Ok(())
+            } else {
+                server.agent.check_alive()
             }
-        }
-        Ok(())
+        })
     }
 
-    /// The end of what a server said.
+    /// The end of a server's log.
     pub fn last_words(&self, position: usize) -> String {
-        const LINES: usize = 12;
-        let text = fs::read(self.log(position)).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text).into_owned();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(LINES)..].join("\n")
+        self.all[position].agent.log_tail(LOG_LINES)
     }
 
-    /// The end of every server's output.
+    /// The end of every server's log.
     pub fn all_last_words(&self) -> String {
-        let words: Vec<String> = (0..self.count())
-            .map(|at| format!("--- {}:\n{}", self.nodes[at].name(), self.last_words(at)))
-            .collect();
-        words.join("\n")
+        Vec::from_iter((0..self.count()).map(|at| self.last_words(at))).join("\n")
     }
 
     /// Starts one, and waits until it has opened its log and its state, or has ended by itself: then true.
     /// That it answers proves nothing: it does so while it still reads them.
     pub fn start_ends(&mut self, position: usize, patience: Duration) -> Result<bool> {
-        let said = |servers: &Self| servers.said(position, ": serving: cluster=");
-        let (deadline, before) = (Instant::now() + patience, said(self));
+        const SERVING: &str = ": serving: cluster=";
+        let before = self.said(position, SERVING);
         self.start(position)?;
-        while Instant::now() < deadline && said(self) == before {
-            let child = self.all[position].child.as_mut();
-            if child.and_then(ChildGuard::ended).is_some() {
-                self.all[position].child = None;
-                return Ok(true);
-            }
-            std::thread::sleep(PROBE_EVERY);
-        }
-        Ok(false)
+        let ended = poll(patience, || match self.all[position].agent.ended() {
+            None if self.said(position, SERVING) == before => Err(()),
+            status => Ok(status.is_some()),
+        });
+        Ok(ended == Ok(true))
     }
 
     /// How often a server has said something.
     pub fn said(&self, position: usize, what: &str) -> usize {
-        let text = fs::read(self.log(position)).unwrap_or_default();
-        String::from_utf8_lossy(&text).matches(what).count()
+        self.all[position].agent.log_text().matches(what).count()
     }
 
-    fn log(&self, position: usize) -> PathBuf {
-        self.home
-            .join(format!("{}.output", self.nodes[position].name()))
-    }
-
-    /// What one says now.
-    pub fn status(&self, position: usize) -> Result<Status> {
-        curia::status(&self.nodes[position], &self.nodes, PROBE_MAX)
+    /// The processes, by position.
+    pub fn agents(&self) -> impl Iterator<Item = &Agent> {
+        self.all.iter().map(|server| &server.agent)
     }
 
     /// The leader according to any running server; used to choose fault targets, not for checks.
     pub fn leader(&self) -> Option<usize> {
-        (0..self.count())
-            .filter(|at| self.is_running(*at) && !self.all[*at].paused)
-            .find_map(|at| self.status(at).ok()?.leader)
+        let mut asked = self.agents().filter(|agent| agent.is_responsive());
+        let leader = asked.find_map(|agent| agent.leader(PROBE_MAX).ok())?;
+        self.agents().position(|agent| agent.ip == leader)
     }
 
     /// Waits until all name the same leader.
     pub fn wait_agreed(&mut self, patience: Duration) -> Result<usize> {
-        let deadline = Instant::now() + patience;
-        loop {
-            self.check_alive()?;
-            let named: Vec<Result<Status>> = (0..self.count()).map(|at| self.status(at)).collect();
-            let leaders: Vec<Option<usize>> = named
-                .iter()
-                .map(|status| status.as_ref().ok()?.leader)
-                .collect();
-            if let Some(leader) = leaders[0]
-                && leaders.iter().all(|other| *other == Some(leader))
-            {
-                return Ok(leader);
-            }
-            if Instant::now() > deadline {
-                return Err(Error::Violation(format!(
-                    "no leader that all agree on within {patience:?} of the end of all faults: {named:?}\n{}",
-                    self.all_last_words()
-                )));
-            }
-            std::thread::sleep(PROBE_EVERY);
-        }
+        self.wait("no leader that all agree on", patience, |servers| {
+            agreed_leader(servers.agents(), |_, agent| agent.leader(PROBE_MAX))
+        })
+    }
+
+    /// Repeats `attempt` until it succeeds. It is a violation if a server exits, or the time is up.
+    pub fn wait<T>(
+        &mut self,
+        failure: &str,
+        patience: Duration,
+        mut attempt: impl FnMut(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let result = poll(patience, || match self.check_alive() {
+            Ok(()) => attempt(self).map(Ok),
+            Err(ended) => Ok(Err(ended)),
+        });
+        result.map_err(|why| {
+            let logs = self.all_last_words();
+            Error::Violation(format!(
+                "{failure} within {patience:?} without faults: {why}\n{logs}"
+            ))
+        })?
     }
 }
 

@@ -141,6 +141,12 @@ impl ChildGuard {
         self.child.id() as i32
     }
 
+    /// Sends a signal, unless the process has been reaped. Returns whether it was sent.
+    pub fn signal(&self, signal: i32) -> bool {
+        // SAFETY: a plain system call on our own child, whose id is not reused before it is reaped.
+        self.reaped.is_none() && unsafe { libc::kill(self.pid(), signal) } == 0
+    }
+
     /// Its exit status if it has ended.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         if self.reaped.is_none() {

@@ -1,11 +1,15 @@
-//! The HTTP client of the cluster tests, which distinguishes failed requests from unknown outcomes.
+//! An HTTP client for tests and set-up, which distinguishes failed requests from unknown outcomes.
 //!
 //! Each request uses one connection and is never retried. A refused connection therefore proves that
 //! nothing was sent, and any other failure leaves the outcome unknown.
+#![allow(missing_docs, reason = "the names are those of HTTP")]
 
-use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, fmt, io, net::SocketAddr, time::Duration};
 
+use serde_json::Value;
 use ureq::Agent;
+
+use crate::Error;
 
 /// One answer.
 #[derive(Clone, Debug)]
@@ -43,7 +47,7 @@ impl Answer {
         self.headers.get(name).map_or("", String::as_str)
     }
 
-    pub fn json(&self) -> serde_json::Value {
+    pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body)
             .unwrap_or_else(|e| panic!("not JSON: {e}: {}", self.text()))
     }
@@ -67,7 +71,14 @@ impl Answer {
     }
 }
 
-fn row(value: &serde_json::Value) -> Row {
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let short: String = self.text().chars().take(400).collect();
+        write!(f, "{} {short}", self.status)
+    }
+}
+
+fn row(value: &Value) -> Row {
     use base64::Engine;
     let text = |name: &str| value[name].as_str().unwrap_or_default().to_owned();
     let number = |name: &str| {
@@ -126,6 +137,34 @@ impl Http {
     /// A GET with one header.
     pub fn get_with(&self, path: &str, name: &str, value: &str) -> Result<Answer, NoAnswer> {
         take(self.agent.get(self.url(path)).header(name, value).call())
+    }
+
+    /// Sends a document, or no body for null, and returns the response's. Any status but 200 is an error.
+    pub fn document(&self, method: &str, path: &str, body: &Value) -> crate::Result<Value> {
+        let body = Some(body).filter(|body| !body.is_null());
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let answer = self.send(method, path, body.as_bytes())?;
+        serde_json::from_slice(&answer).map_err(|error| self.failure(method, path, error))
+    }
+
+    /// Sends any request, and returns the response's body. Any status but 200 is an error.
+    pub fn send(&self, method: &str, path: &str, body: &[u8]) -> crate::Result<Vec<u8>> {
+        let answer = match method {
+            "GET" => self.get(path),
+            "PUT" => self.put(path, body),
+            "POST" => self.post(path, body),
+            "DELETE" => self.delete(path),
+            _ => panic!("the method {method} is not supported"),
+        };
+        match answer {
+            Ok(answer) if answer.status == 200 => Ok(answer.body),
+            Ok(answer) => Err(self.failure(method, path, answer)),
+            Err(why) => Err(self.failure(method, path, format!("{why:?}"))),
+        }
+    }
+
+    fn failure(&self, method: &str, path: &str, why: impl fmt::Display) -> Error {
+        Error::Server(format!("{method} {}{path}: {why}", self.address))
     }
 
     fn url(&self, path: &str) -> String {

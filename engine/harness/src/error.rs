@@ -1,4 +1,4 @@
-//! The error type of `curia-bench` and its exit codes.
+//! The error type of the harness and of `curia-bench`, and its exit codes.
 //!
 //! There are five kinds, one per source of the problem: the command line (usage), the host
 //! (environment), a server under test (server), the correctness of the product under test (violation),
