@@ -39,7 +39,12 @@ fn run_through_elections(server: &Server, line: &str) -> (Outcome, bool) {
     let mut repeated = false;
     wait_for(line, || {
         let outcome = run(server, line);
-        let causes = ["leadership lost", "No cluster leader", "try again"];
+        let causes = [
+            "leadership lost",
+            "No cluster leader",
+            "was elected instead",
+            "it did not take over in time",
+        ];
         if causes.iter().any(|cause| outcome.err.contains(cause)) {
             repeated = true;
             return Err(outcome.err);

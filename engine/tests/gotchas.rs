@@ -200,7 +200,7 @@ fn a_small_number_as_lock_delay_is_seconds() {
     }
 }
 
-/// As in Consul, a session ends after two TTLs.
+/// As in Consul, a session ends after two TTLs. The manual allows 2.2.
 #[test]
 fn a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
     let one = One::start();
@@ -220,7 +220,7 @@ fn a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
     assert_eq!(ended.json(), json!([]));
     let lived = since.elapsed();
     assert!(
-        (Duration::from_secs(20)..Duration::from_secs(25)).contains(&lived),
+        (Duration::from_secs(20)..Duration::from_secs(22)).contains(&lived),
         "it ended {lived:?} after its renewal"
     );
     let gone = one.put(&format!("/v1/session/renew/{id}"), "");
