@@ -4,6 +4,7 @@
 
 pub mod buggify;
 pub mod mutant;
+pub mod process;
 
 /// Whether this build contains planted faults and rare choices (cargo feature `simulation`).
 pub const COMPILED_IN: bool = cfg!(feature = "simulation");

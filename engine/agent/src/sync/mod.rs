@@ -223,7 +223,9 @@ impl Seen {
 
     /// Everything that is registered, here or there.
     pub fn all(&self, local: &Local) -> BTreeSet<Item> {
-        let services = local.services().keys().chain(self.services.keys());
+        let listed = self.services.keys();
+        let listed = listed.filter(|_| !curia_fault::planted!(StaleServiceKept));
+        let services = local.services().keys().chain(listed);
         let checks = local.checks().keys().chain(self.checks.keys());
         services
             .map(|id| Item::Service(id.clone()))

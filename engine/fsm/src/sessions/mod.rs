@@ -305,7 +305,9 @@ pub(crate) fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
 /// Whether a lock-delay currently prevents locking this key.
 pub fn is_delayed(tables: &Tables, key: &[u8]) -> bool {
     let delay = tables.lock_delays.get(key);
-    delay.is_some_and(|delay| delay.until_ms > lease_clock_ms(tables)) && !mutant!(LockDelayIgnored)
+    delay.is_some_and(|delay| delay.until_ms > lease_clock_ms(tables))
+        && !mutant!(LockDelayIgnored)
+        && !curia_fault::planted!(LockDelaySkipped)
 }
 
 /// Invalidates the sessions that are bound to a check that was removed or became critical.

@@ -548,7 +548,9 @@ impl AclResolver {
             | None => bearer.is_unchanged(gateway),
         };
         let cached = self.cached_for(secret);
-        let cached = cached.filter(|bearer| bearer.is_latest() && may_extend(bearer));
+        let cached = cached.filter(|bearer| {
+            bearer.is_latest() && may_extend(bearer) || curia_fault::planted!(RevokedTokenExtended)
+        });
         match (self.options.down_policy, cached) {
             (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(bearer)) => alive(&bearer),
             (DownPolicy::Allow, _) => Ok(Principal(Some(Rc::new(Bearer {
