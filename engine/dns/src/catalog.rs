@@ -25,9 +25,7 @@ pub trait Catalog {
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a>;
 
     /// The permissions of a token, which a cached answer must not outlast; `None` if they cannot be resolved.
-    fn principal<'a>(&'a self, _token: &'a str) -> Resolving<'a> {
-        Box::pin(async { Some(Principal::ANYONE) })
-    }
+    fn principal<'a>(&'a self, token: &'a str) -> Resolving<'a>;
 }
 
 /// The resolution of a token in progress.

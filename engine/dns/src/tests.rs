@@ -45,6 +45,10 @@ struct Fake {
 }
 
 impl Catalog for Fake {
+    fn principal<'a>(&'a self, _: &'a str) -> crate::catalog::Resolving<'a> {
+        Box::pin(async { Some(curia_gateway::auth::Principal::ANYONE) })
+    }
+
     fn read<'a>(&'a self, read: Read<'a>) -> Reading<'a> {
         Box::pin(async move {
             let target = read.http_target()?;
