@@ -44,7 +44,7 @@ pub const SHARD_REQUESTS_MAX: usize = 65_536;
 /// Messages and their items that are taken before other tasks get a turn.
 const RECEIVED_AT_ONCE: usize = 2048;
 
-/// Who waits for an answer.
+/// The receiver of an answer.
 pub enum Responder {
     /// A task of this executor.
     Task(Rc<ResponseSlot>),
@@ -52,7 +52,7 @@ pub enum Responder {
     Native(NativeResponder),
 }
 
-/// Where a task finds its answer.
+/// The slot in which a task receives its answer.
 #[derive(Default)]
 pub struct ResponseSlot {
     response: Cell<Option<Response>>,
@@ -72,25 +72,25 @@ impl Responder {
     }
 }
 
-/// A request under way, by which it can be cancelled.
+/// The handle for cancelling a request in flight.
 #[derive(Clone, Copy, Debug)]
 pub enum CallHandle {
     /// In a shard of this executor.
     Local(ShardId, Ticket),
-    /// In a shard of that one.
+    /// In a shard of the executor with this index.
     Crossing(u16, CallId),
 }
 
-/// The requests under way at one executor, as a front and as the owner of shards.
+/// The requests in flight at one executor, as a front and as the owner of shards.
 pub(super) struct Calls {
     caller: RefCell<Caller<Responder>>,
-    /// Rung when a batch of calls has begun.
+    /// Signalled when a batch of calls has begun.
     unsent: Signal,
-    /// The long answers that are arriving, with the executors that make them.
+    /// The long answers that are arriving, each with the executor that produces it.
     streams: RefCell<AHashMap<CallId, (u16, Arrivals)>>,
     callee: RefCell<Callee<Responder>>,
     answers: RefCell<Batches<(CallId, Whole)>>,
-    /// Of the long answers that are made here.
+    /// Flow control of the long answers that this executor produces.
     windows: Windows<(u16, CallId)>,
 }
 
@@ -151,7 +151,7 @@ impl EventLoop {
         }
     }
 
-    /// Asks and waits. A blocking query whose future is dropped is cancelled.
+    /// Sends a request and waits for its answer. A blocking query whose future is dropped is cancelled.
     pub fn call(&self, shard: ShardId, request: Request) -> impl Future<Output = Response> {
         let slot = Rc::<ResponseSlot>::default();
         let waits = matches!(&request, Request::Read(query) if query.waits());

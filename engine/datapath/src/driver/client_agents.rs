@@ -53,9 +53,9 @@ pub struct Attachment {
     pub id: NodeId,
     /// The address that the client advertises.
     address: String,
-    /// What the client was told last.
+    /// The standing that was last sent to the client.
     pub standing: RefCell<Standing>,
-    /// Rung when the client's admission is to be decided again.
+    /// Signalled when the client's admission is to be decided again.
     pub review_due: Signal,
     /// Whether a review waits for the next heartbeat.
     is_review_wanted: Cell<bool>,

@@ -33,7 +33,7 @@ type Writes = Rc<RefCell<Vec<(u64, Instant)>>>;
 /// Production devices of one executor.
 pub struct RealDevices {
     ring: Rc<RefCell<LogRing>>,
-    /// Durable writes under way, by token, and when they were handed to the device.
+    /// Durable writes in flight, by token, with their submission times.
     writes: Writes,
     lane: Rc<RefCell<BackgroundLane>>,
     /// Wakes the polling task, where there is one.
@@ -95,7 +95,7 @@ impl Devices for RealDevices {
                     lane.log(op);
                 }
                 LogOp::Remove { segment, .. } => {
-                    // Its space returns only when nobody holds it open.
+                    // A deleted file's space is freed only when it is closed.
                     ring.forget(segment);
                     lane.log(op);
                 }
@@ -123,7 +123,7 @@ async fn watch_ring(event_loop: Rc<EventLoop>, ring: Rc<RefCell<LogRing>>, write
     }
 }
 
-/// Times a durable write that has ended, if it was one.
+/// Records the latency of a completed operation, if it is a durable write.
 fn note_write(event_loop: &EventLoop, writes: &Writes, token: u64) {
     let mut writes = writes.borrow_mut();
     let Some(at) = writes.iter().position(|(under_way, _)| *under_way == token) else {
@@ -137,7 +137,7 @@ fn note_write(event_loop: &EventLoop, writes: &Writes, token: u64) {
     event_loop.status_cache.meter().time(what, begun);
 }
 
-/// Keeps the executor's rounds going while the log has something in flight.
+/// Keeps the executor from sleeping while a log operation is in flight.
 async fn stay_awake(
     event_loop: Rc<EventLoop>,
     ring: Rc<RefCell<LogRing>>,

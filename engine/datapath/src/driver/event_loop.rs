@@ -39,19 +39,19 @@ pub struct EventLoop {
     mailbox: RefCell<Mailbox>,
     waker: RefCell<Option<Waker>>,
     pub(super) calls: Calls,
-    /// The way to the other executors.
+    /// The channels to the other executors.
     pub channels: Rc<CoreChannels>,
     /// Executors that have shards: shard `s` is on executor `s mod logs`.
     logs: u16,
     inspections: RefCell<Vec<Inspection>>,
-    /// By shard, as its executor has told.
+    /// By shard, as its executor has reported.
     leaders: RefCell<Vec<Leader>>,
     is_running: Cell<bool>,
-    /// Why the shards of an executor serve nothing.
+    /// By executor: why its shards refuse requests.
     refusals: RefCell<BTreeMap<u16, String>>,
     /// Connections to the other servers.
     pub peers: PeerPool,
-    /// What the rest of the process may know.
+    /// The status that other executors read.
     pub status_cache: StatusCache,
     /// Followers may not know yet what is committed.
     has_commit_to_tell: Cell<bool>,
@@ -62,12 +62,12 @@ pub struct EventLoop {
     is_draining: Cell<bool>,
 }
 
-/// Who leads a shard, as this executor knows.
+/// A shard's leader, as this executor knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leader {
-    /// This server does.
+    /// Whether this server leads.
     pub here: bool,
-    /// That server does.
+    /// The leader, if one is known.
     pub server: Option<ServerId>,
 }
 
@@ -111,7 +111,7 @@ impl EventLoop {
         &self.ring
     }
 
-    /// Something happened.
+    /// Queues an event for the next turn.
     pub fn post(&self, event: Event) {
         self.mailbox.borrow_mut().put(event);
         if let Some(waker) = self.waker.borrow_mut().take() {
@@ -197,7 +197,7 @@ impl EventLoop {
         self.directory_generation.set(0);
     }
 
-    /// The shards of this executor serve nothing, for this reason; `None`: they serve again.
+    /// Makes this executor's shards refuse requests for this reason; `None` lets them serve again.
     pub fn refuse(&self, why: Option<String>) {
         let executor = self.channels.index();
         if self.refusals.borrow().get(&executor) == why.as_ref() {
@@ -210,7 +210,7 @@ impl EventLoop {
         });
     }
 
-    /// Why this server serves nothing of a shard.
+    /// Why this server refuses requests for a shard.
     pub fn refusal(&self, shard: ShardId) -> Option<String> {
         match self.directory().is_removed() {
             true => Some(self.directory().removal().to_owned()),
@@ -218,8 +218,7 @@ impl EventLoop {
         }
     }
 
-    /// Waits until something has happened, and takes what belongs into one turn. True if more waits already:
-    /// then others need a turn first.
+    /// Waits for events, and takes those of one turn. Returns whether more are queued; the caller must then yield.
     pub async fn gathered(&self, events: &mut Vec<Event>) -> bool {
         poll_fn(|cx| {
             let mut mailbox = self.mailbox.borrow_mut();
@@ -240,7 +239,7 @@ pub trait Devices {
     fn submit(&mut self, log: &mut Vec<curia_io::LogOp>, files: &mut Vec<curia_io::FileOp>);
 }
 
-/// An overdue leader task is checked again after this time: something holds it up.
+/// How soon an overdue leader task that is blocked is checked again.
 const DUTY_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Runs one executor's core until it has shut down. Returns why it must stop at once, if it must.
@@ -269,7 +268,7 @@ async fn turns(
     let mut stopping = false;
     event_loop.post(Event::Wake);
     let result = loop {
-        // Sessions with a short TTL want their time counted more often than a tick comes.
+        // Sessions with a short TTL need a finer timer than the tick.
         let due = core
             .next_duty_ns()
             .map(|at| at.saturating_sub(boottime_ns()));
@@ -321,7 +320,7 @@ async fn turns(
 }
 
 async fn tick_forever(event_loop: Rc<EventLoop>, tick: Duration) {
-    // The first timer of an executor is late by milliseconds; let it be this one.
+    // An executor's first timer is late by milliseconds, so this one absorbs that delay.
     loop {
         sleep(tick).await;
         event_loop.post(Event::Wake);
@@ -382,7 +381,7 @@ impl EventLoop {
         self.follow_directory();
     }
 
-    /// Sends the messages other than Raft's, and everything that has gathered.
+    /// Sends the messages other than Raft's, and flushes all buffered frames.
     pub fn send_transfers(&self, effects: &mut Effects) {
         for (to, shard, transfer) in effects.transfers.drain(..) {
             if !matches!(transfer, Transfer::Report(_)) || !self.peers.is_first_release(to) {

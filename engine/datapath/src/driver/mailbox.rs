@@ -14,17 +14,17 @@ use curia_shard::{Event, crossing::weight};
 /// Most requests and cancellations in one turn, by their [`weight`]: at most 8 MiB of commands.
 pub const REQUESTS_MAX: usize = 2048;
 
-/// What waits for the next turns.
+/// The events for the next turns.
 #[derive(Debug, Default)]
 pub struct Mailbox {
     next: Vec<Event>,
     /// Requests and cancellations within `next`.
     asked: usize,
-    /// Those that `next` has no place for.
+    /// Requests and cancellations that do not fit into `next`.
     later: VecDeque<Event>,
 }
 
-/// How many requests an event counts as; `None` for what no client caused.
+/// How many requests an event counts as; `None` if no client caused it.
 fn requests_in(event: &Event) -> Option<usize> {
     match event {
         Event::Request { request, .. } => Some(weight(request)),
@@ -34,7 +34,7 @@ fn requests_in(event: &Event) -> Option<usize> {
 }
 
 impl Mailbox {
-    /// Something happened.
+    /// Queues an event.
     pub fn put(&mut self, event: Event) {
         match requests_in(&event) {
             Some(_) if self.asked >= REQUESTS_MAX => self.later.push_back(event),
@@ -45,12 +45,12 @@ impl Mailbox {
         }
     }
 
-    /// Whether nothing waits.
+    /// Whether no event is queued.
     pub fn is_empty(&self) -> bool {
         self.next.is_empty()
     }
 
-    /// Moves what the next turn takes into `events`, which are empty. True if more was asked than that.
+    /// Moves the next turn's events into `events`, which must be empty. Returns whether more are queued.
     pub fn take(&mut self, events: &mut Vec<Event>) -> bool {
         std::mem::swap(&mut self.next, events);
         self.asked = 0;
@@ -125,7 +125,7 @@ mod tests {
                 .collect();
             turns.push(asked.len());
             if turns.len() == 1 {
-                // What comes in between stands behind what waits already.
+                // A later event queues behind the deferred ones.
                 mailbox.put(cancel(1));
             }
             seen.extend(asked);

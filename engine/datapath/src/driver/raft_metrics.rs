@@ -10,15 +10,14 @@ use curia_consensus::Replica;
 use curia_gateway::metrics::{Counted, Meter, Timed};
 use wire::Index;
 
-/// Between two looks at when the other servers were last heard of, ns. Consul: a fraction of its lease
-/// timeout.
+/// Between two samples of the last contact with peers, ns. Consul uses a fraction of its lease timeout.
 const CONTACTS_EVERY_NS: u64 = 500_000_000;
 
-/// What is seen of a replica.
+/// A replica's observed state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Seen {
     leads: bool,
-    /// Whether it knows a leader, if only itself.
+    /// Whether a leader is known, which may be this replica.
     is_led: bool,
     term: u64,
     last_index: u64,
@@ -34,20 +33,20 @@ struct UnderWay {
     since_ns: u64,
 }
 
-/// What was seen of one shard's replica.
+/// The last observations of one shard's replica.
 #[derive(Clone, Debug, Default)]
 pub struct RaftMetrics {
     before: Option<Seen>,
     under_way: VecDeque<UnderWay>,
     contacts_ns: u64,
-    /// Entries that were committed together last.
+    /// Number of entries in the last commit.
     committed: u64,
     /// The last entry of the snapshot that is being written, and since when, ns.
     image: Option<(Index, u64)>,
 }
 
 impl RaftMetrics {
-    /// Looks at a replica after a turn.
+    /// Observes a replica after a turn.
     pub fn look(&mut self, now_ns: u64, replica: &Replica, meter: &Meter) {
         let seen = Seen {
             leads: replica.is_leader(),
@@ -64,7 +63,7 @@ impl RaftMetrics {
             self.contacts_ns = now_ns;
             let members = replica.configuration().members.iter();
             for other in members.filter(|member| member.raft_id != replica.id()) {
-                // Of one that has not answered in this term there is nothing to say yet.
+                // A peer that has not answered in this term has no last contact.
                 if let Some(echoed_ns) = replica.echoed_ns(other.raft_id) {
                     let ago = Duration::from_nanos(now_ns.saturating_sub(echoed_ns));
                     meter.took(Timed::LastContact, ago, 1);
@@ -73,7 +72,7 @@ impl RaftMetrics {
         }
     }
 
-    /// Looks after a turn at which snapshot is being written and which one is the newest, by their last entries.
+    /// Observes, after a turn, the last index of the snapshot being written and of the newest one.
     pub fn observe_images(
         &mut self,
         now_ns: u64,
@@ -85,7 +84,7 @@ impl RaftMetrics {
             return;
         }
         let before = std::mem::replace(&mut self.image, written.map(|index| (index, now_ns)));
-        // One that was given up did not become the newest.
+        // An aborted snapshot has not become the newest.
         if let Some((index, since_ns)) = before
             && newest >= index
         {
@@ -95,7 +94,7 @@ impl RaftMetrics {
         }
     }
 
-    /// As the leader: how many entries were committed together last.
+    /// On the leader: the number of entries in the last commit.
     pub fn committed(&self) -> u64 {
         self.committed
     }
@@ -180,7 +179,7 @@ mod tests {
             (12, seen(true, 11, 8)),
             (13, seen(true, 11, 8)),
             (16, seen(true, 11, 11)),
-            // What it had proposed and loses with its office is no commit of its own.
+            // Proposals that are lost with the leadership do not count as its commits.
             (20, seen(true, 12, 11)),
             (30, seen(false, 12, 12)),
         ] {
@@ -212,13 +211,13 @@ mod tests {
         };
         for seen in [
             at(false, true, 1),
-            // Nothing was heard of the leader.
+            // The leader fell silent.
             at(false, false, 1),
             at(true, true, 2),
-            // It heard of no quorum.
+            // The leader lost its quorum.
             at(false, false, 2),
             at(false, true, 3),
-            // Another server asks to be elected.
+            // Another server campaigns.
             at(false, false, 4),
         ] {
             raft_metrics.changed(0, seen, &meter);

@@ -299,7 +299,7 @@ impl StatusCache {
         ]);
     }
 
-    /// What only the leader knows. Alerts hang on it, so others say nothing rather than something else.
+    /// Gauges that only the leader knows. Alerts depend on them, so other servers omit them.
     fn note_health(member: &Shard, metrics: &mut BTreeMap<&'static str, f64>) {
         let (healthy, tolerance) = (
             "consul.autopilot.healthy",
@@ -329,7 +329,7 @@ impl StatusCache {
         glommio::spawn_local(meters.record_activity(commit_index)).detach();
     }
 
-    /// What this executor's times and counts are written to.
+    /// This executor's timers and counters.
     pub fn meter(&self) -> &Meter {
         &self.meter
     }
@@ -351,8 +351,7 @@ impl StatusCache {
     }
 }
 
-/// What dashboards made for Consul look for, as far as it is counted here: under its names, and in
-/// its units.
+/// The gauges that Consul's dashboards use, with Consul's names and units.
 fn consul_gauges(member: &Shard) -> [(&'static str, f64); 7] {
     let replica = member.replica();
     let tables = member.fsm().store().tables();
@@ -419,7 +418,7 @@ fn catalog_cache_gauges(member: &Shard) -> [(&'static str, f64); 5] {
     ]
 }
 
-/// How much is registered, under Consul's names.
+/// The size of the catalog, with Consul's gauge names.
 fn usage_gauges(member: &Shard) -> impl Iterator<Item = (&'static str, f64)> {
     let tables = member.fsm().store().tables();
     let count = |id| usage::count(tables, id) as f64;

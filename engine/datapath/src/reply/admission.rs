@@ -16,7 +16,7 @@ use std::{
     },
 };
 
-/// Bounds of all native clients of a server, and of one connection.
+/// The limits for all native clients of a server, and for one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionLimits {
     /// Requests in flight.
@@ -40,7 +40,7 @@ impl Default for AdmissionLimits {
     }
 }
 
-/// Requests of one sort that are inside.
+/// The admitted requests of one kind.
 #[derive(Debug)]
 struct Count {
     requests_max: usize,
@@ -72,7 +72,7 @@ struct Counts {
 #[derive(Clone, Debug)]
 pub struct Admission(Rc<Counts>);
 
-/// The permit of an admitted request; dropping it makes room.
+/// The permit of an admitted request. Dropping it releases the request's share.
 #[derive(Debug)]
 pub struct Permit {
     counts: Rc<Counts>,
@@ -93,8 +93,7 @@ impl Count {
         )
     }
 
-    /// Which bound one more request of `bytes` would pass. Executors that ask at the same moment may each pass it
-    /// by one request.
+    /// The limit that one more request of `bytes` would exceed. Concurrent executors may each exceed it by one request.
     fn full(&self, bytes: usize) -> Option<Bound> {
         let (requests, used_bytes) = self.used();
         if requests >= self.requests_max {
@@ -173,7 +172,7 @@ impl Admission {
         }))
     }
 
-    /// Lets a request of `bytes` in, or says which bound it would pass.
+    /// Admits a request of `bytes`, or names the limit that it would exceed.
     pub fn enter(&self, bytes: usize) -> Result<Permit, &'static str> {
         self.0.check(bytes, false)?;
         self.0.passing.add(bytes);
@@ -201,8 +200,7 @@ impl Admission {
 }
 
 impl Permit {
-    /// Counts a request that turned out to be a blocking query among those that wait, or says
-    /// which bound it would pass.
+    /// Counts an admitted request as a blocking query instead, or names the limit that it would exceed.
     pub fn waits(mut self) -> Result<Self, &'static str> {
         self.counts.check(self.bytes, true)?;
         self.counts.passing.remove(self.bytes);
@@ -218,7 +216,7 @@ impl Drop for Permit {
     }
 }
 
-/// Requests, waiting or not, that a client may have whatever other clients have.
+/// Requests, blocking or not, that each client may have regardless of other clients.
 const RESERVED_REQUESTS_MAX: usize = 4;
 /// Longest such request, bytes.
 const RESERVED_REQUEST_BYTES_MAX: usize = 4096;

@@ -18,7 +18,7 @@ use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
 
 use super::rows::{PIECE_BYTES, Rows};
 
-/// Between two looks at whether anybody wants an answer that is made elsewhere.
+/// How often to check whether an answer's requester is still there.
 const WANTED_POLL: Duration = Duration::from_millis(100);
 
 /// Why a result is dropped for an [overloaded](ReplySink::is_overloaded) requester.
@@ -27,7 +27,7 @@ const UNREAD: &str =
 
 /// Where the pieces of an answer go.
 pub trait ReplySink {
-    /// Whether anybody may still take one.
+    /// Whether the requester is still there.
     fn is_wanted(&self) -> bool;
 
     /// Whether the requester has left so much unread that no further copy of a result is kept for it.
@@ -35,22 +35,22 @@ pub trait ReplySink {
         false
     }
 
-    /// Waits until a piece of about `bytes` may be rendered. False when nobody wants it.
+    /// Waits until a piece of about `bytes` may be rendered. Returns `false` if the requester has gone.
     fn ready(&self, bytes: usize) -> impl Future<Output = bool>;
 
-    /// Takes a piece; a long one follows [`Self::ready`]. False when nobody wants more.
+    /// Sends a piece; a long one follows [`Self::ready`]. Returns `false` if the requester has gone.
     fn reply(&self, reply: WireReply) -> impl Future<Output = bool>;
 }
 
-/// What came of one attempt.
+/// The outcome of one attempt.
 pub(crate) enum Attempt<T> {
-    /// It is settled.
+    /// The final result.
     Settled(Result<T, Failure>),
-    /// Nobody acted on it: it may be tried again.
+    /// No server acted on the request, so it may be retried.
     Again,
 }
 
-/// What a command came to.
+/// The result of a command.
 pub enum WriteResult {
     /// A command without a result of its own.
     Written(Written),
@@ -97,15 +97,15 @@ impl WriteResult {
 
 pub(crate) fn settle<T>(failure: Failure) -> Attempt<T> {
     match failure.kind {
-        // Nothing happened there: look for the leader again.
+        // That server did not act on the request, so the leader is looked up again.
         FailureKind::NotLeader | FailureKind::NotMember => Attempt::Again,
         FailureKind::ShuttingDown => Attempt::Again,
         _ => Attempt::Settled(Err(failure)),
     }
 }
 
-/// The outcome of a read that has failed. A blocking query that this very server ends because it stops
-/// (`waits_here`) is not asked again.
+/// The outcome of a failed read. A blocking query that this server ends at its own shutdown (`waits_here`) is not
+/// retried.
 pub(crate) fn refused_read<T>(failure: Failure, waits_here: bool) -> Attempt<T> {
     match waits_here && failure.kind == FailureKind::ShuttingDown {
         true => Attempt::Settled(Err(failure)),
@@ -132,7 +132,7 @@ async fn remote_answer(first: WireReply, mut pieces: ReplyStream) -> Attempt<Ans
             })
         }
         ReplyBody::Keys(mut keys) => {
-            // A short listing is read whole, so that it can be asked for again.
+            // A short listing is read whole, so that it can be retried.
             let (mut more, mut bytes) = (first.more, names_bytes(&keys));
             while more && bytes < PIECE_BYTES {
                 let known = keys.len();
@@ -198,8 +198,8 @@ pub(crate) async fn rows_read(mut pieces: ReplyStream, waits_here: bool) -> Atte
     }
 }
 
-/// Does something for an answer for as long as somebody wants that: a list of which a filter leaves nothing
-/// has no piece to be refused. It is asked between two slices. `None` when nobody does.
+/// Runs work for an answer until its requester has gone, and then returns `None`. A filtered list may send no piece
+/// whose delivery could fail, so the sink is polled between slices.
 pub(crate) async fn while_wanted<T>(
     sink: &impl ReplySink,
     doing: impl Future<Output = T>,
@@ -241,7 +241,7 @@ fn is_copy(body: &AnswerBody<Rows>) -> bool {
     }
 }
 
-/// Sends an answer in pieces, no faster than they are taken and for as long as somebody wants them.
+/// Sends an answer in pieces, no faster than the sink takes them, until the requester has gone.
 pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
     let send = |more, body| {
         sink.reply(WireReply {
@@ -274,7 +274,7 @@ pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
             }
         }
         AnswerBody::Document(mut text) => {
-            // What HTTP sends whole travels in one piece, and so can be asked for again.
+            // A result that HTTP sends whole travels in one piece, so that it can be retried.
             let mut bytes_max = limits::REPLY_BYTES_MAX;
             loop {
                 let bytes = match text.is_whole() {
@@ -333,7 +333,7 @@ pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
     send(false, last).await;
 }
 
-/// A reply that is no read.
+/// A reply without the metadata of a read.
 pub fn plain(index: Index, body: ReplyBody) -> WireReply {
     WireReply {
         index,
@@ -345,7 +345,7 @@ pub fn plain(index: Index, body: ReplyBody) -> WireReply {
     }
 }
 
-/// The refusal of a request over the bounds of admission.
+/// The failure of a request that exceeds an admission limit.
 pub fn over_bounds(what: &str) -> Failure {
     busy(format!(
         "too many {what} on this server; try again later, or at another one"
@@ -397,7 +397,7 @@ mod tests {
         question.begin(store.tables()).unwrap().into()
     }
 
-    /// Whoever asked, as far as they are still there.
+    /// A requester that may disconnect.
     struct Caller(Window<u8>);
 
     impl ReplySink for Caller {

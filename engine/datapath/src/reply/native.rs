@@ -32,7 +32,7 @@ pub const BACKLOG_BYTES_MAX: usize = 64 << 20;
 pub struct NativeResponder {
     /// Where the answer goes.
     pub sink: OutboxSink,
-    /// Its place among the connection's blocking queries, if it is one.
+    /// Its entry among the connection's blocking queries, if it is one.
     pub _waiting: Option<Entered<RequestId>>,
 }
 
@@ -73,14 +73,14 @@ pub struct OutboxSink {
     pub outbox: Rc<Outbox>,
     /// The shard.
     pub shard: ShardId,
-    /// Its name for the request.
+    /// The request's id on that connection.
     pub request: RequestId,
-    /// How far a long answer to another server may be ahead.
+    /// Flow control of a long answer to another server.
     pub window: Option<Window<RequestId>>,
     /// Whether the connection is one client's, and not shared by those of another server.
     pub is_client: bool,
-    /// The request's place among those in flight. It is given back when the answer begins, so that a client
-    /// that does not read keeps no place from others.
+    /// The request's permits. They are released when the answer begins, so that a client that does not read cannot
+    /// block others.
     pub permits: Cell<Option<Permits>>,
 }
 
@@ -94,7 +94,7 @@ impl OutboxSink {
         (self.outbox).push(|out| encode_rows_reply(self.shard, self.request, meta, rows, out));
     }
 
-    /// Encodes an answer of one frame for which there is room; gives back any other.
+    /// Encodes an answer that fits into one frame and into the buffer; returns any other.
     fn push_now(&self, response: Response) -> Result<(), Box<Response>> {
         let has_room = |bytes| self.outbox.has_room(bytes);
         match response {
@@ -142,7 +142,7 @@ impl OutboxSink {
         }
     }
 
-    /// Sends rows of this executor's state as one piece. False when no more are wanted.
+    /// Sends rows of this executor's state as one piece. Returns `false` if the requester has gone.
     async fn rows(&self, meta: &ReplyMeta, rows: &[KvRow]) -> bool {
         if !(self.ready(rows_bytes(rows)).await && self.take_credit().await) {
             return false;

@@ -17,9 +17,9 @@ use super::{
     rows::Rows,
 };
 
-/// What a request to a shard of this server came to.
+/// The answer of one of this server's shards.
 pub enum Response {
-    /// All of it.
+    /// A complete answer.
     Whole(Whole),
     /// A result that is read from this executor's state piece by piece.
     Cursor(Box<Answer<Rows>>),
@@ -41,7 +41,7 @@ pub enum Whole {
 pub enum WholeBody {
     /// One key.
     Row(Option<KvRow>),
-    /// The cluster.
+    /// The cluster's status.
     Status(Box<ClusterStatus>),
     /// A transaction that only reads.
     Txn(TxnAnswer),

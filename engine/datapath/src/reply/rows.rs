@@ -8,17 +8,17 @@ use curia_runtime::reactor::let_others_run;
 use curia_state::{KvList, KvRow};
 use wire::{Failure, FailureKind, KvRow as WireRow, KvRowRef, Reply as WireReply, ReplyBody};
 
-/// Rows of an answer, wherever they come from.
+/// The rows of an answer.
 pub enum Rows {
-    /// All of them.
+    /// A few rows, already in memory.
     Few(Vec<KvRow>),
     /// A cursor over this server's state.
     List(KvList),
     /// Pieces from the leader.
     Remote {
-        /// The piece that came first.
+        /// The first piece.
         first: Option<Vec<WireRow>>,
-        /// Where the others come from; `None` at the end.
+        /// The remaining pieces; `None` at the end.
         rest: Option<ReplyStream>,
     },
     /// The rows of all shards, in key order.
@@ -62,7 +62,7 @@ impl Merged {
     }
 }
 
-/// A piece of them.
+/// One batch of rows.
 pub enum Batch {
     /// From this server's state.
     Local(Vec<KvRow>),

@@ -57,7 +57,7 @@ pub fn at_once(
                 known()?
                     .and_then(|principal| auth::must_read(acl_resolver, &principal, key, false)),
             ),
-            // As `/v1/status/leader`, which needs no token, and so not a right one.
+            // Like `/v1/status/leader`, it accepts any token or none.
             QueryBody::Status => Some(Ok(())),
             _ => None,
         },
@@ -72,7 +72,7 @@ pub struct NativeAuthorizer {
 }
 
 impl NativeAuthorizer {
-    /// For whoever bears this token.
+    /// An authorizer for this token.
     pub fn new(acl_resolver: &Rc<AclResolver>, router: &Router, secret: String) -> Self {
         Self {
             acl_resolver: Rc::clone(acl_resolver),
@@ -96,7 +96,7 @@ impl NativeAuthorizer {
         sink.reply(reply).await;
     }
 
-    /// Who asks, by the rights of this moment.
+    /// The caller, with its current permissions.
     async fn principal(&self) -> Result<Principal, Failure> {
         self.acl_resolver
             .bearer_of(&self.router, &self.secret)
@@ -126,7 +126,7 @@ impl NativeAuthorizer {
                 }
                 op => auth::check_command(&self.router, &principal, &op).await?,
             },
-            // Nobody has said who else may.
+            // Internal commands are restricted to the operator.
             Command::DigestCheck { .. } | Command::Ignorable => {
                 principal.must(Resource::Operator, b"", Access::Write)?;
             }
@@ -171,7 +171,7 @@ impl NativeAuthorizer {
         };
         let mut answer = ask(query.wait, asked.body.clone()).await?;
         if query.waits() {
-            // Rights may have changed while it waited.
+            // Permissions may have changed during the wait.
             principal = self.principal().await?;
             let now = authorize(&principal)?;
             if now.body != asked.body {
@@ -198,7 +198,7 @@ impl NativeAuthorizer {
         Ok(None)
     }
 
-    /// The answer to a transaction that only reads, if its sender may not do all of it.
+    /// The answer to a read-only transaction with operations that the caller may not run.
     async fn wrong_operations(
         &self,
         principal: &Principal,
@@ -220,7 +220,7 @@ impl NativeAuthorizer {
         }
     }
 
-    /// Sends what may be seen of an answer; `read` reads more as that was read.
+    /// Sends the part of an answer that the caller may see. `read` runs further queries with the same options.
     async fn show<F>(
         &self,
         principal: &Principal,
@@ -286,7 +286,7 @@ impl NativeAuthorizer {
     }
 }
 
-/// The names that may be seen, at most so many, and whether anything before the last was left out.
+/// The visible names up to a limit, and whether any before the last was hidden.
 async fn filter_names<F>(
     principal: &Principal,
     folders: &Folders,
@@ -313,11 +313,11 @@ where
     Ok((seen, hidden))
 }
 
-/// Lets through what may be seen of rows, and says if there were others.
+/// A sink that drops hidden rows, and reports that it did.
 struct FilteredSink<'s, S> {
     sink: &'s S,
     principal: &'s Principal,
-    /// How many rows are still wanted, where some may be hidden.
+    /// The rows that the limit still allows, if some may be hidden.
     left: Option<Cell<u64>>,
     hidden: Cell<bool>,
 }
@@ -350,13 +350,13 @@ impl<S: ReplySink> ReplySink for FilteredSink<'_, S> {
     }
 }
 
-/// A transaction on keys of which nothing was done, if anything was wrong.
+/// The reply for a KV transaction with refused operations; `None` if there are none.
 fn failed_keys(errors: Vec<TxnError>) -> Option<WireReply> {
     let rows = Vec::new();
     (!errors.is_empty()).then(|| plain(Index(0), ReplyBody::Txn(TxnResult { rows, errors })))
 }
 
-/// The same of one on records too.
+/// The same for a transaction with catalog operations.
 fn failed_ops(errors: &[TxnError]) -> Option<WireReply> {
     (!errors.is_empty()).then(|| plain(Index(0), ReplyBody::Document(txn::failed(errors).into())))
 }

@@ -27,8 +27,8 @@ use crate::{
     reply::forwarded::over_bounds, routing::router::Router, transport::peers::REMOVAL_GRACE,
 };
 
-/// Frames that one client has read before others get a turn: a hundred that ask for a thousand things each
-/// would keep the shard from its heartbeats.
+/// Frames that are read from one client before other tasks get a turn. Otherwise many pipelining clients would delay
+/// the shard's heartbeats.
 const FRAMES_AT_ONCE: usize = 64;
 /// Bytes of a request that count as one further frame there.
 const BYTES_PER_FRAME: usize = 16 * 1024;
@@ -41,7 +41,7 @@ const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) enum Remote {
     /// Another server of the cluster.
     Peer(Box<Hello>),
-    /// A native client, with the token for the requests that bring none.
+    /// A native client, with its default token.
     Client(Token),
     /// An agent that forwards HTTP requests; see [`LinkPeer`].
     Link {
@@ -171,8 +171,8 @@ impl RpcListener {
             };
             dispatcher.take(serving, &frame).map_err(End::Refused)?;
         }
-        // A client that is gone looks the same as one that has only closed its sending side. It
-        // gets the answers that are under way, and waits for no change.
+        // A closed connection cannot be told from a half-closed one. So blocking queries are cancelled, and answers in
+        // flight are still sent.
         dispatcher.waiting.cancel_all();
         dispatcher
             .outbox
@@ -220,8 +220,8 @@ async fn take_turns(taken: &mut usize, frame: &Frame) {
     }
 }
 
-/// Tells a client that there are too many of them, whatever it asks. It is still among the
-/// strangers, and does not stay.
+/// Answers a client's requests with the error for too many clients, and disconnects it. It keeps its unidentified slot
+/// meanwhile.
 pub(super) async fn turn_away(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,

@@ -43,21 +43,21 @@ use crate::{
 /// Between two checks whether a client's requests in flight have become fewer.
 const SHARE_POLL: Duration = Duration::from_millis(1);
 
-/// Who sends a connection's requests.
+/// The sender of a connection's requests.
 pub enum Sender {
-    /// A client, with the token for those that bring none.
+    /// A client, with its default token.
     Client(Token),
-    /// Another server; how far long answers to it may be ahead.
+    /// Another server, with the flow control of long answers to it.
     Peer(Windows<RequestId>),
 }
 
-/// Where a connection's requests are answered.
+/// Dispatches the requests of one connection.
 pub struct Dispatcher {
-    /// The way back.
+    /// The connection's write half.
     pub outbox: Rc<Outbox>,
     /// Its blocking queries.
     pub waiting: Cancels<RequestId>,
-    /// Who asks.
+    /// Whether a client or a peer sends the requests.
     pub sender: Sender,
     share: Share,
 }
@@ -86,7 +86,7 @@ impl Dispatcher {
         }
     }
 
-    /// The requester took pieces of an answer, or with 0 wants no more of it.
+    /// Grants credit for `pieces` more pieces of an answer; 0 cancels it.
     pub fn credit(&self, id: RequestId, pieces: usize) {
         if let Sender::Peer(windows) = &self.sender {
             windows.credit(id, pieces);
@@ -108,13 +108,13 @@ impl Dispatcher {
         }
     }
 
-    /// Answers a request with why it is not carried out.
+    /// Answers a request with a failure.
     pub fn refuse(&self, frame: &Frame, why: Failure) {
         refuse(&self.outbox, frame, why);
         self.outbox.flush();
     }
 
-    /// A place for a blocking query; none for another request.
+    /// Registers a blocking query for cancellation; `None` for other requests.
     fn enter(
         &self,
         request: &Request,
@@ -132,10 +132,10 @@ impl Dispatcher {
         }
     }
 
-    /// Takes a request.
+    /// Dispatches a request.
     ///
     /// # Errors
-    /// Why the connection has to end.
+    /// The reason to close the connection.
     pub fn take(&self, serving: &Serving, frame: &Frame) -> Result<(), String> {
         if let Sender::Peer(windows) = &self.sender
             && windows.is_open(frame.request)
@@ -175,7 +175,7 @@ impl Dispatcher {
                             let op = RecordOp::Txn(txn);
                             serving.service.check_sent(&Command::Ignorable, Some(&op))?;
                         }
-                        // Here it would last as long as its client takes for it.
+                        // An archive would pin the state for as long as the client takes to read it.
                         RecordQuery::Archive => {
                             let why = "archives are made over HTTP only (GET /v1/snapshot)";
                             return Err(Failure::new(FailureKind::Invalid, why));
@@ -279,7 +279,7 @@ impl Dispatcher {
     }
 }
 
-/// Lets a request be answered, or until nobody waits for it any longer.
+/// Spawns the task that answers a request, until it is done or cancelled.
 fn spawn(waiting: Option<Entered<RequestId>>, answer: impl Future<Output = ()> + 'static) {
     match waiting {
         Some(waiting) => glommio::spawn_local(waiting.or_cancelled(answer)).detach(),
@@ -291,7 +291,7 @@ async fn forward(router: Router, request: Request, sink: OutboxSink) {
     router.relay(sink.shard, detached(request), &sink).await;
 }
 
-/// One that may wait for minutes must not keep its frame alive that long.
+/// Copies a request out of its frame, which a blocking query must not keep alive.
 fn detached(request: Request) -> Request {
     match request {
         Request::Read(query) if query.waits() => Request::Read(query.detached()),
@@ -312,7 +312,7 @@ fn invalid(error: wire::WireError) -> Failure {
     Failure::new(FailureKind::Invalid, error.to_string())
 }
 
-/// Answers a request with why it is not carried out, at the next flush.
+/// Answers a request with a failure, at the next flush.
 pub fn refuse(outbox: &Rc<Outbox>, frame: &Frame, why: Failure) {
     let reply = plain(Index(0), ReplyBody::Failed(why));
     outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
@@ -321,9 +321,9 @@ pub fn refuse(outbox: &Rc<Outbox>, frame: &Frame, why: Failure) {
 /// What a serving executor's connections use.
 #[derive(Clone)]
 pub struct Serving {
-    /// The executor.
+    /// The executor's event loop.
     pub event_loop: Rc<EventLoop>,
-    /// The way into the cluster.
+    /// Routes requests to the shards.
     pub router: Router,
     /// Admission control of all native clients together.
     pub admission: Admission,

@@ -45,13 +45,13 @@ use crate::{
 
 /// How long a probe may take to propose something.
 pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a promise is kept for a machine that does not answer, and how soon it is asked whether it is there.
+/// How long a promise is kept for a proposer whose machine is silent, and when that machine is first probed.
 const PROPOSER_SILENCE_MAX: Duration = Duration::from_secs(10);
 const PROPOSER_ASKED_AFTER: Duration = Duration::from_secs(5);
-/// Between two lines of log about connections that were refused.
+/// Between two log lines about refused connections.
 const REFUSALS_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a server is at present. The other executors follow the first one's phase.
+/// The server's current phase. The other executors follow the first one's.
 #[derive(Clone)]
 pub enum Phase {
     /// It has no cluster yet: it answers probes and decides on proposals.
@@ -153,7 +153,7 @@ impl RpcListener {
         listener
     }
 
-    /// Changes the phase for connections to come and for what arrives on those that are.
+    /// Changes the phase, for new and existing connections.
     pub fn enter(&self, phase: Phase) {
         self.phase.replace(Rc::new(phase));
     }
@@ -199,7 +199,7 @@ impl RpcListener {
         };
         let peer = address.map_or_else(|| "?".to_owned(), |address| address.to_string());
         match end {
-            // They come and go.
+            // Routine, or logged already.
             End::Io(_) | End::Unauthenticated(_) => {}
             End::Forming(_) | End::Itself => {
                 log::debug!(target: "agent.server.rpc", "connection refused: from={peer} error={end}");
@@ -437,7 +437,7 @@ impl RpcListener {
     }
 }
 
-/// Why a server that has no cluster, or is repairing its log, serves nothing.
+/// Why a server that has no cluster, or is repairing its log, refuses requests.
 pub fn not_serving(phase: &Phase) -> &'static str {
     match phase {
         Phase::Forming(_) => {
@@ -465,8 +465,8 @@ fn claim<'a>(theirs: &'a Greeting, datacenter: &'a str) -> Claim<'a> {
     }
 }
 
-/// Lets a connection end soon after the machine at its other end is gone. (While something that was sent
-/// is not acknowledged, there is no keepalive: that is what the second bound is for.)
+/// Ends a connection soon after the remote machine has vanished. Keepalive is inactive while sent data is
+/// unacknowledged, so that case has its own timeout.
 pub(super) fn end_with_machine(socket: &Socket) -> std::io::Result<()> {
     let asking = TcpKeepalive::new()
         .with_time(PROPOSER_ASKED_AFTER)

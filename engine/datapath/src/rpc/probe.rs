@@ -40,7 +40,7 @@ impl RpcListener {
         result
     }
 
-    /// Answers proposals and requests to join until the connection ends. What is left in `promised` was not decided.
+    /// Answers proposals and requests to join until the connection ends. A proposal left in `promised` is undecided.
     async fn answer_proposals(
         &self,
         stream: &mut Stream,
@@ -53,8 +53,8 @@ impl RpcListener {
             if !outbox.has_room(0) {
                 return Err(End::Refused("a probe does not read its answers".to_owned()));
             }
-            // A proposer has as long as it takes to make its cluster durable, if its machine is there;
-            // others have seen all that there is to see.
+            // A proposer may take any time to make its cluster durable, as long as its machine responds. Other probes
+            // time out.
             let frame = match promised {
                 Some(_) => next(stream, decoder).await?,
                 None => match next_in_time(stream, decoder).await {
@@ -140,7 +140,7 @@ fn push(outbox: &Rc<Outbox>, frame: &Frame) {
     outbox.push(|out| frame.encode(out));
 }
 
-/// The next frame of a connection that may not be silent.
+/// The next frame, within a timeout.
 async fn next_in_time(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,

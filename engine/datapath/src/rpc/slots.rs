@@ -13,9 +13,9 @@ use std::{
 
 use wire::ServerId;
 
-/// Connections that have not said who they are, and probes that have proposed nothing.
+/// Connections that have not identified themselves, and probes that have proposed nothing.
 pub const STRANGERS_MAX: usize = 1024;
-/// Introduced native clients.
+/// Identified native clients.
 pub const CLIENTS_MAX: usize = 4096;
 /// Links of client agents and of servers in other datacenters.
 pub const LINKS_MAX: usize = 16_384;
@@ -23,17 +23,17 @@ pub const LINKS_MAX: usize = 16_384;
 /// Raft and for forwarded requests.
 pub const PEER_CONNECTIONS_MAX: usize = 2 * curia_config::EXECUTORS_MAX as usize;
 
-/// Whether something goes on that is said once when it begins.
+/// Whether an overload is in progress, so that it is logged only once.
 #[derive(Debug, Default)]
 struct Episode(bool);
 
 impl Episode {
-    /// It happens; whether it has only now begun.
+    /// Records an occurrence. Returns whether it is the first.
     fn begins(&mut self) -> bool {
         !std::mem::replace(&mut self.0, true)
     }
 
-    /// It is over once a quarter of the slots is free again.
+    /// Ends the episode once a quarter of the slots is free again.
     fn look(&mut self, taken: usize, max: usize) {
         if taken <= max / 4 * 3 {
             self.0 = false;
@@ -67,7 +67,7 @@ enum Kind {
     Trusted,
 }
 
-/// A connection's slot; dropping it makes room.
+/// A connection's slot, which is freed on drop.
 #[derive(Debug)]
 pub struct Slot<C> {
     slots: Arc<Slots<C>>,
@@ -75,24 +75,24 @@ pub struct Slot<C> {
     kind: Kind,
 }
 
-/// A connection that has to go, and whether that is the first of many.
+/// A connection that lost its slot and must be closed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Evicted<C> {
     /// The connection.
     pub connection: C,
-    /// The first one of this episode: worth a line in the log.
+    /// Whether it is the first of its episode, and so is logged.
     pub first: bool,
 }
 
-/// All client slots are taken; whether this is the first of many refusals.
+/// All client slots are taken.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full {
-    /// The first one of this episode: worth a line in the log.
+    /// Whether it is the first of its episode, and so is logged.
     pub first: bool,
 }
 
 impl<C> Slots<C> {
-    /// All of them free.
+    /// Slots that are all free.
     pub fn new() -> Arc<Self> {
         Arc::new(Self(Mutex::new(Taken {
             next: 0,

@@ -13,24 +13,24 @@ use std::{
 use ahash::AHashMap;
 use socket2::Socket;
 
-/// Addresses that are remembered before those without a connection are looked for, at least.
+/// Fewest addresses at which those without a connection are swept.
 const FORGET_FROM: usize = 64;
 
 /// One connection of an address.
 pub type ClientTicket = Arc<()>;
 
-/// The client has as many connections as it may have.
+/// The client has reached its connection limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooMany;
 
 /// Connections by client address.
 #[derive(Debug)]
 pub struct Clients {
-    /// How many an address may have; `usize::MAX` for as many as there may be.
+    /// The limit per address; `usize::MAX` for none.
     connections_max: Cell<usize>,
     tickets: RefCell<AHashMap<IpAddr, ClientTicket>>,
-    /// With so many addresses they are looked for next: twice as many as were left the last time,
-    /// so that each connection pays for a constant number of them.
+    /// The number of addresses at which the next sweep runs: twice what the last one left, so the cost per connection
+    /// is constant.
     forget_at: Cell<usize>,
 }
 
@@ -44,13 +44,12 @@ impl Clients {
         }
     }
 
-    /// Another bound, for connections from now on.
+    /// Changes the limit for later connections.
     pub fn set_max(&self, connections_max: usize) {
         self.connections_max.set(connections_max);
     }
 
-    /// Counts a connection among those of its client, where that matters. Sockets of the file
-    /// system have no client address, and permissions of their own.
+    /// Counts a connection against its client's limit. Unix sockets are exempt: they have no client address.
     pub fn ticket(&self, socket: &Socket) -> Result<Option<ClientTicket>, TooMany> {
         if self.connections_max.get() == usize::MAX {
             return Ok(None);

@@ -41,13 +41,13 @@ type Task = Box<dyn FnOnce(&Rc<CoreChannels>) + Send>;
 
 /// What one executor sends another.
 pub(crate) enum CoreMessage {
-    /// A batch of that front.
+    /// A batch of calls from that front.
     Calls(u16, Vec<Call>),
     /// A batch of answers.
     Answers(Vec<(CallId, Whole)>),
     /// A piece of a long answer, from that executor.
     Piece(u16, CallId, Box<wire::Reply>),
-    /// That front has taken so many pieces of an answer; with 0 it wants no more.
+    /// That front has taken this many pieces of an answer; 0 cancels it.
     Credit(u16, CallId, usize),
     /// A peer's message for a shard.
     Event(Box<Event>),
@@ -66,7 +66,7 @@ struct Address {
 
 impl Address {
     fn send(&self, message: CoreMessage) {
-        // An executor that has ended takes nothing, and the process is about to end.
+        // Sending fails only if that executor has ended, and the process is then about to end.
         if self.sender.send(message).is_ok() {
             self.bell.ring();
         }
@@ -81,12 +81,12 @@ pub struct ChannelEnds {
 }
 
 impl ChannelEnds {
-    /// What the others ring after they have sent something here.
+    /// The wake-up signal that senders use.
     pub fn bell(&self) -> Arc<Bell> {
         Arc::clone(&self.addresses[usize::from(self.index)].bell)
     }
 
-    /// The executor that they are for.
+    /// The index of their executor.
     pub fn index(&self) -> u16 {
         self.index
     }
@@ -117,7 +117,7 @@ pub fn mesh(executors: u16) -> io::Result<Vec<ChannelEnds>> {
     Ok(ends.collect())
 }
 
-/// One executor's way to the others.
+/// One executor's channels to the others.
 pub struct CoreChannels {
     ends: ChannelEnds,
     services: RefCell<AHashMap<TypeId, Weak<dyn Any>>>,
@@ -199,8 +199,8 @@ impl CoreChannels {
         service.downcast().ok()
     }
 
-    /// Has `work` run on the service `S` of an executor; at once if that is this one. It is dropped if that executor
-    /// has ended.
+    /// Runs `work` on the service `S` of an executor; at once if that is this one. It is dropped if that executor has
+    /// ended.
     pub fn tell<S: 'static>(self: &Rc<Self>, to: u16, work: impl FnOnce(Rc<S>) + Send + 'static) {
         self.run(to, |channels| {
             if let Some(service) = channels.service() {

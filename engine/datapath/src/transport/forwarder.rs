@@ -28,7 +28,7 @@ const FORWARDS_WAITING_MAX: usize = 131_072;
 /// at once, and they can be repeated.
 const FORMER_LEADER_GRACE: Duration = Duration::from_millis(250);
 
-/// There is no connection to that server, or it takes no more: nothing was sent.
+/// Nothing was sent: there is no connection to that server, or it is at its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotSent;
 
@@ -38,11 +38,11 @@ struct InFlight {
     kind: FrameKind,
     /// Where its answer goes.
     arrivals: Arrivals,
-    /// Its place under the limits, until its answer begins: a client that does not read keeps none.
+    /// Its share of the limits. It is released when the answer begins, so that a client that does not read holds none.
     place: Option<Counted>,
 }
 
-/// One of a number; dropping it counts it off.
+/// A guard that decrements a counter on drop.
 struct Counted(Rc<Cell<usize>>);
 
 impl Counted {
@@ -107,7 +107,7 @@ impl Forwarder {
         };
         let place = place.ok_or(NotSent)?;
         if !outbox.has_room(payload.len()) {
-            // In a box, so that other requests keep no room for the wait.
+            // Boxed, so that the wait does not enlarge every request's future.
             Box::pin(self.room(&outbox, payload.len())).await?;
         }
         if outbox.is_closed() {
@@ -229,7 +229,7 @@ impl Producer for Forwarder {
             payload: credit.encode(),
             blob: Bytes::new(),
         };
-        // Credit waits for no room: the answer would stand still meanwhile.
+        // Credit does not wait for buffer space, or the answer would stall.
         if let Some(outbox) = self.outbox() {
             outbox.push(|out| frame.encode(out));
             outbox.flush();

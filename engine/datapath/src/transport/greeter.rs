@@ -103,7 +103,7 @@ pub struct Greeted {
     pub decoder: FrameDecoder,
 }
 
-/// One executor's means to greet other servers.
+/// Exchanges greetings with other servers for one executor.
 #[derive(Clone)]
 pub struct Greeter {
     /// The process's directory.
@@ -167,7 +167,7 @@ impl Greeter {
     /// Learns from another server's greeting.
     ///
     /// # Errors
-    /// Why that server is no peer.
+    /// Why that server is not a peer.
     pub async fn admit(&self, theirs: &Greeting) -> Result<(), String> {
         let old_address = match self.directory.with(|directory| directory.hear(theirs)) {
             Admission::Accept => return Ok(()),

@@ -63,7 +63,7 @@ enum Purpose {
 
 struct Peer {
     address: RefCell<String>,
-    /// Of Raft's connection.
+    /// The write half of Raft's connection.
     outbox: RefCell<Option<Rc<Outbox>>>,
     forwarder: Rc<Forwarder>,
     retired: Cell<bool>,
@@ -98,7 +98,7 @@ impl PeerPool {
         }))
     }
 
-    /// Whom to tell of broken connections.
+    /// Sets the callback for broken connections.
     pub fn on_down(&self, notify: Notify) {
         *self.0.notify.borrow_mut() = Some(notify);
     }
@@ -108,7 +108,7 @@ impl PeerPool {
         &self.0.greeter
     }
 
-    /// Dials the servers that are new or have moved, and lets go of those that are missing.
+    /// Dials the servers that are new or have moved, and retires those that are missing.
     pub fn set_peers(&self, addresses: BTreeMap<ServerId, String>) {
         let mut peers = self.0.peers.borrow_mut();
         for (id, peer) in peers.iter().filter(|(id, _)| !addresses.contains_key(id)) {
@@ -176,7 +176,7 @@ impl PeerPool {
         }
     }
 
-    /// Sends what gathered, one system call per server.
+    /// Sends the buffered frames, one system call per server.
     pub fn flush(&self) {
         for peer in self.0.peers.borrow().values() {
             if let Some(outbox) = peer.outbox.borrow().as_ref()
@@ -230,8 +230,8 @@ impl PeerPool {
         dialled.wait().await;
     }
 
-    /// A shard's leader is no longer that server: what was forwarded to it is answered by nobody
-    /// here, as when the connection breaks. It may be asleep, with the connection standing.
+    /// Fails the requests that were forwarded to a shard's former leader, as if the connection had broken. That server
+    /// may be frozen while its connection stays open.
     pub fn abandon(&self, server: ServerId, shard: ShardId) {
         if let Some(forwarder) = self.forwarder(server) {
             forwarder.abandon(shard);

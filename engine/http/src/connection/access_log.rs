@@ -14,7 +14,7 @@ use super::socket::Connection;
 const TARGET: &str = "agent.http";
 const HIDDEN: &str = "<hidden>";
 
-/// Endpoints of Consul's first ACLs, whose paths end in a secret.
+/// Legacy ACL endpoints, whose paths end in a secret.
 const BEFORE_SECRETS: [&str; 5] = [
     "/v1/acl/create/",
     "/v1/acl/update/",
@@ -33,7 +33,7 @@ pub(crate) struct AccessLogLine {
 }
 
 impl AccessLogLine {
-    /// The line of a request that is answered with this status, if anybody reads it.
+    /// The line for a request with this status; `None` if debug logging is disabled.
     #[inline]
     pub(crate) fn new(
         parts: &Parts,
@@ -72,7 +72,7 @@ impl Drop for AccessLogLine {
     }
 }
 
-/// A URL without the tokens in it.
+/// The URL with its tokens hidden.
 fn shown(uri: &Uri) -> String {
     let path = percent_decode_str(uri.path()).decode_utf8_lossy();
     let before = BEFORE_SECRETS

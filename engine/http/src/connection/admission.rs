@@ -12,19 +12,19 @@ use curia_config::http_limits::HttpLimits;
 
 use crate::error::HttpError;
 
-/// What one executor's HTTP service has done and is doing.
+/// Counters and gauges of one executor's HTTP service.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     pub(crate) connections: Cell<usize>,
-    /// Connections that are to be given up when they have answered their next request.
+    /// Connections to pass to another executor after their next response.
     pub(crate) connections_to_shed: Cell<usize>,
     pub(crate) connections_refused: Cell<u64>,
     pub(crate) requests: Cell<usize>,
     /// Blocking queries, which are not among `requests`.
     pub(crate) waiters: Cell<usize>,
-    /// Watches, which are among neither.
+    /// Watches, which are not among `requests` either.
     pub(crate) watchers: Cell<usize>,
-    /// Archives that are made or restored.
+    /// Snapshot saves and restores in progress.
     pub(crate) archives: Cell<usize>,
     pub(crate) requests_total: Cell<u64>,
     pub(crate) requests_refused: Cell<u64>,

@@ -18,7 +18,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 /// Connections that may wait in the kernel to be accepted.
 pub(crate) const BACKLOG: i32 = 4096;
 
-/// Why a port could not be taken. Its text names the flag, the address and what to do.
+/// Why a port could not be bound. The text names the flag, the address and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// Another process listens there.
@@ -51,14 +51,14 @@ pub enum ListenError {
         /// The address.
         address: SocketAddr,
     },
-    /// Anything else the kernel says.
+    /// Any other error.
     #[error("{flag}: cannot listen on {address}: {source}")]
     Other {
         /// The flags that chose the address.
         flag: &'static str,
         /// The address.
         address: SocketAddr,
-        /// What the kernel says.
+        /// The kernel's error.
         source: io::Error,
     },
 }
@@ -81,11 +81,10 @@ pub fn bind_exclusive(
     })
 }
 
-/// [`bind_exclusive`], for a server that may follow upon one that was just killed.
+/// [`bind_exclusive`] with retries, for a server that starts right after its predecessor was killed.
 ///
-/// The kernel takes a dead process's io_uring rings apart in the background, and until it has,
-/// the accept under way there keeps the listening socket alive: for some milliseconds after
-/// `waitpid` the port is still taken. So a taken port is tried again for a while.
+/// The kernel frees a dead process's io_uring rings in the background. Until then a pending accept keeps the listening
+/// socket open, for some milliseconds after `waitpid`.
 pub fn bind_after_predecessor(
     address: SocketAddr,
     flag: &'static str,
@@ -93,7 +92,7 @@ pub fn bind_after_predecessor(
     bind_within(address, flag, PREDECESSOR_TIMEOUT)
 }
 
-/// [`bind_after_predecessor`], for one that has let go of its other ports.
+/// [`bind_after_predecessor`] when the predecessor has already released its other ports.
 pub fn bind_after_others(
     address: SocketAddr,
     flag: &'static str,
@@ -117,11 +116,10 @@ fn bind_within(
     }
 }
 
-/// How long a predecessor may take to be gone.
+/// How long to wait for a killed predecessor's port.
 pub(crate) const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long its last port may take to follow the others.
+/// How long to wait for its last port once the others are free.
 const OTHERS_TIMEOUT: Duration = Duration::from_millis(100);
-/// Between two attempts.
 pub(crate) const PREDECESSOR_PAUSE: Duration = Duration::from_millis(5);
 
 fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {

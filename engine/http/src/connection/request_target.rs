@@ -12,7 +12,7 @@
 
 use std::ops::Range;
 
-/// Which bytes must not stand in a target.
+/// Bytes that are not allowed in a request target.
 static STRANGE: [bool; 256] = {
     let mut strange = [false; 256];
     let mut byte = 0;
@@ -28,7 +28,7 @@ static STRANGE: [bool; 256] = {
 pub(crate) fn escaped(request: &[u8]) -> Option<Vec<u8>> {
     let line = request.iter().take_while(|byte| **byte != b'\n');
     let strange = line.filter(|byte| STRANGE[usize::from(**byte)]).count();
-    // The two blanks of the line itself.
+    // Every request line has two spaces.
     if strange <= 2 {
         return None;
     }
@@ -48,7 +48,7 @@ pub(crate) fn escaped(request: &[u8]) -> Option<Vec<u8>> {
     Some(escaped)
 }
 
-/// Where the target stands: between the first space of the line and the last.
+/// The range of the target: between the line's first and last space.
 fn target(request: &[u8]) -> Option<Range<usize>> {
     let line = &request[..request.iter().position(|byte| *byte == b'\n')?];
     let begin = line.iter().position(|byte| !byte.is_ascii_uppercase())?;

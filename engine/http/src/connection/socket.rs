@@ -40,13 +40,13 @@ pub(crate) enum Phase {
     Header,
     /// The header is complete, the body is not.
     Body,
-    /// The request is complete and being carried out; the cluster's own deadlines apply.
+    /// The request is complete and being handled; the cluster's own deadlines apply.
     Serving,
-    /// Refused; what the client still sends is thrown away.
+    /// Refused; further input is discarded.
     Linger,
 }
 
-/// Where a request comes from that arrived over a link.
+/// The origin of a request that arrived over a link.
 pub(crate) struct LinkOrigin {
     pub(crate) address: Option<SocketAddr>,
     pub(crate) is_authenticated: bool,
@@ -70,19 +70,19 @@ pub(crate) struct Connection {
     write_blocked_since: Cell<Option<Tick>>,
     late_in: Cell<Option<Phase>>,
     ended: Cell<bool>,
-    /// An answer to a request that was understood is on its way to the socket.
+    /// The response to a parsed request is being sent.
     answering: Cell<bool>,
-    /// Status with which hyper refused a request that it could not read.
+    /// The status with which hyper refused a malformed request.
     unreadable: Cell<Option<u16>>,
-    /// Something was read.
+    /// Whether any input has been read.
     begun: Cell<bool>,
-    /// Bytes that were read from the socket and are still to be handed out.
+    /// Bytes that were read from the socket but not consumed yet.
     kept: Cell<Option<Box<[u8]>>>,
 }
 
 impl Connection {
     pub(crate) fn new(stream: Stream, clock: Rc<Cell<Tick>>) -> Self {
-        // Answers are small and whole; Nagle's delay would only hold them back.
+        // Responses are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.socket().set_tcp_nodelay(true);
         stream.limit_unsent();
         Self::on(Transport::Socket(RefCell::new(stream)), clock)
@@ -140,7 +140,6 @@ impl Connection {
         address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()))
     }
 
-    /// Enters a phase now.
     #[inline]
     pub(crate) fn enter(&self, phase: Phase) {
         if phase == Phase::Serving {
@@ -150,7 +149,7 @@ impl Connection {
         self.since.set(self.clock.get());
     }
 
-    /// The client's address; none over a socket of the file system.
+    /// The client's IP address; `None` on a Unix socket.
     pub(crate) fn client_ip(&self) -> Option<IpAddr> {
         self.address().map(|address| address.ip())
     }
@@ -161,39 +160,38 @@ impl Connection {
         address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
     }
 
-    /// What the connection is doing.
     pub(crate) fn phase(&self) -> Phase {
         self.phase.get()
     }
 
-    /// Since when.
+    /// When the current phase began.
     pub(crate) fn since(&self) -> Tick {
         self.since.get()
     }
 
-    /// Since when the client has taken nothing of an answer that waits for it.
+    /// Since when a write has been blocked by the client.
     pub(crate) fn write_blocked_since(&self) -> Option<Tick> {
         self.write_blocked_since.get()
     }
 
-    /// The phase in which the client was too slow and was cut off.
+    /// The phase in which the client timed out.
     pub(crate) fn late_in(&self) -> Option<Phase> {
         self.late_in.get()
     }
 
-    /// Cuts off a late client's sending side; its task wakes and reads an end-of-stream.
+    /// Shuts down reading after a timeout; the task wakes and reads an end-of-stream.
     pub(crate) fn cut_reading(&self) {
         self.late_in.set(Some(self.phase.get()));
         let _ = self.stream().borrow().socket().shutdown(Shutdown::Read);
     }
 
-    /// Cuts off a client that does not take its answer.
+    /// Disconnects a client that does not read its response.
     pub(crate) fn cut(&self) {
         let _ = self.stream().borrow().socket().shutdown(Shutdown::Both);
     }
 
-    /// Status with which a request was refused that could not be read. It is still to be answered:
-    /// hyper's own answer, which gives no reason, was held back.
+    /// The status for a malformed request. The response is still to be sent: hyper's own, which gives no reason, was
+    /// discarded.
     pub(crate) fn unreadable(&self) -> Option<u16> {
         self.unreadable.get()
     }
@@ -295,7 +293,7 @@ impl Connection {
         Poll::Ready(Ok(read))
     }
 
-    /// Gives as much as there is room for, and keeps the rest for the next read.
+    /// Copies what fits into `buf`, and keeps the rest for the next read.
     #[inline]
     fn hand_out(&self, bytes: &[u8], buf: &mut [MaybeUninit<u8>]) -> usize {
         let (now, later) = bytes.split_at(bytes.len().min(buf.len()));
@@ -340,9 +338,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends the connection so that the client gets to read its last answer: our side is closed,
-    /// then at most `bytes_max` of what it still sends are thrown away. Closing a socket with
-    /// unread input would reset it, and the answer would be lost.
+    /// Shuts down writing, then discards up to `bytes_max` of input. Closing a socket with unread input would reset it,
+    /// and the client would lose the last response.
     pub(crate) async fn close(&self, bytes_max: usize) {
         let _ = self.stream().borrow().shutdown_write();
         self.enter(Phase::Linger);
@@ -419,7 +416,7 @@ impl Write for HyperIo<'_> {
     }
 }
 
-/// Marks the connection as serving a request until the answer's body has been taken.
+/// Marks the connection as serving a request until the response body has been produced.
 pub(crate) struct Serving(pub(crate) Rc<Connection>);
 
 impl Drop for Serving {

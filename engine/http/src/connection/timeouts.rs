@@ -25,7 +25,7 @@ pub(crate) struct Connections {
     sweeping: Cell<bool>,
     load: Rc<Load>,
     deadlines: Deadlines,
-    /// Refused connections that are still being told so come on top of the admitted ones.
+    /// The limit on connections, plus those that are still being sent a refusal.
     open_max: usize,
 }
 
@@ -39,7 +39,7 @@ struct Deadlines {
     linger: Tick,
 }
 
-/// A connection's place among the open ones; dropping it gives it up.
+/// A connection's registration, which ends when this is dropped.
 pub(crate) struct Registered {
     connections: Rc<Connections>,
     id: u64,

@@ -19,33 +19,33 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::listen::{BACKLOG, PREDECESSOR_PAUSE, PREDECESSOR_TIMEOUT};
 
-/// Why there is no socket. Its text names the path and what to do.
+/// Why the socket could not be created. The text names the path and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum UnixListenError {
-    /// Another process answers there.
+    /// Another process listens there.
     #[error(
         "addresses.http: unix://{0} is already in use by another process: stop it, or choose another path"
     )]
     InUse(PathBuf),
-    /// There is a file that is no socket.
+    /// The path exists and is not a socket.
     #[error(
         "addresses.http: unix://{0}: the file exists and is not a socket: remove it, or \
          choose another path"
     )]
     NoSocket(PathBuf),
-    /// Anything else the kernel says.
+    /// Any other error.
     #[error("addresses.http: unix://{path}: cannot {what}: {source}")]
     Other {
-        /// Which.
+        /// The socket's path.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// What the kernel says.
+        /// The kernel's error.
         source: io::Error,
     },
 }
 
-/// The file of a socket, removed at the end.
+/// A socket file, removed on drop.
 #[derive(Debug)]
 pub struct UnixSocketFile(PathBuf);
 
@@ -59,7 +59,7 @@ impl Drop for UnixSocketFile {
 /// Listens at `path`, with owner and permissions as `options` say.
 ///
 /// # Errors
-/// When somebody else listens there, a file is in the way, or the kernel refuses.
+/// If another process listens there, the path is not a socket, or a system call fails.
 fn listen_at(
     path: &Path,
     options: &UnixSocketOptions,
@@ -90,8 +90,8 @@ fn listen_at(
     Ok((socket, file))
 }
 
-/// [`listen_at`], for a server that may follow upon one that was just killed: the kernel keeps its
-/// socket for some milliseconds (see [`bind_after_predecessor`](crate::bind_after_predecessor)).
+/// [`listen_at`] with retries: the kernel keeps a killed predecessor's socket for some milliseconds (see
+/// [`bind_after_predecessor`](crate::bind_after_predecessor)).
 pub fn listen_after_predecessor(
     path: &Path,
     options: &UnixSocketOptions,
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(mode & 0o777, 0o640);
         let error = listen_at(&path, &options).unwrap_err();
         assert!(matches!(error, UnixListenError::InUse(_)), "{error}");
-        // A killed process: its file stays.
+        // As after a kill: the file remains.
         std::mem::forget(file);
         drop(socket);
         assert!(path.exists());

@@ -22,9 +22,9 @@ use super::{
     reply::{Content, Reply},
 };
 
-/// Shortest answer that is compressed, bytes. Consul: the same.
+/// Shortest body that is compressed, bytes, as in Consul.
 pub const GZIP_BYTES_MIN: usize = 1400;
-/// What is compressed before others get their turn, bytes: some tenths of a millisecond.
+/// Bytes that are compressed between two yields, which takes under a millisecond.
 const SLICE_BYTES: usize = 32 * 1024;
 /// RFC 1952: deflate, no name, no time, fastest, made on Unix.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 3];
@@ -37,7 +37,7 @@ pub(crate) struct Gzip {
     recent: Memo<(), Bytes>,
 }
 
-/// The compressor, until it is given back.
+/// A guard that returns the compressor when it is dropped.
 struct Borrowed<'g> {
     gzip: &'g Gzip,
     deflate: Option<Box<Compress>>,
@@ -49,7 +49,7 @@ impl Drop for Borrowed<'_> {
     }
 }
 
-/// Whether an answer is to be compressed, if there is a compressor for it.
+/// Whether a response qualifies for compression.
 pub(crate) fn is_wanted<R: RowStream>(reply: &Reply<R>, asked: &HeaderMap) -> bool {
     let is_long = match &reply.content {
         Content::Whole(body) => body.len() >= GZIP_BYTES_MIN,
@@ -58,7 +58,7 @@ pub(crate) fn is_wanted<R: RowStream>(reply: &Reply<R>, asked: &HeaderMap) -> bo
     is_long && is_accepted(asked)
 }
 
-/// Whether a client takes gzip.
+/// Whether the client accepts gzip.
 fn is_accepted(asked: &HeaderMap) -> bool {
     let all = asked.get_all(header::ACCEPT_ENCODING).iter();
     let mut all = all
@@ -109,7 +109,7 @@ impl Gzip {
         Some(text)
     }
 
-    /// The compressor, as new; `None` while it is busy.
+    /// The compressor, reset; `None` while it is busy.
     fn borrow(&self) -> Option<Borrowed<'_>> {
         let deflate = match self.idle.take() {
             Some(mut deflate) => {
@@ -139,7 +139,7 @@ async fn deflated(deflate: &mut Compress, body: &[u8]) -> Result<Vec<u8>, Compre
             false => FlushCompress::None,
         };
         loop {
-            // It writes into what is reserved and no further.
+            // The compressor writes only into spare capacity.
             out.reserve(slice.len() / 2 + 64);
             let before = deflate.total_in();
             let status = deflate.compress_vec(slice, &mut out, flush)?;

@@ -20,7 +20,7 @@ pub(crate) enum Style {
 const INDENT: &[u8] = b"    ";
 
 impl Style {
-    /// What opens an element of a top-level array.
+    /// Starts an element of a top-level array.
     #[inline]
     fn element(self, out: &mut Vec<u8>, first: bool) {
         if !first {
@@ -32,7 +32,7 @@ impl Style {
         }
     }
 
-    /// Ends a top-level array of which `empty` says whether it has elements.
+    /// Ends a top-level array.
     #[inline]
     pub(crate) fn end_array(self, out: &mut Vec<u8>, empty: bool) {
         if self == Style::Pretty && !empty {
@@ -215,11 +215,10 @@ fn char(out: &mut Vec<u8>, c: char) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
-/// A document that would be longer than this with its indents stays without, bytes: two bytes that are
-/// nested deeply become hundreds.
+/// Longest indented document, bytes. In deep nesting, indentation turns two bytes into hundreds.
 pub(crate) const PRETTY_BYTES_MAX: usize = 4 * limits::DOCUMENT_BYTES_MAX;
 
-/// A compact document in the style that was asked for.
+/// A compact document in the requested style.
 pub(crate) fn styled(compact: Bytes, style: Style) -> Bytes {
     if style == Style::Compact {
         return compact;
@@ -239,13 +238,12 @@ pub(crate) struct Indenter {
     depth: usize,
     in_string: bool,
     is_escaped: bool,
-    /// The last byte opened something that may turn out to be empty.
+    /// The last byte opened an array or object, which may be empty.
     has_opened: bool,
 }
 
 impl Indenter {
-    /// Appends the next piece, wherever it is cut. What would be longer than [`PRETTY_BYTES_MAX`] by its
-    /// indents has none from there on.
+    /// Appends the next piece, which may end anywhere. Output beyond [`PRETTY_BYTES_MAX`] is not indented.
     pub(crate) fn write(&mut self, piece: &[u8], out: &mut Vec<u8>) {
         for byte in piece.iter().copied() {
             if self.in_string {
@@ -258,7 +256,7 @@ impl Indenter {
             if closes {
                 self.depth = self.depth.saturating_sub(1);
             }
-            // Between the brackets of what is empty stands nothing.
+            // An empty array or object stays on one line.
             if closes != self.has_opened {
                 self.line(out);
             }

@@ -18,16 +18,16 @@ use super::{
     rows::Incomplete,
 };
 
-/// A document on its way, and the piece that came last.
+/// The future of the next piece, which also returns the stream.
 type Taking = Pin<Box<dyn Future<Output = (JsonStream, Option<Result<Bytes, Failure>>)>>>;
 
-/// A long document as an answer's body.
+/// A long JSON result as a response body.
 pub(crate) struct JsonBody {
-    /// `None` once all of it was given.
+    /// `None` at the end.
     taking: Option<Taking>,
-    /// Not there for a compact one.
+    /// `None` for compact output.
     indenter: Option<Indenter>,
-    /// What came and is not indented yet.
+    /// Input that is not indented yet.
     compact: Bytes,
 }
 
@@ -40,7 +40,7 @@ impl JsonBody {
         }
     }
 
-    /// The next piece. One allocation for each, which a piece of this size pays for.
+    /// The next piece. Its one allocation is negligible at this size.
     pub(crate) fn poll_piece(
         &mut self,
         cx: &mut Context<'_>,

@@ -55,7 +55,7 @@ pub(crate) fn level(mode: ReadMode) -> &'static str {
     }
 }
 
-/// An answer under construction.
+/// A response under construction.
 pub(crate) struct Reply<R: RowStream> {
     pub(crate) status: StatusCode,
     pub(crate) common: Common,
@@ -64,7 +64,7 @@ pub(crate) struct Reply<R: RowStream> {
     pub(crate) content: Content<R>,
 }
 
-/// What an answer consists of.
+/// The body of a response.
 pub(crate) enum Content<R: RowStream> {
     Empty,
     Whole(Bytes),
@@ -77,7 +77,7 @@ pub(crate) enum Content<R: RowStream> {
 }
 
 impl<R: RowStream> Content<R> {
-    /// Its bytes, if they are known in advance.
+    /// The body's length, if it is known in advance.
     pub(crate) fn length(&self) -> Option<u64> {
         match self {
             Self::Empty => Some(0),
@@ -169,13 +169,13 @@ impl<R: RowStream> Reply<R> {
         self
     }
 
-    /// The index that a write got.
+    /// Sets `X-Consul-Index` to the index of a write.
     pub(crate) fn index(mut self, index: u64) -> Self {
         self.common.index = Some(index);
         self
     }
 
-    /// Says that something was left out because the caller may not see it.
+    /// Sets the header that says that ACLs have filtered the result.
     pub(crate) fn filtered(self, is_filtered: bool) -> Self {
         match is_filtered {
             true => self.header(X_CONSUL_FILTERED, HeaderValue::from_static("true")),
@@ -183,14 +183,14 @@ impl<R: RowStream> Reply<R> {
         }
     }
 
-    /// Says how consistent the answer is, as some of Consul's endpoints do.
+    /// Sets `X-Consul-Effective-Consistency`, as some of Consul's endpoints do.
     pub(crate) fn level(self, mode: ReadMode) -> Self {
         let level = HeaderValue::from_static(level(mode));
         self.header(X_CONSUL_EFFECTIVE_CONSISTENCY, level)
     }
 
     pub(crate) fn meta(mut self, meta: Meta) -> Self {
-        // A client that waits for "more than 0" would never wait.
+        // A blocking query with index 0 would not block.
         self.common.index = Some(meta.index.max(1));
         self.common.leader = Some((meta.known_leader, meta.last_contact_ms));
         self
@@ -211,10 +211,10 @@ impl<R: RowStream> Reply<R> {
     }
 }
 
-/// What lasts until an answer's body has been taken.
+/// Guards that are held until the response body has been produced.
 pub(crate) type Hold = (Serving, Option<Permit>, Option<Box<AccessLogLine>>);
 
-/// An answer's body, piece by piece.
+/// A response body, produced piece by piece.
 pub(crate) struct ReplyBody<R: RowStream> {
     content: Content<R>,
     _hold: Hold,

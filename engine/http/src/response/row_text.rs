@@ -16,10 +16,10 @@ use curia_gateway::RowBatch;
 
 use super::json::{self, Style};
 
-/// Shortest value whose rendering is put off, bytes. A shorter one costs little more than the note of it.
+/// Shortest value that is rendered lazily, bytes. A shorter one costs little more than a reference to it.
 const DEFERRED_BYTES_MIN: usize = 512;
 
-/// Text that is written at its end and taken from its start.
+/// A queue of text: appended at its end, taken from its start.
 #[derive(Clone, Default)]
 pub(crate) struct RowText {
     parts: VecDeque<Part>,

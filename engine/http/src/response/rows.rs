@@ -22,12 +22,12 @@ use wire::Failure;
 use super::{json::Style, row_text::RowText};
 use crate::auth::Principal;
 
-/// A listing or a watch that failed after its answer had begun. The connection is closed.
+/// The error of a listing or watch whose response had begun. The connection is closed.
 #[derive(Debug, thiserror::Error)]
 #[error("the stream failed after the response had started: {0}")]
 pub(crate) struct Incomplete(pub(crate) String);
 
-/// Rows on their way into a JSON array.
+/// Writes rows as a JSON array.
 pub(crate) struct Listing<R: RowStream> {
     stream: R,
     batch: Option<(Rc<R::Batch>, usize)>,
@@ -37,7 +37,7 @@ pub(crate) struct Listing<R: RowStream> {
     seen: RowFilter,
 }
 
-/// Which rows may be seen, and whether there were others. Nothing where all may be.
+/// The ACL filter for rows, which records whether it hid any. `None` if all are visible.
 #[derive(Clone)]
 pub(crate) struct RowFilter(Option<Rc<FilterState>>);
 
@@ -47,7 +47,7 @@ struct FilterState {
 }
 
 impl RowFilter {
-    /// The rows that whoever asks may see. `hides`: not all, perhaps.
+    /// The filter for `principal`. `hides`: some rows may be hidden from it.
     pub(crate) fn new(principal: &Principal, hides: bool) -> Self {
         Self(hides.then(|| {
             Rc::new(FilterState {
@@ -57,7 +57,7 @@ impl RowFilter {
         }))
     }
 
-    /// The next row of a batch that may be seen, from `at` on.
+    /// The next visible row of a batch, from `at` on.
     pub(crate) fn next(&self, batch: &impl RowBatch, at: usize) -> Option<usize> {
         let Some(sifting) = &self.0 else {
             return (at < batch.len()).then_some(at);
@@ -73,14 +73,14 @@ impl RowFilter {
         (at..batch.len()).find(may)
     }
 
-    /// As if the rest had rows that are hidden.
+    /// Assumes that the remaining rows include hidden ones.
     pub(crate) fn assume_filtered(&self) {
         if let Some(sifting) = &self.0 {
             sifting.hidden.set(true);
         }
     }
 
-    /// Whether whoever asks is told that rows were left out.
+    /// Whether the response says that rows were filtered.
     pub(crate) fn reports_filtered(&self) -> bool {
         let is_filtered = |sifting: &Rc<FilterState>| {
             sifting.hidden.get() && sifting.principal.reports_filtering()
@@ -145,23 +145,23 @@ impl<R: RowStream> Listing<R> {
 type Gathering<R> = Pin<Box<dyn Future<Output = (Listing<R>, Result<bool, Failure>)>>>;
 
 enum State<R: RowStream> {
-    /// Text is written and waits to be taken; whether it is the last.
+    /// A piece is ready; the flag marks the last.
     Written(Listing<R>, bool),
     /// The next piece is being written.
     Gathering(Gathering<R>),
     Ended,
 }
 
-/// A listing as an answer's body.
+/// A listing as a response body.
 pub(crate) struct RowsBody<R: RowStream>(State<R>);
 
 impl<R: RowStream> RowsBody<R> {
-    /// A body whose first piece is written and not the last.
+    /// A body whose first piece is written and is not the last.
     pub(crate) fn new(listing: Listing<R>) -> Self {
         Self(State::Written(listing, false))
     }
 
-    /// The next piece. One allocation for each, which a piece of this size pays for.
+    /// The next piece. Its one allocation is negligible at this size.
     pub(crate) fn poll_piece(
         &mut self,
         cx: &mut Context<'_>,
@@ -181,7 +181,6 @@ impl<R: RowStream> RowsBody<R> {
                 let piece = listing.out.take_piece();
                 if !last || listing.out.len() > 0 {
                     self.0 = State::Gathering(Box::pin(async move {
-                        // Others get their turn between two pieces.
                         let_others_run().await;
                         let ended = if last {
                             Ok(true)

@@ -28,7 +28,7 @@ use wire::{ChangeOp, Cursor, Index, KvChange, KvRowRef, limits::INDEX_MAX};
 use super::{json, json::Style};
 use crate::response::rows::Incomplete;
 
-/// A cursor, and whose history it is of.
+/// A cursor, and the cluster and shard that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) origin: u64,
@@ -63,14 +63,14 @@ impl Place {
     }
 }
 
-/// A row of the beginning.
+/// An initial row.
 pub(crate) fn row(out: &mut Vec<u8>, row: &KvRowRef<'_>) {
     open(out, "row");
     entry(out, row, ChangeOp::Set);
     out.extend_from_slice(b"\n\n");
 }
 
-/// All rows of the beginning were told.
+/// Marks the end of the initial rows.
 pub(crate) fn synced(out: &mut Vec<u8>, place: Place) {
     open(out, "synced");
     let Index(index) = place.cursor.index;
@@ -95,7 +95,7 @@ pub(crate) fn change(out: &mut Vec<u8>, origin: u64, change: &KvChange) {
     close(out, Some(Place { origin, cursor }));
 }
 
-/// Nothing new up to here.
+/// No change up to this position.
 pub(crate) fn progress(out: &mut Vec<u8>, place: Place, known_leader: bool, last_contact_ms: u64) {
     open(out, "progress");
     let Index(index) = place.cursor.index;
@@ -108,7 +108,7 @@ pub(crate) fn progress(out: &mut Vec<u8>, place: Place, known_leader: bool, last
     close(out, Some(place));
 }
 
-/// What came before cannot be gone on from.
+/// The watch cannot resume, and starts over.
 pub(crate) fn reset(out: &mut Vec<u8>, reason: &str) {
     open(out, "reset");
     out.extend_from_slice(b"{\"Reason\":");
@@ -137,11 +137,10 @@ fn entry(out: &mut Vec<u8>, row: &KvRowRef<'_>, op: ChangeOp) {
     out.extend_from_slice(format!(",\"Op\":\"{}\"}}", op.name()).as_bytes());
 }
 
-/// A watch as an answer's body.
+/// An open-ended response body.
 pub(crate) struct EventsBody(Pin<Box<dyn Stream<Item = Result<Bytes, Incomplete>>>>);
 
 impl EventsBody {
-    /// Pieces that come when they come, as an answer's body.
     pub(crate) fn of(pieces: impl Stream<Item = Result<Bytes, Incomplete>> + 'static) -> Self {
         Self(Box::pin(pieces))
     }

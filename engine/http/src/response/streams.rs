@@ -13,7 +13,7 @@ use futures_lite::FutureExt;
 
 use crate::{auth::Rights, connection::socket::Connection};
 
-/// Whether a service is stopping, and who waits to hear of it.
+/// Whether the service is stopping, and the tasks that wait for that.
 #[derive(Default)]
 pub(crate) struct Stopping {
     begun: Cell<bool>,
@@ -21,13 +21,11 @@ pub(crate) struct Stopping {
 }
 
 impl Stopping {
-    /// It is.
     pub(crate) fn begin(&self) {
         self.begun.set(true);
         self.news.tell();
     }
 
-    /// Whether it is.
     pub(crate) fn has_begun(&self) -> bool {
         self.begun.get()
     }
@@ -39,17 +37,17 @@ impl Stopping {
     }
 }
 
-/// What an answer that goes on depends on.
+/// The conditions that end an open-ended response.
 pub(crate) struct Lifeline<G> {
     pub(crate) connection: Rc<Connection>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) rights: Rights<G>,
-    /// This server's.
+    /// This agent's node.
     pub(crate) node: String,
 }
 
 impl<G: Gateway> Lifeline<G> {
-    /// What `next` gives; `None` once the answer is over.
+    /// The result of `next`; `None` if the client disconnects or the service stops first.
     pub(crate) async fn until<T>(&self, next: impl Future<Output = T>) -> Option<T> {
         let next = async { Some(next.await) };
         let over = async {
@@ -60,7 +58,7 @@ impl<G: Gateway> Lifeline<G> {
         self.may_go_on().await.then_some(next)
     }
 
-    /// Whether whoever asked may still read what this agent says of itself.
+    /// Whether the caller still has `agent:read` on this node.
     async fn may_go_on(&self) -> bool {
         let principal = self.rights.now().await;
         principal.is_ok_and(|principal| {
