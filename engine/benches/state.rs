@@ -52,13 +52,9 @@ struct Keys {
 impl Keys {
     fn new(count: usize) -> Self {
         let mut order: Vec<usize> = (0..count).collect();
-        let mut random = 0x9e37_79b9_7f4a_7c15u64;
+        let mut rng = curia_fault::Rng(1);
         for at in (1..count).rev() {
-            // xorshift64
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            order.swap(at, random as usize % (at + 1));
+            order.swap(at, rng.below(at as u64 + 1) as usize);
         }
         Self {
             bytes: order

@@ -2,9 +2,8 @@
 //!
 //! An answer depends on no single request, so it can be cached and shared.
 
-use std::{cell::Cell, rc::Rc};
+use std::rc::Rc;
 
-use curia_io::random::random_u64;
 use hickory_proto::{
     op::ResponseCode,
     rr::{Name, RData, Record, RecordType},
@@ -100,9 +99,8 @@ impl Answer {
     }
 
     /// The groups for one response.
-    pub(crate) fn draw<'a>(&'a self, random: &'a Random) -> impl Iterator<Item = &'a Group> {
-        let random = self.shuffled.then_some(random);
-        permutation(&self.groups, random).take(self.groups_max)
+    pub(crate) fn draw(&self) -> impl Iterator<Item = &Group> {
+        permutation(&self.groups, self.shuffled).take(self.groups_max)
     }
 
     /// Its memory, roughly, bytes.
@@ -116,33 +114,13 @@ impl Answer {
     }
 }
 
-/// The items in a random order (Fisher-Yates, one step per item taken), or without `random` in their own.
-pub(crate) fn permutation<'a, T>(
-    items: &'a [T],
-    random: Option<&'a Random>,
-) -> impl Iterator<Item = &'a T> {
+/// The items in their own order, or shuffled (Fisher-Yates, one step per item taken).
+pub(crate) fn permutation<T>(items: &[T], shuffles: bool) -> impl Iterator<Item = &T> {
     let mut order: Vec<&T> = items.iter().collect();
     (0..items.len()).map(move |at| {
-        if let Some(random) = random {
-            order.swap(at, at + random.below(items.len() - at));
+        if shuffles {
+            order.swap(at, fastrand::usize(at..items.len()));
         }
         order[at]
     })
-}
-
-/// SplitMix64, for shuffling without a system call. Not for values that must be unpredictable.
-pub(crate) struct Random(Cell<u64>);
-
-impl Random {
-    pub(crate) fn new() -> Self {
-        Self(Cell::new(random_u64()))
-    }
-
-    fn below(&self, bound: usize) -> usize {
-        let mut mixed = self.0.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.0.set(mixed);
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((u128::from(mixed ^ (mixed >> 31)) * bound as u128) >> 64) as usize
-    }
 }

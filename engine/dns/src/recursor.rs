@@ -21,7 +21,7 @@ use hickory_proto::{
 use socket2::{Domain, Socket, Type};
 
 use crate::{
-    answer::{Random, permutation},
+    answer::permutation,
     request::{Request, Transport},
 };
 
@@ -38,7 +38,6 @@ impl Recursors {
         &self,
         request: &Request,
         options: &DnsOptions,
-        random: &Random,
     ) -> Result<Vec<u8>, String> {
         if Rc::strong_count(&self.0) > RECURSIONS_MAX {
             return Err(format!(
@@ -47,8 +46,7 @@ impl Recursors {
         }
         let _counted = Rc::clone(&self.0);
         let mut failure = "there are no recursors".to_owned();
-        let random = options.shuffle_recursors.then_some(random);
-        for recursor in permutation(&options.recursors, random) {
+        for recursor in permutation(&options.recursors, options.shuffle_recursors) {
             let late = async {
                 sleep(options.recursor_timeout).await;
                 Err(ErrorKind::TimedOut.into())

@@ -26,7 +26,7 @@ use hickory_proto::{
 use serde::de::IgnoredAny;
 
 use crate::{
-    answer::{Answer, Encoded, Group, Random},
+    answer::{Answer, Encoded, Group},
     cache::{Cache, Entry},
     catalog::{Catalog, Document, Read, ReadError, Subject},
     records::{Records, host_name},
@@ -85,7 +85,6 @@ pub(crate) struct Resolver {
     tokens: View,
     settings: RefCell<Rc<Settings>>,
     recursors: Recursors,
-    random: Random,
     warnings: LogThrottle,
 }
 
@@ -96,7 +95,6 @@ impl Resolver {
             sources,
             settings: RefCell::new(Settings::new(options)),
             recursors: Recursors::default(),
-            random: Random::new(),
             warnings: LogThrottle::new(WARNINGS_PAUSE),
         }
     }
@@ -130,7 +128,7 @@ impl Resolver {
         let answer = match resolution.answer(route, first).await {
             Ok(Some(answer)) => answer,
             Ok(None) => {
-                let forwarded = (self.recursors).forward(first, &settings.options, &self.random);
+                let forwarded = (self.recursors).forward(first, &settings.options);
                 match Box::pin(forwarded).await {
                     Ok(response) => return vec![response],
                     Err(why) => return self.fail(requests, &why),
@@ -165,7 +163,7 @@ impl Resolver {
     }
 
     fn encode(&self, requests: &[Request], answer: &Answer, settings: &Settings) -> Vec<Vec<u8>> {
-        let encode = |request| response::encode(request, answer, &settings.options, &self.random);
+        let encode = |request| response::encode(request, answer, &settings.options);
         requests.iter().map(encode).collect()
     }
 }
@@ -273,7 +271,7 @@ impl Resolution<'_> {
             answers: self.soa(&question.domain),
             ..Group::default()
         };
-        for server in servers.draw(&self.resolver.random) {
+        for server in servers.draw() {
             group.authorities.extend_from_slice(&server.answers);
             group.extras.extend_from_slice(&server.extras);
         }
@@ -456,7 +454,7 @@ impl Resolution<'_> {
     /// Draws the groups of an answer, and adds the addresses of the first host names among them.
     async fn follow(&self, answer: &Answer, kind: RecordType, depth: usize) -> Rc<Answer> {
         let started = Instant::now();
-        let mut groups: Vec<Group> = answer.draw(&self.resolver.random).cloned().collect();
+        let mut groups: Vec<Group> = answer.draw().cloned().collect();
         let aliased = groups
             .iter_mut()
             .filter_map(|group| Some((group.alias.take()?, group)));
@@ -486,7 +484,7 @@ impl Resolution<'_> {
         let Ok(answer) = Box::pin(self.look_up(&question, depth)).await else {
             return Vec::new();
         };
-        let groups = answer.draw(&self.resolver.random);
+        let groups = answer.draw();
         let records = groups.flat_map(|group| group.answers.iter().chain(&group.of_alias));
         records.cloned().collect()
     }
@@ -496,12 +494,10 @@ impl Resolution<'_> {
         message.metadata.recursion_desired = true;
         message.add_query(Query::query(name, kind));
         let message = message.to_vec().ok()?;
-        let Resolver {
-            recursors, random, ..
-        } = self.resolver;
+        let Resolver { recursors, .. } = self.resolver;
         let ask = async |transport| {
             let request = Request::parse(&message, self.client, transport).ok()?;
-            let response = recursors.forward(&request, &self.settings.options, random);
+            let response = recursors.forward(&request, &self.settings.options);
             Message::from_vec(&response.await.ok()?).ok()
         };
         let mut response = ask(Transport::Udp).await?;

@@ -18,7 +18,7 @@ use hickory_proto::{
 };
 
 use crate::{
-    answer::{Answer, Encoded, Group, Random},
+    answer::{Answer, Encoded, Group},
     request::{HEADER_BYTES, PLAIN_UDP_BYTES_MAX, Request},
 };
 
@@ -32,19 +32,14 @@ const AUTHORITY: usize = 1;
 const ADDITIONAL: usize = 2;
 
 /// The response to `request`.
-pub(crate) fn encode(
-    request: &Request,
-    answer: &Answer,
-    options: &DnsOptions,
-    random: &Random,
-) -> Vec<u8> {
+pub(crate) fn encode(request: &Request, answer: &Answer, options: &DnsOptions) -> Vec<u8> {
     let opt = opt_record(request, answer);
     let groups_max = match request.response_bytes_max() {
         PLAIN_UDP_BYTES_MAX => options.udp_answers_max,
         _ => usize::MAX,
     };
     let mut writer = Writer::new(request, opt.len(), !options.disable_compression);
-    let (sent, has_aliases) = writer.fill(answer.draw(random).take(groups_max));
+    let (sent, has_aliases) = writer.fill(answer.draw().take(groups_max));
     let is_complete = has_aliases && sent == answer.groups.len().min(answer.groups_max);
 
     let mut metadata = Metadata::response_from_request(&request.metadata);

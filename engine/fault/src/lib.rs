@@ -1,10 +1,13 @@
-//! Planted faults and rare choices for the simulator.
+//! Planted faults, rare choices and seeded random numbers for the simulator and tests.
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
 pub mod buggify;
 pub mod mutant;
 pub mod process;
+mod rng;
+
+pub use rng::Rng;
 
 /// Whether this build contains planted faults and rare choices (cargo feature `simulation`).
 pub const COMPILED_IN: bool = cfg!(feature = "simulation");

@@ -42,13 +42,9 @@ mod tests {
         Some(bytes)
     }
 
-    fn draw(mut state: u64) -> impl FnMut() -> u64 {
-        move || {
-            state = state
-                .wrapping_mul(6364136223846793005)
-                .wrapping_add(1442695040888963407);
-            state >> 33
-        }
+    fn draw(seed: u64) -> impl FnMut() -> u64 {
+        let mut rng = curia_fault::Rng(seed);
+        move || rng.next()
     }
 
     #[test]

@@ -252,14 +252,9 @@ fn s3_loses_an_archive_only_after_a_newer_one_is_verified() {
     assert_eq!(s3.keys("latest"), ["latest.snap"]);
 
     // More than one part, of values that do not compress.
-    let mut random = 1u64;
+    let mut rng = curia_fault::Rng(1);
     for key in 0..17 {
-        let words = (0..64 * 1024).flat_map(|_| {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random.to_le_bytes()
-        });
+        let words = (0..64 * 1024).flat_map(|_| rng.next().to_le_bytes());
         server.put_through_elections(&format!("/v1/kv/{key}"), &words.collect::<Vec<u8>>());
     }
     let saved = run(once("admin", "-stale=false"));

@@ -5,24 +5,22 @@
 
 use std::time::Duration;
 
-/// A small generator (splitmix64): choices need to be repeatable, not good.
+use curia_fault::Rng;
+
+/// The random choices of one purpose.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Dice(Rng);
 
 impl Dice {
     /// A generator for one purpose of a run.
     pub fn new(seed: u64, purpose: u64) -> Self {
-        let mut dice = Self(seed ^ purpose.wrapping_mul(0xd134_2543_de82_ef95));
+        let mut dice = Self(Rng(seed ^ purpose.wrapping_mul(0xd134_2543_de82_ef95)));
         dice.next();
         dice
     }
 
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ z >> 31
+        self.0.next()
     }
 
     /// From 0 to `bound` − 1; `bound` is at least 1.

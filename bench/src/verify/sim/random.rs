@@ -1,22 +1,22 @@
 //! The simulator's seeded random number generator.
 //!
 //! One seed is split into a stream per purpose. The network's draws do not shift the workload's, so a
-//! run with one fault disabled stays close to the run with it. SplitMix64 (Steele, Lea, Flood 2014) is
-//! good enough for choosing faults, and gives the same numbers on every platform.
+//! run with one fault disabled stays close to the run with it.
 
 use std::hash::Hasher;
 
+use curia_fault::Rng;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A source of draws.
 #[derive(Clone, Debug)]
-pub struct Draw(u64);
+pub struct Draw(Rng);
 
 impl Draw {
     /// The draws of one purpose under a seed.
     pub fn new(seed: u64, purpose: u64) -> Self {
-        let mut draw = Self(seed ^ purpose.wrapping_mul(0xD1B5_4A32_D192_ED03));
+        let mut draw = Self(Rng(seed ^ purpose.wrapping_mul(0xD1B5_4A32_D192_ED03)));
         draw.next();
         draw
     }
@@ -27,11 +27,7 @@ impl Draw {
         reason = "it never ends, and is no iterator"
     )]
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        self.0.next()
     }
 
     /// A number below `bound`, which is not 0.

@@ -2,23 +2,21 @@
 
 use std::fmt::Write;
 
-/// SplitMix64: enough to draw from, and replayable.
-pub struct Draw(u64);
+use curia_fault::Rng;
+
+/// The random choices of one seed.
+pub struct Draw(Rng);
 
 impl Draw {
     pub fn new(seed: u64) -> Self {
         // Neighbouring seeds are to have nothing in common.
-        let mut draw = Self(seed.wrapping_mul(0xD134_2543_DE82_EF95));
+        let mut draw = Self(Rng(seed.wrapping_mul(0xD134_2543_DE82_EF95)));
         draw.next();
         draw
     }
 
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        self.0.next()
     }
 
     pub fn below(&mut self, bound: u64) -> u64 {

@@ -81,13 +81,10 @@ pub fn strikes(point: Point) -> bool {
     ARMED.get() & bit(point) != 0 && draw(point)
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014).
 fn draw(point: Point) -> bool {
-    let state = DRAWS.get().wrapping_add(0x9E37_79B9_7F4A_7C15);
-    DRAWS.set(state);
-    let mixed = (state ^ (state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    let strikes = (mixed ^ (mixed >> 31)).is_multiple_of(point.one_in());
+    let mut rng = crate::Rng(DRAWS.get());
+    let strikes = rng.below(point.one_in()) == 0;
+    DRAWS.set(rng.0);
     if strikes {
         STRUCK.set(STRUCK.get() | bit(point));
     }

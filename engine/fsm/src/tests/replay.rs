@@ -14,6 +14,7 @@
 
 use std::{fmt::Write, path::Path};
 
+use curia_fault::Rng;
 use curia_state::records::{Check, ConfigEntry, JsonText, Service, Session};
 use wire::{Command, Index, KvCommand, KvVerb, Term, TxnOp, TxnOps, TxnVerb};
 
@@ -28,16 +29,11 @@ use crate::{
 
 const COMMANDS: u64 = 2_000;
 
-/// SplitMix64.
-struct Draw(u64);
+struct Draw(Rng);
 
 impl Draw {
     fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
+        self.0.below(bound)
     }
 
     fn name(&mut self, what: &str, count: u64) -> String {
@@ -194,7 +190,7 @@ fn old_commands_have_their_old_outcome() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/commands/version-1");
     let (bytes, text) = (folder.join("recording.bin"), folder.join("recording.txt"));
     if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
-        let mut draw = Draw(1);
+        let mut draw = Draw(Rng(1));
         let commands: Vec<_> = (1..=COMMANDS)
             .map(|index| command(&mut draw, index))
             .collect();

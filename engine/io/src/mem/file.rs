@@ -335,13 +335,8 @@ mod tests {
     fn shared_bytes_are_a_vector() {
         let mut bytes = Bytes::default();
         let mut plain: Vec<u8> = Vec::new();
-        let mut state = 7u64;
-        let mut draw = |below: u64| {
-            state = state
-                .wrapping_mul(6364136223846793005)
-                .wrapping_add(1442695040888963407);
-            (state >> 33) % below
-        };
+        let mut rng = curia_fault::Rng(7);
+        let mut draw = |bound| rng.below(bound);
         for step in 0..500u64 {
             let kept = bytes.clone();
             let before = plain.clone();

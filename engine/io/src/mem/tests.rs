@@ -12,13 +12,8 @@ fn a_crash_keeps_what_is_durable_and_some_of_the_rest() {
         disk.sync_dir().unwrap();
         disk.write_at("a", 512, &[2; 1024]).unwrap();
         disk.write_at("b", 0, &[3; 512]).unwrap();
-        let mut state = seed;
-        disk.crash(&mut || {
-            state = state
-                .wrapping_mul(6364136223846793005)
-                .wrapping_add(1442695040888963407);
-            state >> 33
-        });
+        let mut rng = curia_fault::Rng(seed);
+        disk.crash(&mut || rng.next());
         let a = disk.contents("a");
         assert_eq!((a.len(), a[0], a[2047]), (2048, 1, 1));
         match (a[512], a[1024]) {

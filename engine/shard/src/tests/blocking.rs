@@ -80,13 +80,13 @@ impl World {
     /// A blocking query of somebody, somewhere: on a key to come, or on any.
     pub(super) fn wait_somewhere(&mut self) {
         let at = self.draw.below(self.nodes.len() as u64) as usize;
-        if self.nodes[at].core.is_none() || !self.draw.chance(20) {
+        if self.nodes[at].core.is_none() || self.draw.below(100) >= 20 {
             return;
         }
         let mode = ReadMode::ALL[self.draw.below(3) as usize];
         let number = self.next_key + self.draw.below(20);
         let mut query = get(&format!("key/{number:06}"), mode, 0, 0);
-        if self.draw.chance(30) {
+        if self.draw.below(100) < 30 {
             query.body = QueryBody::KvKeys {
                 prefix: Bytes::from_static(b"key/"),
                 separator: Bytes::new(),

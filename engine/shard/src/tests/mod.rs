@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use curia_consensus::Configuration;
+use curia_fault::Rng;
 use curia_io::{Disk, LogDone, LogOp, mem::MemDisk};
 use curia_wal::{Log, LogConfig, LogIdentity};
 use wire::{
@@ -38,27 +39,6 @@ const CLUSTER: ClusterId = Uuid([9; 16]);
 const MS: u64 = 1_000_000;
 const TICK_NS: u64 = 10 * MS;
 const ELECTION_TICKS: usize = 10;
-
-/// SplitMix64: enough to draw faults from, and replayable.
-struct Draw(u64);
-
-impl Draw {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 enum Parcel {
     Raft(RaftEnvelope),
@@ -82,7 +62,7 @@ struct Node {
 
 struct World {
     seed: u64,
-    draw: Draw,
+    draw: Rng,
     now: u64,
     nodes: Vec<Node>,
     configuration: Configuration,
@@ -132,7 +112,7 @@ impl World {
         let configuration = Configuration::new(CLUSTER, 1, members);
         let mut world = Self {
             seed,
-            draw: Draw(seed),
+            draw: Rng(seed),
             now: MS,
             nodes: (0..servers).map(|_| Node::default()).collect(),
             configuration,
@@ -384,7 +364,7 @@ impl World {
     }
 
     fn send(&mut self, from: usize, to: ServerId, parcel: Parcel) {
-        if !self.draw.chance(self.loss_percent) {
+        if self.draw.below(100) >= self.loss_percent {
             let when = self.now + self.draw.below(4) * MS;
             self.wire.push((when, from, to.0 as usize - 1, parcel));
         }
@@ -541,12 +521,12 @@ fn seeds(count: u64) -> Vec<u64> {
 
 /// Writes for a while under crashes and losses. Returns how many snapshots were installed.
 fn torment(seed: u64, servers: usize, image_threshold: u64, acknowledged: &mut usize) -> u64 {
-    let mut draw = Draw(seed ^ 0xFEED);
+    let mut draw = Rng(seed ^ 0xFEED);
     let mut world = World::new(seed, servers, draw.below(6), image_threshold);
     let (crash_per_mille, write_percent) = (draw.below(8), 20 + draw.below(60));
     for _ in 0..3_000 {
         world.step();
-        if world.draw.chance(write_percent) {
+        if world.draw.below(100) < write_percent {
             world.write();
             world.wait_somewhere();
         }

@@ -151,7 +151,7 @@ impl Watcher {
 
 const PREFIXES: [&[u8]; 4] = [b"", b"a/", b"a/1", b"b/"];
 
-fn command(draw: &mut Draw) -> Request {
+fn command(draw: &mut Rng) -> Request {
     let key = format!(
         "{}/{}",
         ["a", "b", "c"][draw.below(3) as usize],
@@ -178,7 +178,7 @@ fn command(draw: &mut Draw) -> Request {
 /// Watchers look for an answer with `diligence` percent each millisecond. Returns how often one had
 /// to begin anew.
 fn wander(seed: u64, image_threshold: u64, history_bytes: usize, diligence: u64) -> usize {
-    let mut draw = Draw(seed ^ 0xACE);
+    let mut draw = Rng(seed ^ 0xACE);
     let mut world = World::new(seed, 3, draw.below(4), image_threshold);
     world.history_bytes = history_bytes;
     for at in 0..3 {
@@ -199,7 +199,7 @@ fn wander(seed: u64, image_threshold: u64, history_bytes: usize, diligence: u64)
             }
         }
         for watcher in &mut watchers {
-            if draw.chance(diligence) {
+            if draw.below(100) < diligence {
                 watcher.step(&mut world, &mut seen);
             }
         }

@@ -24,6 +24,7 @@ pub mod workload;
 use std::{fmt, ops::AddAssign};
 
 use bytes::Bytes;
+pub use curia_fault::Rng;
 use curia_io::{LogOp, mem::MemDisk};
 use wire::{Index, Lsn, ShardId, Term};
 
@@ -227,24 +228,4 @@ pub fn data(index: u64, term: u64, bytes: usize) -> Vec<u8> {
     let mut out = format!("{index}/{term}:").into_bytes();
     out.resize(bytes.max(out.len()), index as u8);
     out
-}
-
-/// A small seeded generator (SplitMix64).
-#[derive(Clone, Debug)]
-pub struct Rng(pub u64);
-
-impl Rng {
-    /// The next number.
-    #[expect(clippy::should_implement_trait, reason = "it never ends")]
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    /// Below `bound`.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
 }

@@ -3,6 +3,8 @@
 //! Each kind of anomaly is planted and must be detected, unusual but valid histories must be accepted,
 //! and on small random histories the search must agree with brute force.
 
+use curia_fault::Rng;
+
 use super::{
     super::{Answer, Call, History, Operation, Row, Step},
     Rules, brute, judge,
@@ -413,22 +415,9 @@ fn values_must_be_unique() {
 
 // ---------------------------------------------------------------- against every order
 
-/// splitmix64.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ z >> 31) % bound
-    }
-}
-
 /// A small history whose answers are often true and often nearly so: what operations do is
 /// decided in a random order on a real store of strings, and then a few answers are changed.
-fn random_history(dice: &mut Dice) -> History {
+fn random_history(dice: &mut Rng) -> History {
     let keys = ["a", "b"];
     let sessions = ["s", "t"];
     let mut store = Store::default();
@@ -526,7 +515,7 @@ fn rows_of(answer: &Answer) -> Vec<Row> {
 }
 
 /// Changes one answer or one time.
-fn twist(history: &mut History, dice: &mut Dice) {
+fn twist(history: &mut History, dice: &mut Rng) {
     let rows: Vec<Row> = history
         .operations
         .iter()
@@ -730,7 +719,7 @@ fn the_search_agrees_with_trying_every_order() {
     let (first, count) = seed.map_or((1, HISTORIES), |seed| (seed, 1));
     let (mut believed, mut found_out) = (0, 0);
     for seed in first..first + count {
-        let history = random_history(&mut Dice(seed));
+        let history = random_history(&mut Rng(seed));
         if !uses_named_indexes_only(&history) {
             continue;
         }

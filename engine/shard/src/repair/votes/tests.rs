@@ -41,16 +41,11 @@ enum Slip {
     DoubtKeptSecret,
 }
 
-/// SplitMix64.
-struct Dice(u64);
+struct Dice(curia_fault::Rng);
 
 impl Dice {
     fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((mixed ^ (mixed >> 31)) % bound as u64) as usize
+        self.0.below(bound as u64) as usize
     }
 }
 
@@ -142,7 +137,7 @@ fn configuration(servers: usize) -> Configuration {
 
 impl World {
     fn new(seed: u64, slip: Slip) -> Self {
-        let mut dice = Dice(seed);
+        let mut dice = Dice(curia_fault::Rng(seed));
         let count = [3, 5, 5, 4][dice.below(4)];
         Self::of(count, dice, slip)
     }
@@ -518,7 +513,7 @@ struct Story(World);
 
 impl Story {
     fn begin(servers: usize, slip: Slip) -> Self {
-        Self(World::of(servers, Dice(1), slip))
+        Self(World::of(servers, Dice(curia_fault::Rng(1)), slip))
     }
 
     /// The oldest message between these two arrives, then the answer.
