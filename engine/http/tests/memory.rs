@@ -2,42 +2,14 @@
 //!
 //! The allocator counts the bytes, so the figures do not depend on the machine.
 
-use std::{
-    alloc::{GlobalAlloc, Layout, System},
-    sync::atomic::{AtomicIsize, Ordering},
-};
+#[path = "../../../wire/tests/counting/mod.rs"]
+mod counting;
 
 use bytes::Bytes;
+use counting::live_bytes;
 use curia_config::http_limits::{ANSWER_PIECE_BYTES, BUFFER_BYTES_MAX};
 use curia_testing::{Client, Server, eventually, get, request};
 use wire::{Index, KvRow};
-
-/// Counts the bytes that are allocated and not freed.
-struct Counting;
-
-static LIVE: AtomicIsize = AtomicIsize::new(0);
-
-// SAFETY: every call is passed on unchanged; only a counter is kept.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        LIVE.fetch_add(layout.size() as isize, Ordering::Relaxed);
-        // SAFETY: the caller keeps `alloc`'s contract.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        LIVE.fetch_sub(layout.size() as isize, Ordering::Relaxed);
-        // SAFETY: the caller keeps `dealloc`'s contract.
-        unsafe { System.dealloc(at, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
-fn live() -> isize {
-    LIVE.load(Ordering::Relaxed)
-}
 
 /// What an idle connection may cost, bytes. Runs of one build differ by a hundred.
 const IDLE_BYTES_MAX: isize = 7 * 1024;
@@ -100,13 +72,13 @@ fn parked(server: &Server) {
 
 /// The server's bytes for each of these connections.
 fn freed_by_closing(server: &Server, clients: Vec<Client>) -> isize {
-    let with = live();
+    let with = live_bytes();
     drop(clients);
     eventually("all are closed", || {
         server.metric("curia.http.connections") == 1.0
     });
     // The test's own client has a read buffer of 8 KiB for each.
-    (with - live()) / CONNECTIONS as isize - 8192
+    (with - live_bytes()) / CONNECTIONS as isize - 8192
 }
 
 /// A listing that its client does not read costs a few pieces, not the listing.
@@ -131,7 +103,7 @@ fn listing(server: &Server) {
         }
     }
     let mut clients: Vec<_> = (0..LISTINGS).map(|_| server.client()).collect();
-    let before = live();
+    let before = live_bytes();
     for client in &mut clients {
         client.send(&get("/v1/kv/list/?recurse"));
     }
@@ -146,7 +118,7 @@ fn listing(server: &Server) {
     });
     // The fake store's own copy of the rows, without their shared value, is not the answer's.
     let store = 2000 * (size_of::<KvRow>() as isize);
-    let each = (live() - before) / LISTINGS - store;
+    let each = (live_bytes() - before) / LISTINGS - store;
     println!("a listing that nobody reads costs {each} bytes");
     let bound = (2 * BUFFER_BYTES_MAX + 5 * ANSWER_PIECE_BYTES) as isize;
     assert!(each <= bound, "{each} > {bound}");

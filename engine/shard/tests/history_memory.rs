@@ -2,11 +2,10 @@
 //!
 //! The allocator counts the bytes, so that the figure does not depend on the machine.
 
-use std::{
-    alloc::{GlobalAlloc, Layout, System},
-    sync::atomic::{AtomicIsize, Ordering},
-};
+#[path = "../../../wire/tests/counting/mod.rs"]
+mod counting;
 
+use counting::live_bytes;
 use curia_shard::History;
 use curia_state::{
     KvRow,
@@ -14,36 +13,13 @@ use curia_state::{
 };
 use wire::{Index, KvRowRef, ShardId, Uuid};
 
-/// Counts the bytes that are allocated and not freed.
-struct Counting;
-
-static LIVE: AtomicIsize = AtomicIsize::new(0);
-
-// SAFETY: every call is passed on unchanged; only a counter is kept.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        LIVE.fetch_add(layout.size() as isize, Ordering::Relaxed);
-        // SAFETY: the caller keeps `alloc`'s contract.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        LIVE.fetch_sub(layout.size() as isize, Ordering::Relaxed);
-        // SAFETY: the caller keeps `dealloc`'s contract.
-        unsafe { System.dealloc(at, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
 const HISTORY_BYTES: usize = 4 << 20;
 
 /// Records changes that nothing else keeps alive, ten times more than the history holds.
 fn fill(value_bytes: usize) {
     let value = vec![7; value_bytes];
     let mut scratch = Vec::with_capacity(value_bytes + 1024);
-    let before = LIVE.load(Ordering::Relaxed);
+    let before = live_bytes();
     let mut history = History::new(Uuid([1; 16]), ShardId(0), Index(0), HISTORY_BYTES);
     let mut most = 0;
     for index in 1..=10 * HISTORY_BYTES as u64 / (value_bytes as u64 + 100) {
@@ -59,7 +35,7 @@ fn fill(value_bytes: usize) {
         let new = KvRow::new(row, &mut scratch);
         let change = Change::Kvs(RowChange::Put { old: None, new });
         history.record(Index(index), &[change]);
-        most = most.max(LIVE.load(Ordering::Relaxed) - before);
+        most = most.max(live_bytes() - before);
     }
     let (changes, counted) = (history.len(), history.bytes());
     println!("values of {value_bytes}: {changes} changes, {counted} bytes counted, {most} at most");
@@ -69,7 +45,7 @@ fn fill(value_bytes: usize) {
     assert!(most <= HISTORY_BYTES as isize + room + (64 << 10));
     drop(history);
     // The harness allocates a little beside this.
-    let left = LIVE.load(Ordering::Relaxed) - before;
+    let left = live_bytes() - before;
     assert!(left < 64 << 10, "{left} bytes left");
 }
 

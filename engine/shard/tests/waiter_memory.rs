@@ -3,40 +3,16 @@
 //! The allocator counts the bytes, so that the figure does not depend on the machine. The query's
 //! connection and its entry among the event loop's pending requests are not included.
 
-use std::{
-    alloc::{GlobalAlloc, Layout, System},
-    sync::atomic::{AtomicIsize, Ordering},
-};
+#[path = "../../../wire/tests/counting/mod.rs"]
+mod counting;
 
 use bytes::Bytes;
+use counting::live_bytes;
 use curia_shard::{
     Ticket,
     blocking::{BlockingQueries, Waiter},
 };
 use wire::{Index, Query, QueryBody, ReadMode, Wait};
-
-/// Counts the bytes that are allocated and not freed.
-struct Counting;
-
-static LIVE: AtomicIsize = AtomicIsize::new(0);
-
-// SAFETY: every call is passed on unchanged; only a counter is kept.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        LIVE.fetch_add(layout.size() as isize, Ordering::Relaxed);
-        // SAFETY: the caller keeps `alloc`'s contract.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        LIVE.fetch_sub(layout.size() as isize, Ordering::Relaxed);
-        // SAFETY: the caller keeps `dealloc`'s contract.
-        unsafe { System.dealloc(at, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 const WAITERS: u64 = 100_000;
 const WAITER_BYTES_MAX: isize = 1024;
@@ -44,7 +20,7 @@ const WAITER_BYTES_MAX: isize = 1024;
 fn park_all(name: &str, body: impl Fn(Bytes) -> QueryBody) {
     // A frame that a blocked query must not keep alive.
     let frame = Bytes::from(vec![b'k'; 4096]);
-    let before = LIVE.load(Ordering::Relaxed);
+    let before = live_bytes();
     let mut watches = BlockingQueries::default();
     for number in 0..WAITERS {
         let key = match name {
@@ -66,13 +42,13 @@ fn park_all(name: &str, body: impl Fn(Bytes) -> QueryBody) {
         };
         watches.park(waiter).expect("it can be watched");
     }
-    let each = (LIVE.load(Ordering::Relaxed) - before) / WAITERS as isize;
+    let each = (live_bytes() - before) / WAITERS as isize;
     println!("{name}: {each} bytes for each waiter");
     assert!(each <= WAITER_BYTES_MAX, "{name}: {each} bytes each");
     for number in 0..WAITERS {
         watches.take(Ticket(number)).expect("it waits");
     }
-    let left = LIVE.load(Ordering::Relaxed) - before;
+    let left = live_bytes() - before;
     assert!(left < 64 << 10, "{left} bytes left when all have gone");
 }
 

@@ -1,0 +1,75 @@
+//! The counting allocator of all tests of memory use. Other packages include this file by its path.
+#![allow(dead_code, reason = "each test uses a part")]
+
+use std::{
+    alloc::{GlobalAlloc, Layout, System},
+    cell::Cell,
+    sync::atomic::{AtomicIsize, Ordering},
+};
+
+/// The allocations of one thread.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Count {
+    pub calls: usize,
+    pub largest: usize,
+    pub live: isize,
+}
+
+thread_local! {
+    pub static COUNT: Cell<Count> = const { Cell::new(Count { calls: 0, largest: 0, live: 0 }) };
+}
+
+static LIVE_BYTES: AtomicIsize = AtomicIsize::new(0);
+
+struct Counting;
+
+fn count(allocated: usize, freed: usize) {
+    LIVE_BYTES.fetch_add(allocated as isize - freed as isize, Ordering::Relaxed);
+    // The allocator is also called while a thread's locals are torn down.
+    let _ = COUNT.try_with(|cell| {
+        let mut count = cell.get();
+        count.calls += usize::from(allocated > 0);
+        count.largest = count.largest.max(allocated);
+        count.live += allocated as isize - freed as isize;
+        cell.set(count);
+    });
+}
+
+// SAFETY: every call is passed on to the system's allocator as it came.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count(layout.size(), 0);
+        // SAFETY: the caller keeps the contract of `alloc`.
+        unsafe { System.alloc(layout) }
+    }
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count(layout.size(), 0);
+        // SAFETY: the caller keeps the contract of `alloc_zeroed`.
+        unsafe { System.alloc_zeroed(layout) }
+    }
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
+        count(0, layout.size());
+        // SAFETY: the caller keeps the contract of `dealloc`.
+        unsafe { System.dealloc(ptr, layout) }
+    }
+    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        count(size, layout.size());
+        // SAFETY: the caller keeps the contract of `realloc`.
+        unsafe { System.realloc(ptr, layout, size) }
+    }
+}
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+/// What `run` allocates: calls, the largest, and how much is live at its end.
+pub fn counted<R>(run: impl FnOnce() -> R) -> (Count, R) {
+    COUNT.set(Count::default());
+    let result = run();
+    (COUNT.get(), result)
+}
+
+/// The bytes that the whole process has allocated and not freed.
+pub fn live_bytes() -> isize {
+    LIVE_BYTES.load(Ordering::Relaxed)
+}
