@@ -10,7 +10,7 @@ use std::{
     path::PathBuf,
     rc::Rc,
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use curia_config::acl::Secret;
@@ -99,9 +99,7 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 fn unix_ms() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as u64)
+    curia_runtime::clock::unix_time().as_millis() as u64
 }
 
 fn configure(local: &mut Local, all: Configured) {

@@ -1,4 +1,11 @@
-//! The monotonic clock of timers and leases, and the CPU clock of a thread.
+//! The monotonic clock of timers and leases, the wall clock, and the CPU clock of a thread.
+
+use std::time::{Duration, SystemTime};
+
+/// The wall clock: the time since 1970, and zero before. It may go back.
+pub fn unix_time() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
 
 /// Clock that counts suspension, ns.
 pub fn boottime_ns() -> u64 {

@@ -7,7 +7,7 @@ use std::{
     cell::{Cell, RefCell},
     rc::{Rc, Weak},
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use ahash::AHashMap;
@@ -20,7 +20,7 @@ use curia_membership::clients::{
     News, Presence, PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, Verdict,
 };
 use curia_membership::clients::{ClientNodes, Scan};
-use curia_runtime::{dial::frame, notify::Signal, reactor::let_others_run};
+use curia_runtime::{clock::unix_time, dial::frame, notify::Signal, reactor::let_others_run};
 use curia_runtime::{
     latch::Latch,
     log_throttle::{LogThrottle, left_out},
@@ -285,10 +285,7 @@ impl ClientAgents {
                 scan_at = Instant::now() + pause.min(SCAN_PAUSE_MAX);
             }
             let passed = std::mem::replace(&mut last, Instant::now()).elapsed();
-            let unix_s = SystemTime::UNIX_EPOCH
-                .elapsed()
-                .unwrap_or_default()
-                .as_secs();
+            let unix_s = unix_time().as_secs();
             let tick =
                 |liveness: &mut Liveness| liveness.tick(passed, &self.catalog(), timeouts, unix_s);
             let verdicts = self.as_leader(tick).unwrap_or_default();

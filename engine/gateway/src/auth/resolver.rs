@@ -12,13 +12,7 @@
 //! Index and stamp are read before the lookup: permissions compiled from a newer state are at worst compiled again.
 //! Secrets are compared in constant time, and the map that holds them hashes with a random key.
 
-use std::{
-    borrow::Cow,
-    cell::RefCell,
-    rc::Rc,
-    sync::Arc,
-    time::{Instant, SystemTime},
-};
+use std::{borrow::Cow, cell::RefCell, rc::Rc, sync::Arc, time::Instant};
 
 use ahash::{AHashMap, RandomState};
 use curia_acl::{
@@ -31,6 +25,7 @@ use curia_query::{
     acl::{Duties, Resolved},
 };
 use curia_registry::tokens::{Tokens, View};
+use curia_runtime::clock::unix_time;
 use subtle::ConstantTimeEq;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
 
@@ -202,8 +197,7 @@ pub(super) fn internal(text: impl Into<String>) -> Failure {
 
 /// The time, ns since 1970.
 pub fn unix_time_ns() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_nanos() as u64)
+    unix_time().as_nanos() as u64
 }
 
 /// The result of a token's lookup.

@@ -6,9 +6,10 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, PoisonError, atomic::Ordering::Relaxed},
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
+use curia_runtime::clock::unix_time;
 use glommio::timer::sleep;
 use serde_json::{Value, json};
 
@@ -123,7 +124,7 @@ impl Sampler {
 
 /// The current Unix time, rounded to the nearest second, and the time from now to the second after that.
 fn nearest_second() -> (u64, Duration) {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = unix_time();
     let time_s = (now + Duration::from_millis(500)).as_secs();
     (time_s, Duration::from_secs(time_s + 1) - now)
 }

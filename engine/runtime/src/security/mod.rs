@@ -19,7 +19,7 @@ mod outgoing;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 pub use curia_tls::{Claim, auto_encrypt};
@@ -31,7 +31,7 @@ use handshake::Handshakes;
 pub use incoming::Caller;
 pub use outgoing::Answered;
 
-use crate::notify::Signal;
+use crate::{clock::unix_time, notify::Signal};
 
 /// Between two checks of the certificates' expiry.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -148,6 +148,5 @@ impl Security {
 }
 
 fn now_s() -> i64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    since_epoch.map_or(0, |since| since.as_secs() as i64)
+    unix_time().as_secs() as i64
 }

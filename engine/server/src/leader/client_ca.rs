@@ -1,10 +1,6 @@
 //! The servers' side of `auto_encrypt`: the leader creates the cluster's CA, and every server issues certificates.
 
-use std::{
-    cell::OnceCell,
-    rc::Rc,
-    time::{Duration, SystemTime},
-};
+use std::{cell::OnceCell, rc::Rc, time::Duration};
 
 use curia_acl::{Access, Resource};
 use curia_datapath::{
@@ -14,7 +10,9 @@ use curia_fsm::cluster_facts::{self, ClusterFact};
 use curia_gateway::{Gateway, auth::AclResolver};
 use curia_link::LocalFuture;
 use curia_membership::CertificateRequest;
-use curia_runtime::{security::auto_encrypt::Authority, worker_thread::WorkerThread};
+use curia_runtime::{
+    clock::unix_time, security::auto_encrypt::Authority, worker_thread::WorkerThread,
+};
 use glommio::timer::sleep;
 use wire::{Failure, ShardId};
 
@@ -30,10 +28,6 @@ pub(crate) struct ClientCa {
     pub(crate) authority: OnceCell<Authority>,
     /// Signs, so that a fleet that starts delays no heartbeat.
     pub(crate) worker: Rc<WorkerThread>,
-}
-
-fn now() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 impl ClientCa {
@@ -70,7 +64,7 @@ impl ClientCa {
 
     async fn create(&self) -> Result<(), String> {
         let cluster = self.router.peer_set().cluster_id.to_string();
-        let Authority { certificate, key } = Authority::generate(&cluster, now())?;
+        let Authority { certificate, key } = Authority::generate(&cluster, unix_time())?;
         let command = ClusterFact::ClientCa { certificate, key }.encode();
         let written = self.router.write(ShardId(0), command).await;
         written.map(drop).map_err(|failure| failure.message)
@@ -106,7 +100,7 @@ impl CertificateIssuer for ClientCa {
             let lifetime = self.lifetime;
             let issued = self.worker.run(move || {
                 let certificate =
-                    authority.issue(&asked.request, &datacenter, &domain, now(), lifetime);
+                    authority.issue(&asked.request, &datacenter, &domain, unix_time(), lifetime);
                 Ok([certificate?, authority.certificate])
             });
             issued.await.map_err(|error| error.to_string())?

@@ -9,7 +9,7 @@ use std::{
     cell::{Cell, RefCell},
     net::SocketAddr,
     rc::Rc,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use curia_membership::clients::{
     advice::{self, AclMode},
 };
 use curia_runtime::latch::Latch;
-use curia_runtime::{log_throttle::LogThrottle, notify::Signal};
+use curia_runtime::{clock::unix_time, log_throttle::LogThrottle, notify::Signal};
 use curia_state::records::Node;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
@@ -418,7 +418,7 @@ impl Connector {
 
 /// Rounds a wait so that it ends at a multiple of [`HEARTBEAT_SLOT`] on the wall clock.
 fn to_slot(wait: Duration) -> Duration {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = unix_time();
     let beyond = (now + wait + HEARTBEAT_SLOT / 2).as_nanos() % HEARTBEAT_SLOT.as_nanos();
     (wait + HEARTBEAT_SLOT / 2).saturating_sub(Duration::from_nanos(beyond as u64))
 }

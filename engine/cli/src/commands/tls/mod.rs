@@ -6,16 +6,12 @@
 mod authority;
 mod certificate;
 
-use std::{
-    fs::OpenOptions,
-    io::Write,
-    os::unix::fs::OpenOptionsExt,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use curia_io::private;
+use curia_runtime::clock::unix_time;
 use curia_tls::cluster_key::ClusterKey;
 use rcgen::{Certificate, CertificateParams, DistinguishedName, DnType, KeyPair};
 
@@ -87,8 +83,7 @@ fn params(common_name: &str, days: u32) -> Result<CertificateParams, CliError> {
             "Error: -days={days}: must be between 1 and {DAYS_MAX}"
         )));
     }
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = rcgen::date_time_ymd(1970, 1, 1) + since_epoch.unwrap_or_default();
+    let now = rcgen::date_time_ymd(1970, 1, 1) + unix_time();
     let mut params = CertificateParams::default();
     params.not_before = now - CLOCK_SKEW;
     params.not_after = now + Duration::from_secs(u64::from(days) * 86_400);

@@ -2,12 +2,10 @@
 //!
 //! They have Consul's JSON shapes. They are requested rarely, so they are serialized with serde.
 
-use std::time::SystemTime;
-
 use bytes::Bytes;
 use curia_config::BootstrapMode;
 use curia_gateway::ServerInfo;
-use curia_runtime::affinity;
+use curia_runtime::{affinity, clock::unix_time};
 use curia_state::locality;
 use curia_state::records::catalog::CONSUL_VERSION;
 use serde::{Deserialize, Serialize};
@@ -85,9 +83,7 @@ pub(crate) fn host(info: &ServerInfo, style: Style) -> Bytes {
                 "kernelArch": std::env::consts::ARCH,
                 "uptime": uptime,
             },
-            "CollectionTime": SystemTime::now()
-                .duration_since(SystemTime::UNIX_EPOCH)
-                .map_or(0, |since| since.as_nanos() as u64),
+            "CollectionTime": unix_time().as_nanos() as u64,
             "Errors": Value::Null,
         }),
         style,

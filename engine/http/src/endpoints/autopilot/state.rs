@@ -7,6 +7,7 @@ use std::{
 
 use curia_gateway::Gateway;
 use curia_membership::operator::{ClusterState, Operation, ServerState};
+use curia_runtime::clock::unix_time;
 use curia_state::records::catalog::{CONSUL_VERSION, SILENCE_NS_MAX};
 use curia_syntax::durations::print_duration;
 use serde::de::DeserializeOwned;
@@ -43,9 +44,8 @@ pub(super) fn server_fields(state: &ClusterState, server: &ServerState) -> Value
     let last_contact_ns = server
         .last_contact_ms
         .map_or(SILENCE_NS_MAX, |ms| ms.saturating_mul(1_000_000));
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let stable_since =
-        SystemTime::UNIX_EPOCH + now.saturating_sub(Duration::from_millis(server.stable_ms));
+    let stable_since = SystemTime::UNIX_EPOCH
+        + unix_time().saturating_sub(Duration::from_millis(server.stable_ms));
     json!({
         "ID": server.node_id,
         "Name": server.name,

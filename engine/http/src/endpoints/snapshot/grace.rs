@@ -1,9 +1,10 @@
 //! The grace period of a restore (`?grace=`), in which a fleet moves from another cluster.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use curia_fsm::cluster_facts::{self, ClusterFact};
 use curia_gateway::Gateway;
+use curia_runtime::clock::unix_time;
 use curia_syntax::durations::parse_duration;
 use wire::ShardId;
 
@@ -39,7 +40,7 @@ pub(super) async fn set<G: Gateway>(
             cluster_facts::LEVEL
         )));
     }
-    let until = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default() + grace;
+    let until = unix_time() + grace;
     let (restore, until_s) = (restore.to_owned(), until.as_secs() + 1);
     let command = ClusterFact::RestoreGrace { restore, until_s }.encode();
     gateway.write(ShardId(0), command).await?;
