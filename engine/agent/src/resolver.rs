@@ -7,11 +7,11 @@
 
 use std::{
     hash::{BuildHasher, RandomState},
-    net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     rc::Rc,
 };
 
-use curia_runtime::worker_thread::WorkerThread;
+use curia_runtime::{resolve::resolve_host, worker_thread::WorkerThread};
 
 /// Threads that look up names.
 const LANES: usize = 4;
@@ -46,8 +46,8 @@ impl Resolver {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![(ip, port).into()]);
         }
-        let name = (host.to_owned(), port);
-        let look_up = move || name.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
+        let name = host.to_owned();
+        let look_up = move || resolve_host(&name, port);
         let found = self.lane(host).run(look_up).await.flatten();
         found.map_err(|error| format!("dial tcp: lookup {host}: {error}"))
     }

@@ -5,7 +5,7 @@
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr, ToSocketAddrs},
+    net::{IpAddr, SocketAddr},
     os::fd::AsRawFd,
     time::Duration,
 };
@@ -47,12 +47,6 @@ pub enum DialError {
     /// One side does not accept the other's certificate or cluster key.
     #[error("{0}")]
     Refused(String),
-}
-
-/// The addresses of a host name. It blocks, so it is not for an executor.
-pub fn resolve_blocking(host: &str) -> Result<Vec<IpAddr>, String> {
-    let found = (host, 0).to_socket_addrs().map_err(|it| it.to_string())?;
-    Ok(found.map(|address| address.ip()).collect())
 }
 
 /// Connects from `bind`; gives the socket (for the write half) and the stream.

@@ -17,6 +17,7 @@ pub mod notify;
 pub mod pacing;
 mod raw_stream;
 pub mod reactor;
+pub mod resolve;
 pub mod security;
 mod send_queue;
 pub mod startup_watchdog;

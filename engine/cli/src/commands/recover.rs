@@ -21,7 +21,7 @@ use curia_membership::{
     peers_file::{Listed, PEERS_FILE, complete, parse},
     recovery::{newest_peer_set, recovered},
 };
-use curia_runtime::dial::resolve_blocking;
+use curia_runtime::resolve::resolve_ips;
 use curia_wal::{Log, Recovered};
 use rustix::{
     fs::{AtFlags, Mode, OFlags, mkdirat, openat, renameat, unlinkat},
@@ -94,7 +94,7 @@ fn recover(flags: &Recover, answers: fn(&Member) -> bool) -> Result<(), CliError
     }
     let own = stopped.identity.server_id();
     let mut listed = list(&current, own, servers).map_err(refused)?;
-    complete(&mut listed, &current, resolve_blocking).map_err(refused)?;
+    complete(&mut listed, &current, resolve_ips).map_err(refused)?;
     let forced = recovered(&current, own, &listed).map_err(refused)?;
     say(describe_recovery(&current, &forced, own, &logs))?;
     if let Some(Running { names, is_majority }) = left_out::running(&current, &forced, answers) {

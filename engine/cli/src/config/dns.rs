@@ -3,11 +3,12 @@
 //! An unusable value is a warning, not an error: release 0.1 starts with any value of these keys.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr, ToSocketAddrs},
+    net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
 use curia_config::dns::{DNS_PORT, DnsOptions, SoaOptions};
+use curia_runtime::resolve::{resolve, resolve_host};
 use curia_syntax::durations::parse_duration;
 
 use super::{
@@ -115,10 +116,10 @@ fn recursor(text: &str, origin: &str) -> Result<SocketAddr, ConfigError> {
         return Ok(SocketAddr::new(ip, RECURSOR_PORT));
     }
     let found = match text.contains(':') {
-        true => text.to_socket_addrs(),
-        false => (text, RECURSOR_PORT).to_socket_addrs(),
+        true => resolve(text),
+        false => resolve_host(text, RECURSOR_PORT),
     };
-    match found.map(|mut all| all.next()) {
+    match found.map(|all| all.first().copied()) {
         Ok(Some(address)) => Ok(address),
         Ok(None) => err(format!("{origin}: {text:?} has no address")),
         Err(why) => err(format!("{origin}: {text:?} is not IP or IP:PORT: {why}")),

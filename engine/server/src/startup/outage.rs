@@ -12,7 +12,7 @@ use curia_membership::{
     peers_file::{PEERS_FILE, complete, parse},
     recovery::{newest_peer_set, recovered},
 };
-use curia_runtime::{clock::boottime_ns, dial::resolve_blocking};
+use curia_runtime::{clock::boottime_ns, resolve::resolve_ips};
 use curia_shard::startup::force_peer_set;
 use curia_wal::Log;
 
@@ -57,7 +57,7 @@ pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<()
         logs.push((dir, disk, found));
     }
     let current = newest_peer_set(&logs[0].2.1, &joined);
-    complete(&mut listed, &current, resolve_blocking).map_err(failed)?;
+    complete(&mut listed, &current, resolve_ips).map_err(failed)?;
     let peers = recovered(&current, place.identity.server_id(), &listed).map_err(failed)?;
     // The system shard first: a repetition reads the epoch there.
     for (dir, disk, (mut log, found)) in logs {

@@ -7,17 +7,15 @@
 
 use std::{
     cell::{Cell, RefCell},
-    ffi::{CStr, CString},
     io,
     io::ErrorKind,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
-    ptr,
+    net::SocketAddr,
     rc::Rc,
     time::{Duration, Instant},
 };
 
 use curia_config::{AgentConfig, join_program::JoinProgram};
-use curia_runtime::{log_throttle::LogThrottle, worker_thread::WorkerThread};
+use curia_runtime::{log_throttle::LogThrottle, resolve::resolve, worker_thread::WorkerThread};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 
@@ -131,10 +129,7 @@ pub(crate) fn resolve_printed(
     let printed = join_program::addresses(program, interval).map_err(io::Error::other)?;
     let mut addresses = Vec::new();
     for name in &printed {
-        match name
-            .parse()
-            .map_or_else(|_| resolve(name), |address| Ok(vec![address]))
-        {
+        match resolve(name) {
             Ok(found) => addresses.extend(found),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error),
@@ -147,76 +142,6 @@ pub(crate) fn resolve_printed(
         )),
         false => Ok(addresses),
     }
-}
-
-/// Calls the system's resolver directly, because the standard library does not tell an unknown name from an unreachable
-/// name server.
-fn resolve(seed: &str) -> io::Result<Vec<SocketAddr>> {
-    let not_a_name = || io::Error::new(ErrorKind::NotFound, "it is not host:port");
-    let (host, port) = seed.rsplit_once(':').ok_or_else(not_a_name)?;
-    let port: u16 = port.parse().map_err(|_| not_a_name())?;
-    let host = CString::new(host).map_err(|_| not_a_name())?;
-    let hints = libc::addrinfo {
-        ai_flags: 0,
-        ai_family: libc::AF_UNSPEC,
-        // Each address once.
-        ai_socktype: libc::SOCK_STREAM,
-        ai_protocol: 0,
-        ai_addrlen: 0,
-        ai_addr: ptr::null_mut(),
-        ai_canonname: ptr::null_mut(),
-        ai_next: ptr::null_mut(),
-    };
-    let mut list: *mut libc::addrinfo = ptr::null_mut();
-    // SAFETY: the name ends with a zero, the hints are whole, and `list` is a valid place for the resolver's list,
-    // freed below exactly once.
-    let code = unsafe { libc::getaddrinfo(host.as_ptr(), ptr::null(), &hints, &mut list) };
-    if code != 0 {
-        return Err(unresolved(code));
-    }
-    let mut addresses: Vec<SocketAddr> = Vec::new();
-    let mut next = list;
-    while !next.is_null() {
-        // SAFETY: `next` is an element of the list, which lives until `freeaddrinfo`.
-        let element = unsafe { &*next };
-        next = element.ai_next;
-        match element.ai_family {
-            libc::AF_INET => {
-                // SAFETY: the family is AF_INET, so it is a `sockaddr_in`.
-                let ip = unsafe {
-                    (*element.ai_addr.cast::<libc::sockaddr_in>())
-                        .sin_addr
-                        .s_addr
-                };
-                addresses.push((Ipv4Addr::from(u32::from_be(ip)), port).into());
-            }
-            libc::AF_INET6 => {
-                // SAFETY: the family is AF_INET6, so it is a `sockaddr_in6`.
-                let address = unsafe { *element.ai_addr.cast::<libc::sockaddr_in6>() };
-                let ip = Ipv6Addr::from(address.sin6_addr.s6_addr);
-                addresses.push(SocketAddrV6::new(ip, port, 0, address.sin6_scope_id).into());
-            }
-            _ => {}
-        }
-    }
-    // SAFETY: the list that `getaddrinfo` made, and no pointer into it is used any more.
-    unsafe { libc::freeaddrinfo(list) };
-    Ok(addresses)
-}
-
-/// The error for a `getaddrinfo` code. Call it before `errno` changes.
-fn unresolved(code: libc::c_int) -> io::Error {
-    if code == libc::EAI_SYSTEM {
-        // Not the system error's own kind: `NotFound` for a missing file would pass for an unknown name.
-        return io::Error::other(io::Error::last_os_error());
-    }
-    let kind = match code {
-        libc::EAI_NONAME | libc::EAI_NODATA => ErrorKind::NotFound,
-        _ => ErrorKind::Other,
-    };
-    // SAFETY: the resolver has a text for every code, which ends with a zero and stays.
-    let why = unsafe { CStr::from_ptr(libc::gai_strerror(code)) };
-    io::Error::new(kind, why.to_string_lossy().into_owned())
 }
 
 /// Looks up all seeds concurrently. A lookup that takes longer than `patience` is not waited for again.
@@ -338,24 +263,5 @@ mod tests {
             }
         };
         run(look_ups);
-    }
-
-    #[test]
-    fn the_resolver_tells_who_does_not_exist() {
-        for (seed, found) in [
-            ("127.0.0.1:8300", "127.0.0.1:8300"),
-            ("::1:8300", "[::1]:8300"),
-        ] {
-            assert_eq!(
-                resolve(seed).unwrap(),
-                [found.parse::<SocketAddr>().unwrap()]
-            );
-        }
-        // No name server is asked for it.
-        for nobody in ["no..such..name:8300", "a"] {
-            assert_eq!(resolve(nobody).unwrap_err().kind(), ErrorKind::NotFound);
-        }
-        let away = unresolved(libc::EAI_AGAIN);
-        assert_ne!(away.kind(), ErrorKind::NotFound, "{away}");
     }
 }

@@ -5,7 +5,7 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    net::{SocketAddr, ToSocketAddrs},
+    net::SocketAddr,
     path::PathBuf,
     rc::Rc,
     sync::Arc,
@@ -23,7 +23,7 @@ use curia_membership::{
     LinkDetails,
     wan::{HINTS_MAX, WanReport, WanServer},
 };
-use curia_runtime::{log_throttle::LogThrottle, worker_thread::WorkerThread};
+use curia_runtime::{log_throttle::LogThrottle, resolve::resolve, worker_thread::WorkerThread};
 use glommio::timer::sleep;
 use wire::{Failure, FailureKind, Hello, limits};
 
@@ -137,9 +137,8 @@ impl Prober {
         let addresses: Vec<SocketAddr> = match name.parse() {
             Ok(address) => vec![address],
             Err(_) => {
-                let resolved = resolver.run(move || name.to_socket_addrs()).await.flatten();
-                let resolved = resolved.map_err(|why| format!("cannot be resolved: {why}"))?;
-                resolved.collect()
+                let resolved = resolver.run(move || resolve(&name)).await.flatten();
+                resolved.map_err(|why| format!("cannot be resolved: {why}"))?
             }
         };
         self.join_any(addresses).await

@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeMap,
     io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     os::unix::net::UnixDatagram,
     sync::Arc,
     time::{Duration, Instant},
@@ -17,7 +17,7 @@ use curia_gateway::{
     Gateway,
     metrics::{COUNTED, Figures, timers},
 };
-use curia_runtime::{log_throttle::LogThrottle, worker_thread::WorkerThread};
+use curia_runtime::{log_throttle::LogThrottle, resolve::resolve, worker_thread::WorkerThread};
 use glommio::timer::sleep;
 
 use super::metrics::{Names, Source};
@@ -178,7 +178,9 @@ fn send(address: &str, packets: &[String]) -> io::Result<()> {
         return packets.try_for_each(|packet| socket.send_to(packet, path).map(drop));
     }
     // As in Go, IPv4 comes first: that is where a daemon on `localhost` usually listens.
-    let to = address.to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
+    let to = resolve(address)?
+        .into_iter()
+        .min_by_key(SocketAddr::is_ipv6);
     let to = to.ok_or_else(|| io::Error::other("the name has no address"))?;
     let socket = match to {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
