@@ -108,6 +108,13 @@ fn changed_files_are_reloaded_and_half_a_pair_keeps_the_old_certificate() {
                 .then_some(())
                 .ok_or(own["Meta"].to_string())
         });
+        wait_for("the agent's own Meta", || {
+            let own = server.document("/v1/agent/self")?;
+            let shown = [&own["Meta"]["v"], &own["DebugConfig"]["NodeMeta"]["v"]];
+            (shown == [version; 2])
+                .then_some(())
+                .ok_or(format!("{shown:?}"))
+        });
     }
     let next = ca.issue("-server -additional-dnsname=next.example");
     let serves = |name| run(&mut ca.curl(server, name, Some(&cli), "/v1/status/leader")).0;

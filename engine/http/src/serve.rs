@@ -4,6 +4,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     convert::Infallible,
     rc::Rc,
     sync::Arc,
@@ -83,6 +84,7 @@ impl<G: Gateway> HttpService<G> {
             meter: gateway.meter(),
             acl_resolver,
             telemetry: RefCell::new(info.telemetry.clone()),
+            node_meta: RefCell::new(info.node_meta.clone()),
             info,
             gateway,
             connections: Connections::new(&limits, load.clone()),
@@ -106,6 +108,11 @@ impl<G: Gateway> HttpService<G> {
         self.0.limits.set(limits);
         *self.0.telemetry.borrow_mut() = telemetry;
         *self.0.rules.borrow_mut() = Rc::new(rules);
+    }
+
+    /// Changes the `node_meta` that `/v1/agent/self` reports.
+    pub fn set_node_meta(&self, node_meta: BTreeMap<String, String>) {
+        self.0.node_meta.replace(node_meta);
     }
 
     /// Makes this the service of a client agent, which forwards all requests except those about itself.

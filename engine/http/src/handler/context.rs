@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
+    collections::BTreeMap,
     rc::Rc,
 };
 
@@ -44,6 +45,7 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) limits: Cell<HttpLimits>,
     pub(crate) rules: RefCell<Rc<HttpRules>>,
     pub(crate) telemetry: RefCell<TelemetryOptions>,
+    pub(crate) node_meta: RefCell<BTreeMap<String, String>>,
     pub(crate) load: Rc<Load>,
     pub(crate) meter: Meter,
     pub(crate) connections: Rc<Connections>,

@@ -37,6 +37,7 @@ impl Executor {
             false => config.http,
         };
         (self.service).configure(limits, config.http_rules.clone(), config.telemetry.clone());
+        self.service.set_node_meta(config.node_meta.clone());
     }
 
     /// On the first executor: passes a new connection on.

@@ -517,8 +517,10 @@ async fn own<G: Gateway>(call: Call<'_, G>, name: &str) -> Outcome<G> {
             let last_contact_ms = last_contact_ms.copied().unwrap_or_default();
             let status = context.gateway.status();
             let peer_set = context.gateway.peer_set();
+            let mut current = context.info.clone();
+            current.node_meta = context.node_meta.borrow().clone();
             info::this(
-                &context.info,
+                &current,
                 &status,
                 &peer_set,
                 &counts,
