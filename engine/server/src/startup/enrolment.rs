@@ -17,6 +17,11 @@ use curia_runtime::security::auto_encrypt::SigningRequest;
 
 /// The least time between two certificates, also if servers refuse the first.
 const REISSUE_PAUSE: Duration = Duration::from_secs(5);
+/// Between two checks of whether the certificate is due.
+pub(super) const RENEWAL_POLL: Duration = Duration::from_secs(2);
+/// The least validity that is left when a certificate is due: the wait for the next check, a second that the expiry
+/// is rounded down by, and a second for the request.
+const RENEWAL_MARGIN: Duration = RENEWAL_POLL.saturating_add(Duration::from_secs(2));
 
 /// A client agent's certificate, and when to replace it.
 pub struct Enrolment {
@@ -96,11 +101,35 @@ impl Enrolment {
             return Err(details.refusal.unwrap_or_else(|| is_old.to_owned()));
         };
         let (identity, lifetime) = request.identity(&certificate)?;
-        // At random, so that a fleet that has started together does not renew together.
-        let renewed_after = lifetime / 100 * (60 + (random_u64() % 30) as u32);
+        let renewed_after = renewal_age(lifetime, random_u64());
         self.issued.set(Some((SystemTime::now(), renewed_after)));
         security.set_auto_encrypt(authority, Some(identity));
         log::info!(target: "agent.tls", "auto_encrypt: got a certificate: from={address} valid_for={}s", lifetime.as_secs());
         Ok(())
+    }
+}
+
+/// The age at which a certificate is due. It is random, so that a fleet that has started together does not renew
+/// together.
+fn renewal_age(lifetime: Duration, random: u64) -> Duration {
+    let age = lifetime / 100 * (60 + (random % 30) as u32);
+    age.min(lifetime.saturating_sub(RENEWAL_MARGIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewal_starts_between_60_and_90_percent_also_of_the_shortest_lifetime() {
+        for lifetime in [10, 11, 30, 72 * 3600].map(Duration::from_secs) {
+            for random in 0..30 {
+                let due = renewal_age(lifetime, random);
+                let latest = due + RENEWAL_POLL;
+                assert!(due >= lifetime * 6 / 10, "{due:?} of {lifetime:?}");
+                assert!(latest + Duration::from_secs(2) <= lifetime, "{latest:?}");
+                assert!(due <= lifetime * 9 / 10, "{due:?} of {lifetime:?}");
+            }
+        }
     }
 }

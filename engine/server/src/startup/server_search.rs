@@ -21,7 +21,7 @@ use glommio::timer::sleep;
 
 use super::{
     discovery::ONLY_SERVERS,
-    enrolment::Enrolment,
+    enrolment::{Enrolment, RENEWAL_POLL},
     retry_join::{Seed, look_up},
 };
 
@@ -32,8 +32,6 @@ const DIAL_DELAY: Duration = Duration::from_millis(200);
 /// dialled [`DIALS_AT_ONCE`] together.
 const DIALS_APART_MAX: u32 = 8;
 const DIALS_AT_ONCE: u32 = 32;
-/// How often to check whether the certificate of `auto_encrypt` is due.
-const RENEWAL_POLL: Duration = Duration::from_secs(2);
 
 /// A link that has no heartbeat stream yet.
 pub(super) struct Dialled {
