@@ -69,12 +69,20 @@ fn hidden(why: &str, args: &[String]) -> String {
 /// What a program prints, if it exits with 0 within `time_max`.
 fn run(args: &[String], time_max: Duration) -> Result<String, String> {
     let line = inherited::command_line(args);
-    let mut command = Command::new(&line[0]);
-    command.args(&line[1..]).process_group(0);
-    (command.stdin(Stdio::null()).stdout(Stdio::piped())).stderr(Stdio::piped());
+    // The readers come first, so that no program runs whose output cannot be read.
+    let reader = || {
+        let thread = thread::Builder::new().name("curia-join".into());
+        read_pipe(thread).map_err(|error| format!("cannot read the program's output: {error}"))
+    };
+    let ((stdout, output), (stderr, errors)) = (reader()?, reader()?);
     let cannot = |error: io::Error| format!("cannot run the program: {error}");
-    let mut child = command.spawn().map_err(cannot)?;
-    let (output, errors) = (read(child.stdout.take()), read(child.stderr.take()));
+    // The command is dropped here, and with it this process's ends of the pipes.
+    let mut child = (Command::new(&line[0]).args(&line[1..]).process_group(0))
+        .stdin(Stdio::null())
+        .stdout(stdout)
+        .stderr(stderr)
+        .spawn()
+        .map_err(cannot)?;
     let deadline = Instant::now() + time_max;
     let mut status = child.try_wait();
     while matches!(status, Ok(None)) && Instant::now() < deadline {
@@ -107,21 +115,16 @@ fn run(args: &[String], time_max: Duration) -> Result<String, String> {
     }
 }
 
-/// Reads a stream on a thread of its own, up to one byte beyond the limit, and then closes it.
-fn read(stream: Option<impl Read + Send + 'static>) -> mpsc::Receiver<Vec<u8>> {
-    let (sender, receiver) = mpsc::channel();
-    // Without the thread, the receiver gets nothing.
-    let _ = thread::Builder::new()
-        .name("curia-join".into())
-        .spawn(move || {
-            let mut bytes = Vec::new();
-            (stream?
-                .take(OUTPUT_BYTES_MAX as u64 + 1)
-                .read_to_end(&mut bytes))
-            .ok()?;
-            sender.send(bytes).ok()
-        });
-    receiver
+/// Makes a pipe that `thread` reads up to one byte beyond the limit, and then closes.
+fn read_pipe(thread: thread::Builder) -> io::Result<(io::PipeWriter, mpsc::Receiver<Vec<u8>>)> {
+    let ((reader, writer), (sender, receiver)) = (io::pipe()?, mpsc::channel());
+    thread.spawn(move || {
+        let mut bytes = Vec::new();
+        let mut limited = reader.take(OUTPUT_BYTES_MAX as u64 + 1);
+        limited.read_to_end(&mut bytes).ok()?;
+        sender.send(bytes).ok()
+    })?;
+    Ok((writer, receiver))
 }
 
 #[cfg(test)]
@@ -145,6 +148,11 @@ mod tests {
             addresses(&echo, Duration::ZERO).unwrap().join(" "),
             expected
         );
+    }
+
+    #[test]
+    fn a_reader_that_cannot_start_is_an_error() {
+        assert!(read_pipe(thread::Builder::new().stack_size(1 << 60)).is_err());
     }
 
     #[test]
