@@ -64,6 +64,8 @@ pub struct State {
     pub records: Vec<Bytes>,
     /// What each of them is answered with at first.
     pub record_failures: Vec<FailureKind>,
+    /// The leader is lost after so many of them.
+    pub records_max: usize,
     /// What every transaction comes to.
     pub txn: TxnResult,
     /// The transactions so far, as they print.
@@ -132,6 +134,7 @@ impl Default for State {
             writes: 0,
             records: Vec::new(),
             record_failures: Vec::new(),
+            records_max: usize::MAX,
             txn: TxnResult::default(),
             txns: Vec::new(),
             hold: false,
@@ -478,6 +481,9 @@ impl Gateway for Fake {
         let tries = state.records.iter().filter(|tried| **tried == command);
         let tries = tries.count();
         state.records.push(command);
+        if state.records.len() > state.records_max {
+            return Err(failure(FailureKind::NoLeader, "No cluster leader"));
+        }
         if let Some(kind) = state.record_failures.get(tries) {
             return Err(failure(*kind, ""));
         }

@@ -99,6 +99,21 @@ fn each_step_of_a_restore_is_tried_again() {
     assert_eq!(tries, [3, 3, 3], "Open, Load and Switch");
 }
 
+/// The commands are the grace period, Open, Load, Switch, and the grace period again.
+#[test]
+fn a_grace_period_that_cannot_be_extended_is_a_warning_of_a_completed_restore() {
+    for (records_max, status, warns) in [(0, 500, false), (4, 200, true), (5, 200, false)] {
+        let server = Server::with(HttpLimits::default(), |state| {
+            (state.feature_level, state.records_max) = (4, records_max);
+        });
+        let done = server.put("/v1/snapshot?grace=30m", archive());
+        let is_warning = |value: &str| value.starts_with("the grace period may count from");
+        let warned = done.headers.iter().any(|(_, value)| is_warning(value));
+        assert_eq!((done.status, warned), (status, warns), "{}", done.text());
+        assert_eq!(server.state().records.len(), 5.min(records_max + 1));
+    }
+}
+
 #[test]
 fn an_index_above_two_to_the_53_is_refused() {
     let server = Server::with(HttpLimits::default(), |_| {});
