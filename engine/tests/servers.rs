@@ -46,6 +46,7 @@ mod cluster_load;
 mod cluster_login;
 mod cluster_membership;
 mod cluster_monitor;
+mod cluster_native_lanes;
 mod cluster_partition;
 mod cluster_pause;
 mod cluster_queries;
