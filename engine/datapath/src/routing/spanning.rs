@@ -9,7 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_gateway::{Answer, AnswerBody, Written, key_stream::KeyStream};
+use curia_fsm::prefix_part;
+use curia_gateway::{Answer, AnswerBody, Gateway, Written, key_stream::KeyStream};
 use curia_query::spanning::{Rounds, below_level, prefix_of, probe};
 use curia_shard::Request;
 use glommio::timer::sleep;
@@ -24,7 +25,7 @@ use crate::reply::{
     rows::Rows,
 };
 
-/// How long a request waits for a new cluster's shards to raise their feature level.
+/// How long a request waits for shard 0 to raise its feature level, which a new cluster does at once.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -151,16 +152,16 @@ impl Router {
     }
 
     async fn read_part(&self, shard: u16, query: Query) -> Result<Answer<Rows>, Failure> {
-        let until = Instant::now() + LEVEL_TIMEOUT;
+        // From the first refusal, because an election may come before it.
+        let mut refused_at = None;
         loop {
             match self.hold_read(ShardId(shard), query.clone()).await {
                 // From a shard below the level, or from a leader of an earlier release.
                 Err(failure) if failure.kind == FailureKind::SpansShards => {}
                 result => return result,
             }
-            if Instant::now() >= until {
-                return Err(below_level());
-            }
+            let waited = refused_at.get_or_insert_with(Instant::now).elapsed();
+            may_wait_for_level(shard, self.feature_level(), waited, self.0.hold)?;
             sleep(LEVEL_PAUSE).await;
         }
     }
@@ -203,6 +204,29 @@ impl Router {
             }
         }
         Ok(Written { ok: true, index })
+    }
+}
+
+/// Whether a request goes on waiting for a shard's feature level, after `waited`. Each shard raises its own, once it has
+/// a leader. If shard 0 has done so, all servers are upgraded, and the request is held as for an election.
+fn may_wait_for_level(
+    shard: u16,
+    system_level: u32,
+    waited: Duration,
+    hold: Duration,
+) -> Result<(), Failure> {
+    let level = prefix_part::LEVEL;
+    match system_level >= level {
+        _ if waited < LEVEL_TIMEOUT => Ok(()),
+        false => Err(below_level()),
+        true if waited < hold => Ok(()),
+        true => {
+            let why = format!(
+                "shard {shard} has not reached feature level {level} yet, which a prefix that spans shards needs; \
+                 check that all servers run and that the shard has a leader, and try again"
+            );
+            Err(Failure::new(FailureKind::NoLeader, why))
+        }
     }
 }
 
@@ -266,4 +290,20 @@ async fn finish<F: Future>(
     })
     .await;
     requests.into_iter().filter_map(|it| it.1).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_that_lags_behind_the_clusters_level_is_waited_for_and_then_named() {
+        let (level, hold) = (prefix_part::LEVEL, Duration::from_secs(7));
+        let after = |level, waited| may_wait_for_level(2, level, waited, hold);
+        assert_eq!(after(level - 1, LEVEL_TIMEOUT / 2), Ok(()));
+        assert_eq!(after(level - 1, LEVEL_TIMEOUT), Err(below_level()));
+        assert_eq!(after(level, LEVEL_TIMEOUT), Ok(()));
+        let failure = after(level, hold).unwrap_err();
+        assert!(failure.kind == FailureKind::NoLeader && failure.message.starts_with("shard 2 "));
+    }
 }
