@@ -1,13 +1,16 @@
-//! Tests that every executor of a server drops the cached tokens that a change concerns, and only those.
+//! Tests that every executor of a server, and a client agent, drops the cached tokens that a change concerns, and only those.
 
 use serde_json::json;
 
-use crate::cluster::{
-    acl::{self, ROOT},
-    check,
-    group::{Group, STEADY},
-    server::Server,
-    wait_for,
+use crate::{
+    cluster::{
+        acl::{self, ROOT},
+        check,
+        group::{Group, STEADY},
+        server::Server,
+        wait_for,
+    },
+    cluster_clients::{client, wait_until},
 };
 
 /// How often a server has looked a token up.
@@ -84,4 +87,44 @@ fn a_change_of_a_token_invalidates_only_that_token_on_every_front() {
     assert_eq!(acl::delete(&group[0], &path, ROOT).status, 200);
     applied("without-policy");
     everywhere(kept, 403);
+}
+
+/// The client has more tokens than it looks up at once, so it would take minutes to look up all after each change.
+#[test]
+fn a_client_agent_looks_up_only_the_changed_tokens_and_so_knows_them_in_an_outage() {
+    let mut group = acl::guarded(1, json!({}));
+    let policy = acl::policy(&group[0], "read", r#"agent "a" { policy = "read" }"#);
+    // The last digits differ, so that no two tokens share a tag.
+    let accessor = |number: usize| format!("b0000000-0000-4000-8000-{:012x}", 0x100 + number);
+    let create = |number| {
+        let body = json!({"AccessorID": accessor(number), "Policies": [{"ID": policy}]});
+        let token = acl::token(&group[0], body);
+        token["SecretID"].as_str().unwrap().to_owned()
+    };
+    let secrets = Vec::from_iter((0..200).map(create));
+    let flags = [
+        "-log-level=debug",
+        "-set=acl.enabled=true",
+        "-set=acl.default_policy=deny",
+        "-set=acl.token_ttl=1h",
+        "-set=performance.rpc_hold_timeout=200ms",
+    ];
+    let a = client(&group, 4, "a", 0, &flags);
+    wait_until(&a, "/v1/status/leader", |leader| leader != "");
+    let status = |secret: &str| acl::get(&a, "/v1/agent/self", secret).status;
+    secrets.iter().for_each(|it| assert_eq!(status(it), 200));
+
+    for deleted in 0..8 {
+        let path = format!("/v1/acl/token/{}", accessor(deleted));
+        assert!(acl::delete(&group[0], &path, ROOT).is_true());
+        wait_for("the lookup of the deleted token", || {
+            let known = a.log_text().matches("a cached token no longer").count();
+            check(known > deleted, || known.to_string())
+        });
+    }
+    group[0].kill();
+    a.wait_for_log("not attached to a server");
+    for (number, secret) in secrets.iter().enumerate() {
+        assert_eq!(status(secret), if number < 8 { 403 } else { 200 });
+    }
 }

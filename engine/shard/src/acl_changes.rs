@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 
+use curia_membership::clients::token_tag;
 use curia_state::{
     Store,
     schema::{Change, RowChange},
@@ -17,8 +18,8 @@ const CHANGED_TOKENS_MAX: usize = 1024;
 /// The tokens whose permissions or existence may have changed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ChangedTokens {
-    /// Those with these secrets.
-    Only(Vec<String>),
+    /// Those with these secrets and [tags](token_tag).
+    Only(Vec<(String, u16)>),
     /// Any token: a policy or role has changed, or the state was replaced.
     All,
 }
@@ -46,7 +47,7 @@ impl AclChanges {
     pub fn record(&mut self, changes: &[Change]) {
         let changed = self.changed.get_mut();
         for change in changes {
-            let ChangedTokens::Only(secrets) = changed else {
+            let ChangedTokens::Only(tokens) = changed else {
                 return;
             };
             let (old, new) = match change {
@@ -58,8 +59,9 @@ impl AclChanges {
                 }
                 _ => continue,
             };
-            secrets.extend(old.into_iter().chain(new).map(|it| it.secret_id.clone()));
-            if secrets.len() > CHANGED_TOKENS_MAX {
+            let both = old.into_iter().chain(new);
+            tokens.extend(both.map(|it| (it.secret_id.clone(), token_tag(&it.accessor_id))));
+            if tokens.len() > CHANGED_TOKENS_MAX {
                 *changed = ChangedTokens::All;
             }
         }
@@ -110,7 +112,7 @@ mod tests {
     fn single_tokens_are_named_and_anything_else_changes_all() {
         let (mut fsm, mut changes) = (Fsm::new(), AclChanges::default());
         assert_eq!(changes.take(fsm.store()), ChangedTokens::All);
-        let only = |number: usize| ChangedTokens::Only(vec![id(number + 10_000)]);
+        let only = |number: usize| ChangedTokens::Only(vec![(id(number + 10_000), number as u16)]);
         let policy = AclPolicy {
             id: id(1),
             name: "p".into(),

@@ -17,7 +17,7 @@ use curia_fsm::restore;
 use curia_io::random::random_u64;
 use curia_membership::clients::{
     ABSENT_AFTER, AddressClaim, CLAIMS_LEVEL, CLIENTS_LEVEL, ClusterNews, FLAG_PRESENCE, Liveness,
-    News, Presence, PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, Verdict,
+    News, Presence, PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, TokenChanges, Verdict,
 };
 use curia_membership::clients::{ClientNodes, Scan};
 use curia_runtime::{clock::unix_time, dial::frame, notify::Signal, reactor::let_others_run};
@@ -383,19 +383,24 @@ impl ClientAgents {
 
     fn tell_changes(&self) {
         let status_cache = &self.event_loop.status_cache;
-        let news = ClusterNews {
+        let mut news = ClusterNews {
             servers: self.members().into_iter().map(|it| it.address).collect(),
             leader: status_cache.status(SYSTEM).leader,
             reaches_leader: self.presence.borrow().reaches_leader(),
             is_stopping: self.is_stopping.get() || self.event_loop.refusal(SYSTEM).is_some(),
             acl_index: status_cache.acl_index(),
             feature_level: status_cache.feature_level(),
+            token_changes: None,
         };
         let before = self.last_news.replace(news.clone());
         if before == news {
             return;
         }
         let have_acls_changed = before.acl_index != news.acl_index;
+        if have_acls_changed {
+            let (since, tags) = (before.acl_index, status_cache.take_changed_tags());
+            news.token_changes = tags.map(|tags| TokenChanges { since, tags });
+        }
         let line = News::Cluster(news).line();
         self.each(|attachment| {
             attachment.send(line.clone());

@@ -5,7 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
@@ -54,6 +54,30 @@ struct Acls {
     /// Its [`decisions_index`].
     index: AtomicU64,
     stamps: TokenStamps,
+    changed_tags: ChangedTags,
+}
+
+/// The tags of the changed tokens that client agents have yet to be told of; `None` if any token may have changed.
+#[derive(Debug, Default)]
+struct ChangedTags(Mutex<Option<BTreeSet<u16>>>);
+
+/// Most tags in one line of news. Beyond that, clients look all their tokens up again.
+const CHANGED_TAGS_MAX: usize = 1024;
+
+impl ChangedTags {
+    fn add(&self, changed: &ChangedTokens) {
+        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match (held.as_mut(), changed) {
+            (Some(tags), ChangedTokens::Only(tokens)) => tags.extend(tokens.iter().map(|it| it.1)),
+            _ => *held = None,
+        }
+        held.take_if(|tags| tags.len() > CHANGED_TAGS_MAX);
+    }
+
+    fn take(&self) -> Option<BTreeSet<u16>> {
+        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        held.replace(BTreeSet::new())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -108,8 +132,16 @@ impl StatusCache {
         };
         // All fronts read these atomics for each request, so only a change is stored.
         match member.take_changed_tokens() {
-            ChangedTokens::Only(secrets) => secrets.iter().for_each(|it| acls.stamps.change(it)),
-            ChangedTokens::All => acls.stamps.change_all(),
+            ChangedTokens::Only(tokens) if tokens.is_empty() => {}
+            changed => {
+                acls.changed_tags.add(&changed);
+                match changed {
+                    ChangedTokens::Only(tokens) => {
+                        tokens.iter().for_each(|it| acls.stamps.change(&it.0))
+                    }
+                    ChangedTokens::All => acls.stamps.change_all(),
+                }
+            }
         }
         let index = decisions_index(member.fsm().store().tables());
         if acls.index.load(Ordering::Relaxed) != index.0 {
@@ -125,6 +157,12 @@ impl StatusCache {
     /// The index of the last ACL change that [`Self::note_acl`] has published.
     pub fn acl_index(&self) -> u64 {
         (self.acls.as_ref()).map_or(0, |acls| acls.index.load(Ordering::Acquire))
+    }
+
+    /// The tags of the tokens that have changed since the last call, up to at least [`Self::acl_index`] before this
+    /// one. `None` if any token may have.
+    pub(super) fn take_changed_tags(&self) -> Option<BTreeSet<u16>> {
+        self.acls.as_ref()?.changed_tags.take()
     }
 
     /// The [stamp](TokenStamps) of a token.
@@ -432,4 +470,33 @@ fn usage_gauges(member: &Shard) -> impl Iterator<Item = (&'static str, f64)> {
         ),
     ];
     all.into_iter().chain(kinds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn beyond_changed_tags_max_or_after_a_change_of_all_no_tags_are_named() {
+        let only = |tags: std::ops::Range<usize>| {
+            ChangedTokens::Only(tags.map(|tag| (String::new(), tag as u16)).collect())
+        };
+        let changed = ChangedTags::default();
+        assert_eq!(changed.take(), None);
+        for (first, second, named) in [
+            (
+                only(0..2),
+                only(1..CHANGED_TAGS_MAX),
+                Some(CHANGED_TAGS_MAX),
+            ),
+            (only(0..CHANGED_TAGS_MAX + 1), only(0..1), None),
+            (only(0..1), ChangedTokens::All, None),
+            (ChangedTokens::All, only(0..1), None),
+            (only(7..8), only(7..8), Some(1)),
+        ] {
+            changed.add(&first);
+            changed.add(&second);
+            assert_eq!(changed.take().map(|tags| tags.len()), named);
+        }
+    }
 }

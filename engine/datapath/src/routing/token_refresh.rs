@@ -1,6 +1,6 @@
-//! A client agent's task that looks its cached tokens up again after a change of any token, policy or role.
+//! A client agent's task that looks up again the cached tokens that a change may concern.
 //!
-//! A server announces only that something has changed. Without this task, a token that is deleted and not used
+//! A server announces only which tokens may have changed. Without this task, a token that is deleted and not used
 //! again before the servers are lost would stay valid for the whole outage, by `acl.down_policy`.
 
 use std::{

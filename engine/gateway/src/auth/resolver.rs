@@ -4,7 +4,8 @@
 //! is looked up once on the leader, so a token works on every server as soon as its creation is acknowledged.
 //! Permissions are compiled once per executor and cached until this server applies a change of the token or of any
 //! policy or role ([`Gateway::token_stamp`]), or until the cache entry's TTL expires. A token that was found elsewhere
-//! is cached until any ACL change ([`Gateway::acl_index`]).
+//! is cached until any ACL change ([`Gateway::acl_index`]). A client agent's server says which tokens a change has
+//! concerned ([`AclResolver::note_changes`]).
 //!
 //! While a token cannot be looked up, `acl.down_policy` may extend its cache entry, but only one with the latest
 //! result that any executor has seen ([`TokenLookups`]).
@@ -12,7 +13,13 @@
 //! Index and stamp are read before the lookup: permissions compiled from a newer state are at worst compiled again.
 //! Secrets are compared in constant time, and the map that holds them hashes with a random key.
 
-use std::{borrow::Cow, cell::RefCell, rc::Rc, sync::Arc, time::Instant};
+use std::{
+    borrow::Cow,
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+    time::Instant,
+};
 
 use ahash::{AHashMap, RandomState};
 use curia_acl::{
@@ -20,6 +27,7 @@ use curia_acl::{
     Scope, node_identity, service_identity,
 };
 use curia_config::acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy};
+use curia_membership::clients::{TokenChanges, token_tag};
 use curia_query::{
     AclQuery, RecordQuery,
     acl::{Duties, Resolved},
@@ -46,10 +54,10 @@ struct Bearer {
     /// ns since 1970; 0 for never.
     expiration_time: u64,
     authorizer: Authorizer,
-    /// [`Gateway::acl_index`] when it was looked up.
-    index: u64,
+    /// [`Gateway::acl_index`] when it was looked up, or last known to be unchanged.
+    index: Cell<u64>,
     /// [`Gateway::token_stamp`] then, if this server's own state had it.
-    stamp: Option<u64>,
+    stamp: Cell<Option<u64>>,
     made: Instant,
     /// `None` for permissions that come from the configuration.
     version: Option<Version>,
@@ -58,9 +66,9 @@ struct Bearer {
 impl Bearer {
     /// Whether this agent has learned of no change since the lookup that may concern the token.
     fn is_unchanged<G: Gateway>(&self, gateway: &G) -> bool {
-        match self.stamp {
+        match self.stamp.get() {
             Some(stamp) => stamp == gateway.token_stamp(&self.secret),
-            None => self.index == gateway.acl_index(),
+            None => self.index.get() == gateway.acl_index(),
         }
     }
 
@@ -308,13 +316,18 @@ impl AclResolver {
             Found::Nowhere(why) => {
                 // A token that was here is deleted. After any change, another may have arrived and been deleted.
                 let cached = self.cached_for(secret);
-                if cached.is_some_and(|bearer| bearer.stamp.is_some() || bearer.index != index) {
+                if cached.is_some_and(|bearer| {
+                    bearer.stamp.get().is_some() || bearer.index.get() != index
+                }) {
                     self.lookups.not_found(secret);
                 }
                 return Err(why);
             }
             Found::Unknown(why) => return Err(why),
         };
+        // A client agent may have moved meanwhile, and asked a server that is behind.
+        let index = index.min(gateway.acl_index());
+        let stamp = stamp.map(|stamp| stamp.min(gateway.token_stamp(secret)));
         let version = self.lookups.found(secret, &resolved, started);
         let compiled = self.compile(resolved, version, index, stamp).map(Rc::new);
         Ok(compiled.and_then(|bearer| {
@@ -339,8 +352,21 @@ impl AclResolver {
         let valid = cache
             .values()
             .filter(|it| it.is_latest() && !it.has_expired());
-        let outdated = valid.filter(|bearer| bearer.index != index);
+        let outdated = valid.filter(|bearer| bearer.index.get() != index);
         outdated.map(|bearer| bearer.secret.clone()).collect()
+    }
+
+    /// On a client agent, whose stamps are its ACL index: that index becomes `index`, because of `changes` alone.
+    /// Keeps all other tokens cached.
+    pub fn note_changes(&self, changes: &TokenChanges, index: u64) {
+        for bearer in self.cache.borrow().values() {
+            if bearer.index.get() == changes.since
+                && !changes.tags.contains(&token_tag(&bearer.accessor))
+            {
+                bearer.index.set(index);
+                bearer.stamp.update(|stamp| stamp.and(Some(index)));
+            }
+        }
     }
 
     /// On a client agent: a server has refused a request with this token, which may be deleted or have other
@@ -419,7 +445,7 @@ impl AclResolver {
         });
         let is_client = gateway.client_state().is_some();
         // A client's server may be behind an earlier one, and must not undo what the client has learned there.
-        let is_behind = |bearer: Rc<Bearer>| gateway.acl_index() < bearer.index;
+        let is_behind = |bearer: Rc<Bearer>| gateway.acl_index() < bearer.index.get();
         if is_client
             && (self.lookups.is_not_found(secret) || self.cached_for(secret).is_some_and(is_behind))
         {
@@ -463,8 +489,8 @@ impl AclResolver {
             secret: resolved.secret,
             expiration_time: resolved.expiration_time,
             authorizer: Authorizer::new(&rules, self.fallback()),
-            index,
-            stamp,
+            index: Cell::new(index),
+            stamp: Cell::new(stamp),
             made: Instant::now(),
             version: Some(version),
         })
@@ -515,8 +541,8 @@ impl AclResolver {
             secret: secret.to_owned(),
             expiration_time: 0,
             authorizer: Authorizer::new([&rules], self.fallback()),
-            index: 0,
-            stamp: None,
+            index: Cell::new(0),
+            stamp: Cell::new(None),
             made: Instant::now(),
             version: None,
         })))
@@ -552,8 +578,8 @@ impl AclResolver {
                 secret: secret.to_owned(),
                 expiration_time: 0,
                 authorizer: Authorizer::new([], Fallback::Allow),
-                index: 0,
-                stamp: None,
+                index: Cell::new(0),
+                stamp: Cell::new(None),
                 made: Instant::now(),
                 version: None,
             })))),

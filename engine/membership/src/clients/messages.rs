@@ -4,6 +4,8 @@
 //! JSON, and each further line feed is a heartbeat. In the response, an empty line answers a heartbeat, and any
 //! other is [`News`] as JSON. Unknown fields and unknown news are ignored.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -58,6 +60,25 @@ pub struct ClusterNews {
     pub acl_index: u64,
     /// The cluster's feature level.
     pub feature_level: u32,
+    /// What has raised `acl_index`, if only a few tokens have. Release 0.2 neither sends nor reads it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_changes: Option<TokenChanges>,
+}
+
+/// The tokens that have changed since an ACL index, while no policy or role has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenChanges {
+    /// That index.
+    pub since: u64,
+    /// Their [tags](token_tag).
+    pub tags: BTreeSet<u16>,
+}
+
+/// The last four digits of a token's accessor id. Any agent may read news, so they have nothing that depends on a
+/// secret. Tokens that share a tag cost only a needless lookup.
+pub fn token_tag(accessor: &str) -> u16 {
+    let digits = accessor.get(accessor.len().saturating_sub(4)..);
+    (digits.and_then(|digits| u16::from_str_radix(digits, 16).ok())).unwrap_or(0)
 }
 
 /// Whether a client's heartbeats count.

@@ -27,7 +27,7 @@ pub use known_servers::{Choice, Incarnation, KNOWN_SERVERS_FILE, KnownServers, S
 pub use liveness::{Liveness, Timeouts, Verdict};
 pub use messages::{
     AddressClaim, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport,
-    Standing,
+    Standing, TokenChanges, token_tag,
 };
 pub use nodes::{ClientNode, ClientNodes, Scan, serf_health};
 pub use presence::Presence;

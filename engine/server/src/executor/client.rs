@@ -14,12 +14,12 @@ use curia_datapath::routing::{
     token_refresh,
     upstream::{Upstream, acl_mode},
 };
-use curia_gateway::JoinError;
+use curia_gateway::{JoinError, auth::AclResolver};
 use curia_io::{Dir, replace_file};
 use curia_link::LocalFuture;
 use curia_membership::{
     LinkDetails,
-    clients::{KNOWN_SERVERS_FILE, KnownServers, advice::AclMode},
+    clients::{KNOWN_SERVERS_FILE, KnownServers, TokenChanges, advice::AclMode},
 };
 use curia_registry::events::UserEvent;
 use curia_runtime::{security::auto_encrypt::AutoEncrypt, worker_thread::WorkerThread};
@@ -42,6 +42,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 struct ClientAgent {
     agent: Rc<Agent>,
     acl_mode: AclMode,
+    acl_resolver: Option<Rc<AclResolver>>,
     data_dir: PathBuf,
     /// Whether [`KNOWN_SERVERS_FILE`] was read or written, so that its absence means a deletion.
     has_file: Rc<Cell<bool>>,
@@ -60,6 +61,12 @@ impl LocalAgent for ClientAgent {
     fn event(&self, event: &[u8]) {
         if let Ok(event) = UserEvent::decode(event) {
             self.agent.hear(event);
+        }
+    }
+
+    fn tokens_changed(&self, changes: &TokenChanges, index: u64) {
+        if let Some(resolver) = &self.acl_resolver {
+            resolver.note_changes(changes, index);
         }
     }
 
@@ -139,6 +146,7 @@ impl Executor {
         let agent = ClientAgent {
             agent: Rc::clone(self.calls.agent().expect("the agent starts first")),
             acl_mode: acl_mode(&config.acl),
+            acl_resolver: self.service.acl_resolver(),
             data_dir: self.place.path.clone(),
             has_file,
             files: WorkerThread::new("curia-servers"),

@@ -18,7 +18,7 @@ use curia_io::random::random_u64;
 use curia_link::{Link, LinkBody, LinkRequest, LocalFuture, open};
 use curia_membership::clients::{
     ClusterNews, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Incarnation, KNOWN_SERVERS_FILE,
-    KnownServers, News, Standing,
+    KnownServers, News, Standing, TokenChanges,
     advice::{self, AclMode},
 };
 use curia_runtime::latch::Latch;
@@ -57,6 +57,8 @@ pub trait LocalAgent {
     fn admitted(&self);
     /// A server has passed on an encoded user event.
     fn event(&self, event: &[u8]);
+    /// The ACL index is about to become `index`, because of `changes` alone.
+    fn tokens_changed(&self, changes: &TokenChanges, index: u64);
     /// Its ACL settings.
     fn acl_mode(&self) -> AclMode;
     /// Starts to store what the client knows of its cluster. The future only waits for that.
@@ -341,7 +343,12 @@ impl Connector {
         let moves = moves + u64::from(last != incarnation);
         self.current.set(Some((incarnation, moves)));
         // Rules that one cluster has resolved must not pass for current in another with the same index.
-        cluster.acl_index = cluster.acl_index.wrapping_add(moves << ACL_INDEX_BITS);
+        let own_index = |index: u64| index.wrapping_add(moves << ACL_INDEX_BITS);
+        cluster.acl_index = own_index(cluster.acl_index);
+        if let Some(mut changes) = cluster.token_changes.take() {
+            changes.since = own_index(changes.since);
+            self.agent.tokens_changed(&changes, cluster.acl_index);
+        }
         self.upstream.set_cluster(cluster);
         self.store()
     }

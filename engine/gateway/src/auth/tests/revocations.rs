@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use curia_membership::clients::{TokenChanges, token_tag};
 use curia_registry::tokens::Tokens;
 
 use super::*;
@@ -144,6 +145,21 @@ fn a_client_learns_from_forwarded_requests_and_from_changes() {
         client.cut_off();
         assert_eq!([2, 3].map(|it| client.reads(1, it)), [REFUSED, Ok(true)]);
     }
+}
+
+#[test]
+fn a_client_keeps_only_the_tokens_that_were_current_before_the_changes_and_are_not_named() {
+    let client = Agent::client(DownPolicy::ExtendCache);
+    let (resolver, first) = (&client.executors[0], client.fake.acl_index());
+    let note = |since: u64, token: u8| {
+        let tags = [token_tag(&uuid(token))].into();
+        resolver.note_changes(&TokenChanges { since, tags }, since + 1);
+        resolver.outdated(since + 1)
+    };
+    assert_eq!(note(first, 2), [uuid(102)]);
+    assert_eq!(note(first + 1, 9), [uuid(102)]);
+    // The client was not told what led to this index.
+    assert_eq!(note(first + 3, 9).len(), 2);
 }
 
 #[test]
