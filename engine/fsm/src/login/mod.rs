@@ -153,6 +153,10 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: LoginCommand) -> O
 }
 
 fn set_method(txn: &mut Txn<'_>, index: Index, mut new: AclAuthMethod) -> Result<bool, String> {
+    // A row without a primary key would make every later Raft snapshot unreadable.
+    if new.name.is_empty() {
+        return Err("an auth method needs a Name".to_owned());
+    }
     (new.create_index, new.modify_index) = (index.0, index.0);
     if let Some(held) = method(txn.tables(), &new.name) {
         if held.method_type != new.method_type {
@@ -203,6 +207,12 @@ fn set_rule(
     mut new: AclBindingRule,
     create: bool,
 ) -> Result<bool, String> {
+    if acl::id_key(&new.id).is_none() {
+        return Err(format!(
+            "the ID {:?} of a binding rule is not a UUID",
+            new.id
+        ));
+    }
     let tables = txn.tables();
     let Some(method) = method(tables, &new.auth_method) else {
         let name = &new.auth_method;

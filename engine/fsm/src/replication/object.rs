@@ -186,6 +186,19 @@ impl Object {
     /// Another object with the same name or secret is removed. The primary has deleted or renamed it, and a
     /// renamed one is written again.
     pub(super) fn put(self, txn: &mut Txn<'_>, index: Index) -> Result<bool, String> {
+        // A row without a primary key would make every later Raft snapshot unreadable.
+        if let Self::Policy(AclPolicy { id, .. })
+        | Self::Role(AclRole { id, .. })
+        | Self::Token(AclToken {
+            accessor_id: id, ..
+        }) = &self
+            && acl::id_key(id).is_none()
+            && txn.feature_level() >= crate::access::LEVEL
+        {
+            return Err(format!(
+                "the primary datacenter has an ACL object whose ID {id:?} is not a UUID; delete it there"
+            ));
+        }
         let tables = txn.tables();
         match self {
             Self::Policy(mut new) => {
