@@ -218,6 +218,8 @@ fn try_apply(
             if !follow::recheck_some(live, ours) {
                 return Ok(false);
             }
+            // It reads the index table, and must see the earlier commands of this run: runs differ between servers.
+            live.settle();
             let to = switch::prepare(live.tables(), ours, index, &servers)?;
             let ours = staged.take().expect("it is in progress");
             let kept = Kept::before_restore(live);
