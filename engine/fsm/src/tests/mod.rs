@@ -3,6 +3,7 @@
 mod queries;
 mod replay;
 mod replay_level_2;
+mod replay_level_4;
 mod txns;
 
 use curia_state::{

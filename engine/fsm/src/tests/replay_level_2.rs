@@ -6,6 +6,7 @@
 
 use std::{fmt::Write, path::Path};
 
+use bytes::Bytes;
 use curia_state::records::Check;
 use wire::{Index, Term};
 
@@ -37,6 +38,11 @@ fn session_check(node: String) -> RecordOp {
 
 #[test]
 fn commands_at_level_2_have_their_recorded_outcome() {
+    check_recording("level-2.txt", &[raise(2)]);
+}
+
+/// Replays the recording with `raising` before its command [`RAISED_AT`], and compares the digests with those in `file`.
+pub(super) fn check_recording(file: &str, raising: &[Bytes]) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/commands/version-1");
     let recording = std::fs::read(folder.join("recording.bin")).expect("the recording");
     let (mut fsm, mut digests) = (Fsm::new(), String::new());
@@ -45,7 +51,7 @@ fn commands_at_level_2_have_their_recorded_outcome() {
         let (command, more) = more.split_at(u32::from_le_bytes(*length) as usize);
         (rest, number) = (more, number + 1);
         if number == RAISED_AT {
-            apply(&mut fsm, &raise(2));
+            raising.iter().for_each(|command| apply(&mut fsm, command));
         }
         apply(&mut fsm, command);
         if number % 100 == 0 {
@@ -54,7 +60,7 @@ fn commands_at_level_2_have_their_recorded_outcome() {
             apply(&mut fsm, &session_check(node).encode());
         }
     }
-    let path = folder.join("level-2.txt");
+    let path = folder.join(file);
     if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, &digests).expect("the golden directory");
     }
