@@ -214,7 +214,7 @@ pub fn record(feed: &mut Feed<'_>, before: u64) -> RecordOp {
     }
 }
 
-fn id(feed: &mut Feed<'_>) -> String {
+pub(crate) fn id(feed: &mut Feed<'_>) -> String {
     feed.pick(&IDS).to_owned()
 }
 
@@ -388,7 +388,7 @@ fn node_identities(feed: &mut Feed<'_>) -> Vec<NodeIdentity> {
     })
 }
 
-fn token(feed: &mut Feed<'_>, before: u64) -> AclToken {
+pub(crate) fn token(feed: &mut Feed<'_>, before: u64) -> AclToken {
     AclToken {
         accessor_id: id(feed),
         secret_id: id(feed),
@@ -409,7 +409,7 @@ fn token(feed: &mut Feed<'_>, before: u64) -> AclToken {
     }
 }
 
-fn policy(feed: &mut Feed<'_>) -> AclPolicy {
+pub(crate) fn policy(feed: &mut Feed<'_>) -> AclPolicy {
     AclPolicy {
         id: id(feed),
         name: feed.name(),

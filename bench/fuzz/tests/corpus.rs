@@ -1,4 +1,4 @@
-//! Replays every corpus input through its fuzz target, without a fuzzer.
+//! Replays every corpus input through its fuzz target, and some random mutations of them, without a fuzzer.
 //!
 //! A target's corpus is `corpus/TARGET.tar.gz`. Regression inputs are plain files in `corpus/TARGET/`.
 
@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use curia_fault::Rng;
 use flate2::read::GzDecoder;
 use fuzz::targets::TARGETS;
 
@@ -53,4 +54,55 @@ fn the_shortest_inputs_are_taken() {
             (target.run)(&[byte, byte]);
         }
     }
+}
+
+/// Changes an input in up to four places, partly with pieces of `other`.
+fn mutate(input: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
+    let mut below = |bound: usize| rng.below(bound as u64) as usize;
+    for _ in 0..=below(4) {
+        let (at, from) = (below(input.len() + 1), below(other.len() + 1));
+        let piece = &other[from..other.len().min(from + 1 + below(24))];
+        let (removed, added) = match below(8) {
+            0 | 1 => (1, vec![below(256) as u8]),
+            2 | 3 => (
+                1,
+                Vec::from_iter(input.get(at).map(|it| it ^ 1 << below(8))),
+            ),
+            4 => (1, vec![[0, 1, 0x7f, 0x80, 0xff][below(5)]]),
+            5 => (1 + below(8), Vec::new()),
+            6 => (0, piece.to_vec()),
+            _ => (piece.len(), piece.to_vec()),
+        };
+        input.splice(at..input.len().min(at + removed), added);
+    }
+}
+
+/// `FUZZ_MUTATIONS` sets their number per target, `FUZZ_TARGET` selects targets, and `FUZZ_SEED` gives other ones.
+#[test]
+fn mutations_of_every_corpus_are_taken() {
+    let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let chosen = std::env::var("FUZZ_TARGET").ok();
+    let is_chosen = |name| (chosen.as_ref()).is_none_or(|all| all.split(',').any(|it| it == name));
+    let mut broken = Vec::new();
+    for target in TARGETS.iter().filter(|target| is_chosen(target.name)) {
+        let (mut inputs, mut rng) = (corpus(target.name), Rng(number("FUZZ_SEED", 1)));
+        inputs.sort();
+        for _ in 0..number("FUZZ_MUTATIONS", 20) {
+            let [input, other] =
+                [(); 2].map(|()| &inputs[rng.below(inputs.len() as u64) as usize].1);
+            let mut input = input.clone();
+            mutate(&mut input, other, &mut rng);
+            input.truncate(target.input_bytes_max);
+            if std::panic::catch_unwind(|| (target.run)(&input)).is_err() {
+                let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(target.name);
+                fs::write(&path, input).unwrap();
+                broken.push(path);
+                break;
+            }
+        }
+    }
+    assert!(
+        broken.is_empty(),
+        "these inputs fail; replay each with `scripts/fuzz run TARGET FILE`: {broken:#?}"
+    );
 }

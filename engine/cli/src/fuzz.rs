@@ -1,6 +1,8 @@
-//! Entry points for the fuzzers of the configuration loader and the HCL parser.
+//! Entry points for the fuzzers of the configuration loader, the HCL parser and `import-agent`.
 
-use crate::config;
+use std::collections::BTreeMap;
+
+use crate::{commands::import_agent, config};
 
 /// Reads the text of a configuration file and checks it, as `curia validate` does; the warnings, or
 /// all that is wrong.
@@ -17,4 +19,9 @@ pub fn configuration(text: &str, hcl: bool) -> Result<Vec<String>, Vec<String>> 
 /// Place and reason.
 pub fn hcl(text: &str) -> Result<serde_json::Value, String> {
     config::parse_hcl(text)
+}
+
+/// The files, by path, that `curia import-agent` makes of Consul's files of a service, a check and a status.
+pub fn import_agent(stored: [&[u8]; 3]) -> BTreeMap<String, Vec<u8>> {
+    import_agent::convert(stored)
 }

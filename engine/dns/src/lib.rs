@@ -30,6 +30,8 @@ mod cache;
 mod catalog;
 mod client_catalog;
 mod datagrams;
+#[doc(hidden)]
+pub mod fuzz;
 mod records;
 mod recursor;
 mod request;

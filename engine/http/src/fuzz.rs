@@ -23,7 +23,10 @@ use crate::{
         acl, agent, autopilot,
         catalog::{DeregisterBody, RegisterBody, check_registration},
         config, coordinates,
-        kv::{pages::Page, watch::Begin},
+        kv::{
+            pages::{Page, cursor},
+            watch::Begin,
+        },
         queries, sessions, txn,
     },
     error::HttpError,
@@ -71,6 +74,20 @@ pub fn query(query: &str, prefix: &[u8]) -> Result<String, Refused> {
     let page = Page::parse(&params, prefix).map_err(text_of)?;
     let writes = [&params.cas, &params.flags, &params.acquire, &params.release];
     Ok(format!("{given:?} {asked:?} {page:?} {writes:?}"))
+}
+
+/// The key after which a page starts, if it is requested with the cursor of one that ended with `last`.
+///
+/// # Errors
+/// The refusal of the cursor.
+pub fn next_page_start(last: &[u8]) -> Result<Bytes, Refused> {
+    let cursor = cursor(last);
+    let query = format!(
+        "keys&start-after={}",
+        String::from_utf8_lossy(cursor.as_bytes())
+    );
+    let params = Params::parse(Some(&query)).map_err(text_of)?;
+    Ok(Page::parse(&params, b"").map_err(text_of)?.start_after)
 }
 
 /// The start of a watch with these parameters, as text.

@@ -120,7 +120,8 @@ pub(super) fn image(fsm: &Fsm) -> Vec<u8> {
 
 /// The snapshot of a state, for the given cluster, shard and configuration.
 pub(super) fn image_of(fsm: &Fsm, cluster: Uuid, shard: ShardId, configuration: Bytes) -> Vec<u8> {
-    let mut writer = SnapshotWriter::new(fsm.view(), cluster, shard, configuration);
+    let mut writer =
+        SnapshotWriter::with_staged(fsm.view(), fsm.staged(), cluster, shard, configuration);
     let mut bytes = Vec::new();
     while let Some(chunk) = writer.next_chunk(usize::MAX) {
         bytes.extend_from_slice(&chunk);

@@ -2,21 +2,30 @@
 
 mod agent_files;
 mod archives;
+mod auto_encrypt;
 mod bodies;
+mod certificates;
 mod config;
+mod consul_agent;
 mod cursors;
+mod dns;
 mod filters;
 mod frames;
 mod http_bodies;
 mod http_lines;
 mod http_requests;
 mod image;
+mod join_output;
+mod key_challenge;
+mod level_4;
 mod link_frames;
 mod log_bytes;
 mod log_lives;
 mod logins;
 mod machine;
+mod membership;
 mod messages;
+mod pages;
 mod rules;
 mod rules_text;
 mod session;
@@ -33,7 +42,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 29] = [
     target("frames", 2048, frames::run),
     target("messages", 2048, messages::run),
     target("link_frames", 1024, link_frames::run),
@@ -54,6 +63,15 @@ pub const TARGETS: [Target; 20] = [
     target("agent_files", 2048, agent_files::run),
     target("archives", 1024, archives::run),
     target("logins", 2048, logins::run),
+    target("level_4", 2048, level_4::run),
+    target("dns", 512, dns::run),
+    target("key_challenge", 256, key_challenge::run),
+    target("membership", 1024, membership::run),
+    target("certificates", 4096, certificates::run),
+    target("auto_encrypt", 1024, auto_encrypt::run),
+    target("pages", 256, pages::run),
+    target("consul_agent", 2048, consul_agent::run),
+    target("join_output", 256, join_output::run),
 ];
 
 const fn target(name: &'static str, input_bytes_max: usize, run: fn(&[u8])) -> Target {

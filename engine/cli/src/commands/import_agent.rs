@@ -12,7 +12,9 @@ use clap::Args;
 use curia_config::acl::Secret;
 use curia_io::{Dir, private, replace_file};
 use curia_registry::{
-    local::{CheckDefinition, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE, ServiceDefinition},
+    local::{
+        CheckDefinition, NODE_MAINTENANCE, Place, SERVICE_MAINTENANCE, ServiceDefinition, Status,
+    },
     tokens::{self, TokenKind},
 };
 use serde_json::{Map, Value, json};
@@ -55,6 +57,18 @@ pub(crate) struct ImportAgent {
 
 /// Converts one of Consul's files.
 type Convert = fn(&mut Imported, &Value) -> Result<(), String>;
+
+/// The conversion for each of [`Place::FOLDERS`].
+const CONVERSIONS: [Convert; 3] = [Imported::service, Imported::check, Imported::status];
+
+/// The files that one file of each of [`Place::FOLDERS`] is converted to, by their paths. Invalid ones are left out.
+pub(crate) fn convert(stored: [&[u8]; 3]) -> BTreeMap<String, Vec<u8>> {
+    let mut imported = Imported::default();
+    for (bytes, convert) in stored.into_iter().zip(CONVERSIONS) {
+        let _ = serde_json::from_slice(bytes).map(|document| convert(&mut imported, &document));
+    }
+    imported.files
+}
 
 /// The files of a new data directory.
 #[derive(Default)]
@@ -168,8 +182,11 @@ impl Imported {
         imported
             .files
             .insert("node-id".to_owned(), id.trim().into());
-        let kinds: [Convert; 3] = [Self::service, Self::check, Self::status];
-        for (folder, convert) in Place::FOLDERS.iter().map(|it| from.join(it)).zip(kinds) {
+        for (folder, convert) in Place::FOLDERS
+            .iter()
+            .map(|it| from.join(it))
+            .zip(CONVERSIONS)
+        {
             let entries = match fs::read_dir(&folder) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 entries => entries.map_err(at(&folder))?,
@@ -246,6 +263,8 @@ impl Imported {
     fn status(&mut self, stored: &Value) -> Result<(), String> {
         let id = text(stored, "CheckID");
         let expires_s = stored["Expires"].as_u64().ok_or("it has no Expires")?;
+        Status::parse(text(stored, "Status"))
+            .ok_or("its Status is not passing, warning or critical")?;
         let status = json!({
             "CheckID": id, "Status": text(stored, "Status"), "Output": text(stored, "Output"),
             "Expires": expires_s.saturating_mul(1000),

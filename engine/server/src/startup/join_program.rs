@@ -4,7 +4,6 @@
 
 use std::{
     io::{self, Read},
-    net::{IpAddr, SocketAddr},
     os::unix::process::CommandExt,
     process::{Command, Stdio},
     sync::{PoisonError, mpsc},
@@ -12,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_config::{GOSSIP_PORT, join_program::JoinProgram};
+use curia_config::join_program::{JoinProgram, addresses_in};
 use curia_runtime::inherited;
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -31,27 +30,10 @@ pub(crate) fn addresses(program: &JoinProgram, interval: Duration) -> Result<Vec
     last.take_if(|(ended, _)| ended.elapsed() >= interval);
     let (_, result) = last.get_or_insert_with(|| {
         let printed = run(&program.args, RUN_TIME_MAX).map_err(|why| hidden(&why, &program.args));
-        let words = |text: String| {
-            let words = text.split_whitespace();
-            words
-                .map(|it| with_port(it, program.default_port))
-                .collect()
-        };
+        let words = |text: String| addresses_in(&text, program.default_port);
         (Instant::now(), printed.map(words))
     });
     result.clone()
-}
-
-/// Consul's gossip port stands for the server port, as in the configuration.
-fn with_port(address: &str, port: u16) -> String {
-    let address = (address.strip_suffix(&format!(":{GOSSIP_PORT}")))
-        .filter(|host| !host.contains(':') || host.ends_with(']'))
-        .unwrap_or(address);
-    match address.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(ip) => SocketAddr::new(ip, port).to_string(),
-        Err(_) if address.contains(':') => address.to_owned(),
-        Err(_) => format!("{address}:{port}"),
-    }
 }
 
 /// A program's error without its arguments, or the values in them, which it may have echoed.

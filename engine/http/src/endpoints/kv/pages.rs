@@ -146,9 +146,13 @@ impl Page {
 
 /// Adds the header that says where the next page starts.
 pub(crate) fn with_next<R: RowStream>(reply: Reply<R>, last: &[u8]) -> Reply<R> {
+    reply.header(NEXT, cursor(last))
+}
+
+/// The value of [`NEXT`] for a page that ends with `last`.
+pub(crate) fn cursor(last: &[u8]) -> HeaderValue {
     let text = percent_encode(last, UNRESERVED).to_string();
-    let value = HeaderValue::try_from(text).expect("percent-encoded text is plain");
-    reply.header(NEXT, value)
+    HeaderValue::try_from(text).expect("percent-encoded text is plain")
 }
 
 fn parse_limit(text: &str) -> Result<u64, HttpError> {
