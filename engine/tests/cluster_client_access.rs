@@ -7,6 +7,7 @@ use std::{
     thread,
 };
 
+use curia_harness::network::Cuts;
 use serde_json::json;
 
 use crate::{
@@ -14,7 +15,10 @@ use crate::{
     cluster::{
         acl::{self, ROOT},
         check,
-        group::Group,
+        group::{Group, STEADY},
+        must,
+        network::Network,
+        server::Server,
         wait_for,
     },
     cluster_clients::{client, wait_until},
@@ -181,4 +185,54 @@ fn a_client_of_a_cluster_before_its_first_election_is_told_that_there_is_no_lead
         assert!(!log.contains("upgrade"), "{log}");
         check(log.contains("the cluster has no leader yet"), || log)
     });
+}
+
+#[test]
+fn a_token_that_a_client_has_refused_stays_refused_at_a_server_that_missed_its_deletion() {
+    const HOLD: &str = "-set=performance.rpc_hold_timeout=1s";
+    const READ: &str = "/v1/kv/k?stale&raw";
+    let Some(network) = Network::enter() else {
+        return;
+    };
+    let mut group = acl::guarded_with(3, json!({}), &[STEADY, HOLD]);
+    let (leader, behind) = (group.wait_for_leader(), group.followers()[0]);
+    let secret = acl::bearer(&group[leader], "app", r#"key "k" { policy = "read" }"#);
+    let until = |agent: &Server, token: &str, expected: (u16, &str)| {
+        wait_for(expected.1, || {
+            let answer = agent.http().get(&acl::with(READ, token));
+            let answer = answer.map_err(|why| format!("{why:?}"))?;
+            check((answer.status, &*answer.text()) == expected, || {
+                answer.to_string()
+            })
+        });
+    };
+    group[leader].put_through_elections(&acl::with("/v1/kv/k", ROOT), b"value");
+    until(&group[behind], &secret, (200, "value"));
+    let others = [1, 2].map(|step| (behind + step) % 3);
+    others
+        .iter()
+        .for_each(|at| network.cut(group[*at].ip, group[behind].ip));
+    let mut from_client = Cuts::default();
+    must(from_client.cut(group.ip(4), group[behind].ip));
+    let token = format!("-set=acl.tokens.agent={ROOT}");
+    let a = client(&group, 4, "a", leader, &[DENY[0], DENY[1], HOLD, &token]);
+    until(&a, &secret, (200, "value"));
+    let path = format!("/v1/acl/token/{}", acl::accessor(&group[leader], &secret));
+    assert!(acl::delete(&group[leader], &path, ROOT).is_true());
+    until(&a, &secret, (403, "ACL not found"));
+    assert_eq!(acl::get(&a, "/v1/catalog/datacenters", &secret).status, 200);
+
+    // A token that is created after its first use works.
+    let late = json!({"SecretID": RECOVERY, "Policies": [{"Name": "app"}]});
+    until(&a, RECOVERY, (403, "ACL not found"));
+    acl::token(&group[leader], late);
+    assert_eq!(acl::get(&a, READ, RECOVERY).status, 200);
+
+    others.iter().for_each(|at| group[*at].kill());
+    must(from_client.heal());
+    until(&a, ROOT, (200, "value"));
+    until(&group[behind], &secret, (200, "value"));
+    assert_ne!(acl::get(&a, READ, &secret).status, 200);
+    let by_header = a.http().get_with(READ, "X-Consul-Token", &secret);
+    assert_ne!(by_header.unwrap().status, 200);
 }

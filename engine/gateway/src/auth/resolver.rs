@@ -47,6 +47,9 @@ use crate::{AnswerBody, Gateway};
 /// Most tokens that an executor keeps compiled. One more empties its cache.
 pub(super) const TOKENS_CACHED_MAX: usize = 16 * 1024;
 
+/// Consul's message for a token that does not exist.
+pub const ACL_NOT_FOUND: &str = "ACL not found";
+
 /// A token with its compiled permissions.
 struct Bearer {
     accessor: String,
@@ -380,6 +383,20 @@ impl AclResolver {
         }
     }
 
+    /// On a client agent: a server has answered a request with this token with [`ACL_NOT_FOUND`]. That may refer
+    /// to another token, which the request names, so the leader is asked. The token is unknown until it answers.
+    pub async fn note_unknown<G: Gateway>(&self, gateway: &G, secret: &str) {
+        if !self.is_unknown(secret) {
+            self.lookups.not_found(secret);
+            let _ = self.resolve(gateway, secret).await;
+        }
+    }
+
+    /// Whether the token did not exist when this agent last heard of it.
+    pub fn is_unknown(&self, secret: &str) -> bool {
+        self.lookups.is_not_found(secret)
+    }
+
     /// On a client agent: a server has acknowledged the logout of this token.
     pub fn note_logout(&self, secret: &str) {
         self.lookups.not_found(secret);
@@ -643,7 +660,7 @@ fn alive(bearer: &Rc<Bearer>) -> Result<Principal, Failure> {
 }
 
 fn not_found() -> Failure {
-    forbidden("ACL not found")
+    forbidden(ACL_NOT_FOUND)
 }
 
 fn same(a: &str, b: &str) -> bool {

@@ -54,7 +54,7 @@ pub(crate) fn forward<'a, G: Gateway>(
 }
 
 /// A path with its query, less the parameters that name a datacenter or a token.
-fn target(path: &str, query: Option<&str>) -> String {
+pub(super) fn target(path: &str, query: Option<&str>) -> String {
     let is_kept = |pair: &&str| {
         let name = pair.split('=').next().unwrap_or_default();
         let name = percent_decode_str(name).decode_utf8_lossy();

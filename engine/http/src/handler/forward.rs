@@ -19,7 +19,9 @@ use curia_link::{Broken, LinkBody, LinkError, LinkRequest, Links};
 use curia_membership::clients::Standing;
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, header, request::Parts};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts,
+};
 
 use super::{
     call::RECORD_BODY_BYTES_MAX,
@@ -96,7 +98,7 @@ fn is_members(route: &Route<'_>) -> bool {
     matches!(route, Route::Family(Family::Agent, rest) if rest == "members")
 }
 
-fn must_stay_local(info: &ServerInfo, token: &str) -> bool {
+pub(super) fn must_stay_local(info: &ServerInfo, token: &str) -> bool {
     (info.tokens.as_ref()).is_some_and(|tokens| tokens.must_stay_local(token))
 }
 
@@ -113,7 +115,15 @@ pub(crate) async fn relay<G: Gateway>(
         destination,
         connection: request.connection,
     };
-    let response = relay.run(request, parts, body).await?;
+    let replaced = match context.refused_token(parts) {
+        Some(secret) => Box::pin(context.replace_token(parts, &secret)).await,
+        None => None,
+    };
+    let sent = replaced.as_deref().unwrap_or(parts);
+    let mut response = relay.run(request, sent, body).await?;
+    if response.status() == StatusCode::FORBIDDEN {
+        Box::pin(context.note_unknown_token(parts, response.body_mut())).await?;
+    }
     context.note_revocation(parts, response.status()).await;
     Ok(reply(response))
 }

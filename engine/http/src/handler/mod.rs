@@ -8,6 +8,7 @@ pub(crate) mod datacenters;
 pub(crate) mod forward;
 mod last_results;
 pub(crate) mod rate_limit;
+mod refused_tokens;
 pub(crate) mod request;
 mod shared_queries;
 pub(crate) mod verifier;

@@ -1,0 +1,79 @@
+//! Keeps a client agent from accepting, in a forwarded request, a token that it has seen refused as unknown.
+//!
+//! Servers authorize forwarded requests from their own state, and the client's next server may not have applied the
+//! token's deletion. So the client remembers the refusal, and asks the leader before it forwards the token again.
+//! Unless the leader has it, a secret that no token has takes its place, and routes that need no token still work.
+
+use curia_gateway::{
+    Gateway,
+    auth::{ACL_NOT_FOUND, AclResolver},
+};
+use curia_link::{LinkBody, LinkError, X_CONSUL_TOKEN};
+use http::{HeaderValue, request::Parts};
+
+use super::{context::Context, datacenters::target, forward::must_stay_local};
+use crate::{auth, request::params::Params};
+
+const NO_SUCH_SECRET: HeaderValue = HeaderValue::from_static("<refused>");
+
+impl<G: Gateway> Context<G> {
+    /// Calls `then` with the request's token, on a client agent with ACLs and for its own datacenter.
+    fn with_forwarded_token<T>(
+        &self,
+        parts: &Parts,
+        then: impl FnOnce(&AclResolver, &str) -> Option<T>,
+    ) -> Option<T> {
+        let resolver = self.upstream.get().and(self.acl_resolver.as_ref())?;
+        let params = Params::parse(parts.uri.query()).ok()?;
+        let datacenter = params.dc.as_deref().unwrap_or_default();
+        if !datacenter.is_empty() && datacenter != self.info.datacenter {
+            return None;
+        }
+        let presented = auth::presented_token(&parts.headers, params.get("token"));
+        then(resolver, &resolver.token_of(presented))
+    }
+
+    /// The request's token, if it did not exist when this agent last heard of it.
+    pub(super) fn refused_token(&self, parts: &Parts) -> Option<String> {
+        self.with_forwarded_token(parts, |resolver, secret| {
+            // These need no token, and must not wait for a leader.
+            let is_status = parts.uri.path().starts_with("/v1/status/");
+            (!is_status && resolver.is_unknown(secret)).then(|| secret.to_owned())
+        })
+    }
+
+    /// The request to forward in place of one with the [refused](Self::refused_token) token `secret`, unless the
+    /// leader has that token by now.
+    pub(super) async fn replace_token(&self, parts: &Parts, secret: &str) -> Option<Box<Parts>> {
+        let resolver = self.acl_resolver.as_ref()?;
+        resolver.bearer_of(&self.gateway, secret).await.err()?;
+        let mut parts = Box::new(parts.clone());
+        parts.headers.insert(X_CONSUL_TOKEN, NO_SUCH_SECRET);
+        parts.uri = target(parts.uri.path(), parts.uri.query()).parse().ok()?;
+        Some(parts)
+    }
+
+    /// Remembers the request's token if `refusal`, the body of a 403, says that it does not exist.
+    pub(super) async fn note_unknown_token(
+        &self,
+        parts: &Parts,
+        refusal: &mut LinkBody,
+    ) -> Result<(), LinkError> {
+        let may_look_up = |_: &AclResolver, secret: &str| {
+            (!must_stay_local(&self.info, secret)).then(|| secret.to_owned())
+        };
+        let (Some(secret), Some(resolver)) = (
+            self.with_forwarded_token(parts, may_look_up),
+            &self.acl_resolver,
+        ) else {
+            return Ok(());
+        };
+        refusal.buffer(ACL_NOT_FOUND.len()).await.map_err(|why| {
+            LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"))
+        })?;
+        if refusal.complete().is_some_and(|text| text == ACL_NOT_FOUND) {
+            resolver.note_unknown(&self.gateway, &secret).await;
+        }
+        Ok(())
+    }
+}
