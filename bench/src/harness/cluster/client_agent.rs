@@ -35,6 +35,7 @@ impl ClientAgent {
             position: 0,
             ip,
             data_dir: agent.data.clone(),
+            token: None,
         };
         let name = name.into();
         Ok(Self { name, node, agent })

@@ -61,6 +61,8 @@ pub struct Node {
     pub ip: Ipv4Addr,
     /// Its data directory.
     pub data_dir: PathBuf,
+    /// The token of the [`operator`]'s requests to it.
+    pub token: Option<&'static str>,
 }
 
 impl Node {
@@ -219,6 +221,7 @@ impl Cluster {
             position,
             ip,
             data_dir: home.join(format!("node-{}", position + 1)),
+            token: None,
         };
         let agent = Agent::new(
             self.product.binary(),

@@ -35,7 +35,8 @@ pub struct Peer {
 /// Sends a request without a body, and returns the response's body. Any status but 200 is an error.
 pub fn request(node: &Node, method: &str, path: &str, timeout: Duration) -> Result<Vec<u8>> {
     let host = node.at(curia::HTTP_PORT);
-    let response = http::fetch(host, &http::request(method, path, host, b""), timeout)?;
+    let target = (node.token).map_or(path.into(), |token| curia_harness::acl::with(path, token));
+    let response = http::fetch(host, &http::request(method, &target, host, b""), timeout)?;
     match response.status {
         200 => Ok(response.body),
         status => Err(Error::Server(format!(

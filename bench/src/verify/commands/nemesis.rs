@@ -12,13 +12,14 @@ use std::{
 };
 
 use clap::{Args, value_parser};
+use curia_fault::process::{self, Planted};
 use serde::Serialize;
 
 use crate::{
     Error, Result,
     harness::{
         cluster::Product,
-        command::{Common, CuriaBinary, Progress, Sizes},
+        command::{Common, CuriaBinary, Progress, Sizes, curia_at},
         guard::Scratch,
         report::{Report, table::Table},
     },
@@ -32,6 +33,7 @@ use crate::{
             final_checks::Counts,
             http::{Http, NODE},
             network::Place,
+            production::{Checked, Production, catalog, locks, tokens},
             schedule::{Done, Torment, wait_for_service},
             servers::Servers,
         },
@@ -42,6 +44,8 @@ use crate::{
 const VOTERS_MAX: usize = 9;
 /// Kills of a round, after which it is checked.
 const KILLS_PER_ROUND: u64 = 40;
+/// The same with `--production`, where each round ends with restores.
+const KILLS_PER_PRODUCTION_ROUND: u64 = 12;
 /// A round without kills is over after this.
 const ROUND_MAX: Duration = Duration::from_secs(60);
 /// Cycles for which clients stay with the same keys.
@@ -80,6 +84,20 @@ pub struct Options {
     /// Shards of the cluster. Keys and locks are spread over all of them.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=64))]
     shards: u16,
+    /// Adds TLS, ACLs, client agents, a second datacenter and restores, and checks tokens, locks and the catalog.
+    #[arg(long)]
+    production: bool,
+    /// The executable of the previous release, for every second server and one client agent.
+    #[arg(long, value_name = "BINARY", conflicts_with = "shards")]
+    previous: Option<PathBuf>,
+    /// Plants this fault in every agent, and succeeds only if its checker fails: RevokedTokenExtended,
+    /// LockDelaySkipped or StaleServiceKept. Needs a curia with the feature `simulation`.
+    #[arg(long, value_name = "FAULT", requires = "production", value_parser = planted)]
+    plant: Option<Planted>,
+}
+
+fn planted(name: &str) -> std::result::Result<Planted, String> {
+    Planted::named(name).ok_or_else(|| format!("choose one of {:?}", Planted::ALL))
 }
 
 /// What came of one size.
@@ -93,6 +111,8 @@ struct Row {
     done: Done,
     #[serde(flatten)]
     counts: Counts,
+    #[serde(flatten)]
+    production: Option<Checked>,
 }
 
 /// Runs it.
@@ -113,6 +133,17 @@ pub fn run(options: &Options) -> Result<()> {
     let Product::Curia(binary) = options.curia.product()? else {
         return Err(Error::Usage("nemesis supports only curia".into()));
     };
+    if let Some(previous) = &options.previous {
+        curia_at("--previous", previous)?;
+    }
+    if let Some(fault) =
+        (options.faults.iter()).find(|it| it.is_production() && !options.production)
+    {
+        return Err(Error::Usage(format!(
+            "the fault {} needs --production",
+            fault.name()
+        )));
+    }
     let site = options.common.site()?;
     let seed = options.seed.unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -124,6 +155,11 @@ pub fn run(options: &Options) -> Result<()> {
     let executors = options.executors.unwrap_or(options.shards);
     report.setting("executors", executors.to_string());
     report.setting("shards", options.shards.to_string());
+    report.setting("production", options.production.to_string());
+    if let Some(previous) = &options.previous {
+        report.setting("previous", Product::Curia(previous.clone()).version());
+        report.note("NOT TESTED with the previous release: wipe and grow-shrink, during which the feature level may rise.");
+    }
     let mut rows = Vec::new();
     let mut broken = None;
     let place = Place::enter();
@@ -132,7 +168,10 @@ pub fn run(options: &Options) -> Result<()> {
         if nth == 0 {
             report.note(format!("Servers lived in {}.", place.describe()));
         }
-        let (mut faults, missing) = allowed(&options.faults, &place);
+        let (mut faults, missing) = allowed(&options.faults, options.production, &place);
+        if options.previous.is_some() {
+            faults.retain(|fault| !matches!(fault, Fault::Wipe | Fault::GrowShrink));
+        }
         if size == VOTERS_MAX && faults.contains(&Fault::GrowShrink) {
             faults.retain(|fault| *fault != Fault::GrowShrink);
             report.note(format!(
@@ -167,6 +206,9 @@ pub fn run(options: &Options) -> Result<()> {
             executors,
             shards: options.shards,
             network: site.network(),
+            production: options.production,
+            previous: options.previous.clone(),
+            plant: options.plant,
             faults,
         };
         let mut home = Scratch::create(site.data_dir(), "nemesis", false)?;
@@ -177,6 +219,9 @@ pub fn run(options: &Options) -> Result<()> {
             }
             Err(error) => broken = Some(error),
         }
+        if let Some(planted) = options.plant {
+            return expect_detection(planted, broken);
+        }
         if let Some(error) = &broken {
             home.keep();
             report.note(format!("Ended early. {}", first_line(error, home.path())));
@@ -184,6 +229,24 @@ pub fn run(options: &Options) -> Result<()> {
         }
     }
     conclude(&options.common, &mut report, &rows, broken)
+}
+
+/// Succeeds if the run has ended with a violation from the checker of this fault.
+fn expect_detection(planted: Planted, broken: Option<Error>) -> Result<()> {
+    let expected = match planted {
+        Planted::RevokedTokenExtended => tokens::VIOLATION,
+        Planted::LockDelaySkipped => locks::VIOLATION,
+        Planted::StaleServiceKept => catalog::VIOLATION,
+    };
+    let error = broken.ok_or_else(|| {
+        Error::Server(format!(
+            "{planted:?} was not detected: pass more --kills, and a curia with the feature `simulation`"
+        ))
+    })?;
+    let text = error.to_string();
+    let found = text.find(expected).and_then(|at| text[at..].lines().next());
+    println!("{planted:?} was detected: {}", found.ok_or(error)?);
+    Ok(())
 }
 
 /// The error's first line, without server output or paths, because reports are published.
@@ -201,6 +264,9 @@ fn conclude(
     broken: Option<Error>,
 ) -> Result<()> {
     report.table(table(rows));
+    if rows.iter().any(|row| row.production.is_some()) {
+        report.table(production_table(rows));
+    }
     for row in rows {
         report.raw(row);
     }
@@ -217,6 +283,8 @@ fn conclude(
     }
     written?;
     rows.iter().try_for_each(|row| row.done.check_effects())?;
+    let mut checked = rows.iter().filter_map(|row| row.production);
+    checked.try_for_each(|checked| checked.check_coverage())?;
     let undecided: u64 = rows.iter().map(|row| row.counts.undecided).sum();
     match undecided {
         0 => Ok(()),
@@ -227,12 +295,15 @@ fn conclude(
 }
 
 /// Which of the wanted faults this host allows, and which it does not.
-fn allowed(wanted: &[Fault], place: &Place) -> (Vec<Fault>, Vec<Fault>) {
+fn allowed(wanted: &[Fault], production: bool, place: &Place) -> (Vec<Fault>, Vec<Fault>) {
     let wanted = match wanted {
         [] => Fault::all(),
         some => some,
     };
-    wanted.iter().partition(|fault| place.meets(fault.need()))
+    let wanted = wanted
+        .iter()
+        .filter(|fault| production || !fault.is_production());
+    wanted.partition(|fault| place.meets(fault.need()))
 }
 
 /// The fault injection run for one cluster size.
@@ -247,6 +318,9 @@ struct Run {
     shards: u16,
     network: [u8; 3],
     faults: Vec<Fault>,
+    production: bool,
+    previous: Option<PathBuf>,
+    plant: Option<Planted>,
 }
 
 impl Run {
@@ -268,6 +342,15 @@ impl Run {
             format!("-executors={}", self.executors),
             format!("-shards={}", self.shards),
         ];
+        servers.previous.clone_from(&self.previous);
+        servers.env = vec![("RUST_BACKTRACE".into(), "1".into())];
+        (servers.env).extend(
+            self.plant
+                .map(|it| (process::VARIABLE.into(), format!("{it:?}"))),
+        );
+        let production =
+            (self.production).then(|| Production::new(&mut servers, &self.faults, self.seed, home));
+        let mut production = production.transpose()?;
         let mut torment = Torment::new(place, self.faults.clone(), self.size, self.seed);
         let mut counts = Counts::default();
         let progress = Progress::new();
@@ -277,13 +360,23 @@ impl Run {
         let mut rounds = 0;
         let result: Result<()> = (|| {
             servers.wait_agreed(final_checks::EQUAL_MAX)?;
+            if let Some(production) = &mut production {
+                production.start(&mut servers)?;
+            }
             register_node(&servers)?;
             while torment.done.kills < self.kills
                 || began.elapsed().as_secs() < self.seconds
                 || rounds == 0
             {
                 rounds += 1;
-                self.round(rounds, &mut servers, &mut torment, &mut counts, home)?;
+                self.round(
+                    rounds,
+                    &mut servers,
+                    &mut torment,
+                    &mut production,
+                    &mut counts,
+                    home,
+                )?;
                 progress.line(format!(
                     "{} servers, round {rounds}: {} kills, {} operations checked, {:.0} s",
                     self.size,
@@ -312,6 +405,7 @@ impl Run {
             seconds: began.elapsed().as_secs_f64(),
             done: torment.done.clone(),
             counts,
+            production: production.map(|it| it.checked),
         };
         Ok((row, broken))
     }
@@ -321,12 +415,17 @@ impl Run {
         number: u64,
         servers: &mut Servers,
         torment: &mut Torment,
+        production: &mut Option<Production>,
         counts: &mut Counts,
         home: &Path,
     ) -> Result<()> {
-        let stage = Stage::new(number, self.shards, servers.addresses());
+        let tls = production.as_ref().map(|it| it.fleet.tls.clone());
+        let stage = Stage::new(number, self.shards, servers.endpoints(), tls);
+        if let Some(production) = production {
+            production.begin_round(servers);
+        }
         let clients = Clients::start(&stage, self.clients, self.seed.wrapping_add(number << 20));
-        let tormented = self.cycles(&stage, servers, torment);
+        let tormented = self.cycles(&stage, servers, torment, production);
         let mut history = History {
             operations: clients.finish(),
         };
@@ -350,6 +449,10 @@ impl Run {
             verdict
         });
         judged.map_err(|error| final_checks::keep(&error, Some(&history), self.shards, home))?;
+        if let Some(production) = production {
+            let judged = production.end_round(servers, torment);
+            judged.map_err(|error| final_checks::keep(&error, None, self.shards, home))?;
+        }
         for prefix in &stage.prefixes {
             forget(servers, prefix);
         }
@@ -361,16 +464,28 @@ impl Run {
         stage: &Arc<Stage>,
         servers: &mut Servers,
         torment: &mut Torment,
+        production: &mut Option<Production>,
     ) -> Result<()> {
         let began = Instant::now();
-        let until = (torment.done.kills + KILLS_PER_ROUND).min(self.kills.max(torment.done.kills));
+        let kills = if self.production {
+            KILLS_PER_PRODUCTION_ROUND
+        } else {
+            KILLS_PER_ROUND
+        };
+        let until = (torment.done.kills + kills).min(self.kills.max(torment.done.kills));
         let mut cycles = 0;
         while (torment.done.kills < until || cycles == 0) && began.elapsed() < ROUND_MAX {
+            if let Some(production) = production {
+                production.step(servers, torment)?;
+            }
             torment.cycle(servers)?;
             cycles += 1;
             if cycles % CYCLES_PER_GENERATION == 0 {
                 stage.next_generation();
             }
+        }
+        if let Some(production) = production {
+            production.fleet.heal()?;
         }
         torment.heal(servers)?;
         servers.wait_agreed(final_checks::EQUAL_MAX)?;
@@ -462,13 +577,39 @@ fn table(rows: &[Row]) -> Table {
     table
 }
 
+fn production_table(rows: &[Row]) -> Table {
+    let mut table = Table::new(
+        "The production set-up: what the checkers read",
+        &[
+            "servers",
+            "uses of revoked tokens",
+            "lock handovers",
+            "registrations",
+            "slowest convergence, ms",
+            "restores",
+        ],
+    );
+    for (row, it) in rows.iter().filter_map(|row| Some((row, row.production?))) {
+        let cells = [
+            row.servers as u64,
+            it.revoked_uses,
+            it.lock_handovers,
+            it.registrations,
+            it.converged_ms,
+            it.restores,
+        ];
+        table.row(cells.map(|cell| cell.to_string()).to_vec());
+    }
+    table
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn what_a_host_does_not_allow_is_named_and_not_run() {
-        let (faults, missing) = allowed(&[], &Place::bare());
+        let (faults, missing) = allowed(&[], true, &Place::bare());
         assert!(faults.contains(&Fault::Kill) && faults.contains(&Fault::Rot));
         assert!(missing.contains(&Fault::Cut) && missing.contains(&Fault::Power));
         assert_eq!(faults.len() + missing.len(), Fault::all().len());
@@ -513,6 +654,7 @@ mod tests {
             rounds: 1,
             seconds: 1.0,
             done: Done::default(),
+            production: None,
             counts: Counts {
                 violations: 41,
                 ..Counts::default()

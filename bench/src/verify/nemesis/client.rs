@@ -1,6 +1,6 @@
 //! The nemesis's clients, which issue operations and record the history.
 //!
-//! Each client has one thread and makes one call at a time, to any server. Keys belong to
+//! Each client has one thread and makes one call at a time, to any agent. Keys belong to
 //! *generations*: every few faults the clients move on to new keys, so that each object has few enough
 //! operations to be checked completely. A generation has registers (both protocols), pairs that change
 //! in transactions, a tree that is deleted recursively, and locks with their own sessions (HTTP).
@@ -20,12 +20,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_client::ClientTls;
+
 use super::{
+    endpoints::{Endpoint, Endpoints},
     http::{Http, Mode},
     link::Heard,
     native::Native,
     random::Dice,
-    servers::Addresses,
 };
 use crate::{
     harness::cluster::curia,
@@ -50,7 +52,8 @@ pub struct Stage {
     pub began: Instant,
     /// By shard: the first path segment of the round's keys, with its slash.
     pub prefixes: Vec<String>,
-    addresses: Addresses,
+    endpoints: Endpoints,
+    tls: Option<ClientTls>,
     stop: AtomicBool,
     generation: AtomicU64,
     decided: AtomicU64,
@@ -58,8 +61,8 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// For one round.
-    pub fn new(round: u64, shards: u16, addresses: Addresses) -> Arc<Self> {
+    /// For one round. Native clients connect with `tls`.
+    pub fn new(round: u64, shards: u16, endpoints: Endpoints, tls: Option<ClientTls>) -> Arc<Self> {
         let prefix = |shard| {
             let mut candidates = (0..u32::MAX).map(|number| format!("n{round}-{number}/"));
             candidates
@@ -69,7 +72,8 @@ impl Stage {
         Arc::new(Self {
             began: Instant::now(),
             prefixes: (0..shards).map(prefix).collect(),
-            addresses,
+            endpoints,
+            tls,
             stop: AtomicBool::new(false),
             generation: AtomicU64::new(0),
             decided: AtomicU64::new(0),
@@ -195,14 +199,15 @@ impl Client {
 
     /// Connects anew after a server was added, removed or moved.
     fn follow_addresses(&mut self) {
-        let ips = self.stage.addresses.get();
+        let agents = self.stage.endpoints.get();
+        let ips = Vec::from_iter(agents.iter().map(|agent| agent.ip));
         if ips == self.ips {
             return;
         }
-        let at = |port| ips.iter().map(move |ip| SocketAddr::from((*ip, port)));
-        let seeds: Vec<SocketAddr> = at(curia::SERVER_PORT).collect();
-        self.http = at(curia::HTTP_PORT).map(Http::new).collect();
-        self.native = (self.number % 3 == 2).then(|| Native::new(&seeds));
+        let servers = agents.iter().filter(|it| !it.is_client && !it.is_secondary);
+        let seeds = Vec::from_iter(servers.map(|it| SocketAddr::from((it.ip, curia::SERVER_PORT))));
+        self.http = agents.iter().map(Endpoint::primary).collect();
+        self.native = (self.number % 3 == 2).then(|| Native::new(&seeds, self.stage.tls.clone()));
         self.ips = ips;
     }
 

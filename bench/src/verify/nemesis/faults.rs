@@ -5,7 +5,7 @@ use serde::Serialize;
 
 /// One kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum Fault {
     /// `kill -9` of a set of servers, up to all of them.
     Kill,
@@ -34,7 +34,6 @@ pub enum Fault {
     /// Leadership is transferred, a few times in a row.
     Transfer,
     /// A server is added. The next time one is removed: by leave, remove-peer, or kill and force-leave.
-    #[serde(rename = "grow-shrink")]
     GrowShrink,
     /// A set of servers, up to all of them, restarts at other addresses.
     Move,
@@ -43,6 +42,20 @@ pub enum Fault {
     /// A server's machine loses power: what was written and not flushed is lost, kept or torn, at
     /// random.
     Power,
+    /// With `--production`: `kill -9` of client agents.
+    ClientKill,
+    /// With `--production`: SIGSTOP of client agents.
+    ClientPause,
+    /// With `--production`: client agents are cut off from all servers.
+    ClientCut,
+    /// With `--production`: `kill -9` of servers of the secondary datacenter.
+    SecondaryKill,
+    /// With `--production`: SIGSTOP of servers of the secondary datacenter.
+    SecondaryPause,
+    /// With `--production`: servers of the secondary datacenter are cut off from the primary.
+    WanCut,
+    /// With `--production`: snapshot archives are restored in both datacenters.
+    Restore,
 }
 
 /// What a fault needs from the host.
@@ -94,12 +107,20 @@ impl Fault {
         )
     }
 
+    /// Whether it belongs to the [production set-up](super::production), which injects it.
+    pub fn is_production(self) -> bool {
+        self >= Self::ClientKill
+    }
+
     /// What it needs.
     pub fn need(self) -> Need {
         match self {
             Self::Kill | Self::Stop | Self::Pause | Self::Rot => Need::Nothing,
             Self::Wipe | Self::Transfer | Self::GrowShrink | Self::Move => Need::Nothing,
             Self::Cut | Self::OneWay | Self::Flapping => Need::Network,
+            Self::ClientKill | Self::ClientPause | Self::Restore => Need::Nothing,
+            Self::SecondaryKill | Self::SecondaryPause => Need::Nothing,
+            Self::ClientCut | Self::WanCut => Need::Network,
             Self::Loss => Need::Filter,
             Self::Delay => Need::Queues,
             Self::Full => Need::Disk,
@@ -119,7 +140,8 @@ mod tests {
         let names: Vec<String> = Fault::all().iter().map(|fault| fault.name()).collect();
         assert_eq!(
             names.join(","),
-            "kill,stop,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power"
+            "kill,stop,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,wipe,transfer,grow-shrink,move,rot,power,\
+             client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore"
         );
     }
 }

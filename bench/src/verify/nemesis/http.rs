@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::link::Heard;
 use crate::{
-    harness::http::{Response, ResponseReader, request},
+    harness::http::{Response, ResponseReader},
     verify::checker::{Answer, Call, Row, Step},
 };
 
@@ -26,6 +26,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The catalog's node that sessions are of; no server tends it.
 pub const NODE: &str = "nemesis";
 
+/// The token of the clients' requests. Servers without ACLs ignore it.
+pub const APPLICATION_TOKEN: &str = "a1b2c3d4-0000-4000-8000-0000000000a1";
+
 /// How exact a read is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -35,9 +38,13 @@ pub enum Mode {
     Consistent,
 }
 
-/// A client's connection to one server.
+/// A client's connection to one agent.
 #[derive(Debug)]
 pub struct Http {
+    /// The token of its requests.
+    pub token: String,
+    /// The datacenter of its requests, if not the agent's.
+    pub datacenter: Option<&'static str>,
     address: SocketAddr,
     open: Option<(TcpStream, ResponseReader)>,
 }
@@ -53,6 +60,8 @@ impl Http {
     /// Not connected yet.
     pub fn new(address: SocketAddr) -> Self {
         Self {
+            token: APPLICATION_TOKEN.into(),
+            datacenter: None,
             address,
             open: None,
         }
@@ -73,8 +82,25 @@ impl Http {
         self.exchange(method, path, body).ok()
     }
 
+    /// Sends a document, or no body for null. `None` unless the answer is a document with the status 200.
+    pub fn document(&mut self, method: &str, path: &str, body: &Value) -> Option<Value> {
+        let body = Some(body).filter(|body| !body.is_null());
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let response = self.ask(method, path, body.as_bytes())?;
+        json_of(&response.body).filter(|_| response.status == 200)
+    }
+
     fn exchange(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Response, Broken> {
-        let request = request(method, path, self.address, body);
+        let mut head = format!("{method} {path}");
+        if let Some(datacenter) = self.datacenter {
+            let separator = if path.contains('?') { '&' } else { '?' };
+            head += &format!("{separator}dc={datacenter}");
+        }
+        let (host, token, bytes) = (self.address, &self.token, body.len());
+        head += &format!(
+            " HTTP/1.1\r\nHost: {host}\r\nX-Consul-Token: {token}\r\nContent-Length: {bytes}\r\n\r\n"
+        );
+        let request = [head.as_bytes(), body].concat();
         let (mut stream, mut reader) = match self.open.take().filter(|(s, _)| is_open(s)) {
             Some(open) => open,
             None => (
@@ -237,6 +263,7 @@ fn judge(call: &Call, response: &Response) -> Heard {
         }
         (_, 500) if text.contains("leadership lost while committing log") => Heard::Unknown,
         (_, 500) if text.contains("may not have reached every shard") => Heard::Unknown,
+        (_, 500) if text.contains("it may have acted on the request") => Heard::Unknown,
         (_, 500) if is_promise(text) => Heard::Refused,
         (_, 429 | 503 | 507) => Heard::Refused,
         _ => odd(),
@@ -253,6 +280,9 @@ fn is_promise(text: &str) -> bool {
         "was removed from the cluster",
         "repaired",
         "needs feature level",
+        "No known Consul servers",
+        "No path to datacenter",
+        "Remote DC has no server currently reachable",
     ];
     promises.iter().any(|promise| text.contains(promise))
 }

@@ -12,12 +12,13 @@
 //! | [`network`] | network and mount namespaces; network faults |
 //! | [`recorder`] | a file that tracks which writes a power cut would lose |
 //! | [`disk`] | small disks that can be filled, throttled and powered off |
-//! | [`servers`] | the server processes |
+//! | [`servers`], [`endpoints`] | the server processes, and the addresses that clients use |
 //! | [`membership`] | leadership transfer, removal of servers, and the wait for a settled peer set |
 //! | [`link`], [`http`], [`native`] | one call, and the classification of its response |
 //! | [`client`] | the clients and their histories |
 //! | [`schedule`] | one cycle of faults |
 //! | [`final_checks`] | convergence, final reads, history checks, and saving the data of a failure |
+//! | [`production`] | TLS, ACLs, client agents, a second datacenter, restores, and their checkers |
 //!
 //! Invariants: faults never destroy all good copies of an entry (wipes, bit rot and power cuts follow the
 //! rules in [`schedule`]). Only processes started here are signalled. A fault that the host does not
@@ -25,6 +26,7 @@
 
 pub mod client;
 pub mod disk;
+pub mod endpoints;
 pub mod faults;
 pub mod final_checks;
 pub mod http;
@@ -32,6 +34,7 @@ pub mod link;
 pub mod membership;
 pub mod native;
 pub mod network;
+pub mod production;
 pub mod random;
 pub mod recorder;
 pub mod schedule;

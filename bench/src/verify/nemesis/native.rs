@@ -5,10 +5,13 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use curia_client::{ClientError, ClientOptions, PutOptions, Written, blocking::Client};
+use curia_client::{ClientError, ClientOptions, ClientTls, PutOptions, Written, blocking::Client};
 use wire::{Index, KvRow, ReadMode};
 
-use super::{http::Mode, link::Heard};
+use super::{
+    http::{APPLICATION_TOKEN, Mode},
+    link::Heard,
+};
 use crate::verify::checker::{Answer, Call, Row, Step};
 
 const CONNECT_MAX: Duration = Duration::from_millis(600);
@@ -18,14 +21,16 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Native {
     seeds: Vec<SocketAddr>,
+    tls: Option<ClientTls>,
     client: Option<Client>,
 }
 
 impl Native {
     /// Not connected yet.
-    pub fn new(seeds: &[SocketAddr]) -> Self {
+    pub fn new(seeds: &[SocketAddr], tls: Option<ClientTls>) -> Self {
         Self {
             seeds: seeds.to_vec(),
+            tls,
             client: None,
         }
     }
@@ -33,14 +38,18 @@ impl Native {
     /// Makes a call. Transactions and sessions are for HTTP.
     pub fn call(&mut self, call: &Call, mode: Mode) -> Heard {
         if self.client.is_none() {
-            self.client = Client::connect(ClientOptions {
+            let options = ClientOptions {
+                token: APPLICATION_TOKEN.into(),
                 seeds: self.seeds.clone(),
                 name: "nemesis".into(),
                 connect_timeout: CONNECT_MAX,
                 request_timeout: ANSWER_MAX,
                 ..ClientOptions::default()
-            })
-            .ok();
+            };
+            self.client = match &self.tls {
+                Some(tls) => Client::connect_tls(options, tls.clone()).ok(),
+                None => Client::connect(options).ok(),
+            };
         }
         let Some(client) = &mut self.client else {
             return Heard::Refused;

@@ -93,7 +93,8 @@ impl Done {
         Ok(())
     }
 
-    fn count(&mut self, fault: Fault) {
+    /// Counts an injection.
+    pub fn count(&mut self, fault: Fault) {
         *self.faults.entry(fault.name()).or_default() += 1;
     }
 }
@@ -116,7 +117,8 @@ pub struct Torment {
 
 impl Torment {
     /// With these faults, all of which the host allows.
-    pub fn new(place: Place, faults: Vec<Fault>, servers: usize, seed: u64) -> Self {
+    pub fn new(place: Place, mut faults: Vec<Fault>, servers: usize, seed: u64) -> Self {
+        faults.retain(|fault| !fault.is_production());
         let mut dice = Dice::new(seed, 1);
         Self {
             rotten: dice.below(servers),
@@ -262,6 +264,7 @@ impl Torment {
             Fault::Move => self.change_addresses(servers)?,
             Fault::Rot => self.rot(servers)?,
             Fault::Power => self.cut_power(servers)?,
+            _ => unreachable!("{fault:?} belongs to the production set-up"),
         }
         self.done.count(fault);
         Ok(())

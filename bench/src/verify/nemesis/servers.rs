@@ -8,17 +8,19 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use curia_harness::{Agent, HTTP_PORT, agent::agreed_leader, flags, poll};
+use curia_harness::{Agent, HTTP_PORT, acl::ROOT, agent::agreed_leader, flags, poll};
 
-use super::disk::Disk;
+use super::{
+    disk::Disk,
+    endpoints::{Endpoint, Endpoints},
+};
 use crate::{Context, Error, Result, harness::cluster::Node};
 
 /// Small limits, so that everything that happens rarely happens often.
-const SMALL_LIMITS: [&str; 7] = [
+pub const SMALL_LIMITS: [&str; 7] = [
     "-set=raft_snapshot_threshold=200",
     "-set=raft_snapshot_interval=200ms",
     "-set=raft_trailing_logs=30",
@@ -35,24 +37,6 @@ const LOG_LINES: usize = 12;
 /// The distance between a server's two addresses.
 const MOVE_DISTANCE: u8 = 128;
 
-/// The servers' current addresses, shared with the clients.
-#[derive(Clone, Debug, Default)]
-pub struct Addresses(Arc<Mutex<Vec<Ipv4Addr>>>);
-
-impl Addresses {
-    /// The addresses now.
-    pub fn get(&self) -> Vec<Ipv4Addr> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    fn set(&self, ips: Vec<Ipv4Addr>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ips;
-    }
-}
-
 /// One server's place, and its process while it has one.
 #[derive(Debug)]
 pub struct Server {
@@ -61,6 +45,7 @@ pub struct Server {
     /// It was told to leave, so it may exit with success.
     pub leaving: bool,
     node: Node,
+    starts: u64,
     /// What its data lies on; `None` for the host's file system.
     pub disk: Option<Disk>,
     /// Its monotonic clocks are this many seconds ahead, from its next start on.
@@ -73,14 +58,19 @@ pub struct Server {
 pub struct Servers {
     /// Further flags of each server; set before the first start.
     pub flags: Vec<String>,
-    binary: PathBuf,
+    /// Additions to the environment of each server.
+    pub env: Vec<(String, String)>,
+    /// The executable.
+    pub binary: PathBuf,
+    /// The executable of the previous release, which every second server runs.
+    pub previous: Option<PathBuf>,
     nodes: Vec<Node>,
     all: Vec<Server>,
     /// The size at which the cluster formed.
     size: usize,
     /// A place without data, outside the cluster.
     spare: Option<Server>,
-    addresses: Addresses,
+    endpoints: Endpoints,
 }
 
 impl Servers {
@@ -105,6 +95,7 @@ impl Servers {
                 position,
                 ip: Ipv4Addr::new(a, b, c, 1 + position as u8),
                 data_dir: place.join("disk").join("data"),
+                token: Some(ROOT),
             };
             let mut agent = Agent::new(binary, home, &node.name(), node.ip.into(), Vec::new());
             agent.data.clone_from(&node.data_dir);
@@ -113,6 +104,7 @@ impl Servers {
                 node,
                 disk,
                 ahead_s: 0,
+                starts: 0,
                 leaving: false,
             });
         }
@@ -123,7 +115,9 @@ impl Servers {
             size: count,
             spare: all.split_off(count).pop(),
             all,
-            addresses: Addresses::default(),
+            endpoints: Endpoints::default(),
+            env: Vec::new(),
+            previous: None,
         };
         servers.publish();
         Ok(servers)
@@ -131,13 +125,37 @@ impl Servers {
 
     fn publish(&mut self) {
         self.nodes = self.all.iter().map(|server| server.node.clone()).collect();
-        self.addresses
-            .set(self.nodes.iter().map(|node| node.ip).collect());
+        let endpoint = |server: &Server| Endpoint {
+            name: server.node.name(),
+            ip: server.node.ip,
+            starts: server.starts,
+            is_client: false,
+            is_secondary: false,
+            is_previous: self.previous_of(server).is_some(),
+        };
+        self.endpoints
+            .set_servers(self.all.iter().map(endpoint).collect());
     }
 
-    /// The addresses, which follow every change.
-    pub fn addresses(&self) -> Addresses {
-        self.addresses.clone()
+    fn previous_of(&self, server: &Server) -> Option<&PathBuf> {
+        self.previous
+            .as_ref()
+            .filter(|_| server.node.position % 2 == 1)
+    }
+
+    /// The list for clients, which follows every change.
+    pub fn endpoints(&self) -> Endpoints {
+        self.endpoints.clone()
+    }
+
+    /// Every address that a server has or may get.
+    pub fn all_addresses(&self) -> Vec<Ipv4Addr> {
+        let ips = self
+            .all
+            .iter()
+            .chain(&self.spare)
+            .map(|server| server.node.ip);
+        ips.flat_map(|ip| [ip, moved(ip)]).collect()
     }
 
     /// The servers' names and addresses, by position.
@@ -180,7 +198,7 @@ impl Servers {
     /// Gives a stopped server the other of its two addresses.
     pub fn change_address(&mut self, position: usize) {
         let Server { node, agent, .. } = &mut self.all[position];
-        node.ip = Ipv4Addr::from_bits(node.ip.to_bits() ^ u32::from(MOVE_DISTANCE));
+        node.ip = moved(node.ip);
         agent.move_to(node.ip.into());
         self.publish();
     }
@@ -207,12 +225,22 @@ impl Servers {
 
     /// Starts one that does not run.
     pub fn start(&mut self, position: usize) -> Result<()> {
+        if self.all[position].agent.is_running() {
+            return Ok(());
+        }
+        self.all[position].starts += 1;
+        self.publish();
+        let binary = self
+            .previous_of(&self.all[position])
+            .unwrap_or(&self.binary)
+            .clone();
         let Server { agent, ahead_s, .. } = &mut self.all[position];
         let seeds = self.nodes[..self.size].iter().map(|node| node.ip);
         agent.place(flags::server(self.size, seeds));
         agent.flags.extend(SMALL_LIMITS.map(String::from));
         agent.flags.extend_from_slice(&self.flags);
-        agent.program = vec![self.binary.clone().into(), "agent".into()];
+        agent.program = vec![binary.into(), "agent".into()];
+        agent.env.clone_from(&self.env);
         if *ahead_s > 0 {
             // `unshare` becomes the server, so the process stays the one that is watched and killed.
             let shift = format!("unshare --time --boottime {ahead_s} --monotonic {ahead_s}");
@@ -338,6 +366,10 @@ impl Servers {
     }
 }
 
+fn moved(ip: Ipv4Addr) -> Ipv4Addr {
+    Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(MOVE_DISTANCE))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -348,8 +380,8 @@ mod tests {
         let binary = Path::new("/bin/true");
         let mut servers =
             Servers::new(binary, home.path(), [127, 0, 88], 3, true, |_| Ok(None)).unwrap();
-        let addresses = servers.addresses();
-        let hosts = || -> Vec<u8> { addresses.get().iter().map(|ip| ip.octets()[3]).collect() };
+        let addresses = servers.endpoints();
+        let hosts = || -> Vec<u8> { addresses.get().iter().map(|it| it.ip.octets()[3]).collect() };
         assert_eq!(hosts(), [1, 2, 3]);
         servers.add_spare().unwrap();
         // `true` exits at once, which must not count as a crash.
