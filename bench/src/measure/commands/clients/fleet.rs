@@ -98,6 +98,7 @@ impl LocalAgent for Idle {
     }
     fn admitted(&self) {}
     fn event(&self, _: &[u8]) {}
+    fn tokens_changed(&self, _: &curia_membership::clients::TokenChanges, _: u64) {}
     fn acl_mode(&self) -> AclMode {
         AclMode::Disabled
     }
