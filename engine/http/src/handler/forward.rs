@@ -322,8 +322,8 @@ impl Relay<'_> {
 }
 
 fn copy_headers(from: &HeaderMap, to: &mut HeaderMap) {
-    for name in FORWARDED_HEADERS {
-        for value in from.get_all(name) {
+    for (name, value) in from {
+        if FORWARDED_HEADERS.contains(&name.as_str()) {
             to.append(name, value.clone());
         }
     }

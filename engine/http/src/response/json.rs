@@ -5,7 +5,12 @@
 //! output with `serde_json`. Strings are escaped as in Go's `encoding/json`, which also escapes `<`, `>` and
 //! `&`.
 
-use base64::Engine;
+use std::sync::LazyLock;
+
+use base64::{
+    Engine,
+    engine::{Simd, general_purpose},
+};
 use bytes::Bytes;
 use wire::{KvRowRef, limits};
 
@@ -165,7 +170,8 @@ fn value(out: &mut Vec<u8>, value: &[u8]) {
 pub(crate) fn base64(out: &mut Vec<u8>, value: &[u8]) {
     let start = out.len();
     out.resize(start + value.len().div_ceil(3) * 4, 0);
-    let written = base64::engine::general_purpose::STANDARD
+    static ENGINE: LazyLock<Simd> = LazyLock::new(|| Simd::standard(general_purpose::PAD));
+    let written = ENGINE
         .encode_slice(value, &mut out[start..])
         .expect("four characters for every three bytes begun");
     out.truncate(start + written);
@@ -409,7 +415,7 @@ mod tests {
                 "LockIndex": numbers[3],
                 "Key": text,
                 "Flags": numbers[0],
-                "Value": base64::engine::general_purpose::STANDARD.encode(&value),
+                "Value": general_purpose::STANDARD.encode(&value),
                 "CreateIndex": numbers[1],
                 "ModifyIndex": numbers[2],
             });
