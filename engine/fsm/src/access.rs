@@ -5,6 +5,7 @@
 //! back tokens that the primary has revoked, for as long as the primary is unreachable.
 
 use curia_acl::ANONYMOUS_ACCESSOR;
+use curia_fault::mutant;
 use curia_state::{Tables, Txn};
 use wire::Index;
 
@@ -70,7 +71,9 @@ impl Kept {
         if let Some(source) = &self.source {
             replication::follow(txn, index, source).expect("the row was stored before");
         }
-        if let Some(source) = self.source.as_ref().filter(|source| source.acls) {
+        if let Some(source) = self.source.as_ref().filter(|source| source.acls)
+            && !mutant!(RestoreRevivesToken)
+        {
             let restored = global_acl_objects(txn.tables());
             for command in replication::plan(source, &restored, &self.replicated) {
                 let Replication::Copy { delete, put, .. } = command else {

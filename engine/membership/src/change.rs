@@ -66,6 +66,10 @@ impl Change {
         };
         match self {
             Self::Add(member) => {
+                assert!(
+                    peers.member(member.raft_id).is_none(),
+                    "a member is added once"
+                );
                 next.departed
                     .retain(|it| it.member.raft_id != member.raft_id);
                 next.members.push(Member {
@@ -99,6 +103,16 @@ impl Change {
         }
         let superseded = std::mem::take(&mut next.superseded).into_iter();
         next.superseded = superseded.filter(|id| next.is_voter(*id)).collect();
+        let ids = peers
+            .members
+            .iter()
+            .chain(&next.members)
+            .map(|it| it.raft_id);
+        let mut moved = ids.filter(|id| peers.is_voter(*id) != next.is_voter(*id));
+        assert!(
+            moved.all(|id| Some(id) == self.subject()),
+            "{self:?} gives or takes only the vote that the quorum was checked for"
+        );
         next
     }
 }
@@ -112,6 +126,10 @@ pub(crate) fn depart(peers: &mut PeerSet, member: &Member) {
         member: member.clone(),
         pruned: false,
     });
+    assert!(
+        peers.departed.len() <= DEPARTED_MAX,
+        "peers can decode the set"
+    );
 }
 
 /// A log line about a server.

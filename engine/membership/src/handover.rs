@@ -43,7 +43,9 @@ impl DiskWatch {
         }
         let is_faster = |it: &Server| {
             let theirs = it.disk.write_us;
-            theirs != 0 && own.write_us >= (theirs * SLOW_RATIO_MIN).max(theirs + SLOW_US_MIN)
+            theirs != 0
+                && own.write_us / SLOW_RATIO_MIN >= theirs
+                && own.write_us - theirs >= SLOW_US_MIN
         };
         let Some(to) = successor(view, |it| it.reporting && !it.disk.low && is_faster(it)) else {
             // A throttled disk works in bursts, so one good check does not erase the others.

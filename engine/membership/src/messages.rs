@@ -162,9 +162,10 @@ pub struct LinkDetails {
 }
 
 impl Details {
-    /// The decoded peer sets.
+    /// The decoded peer sets, of at most [`wire::limits::SHARDS_MAX`] shards.
     pub fn peer_sets(&self) -> PeerSets {
-        self.peer_sets.iter().map(decode_peer_set).collect()
+        let sets = self.peer_sets.iter().take(wire::limits::SHARDS_MAX);
+        sets.map(decode_peer_set).collect()
     }
 }
 

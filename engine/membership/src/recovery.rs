@@ -54,6 +54,10 @@ pub fn recovered(current: &PeerSet, own: ServerId, listed: &[Listed]) -> Result<
     next.departed = departed
         .filter(|it| next.member(it.member.raft_id).is_none())
         .collect();
+    assert!(
+        next.is_recovering() && (current.is_recovering() || next.epoch != current.epoch),
+        "a recovery leaves the epoch that a leader has confirmed"
+    );
     Ok(next)
 }
 

@@ -285,6 +285,10 @@ impl WanPool {
             round_trip: before.map_or(round_trip, |it| (it.round_trip * 3 + round_trip) / 4),
             heard_at: now,
         };
+        assert!(
+            (self.present(&name.datacenter)).all(|it| it.server.cluster == member.server.cluster),
+            "requests for a datacenter go to one cluster"
+        );
         self.members.insert(name, member);
         Ok(is_new)
     }

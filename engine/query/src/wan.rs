@@ -61,6 +61,18 @@ impl ReplicationState {
             .filter(|kind| !confirmed.is_some_and(|source| source.covers(*kind)))
             .collect()
     }
+
+    /// The kinds whose losses must be listed before `source` is stored, and the index for that `Follow` command.
+    pub fn inspection(&self, source: &Source, acls: bool) -> (Vec<Kind>, u64) {
+        // A confirmation holds for the primary's cluster, whatever is restored in it.
+        let confirmed = (self.source.as_ref()).filter(|it| it.cluster == source.cluster);
+        // If all kinds are replicated already, writes of local tokens must not hold up revocations.
+        let index = match confirmed.is_some_and(|it| it.acls == source.acls) {
+            true => u64::MAX,
+            false => self.index,
+        };
+        (self.own_kinds(confirmed, acls), index)
+    }
 }
 
 impl WanQuery {

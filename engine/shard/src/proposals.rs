@@ -50,7 +50,10 @@ pub struct Proposals {
 impl Proposals {
     /// Records a proposal's index and term. `ticket` is `None` if no client waits for it.
     pub fn proposed(&mut self, index: u64, term: Term, ticket: Option<Ticket>) {
-        debug_assert!(self.waiting.back().is_none_or(|last| last.index < index));
+        assert!(
+            (self.waiting.back()).is_none_or(|last| (last.term, last.index) < (term, index)),
+            "a leader gives each index to one write"
+        );
         self.waiting.push_back(Waiting {
             index,
             term,

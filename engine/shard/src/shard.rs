@@ -596,6 +596,7 @@ impl Shard {
             effects.fatal = Some(error.to_string());
             return;
         }
+        assert_eq!(self.outcomes.len(), run.len(), "each entry has its outcome");
         self.watches.applied(self.fsm.store().tables());
         self.catalog_cache.applied(self.fsm.store().tables());
         if let Some(trace) = &mut effects.trace {
@@ -623,6 +624,10 @@ impl Shard {
             self.images.may_have_shrunk();
         }
         if let Some(last) = committed.last() {
+            assert!(
+                last.index <= self.replica.commit().0,
+                "only committed entries are applied"
+            );
             self.replica.applied(Index(last.index));
         }
         for (_, peers) in &peer_sets {

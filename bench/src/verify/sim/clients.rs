@@ -55,6 +55,10 @@ pub enum Body {
     Restore(usize, Bytes),
     /// A call of a sender of the session outbox.
     Outbox(super::lock_shards::Caller, Request),
+    /// A command of the outbox scenario: (whether it is its restorer's, as it is encoded).
+    Scenario(bool, Bytes),
+    /// A request of the datacenter scenario.
+    Datacenter(super::datacenter_scenario::Asker, Request),
     /// A query of a reader.
     Read(usize, Query),
     /// A command of the simulator's own.
@@ -62,6 +66,11 @@ pub enum Body {
 }
 
 impl Body {
+    /// Whether it is asked of one server only.
+    fn is_local(&self) -> bool {
+        matches!(self, Self::Datacenter(asker, _) if asker.is_local())
+    }
+
     /// Whether nobody need know what became of it.
     fn is_read(&self) -> bool {
         match self {
@@ -69,8 +78,10 @@ impl Body {
                 matches!(wanted.call, Call::Get { .. } | Call::GetStale { .. })
             }
             Self::Read(..) => true,
-            Self::Outbox(_, request) => matches!(request, Request::Read(_)),
-            Self::Lock(..) | Self::Restore(..) | Self::Command(_) => false,
+            Self::Outbox(_, request) | Self::Datacenter(_, request) => {
+                matches!(request, Request::Read(_))
+            }
+            Self::Lock(..) | Self::Restore(..) | Self::Scenario(..) | Self::Command(_) => false,
         }
     }
 }
@@ -169,6 +180,8 @@ impl Clients {
                 Body::Lock(_, no, _) => format!("operation {no} of the lockers"),
                 Body::Restore(at, _) => format!("a step of restorer {at}"),
                 Body::Outbox(caller, _) => format!("{caller:?}"),
+                Body::Scenario(..) => "a command of the outbox scenario".to_owned(),
+                Body::Datacenter(_, request) => format!("{request:?}"),
                 Body::Read(at, query) => format!("reader {at} {query:?}"),
                 Body::Command(_) => "a command of the simulator's".to_owned(),
             })
@@ -213,6 +226,13 @@ impl World {
         let until_ns = self.now_ns + patience_ns;
         self.queue.at(until_ns, Happening::GiveUp(asking));
         self.ask(asking);
+    }
+
+    /// The same, but the request leaves only after `delay_ns`.
+    pub(super) fn ask_late(&mut self, shard: u16, aim: usize, body: Body, delay_ns: u64) {
+        let (asking, at_ns) = (self.clients.add(shard, aim, body), self.now_ns + delay_ns);
+        self.queue.at(at_ns, Happening::Again(asking));
+        (self.queue).at(at_ns + PATIENCE_NS.0, Happening::GiveUp(asking));
     }
 
     /// A client asks for its next thing.
@@ -317,9 +337,9 @@ impl World {
                 self.restorers.asks(*at, ticket);
                 Request::Write(command.clone())
             }
-            Body::Outbox(_, request) => request.clone(),
+            Body::Outbox(_, request) | Body::Datacenter(_, request) => request.clone(),
             Body::Read(_, query) => Request::Read(query.clone()),
-            Body::Command(command) => Request::Write(command.clone()),
+            Body::Command(command) | Body::Scenario(_, command) => Request::Write(command.clone()),
         };
         let places = (asking.aim..self.servers.len()).chain(0..asking.aim);
         let mut offered = places.filter(|at| self.servers[*at].is_offered());
@@ -361,20 +381,29 @@ impl World {
             Ok(reply) => {
                 self.checks.heard(shard, &reply);
                 let decided = self.recorder.shard(shard).decided(ticket.0);
-                // The restorers' model knows the index offset of their shard, and checks their answers.
-                match self.plan.restore_shard == Some(shard) {
+                // A restore raises the index offset. The restorers' model knows it, and checks their answers.
+                match self.plan.restore_shard == Some(shard) || self.plan.shards == 0 {
                     true if decided.is_some() => {}
                     _ => check_decided(&reply, decided)?,
                 }
                 let answer = match (&asking.body, reply) {
                     (Body::Operation(_, _, wanted), reply) => Some(wanted.answer(reply)?),
-                    (Body::Lock(..) | Body::Restore(..), Reply::Written { ok, index }) => {
+                    (
+                        Body::Lock(..) | Body::Restore(..) | Body::Scenario(..),
+                        Reply::Written { ok, index },
+                    ) => {
                         let index = index.0;
                         Some(Answer::Done { ok, index })
                     }
                     (&Body::Outbox(caller, _), reply) => {
                         self.clients.asking.remove(&no);
                         self.outbox_answered(caller, Some(reply));
+                        return Ok(());
+                    }
+                    (Body::Datacenter(asker, _), reply) => {
+                        let asker = asker.clone();
+                        self.clients.asking.remove(&no);
+                        self.datacenter_answered(asker, shard, Some(reply));
                         return Ok(());
                     }
                     (Body::Read(at, query), reply) => {
@@ -392,11 +421,17 @@ impl World {
                 self.end(no, None)?
             }
             Err(failure) => {
-                if let Body::Operation(..) | Body::Lock(..) | Body::Restore(..) | Body::Outbox(..) =
-                    &asking.body
+                if let Body::Operation(..)
+                | Body::Lock(..)
+                | Body::Restore(..)
+                | Body::Outbox(..)
+                | Body::Scenario(..)
+                | Body::Datacenter(..) = &asking.body
                     && let Some(answer) = Wanted::refusal(&failure)
                 {
                     self.end(no, Some(answer))?;
+                } else if promises_nothing(failure.kind) && asking.body.is_local() {
+                    self.end(no, None)?;
                 } else if promises_nothing(failure.kind) {
                     self.try_again(no, &failure.leader);
                 } else {
@@ -437,7 +472,7 @@ impl World {
         asking.ticket = None;
         // The simulator's commands do the same however often they are carried out.
         let again = asking.body.is_read() || matches!(asking.body, Body::Command(_));
-        match again {
+        match again && !asking.body.is_local() {
             true => self.try_again(no, ""),
             false => self.end(no, None)?,
         }
@@ -483,7 +518,15 @@ impl World {
                 return Ok(());
             }
             Body::Read(at, query) => return self.was_read(at, query.mode, None),
-            Body::Command(_) => return Ok(()),
+            Body::Datacenter(asker, _) => {
+                self.datacenter_answered(asker, ShardId(asking.shard), None);
+                return Ok(());
+            }
+            Body::Scenario(true, _) => {
+                self.restore_step_ended(answer);
+                return Ok(());
+            }
+            Body::Command(_) | Body::Scenario(false, _) => return Ok(()),
         };
         let client = &mut clients.clients[at];
         match &answer {

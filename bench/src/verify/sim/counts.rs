@@ -26,6 +26,14 @@ pub struct Counts {
     pub rotted: u64,
     /// Archives that were restored.
     pub restores: u64,
+    /// Archives that were restored into several shards.
+    pub sharded_restores: u64,
+    /// Outage recoveries.
+    pub outages: u64,
+    /// Client agents that a leader has failed.
+    pub agents_failed: u64,
+    /// Deletions of tokens that were replicated to a secondary datacenter.
+    pub revocations: u64,
     /// Repairs for a snapshot that was lost, where none lay beside it that would do.
     pub images_lost: u64,
     /// Committed changes of a shard's peer set.
@@ -71,6 +79,10 @@ impl Counts {
         self.repairs_of_most += other.repairs_of_most;
         self.rotted += other.rotted;
         self.restores += other.restores;
+        self.sharded_restores += other.sharded_restores;
+        self.outages += other.outages;
+        self.agents_failed += other.agents_failed;
+        self.revocations += other.revocations;
         self.images_lost += other.images_lost;
         self.changes += other.changes;
         self.joins += other.joins;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use curia_fsm::sessions::shards::{LEVEL, inbox};
 use curia_shard::{
-    Core, ReadBody, Reply,
+    Core, ReadBody, Reply, Request,
     leader_tasks::outbox::{CallOutcome, OutboxSender},
 };
 use wire::{ShardId, Term};
@@ -79,20 +79,32 @@ impl World {
         let member = server.core.as_ref().and_then(|core| core.member(home));
         let leader =
             member.filter(|it| it.replica().is_leader() && it.fsm().feature_level() >= LEVEL);
+        let peers = server.connections.directory.system();
+        let epoch = peers.filter(|it| !it.is_recovering()).map(|it| it.epoch);
+        let tenure = leader.map(|it| (server.boot, it.replica().term()));
         let senders = &mut self.lockers.senders;
-        let Some(tenure) = leader.map(|it| (server.boot, it.replica().term())) else {
+        let Some((tenure, epoch)) = tenure.zip(epoch) else {
             senders.remove(&at);
             return;
         };
         if senders.get(&at).is_none_or(|(of, _)| *of != tenure) {
             let shards = 1 + self.plan.other_lock_shards;
-            let sender = OutboxSender::new(shards, 0, BATCH_SESSIONS_MAX, IDLE_WAIT_MS);
+            let sender = OutboxSender::new(shards, epoch, BATCH_SESSIONS_MAX, IDLE_WAIT_MS);
             senders.insert(at, (tenure, sender));
         }
         for call in senders.get_mut(&at).expect("it leads").1.calls() {
             let (about, shard) = (call.about, self.plan.lock_shard_numbered(call.to.0));
-            let body = Body::Outbox(Caller { at, tenure, about }, call.request);
-            self.ask_for(shard, at, body, PATIENCE_NS);
+            let mut caller = Caller { at, tenure, about };
+            if matches!(call.request, Request::Write(_))
+                && let Some(late_ns) = self.disrupt_step(at)
+            {
+                self.outbox_answered(caller, None);
+                // No sender waits for it.
+                caller.tenure = (0, Term(0));
+                self.ask_late(shard, at, Body::Outbox(caller, call.request), late_ns);
+            } else {
+                self.ask_for(shard, at, Body::Outbox(caller, call.request), PATIENCE_NS);
+            }
         }
     }
 
@@ -107,6 +119,12 @@ impl World {
             _ => CallOutcome::Failed,
         };
         let has_failed = matches!(outcome, CallOutcome::Failed);
+        if let Some(scenario) = &mut self.scenario
+            && caller.about == ShardId(0)
+            && !has_failed
+        {
+            scenario.holders.opened(scenario.created);
+        }
         if let Some((tenure, sender)) = self.lockers.senders.get_mut(&caller.at)
             && *tenure == caller.tenure
         {

@@ -16,7 +16,9 @@
 //! | [`clients`], [`workload`] | client requests and their responses |
 //! | [`lockers`], [`session_checks`] | clients of sessions and locks; checks of TTLs and lock-delays |
 //! | [`readers`], [`spanning`] | listings and watches, in one shard and across shards, and checks of their results |
-//! | [`lock_shards`], [`outbox_trial`] | locks in other shards than their sessions; the same through restores and outage recoveries |
+//! | [`lock_shards`] | locks in other shards than their sessions |
+//! | [`outbox_scenario`], [`outage`], [`holder_checks`] | a second cluster with such locks, restores of all shards and an outage recovery |
+//! | [`datacenter_scenario`], [`client_agents`], [`replication`] | a second cluster with client agents and a secondary datacenter |
 //! | [`restorers`], [`restore_model`] | snapshot archive restores, and checks of their rows, indexes and locks |
 //! | [`nemesis`], [`fault_atlas`], [`bit_rot`] | fault injection, and limits on what it may destroy |
 //! | [`operator`] | joins, removals, wipes, moves and leadership transfers |
@@ -31,19 +33,23 @@
 
 mod bit_rot;
 mod checks;
+mod client_agents;
 mod clients;
 mod connections;
 mod counts;
+mod datacenter_scenario;
 mod fault_atlas;
 mod frames;
 mod fronts;
+mod holder_checks;
 mod leases;
 mod lock_shards;
 mod lockers;
 mod nemesis;
 mod network;
 mod operator;
-mod outbox_trial;
+mod outage;
+mod outbox_scenario;
 mod peer_checks;
 pub mod plan;
 mod queue;
@@ -53,6 +59,7 @@ mod readers;
 mod recorder;
 mod repair;
 mod replica_state;
+mod replication;
 mod restart;
 mod restore_model;
 mod restorers;
@@ -67,5 +74,5 @@ mod workload;
 mod world;
 
 pub use counts::Counts;
-pub use plan::{Fault, Plan, Wish};
+pub use plan::{Fault, Plan, ScenarioKind, Wish};
 pub use trial::{Outcome, run};

@@ -83,9 +83,13 @@ pub struct Chains {
 impl Chains {
     /// Of a cluster that was bootstrapped with `initial`.
     pub fn new(initial: &PeerSet) -> Self {
-        let chain = |_| vec![Version::of(initial)];
+        Self::of(&vec![initial.clone(); usize::from(initial.shards)])
+    }
+
+    /// Of shards that begin with these peer sets.
+    pub fn of(sets: &[PeerSet]) -> Self {
         Self {
-            chains: (0..initial.shards).map(chain).collect(),
+            chains: sets.iter().map(|it| vec![Version::of(it)]).collect(),
             used: Seats::default(),
             entered: AHashMap::default(),
             bases: AHashMap::default(),

@@ -88,6 +88,8 @@ pub enum Fault {
     Transfer,
     /// A leader hands over and restarts.
     StepDown,
+    /// In the outbox scenario, a majority is destroyed and the other servers are recovered.
+    Outage,
 }
 
 impl Fault {
@@ -168,6 +170,15 @@ impl Wish {
     }
 }
 
+/// A second cluster that a seed runs, with clients and checkers of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScenarioKind {
+    /// Locks in several shards, through restores and an outage recovery.
+    Outbox,
+    /// Client agents, and replication between datacenters.
+    Datacenters,
+}
+
 /// What a seed has drawn.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -177,14 +188,16 @@ pub struct Plan {
     pub operations: u64,
     /// From 1 to 7, at the start.
     pub servers: usize,
-    /// From 1 to 3, those of the clients.
+    /// From 1 to 3, those of the clients; none in a scenario.
     pub shards: u16,
     /// The lockers' shard, behind the clients', if there are any.
     pub lock_shard: Option<u16>,
-    /// Up to 2 more shards, behind all others, whose keys the lockers also lock.
+    /// Up to 3 more shards, behind all others, whose keys the lockers also lock.
     pub other_lock_shards: u16,
     /// The restorers' shard, behind the lockers', if there are any.
     pub restore_shard: Option<ShardId>,
+    /// The shards that are datacenters, in that scenario.
+    pub datacenters: u16,
     /// Whether there are readers of listings and changes.
     pub reads: bool,
     /// From 1 to 96 for each shard.
@@ -324,6 +337,7 @@ impl Plan {
             other_lock_shards: lock_shard
                 .map_or(0, |_| *Draw::new(wish.seed, 89).pick(&[0, 0, 1, 2])),
             restore_shard: company.chance(100).then_some(behind_all),
+            datacenters: 0,
             reads,
             clients: clients as u32,
             think_ns_max,
@@ -350,10 +364,60 @@ impl Plan {
         }
     }
 
+    /// The scenario that the seed also runs.
+    pub fn scenario(&self) -> Option<ScenarioKind> {
+        let kinds = [ScenarioKind::Outbox, ScenarioKind::Datacenters];
+        kinds
+            .get(Draw::new(self.seed, 83).below(4) as usize)
+            .copied()
+    }
+
+    /// Draws the world of a scenario. Its disks and peer sets stay as they are, so that any minority can be
+    /// recovered.
+    pub fn draw_scenario(wish: &Wish, kind: ScenarioKind) -> Self {
+        use Fault::*;
+        let mut draw = Draw::new(wish.seed, 103);
+        let disks = [
+            FullDisk,
+            FailedWrite,
+            FailedImage,
+            Corrupt,
+            LostWrite,
+            Misdirected,
+            Rot,
+        ];
+        let others = [Join, Remove, Wipe, Move, Ghosts, ClockJump, WildDrift];
+        let servers = *draw.pick(&[3, 3, 3, 5]);
+        let plan = Self::draw(&Wish {
+            operations: 0,
+            servers: wish.servers.or(Some(servers)),
+            without: [&wish.without[..], &disks, &others].concat(),
+            ..wish.clone()
+        });
+        let (lock_shard, other_lock_shards, datacenters) = match kind {
+            ScenarioKind::Outbox => (Some(0), *draw.pick(&[1, 1, 2, 3]), 0),
+            ScenarioKind::Datacenters => (None, 0, 2),
+        };
+        Self {
+            shards: 0,
+            lock_shard,
+            other_lock_shards,
+            datacenters,
+            restore_shard: None,
+            reads: false,
+            keeps_servers: false,
+            // A restore takes many steps in a row, and each needs a leader.
+            strike_ns: 4 * plan.strike_ns,
+            operate_ns: 4 * plan.operate_ns,
+            failed_after_ns: 1_000_000 * MS,
+            ..plan
+        }
+    }
+
     /// All shards, the lockers' and the restorers' among them.
     pub fn all_shards(&self) -> u16 {
         let lockers = u16::from(self.lock_shard.is_some()) + self.other_lock_shards;
-        self.shards + lockers + u16::from(self.restore_shard.is_some())
+        self.shards + lockers + u16::from(self.restore_shard.is_some()) + self.datacenters
     }
 
     /// Whether the lease clock counts all the time that passes once faults have stopped: servers agree
@@ -386,8 +450,10 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for fault in Fault::value_variants() {
         // These are drawn apart, and go with any faults.
-        if matches!(fault, Fault::Kill | Fault::RareChoices | Fault::Rot)
-            || Fault::OPERATIONS.contains(fault)
+        if matches!(
+            fault,
+            Fault::Kill | Fault::RareChoices | Fault::Rot | Fault::Outage
+        ) || Fault::OPERATIONS.contains(fault)
         {
             continue;
         }
@@ -401,6 +467,9 @@ fn draw_faults(draw: &mut Draw, seed: u64, without: &[Fault]) -> Vec<Fault> {
     }
     if Draw::new(seed, 37).chance(300) && !without.contains(&Fault::Rot) {
         faults.push(Fault::Rot);
+    }
+    if Draw::new(seed, 107).chance(500) && !without.contains(&Fault::Outage) {
+        faults.push(Fault::Outage);
     }
     let mut operations = Draw::new(seed, 61);
     let share = *operations.pick(&[0, 0, 400, 600, 900]);

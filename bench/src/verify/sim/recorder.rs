@@ -51,6 +51,16 @@ impl Recorder {
         }
     }
 
+    /// An outage recovery keeps each shard's entries up to these indexes. Later ones and terms may be given anew.
+    pub fn keep_only(&mut self, commits: &[Index]) {
+        for (shard, Index(commit)) in self.shards.iter_mut().zip(commits) {
+            let mut old = std::mem::take(shard);
+            old.committed.truncate(*commit as usize - 1);
+            old.digests.retain(|index, _| index <= commit);
+            (shard.committed, shard.digests) = (old.committed, old.digests);
+        }
+    }
+
     /// One shard.
     pub fn shard(&self, shard: ShardId) -> &Shard {
         &self.shards[usize::from(shard.0)]

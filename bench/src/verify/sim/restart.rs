@@ -208,6 +208,12 @@ impl World {
             self.digest.mix(digest);
             let level = &mut self.operator.levels[usize::from(shard.0)];
             *level = member.fsm().feature_level().max(*level);
+            if let Some(scenario) = &mut self.scenario {
+                scenario.holders.look(&self.servers[at], *shard)?;
+            }
+            if let Some(datacenters) = &mut self.datacenters {
+                datacenters.look(*shard, index, member.fsm().store().tables())?;
+            }
             if self.plan.restore_shard == Some(*shard) {
                 self.restorers.look(
                     index,

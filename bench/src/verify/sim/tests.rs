@@ -68,3 +68,35 @@ fn longer_runs_complete_restores() {
     }
     panic!("only {restores} restores were completed");
 }
+
+fn counts_of(kind: ScenarioKind) -> Counts {
+    let mut counts = Counts::default();
+    for seed in 1..=6 {
+        let outcome = trial::run_scenario(&Wish::of(seed, 700), kind);
+        counts.add(
+            &outcome
+                .unwrap_or_else(|why| panic!("SEED={seed}: {why}"))
+                .counts,
+        );
+    }
+    counts
+}
+
+#[test]
+fn the_outbox_scenario_restores_several_shards_and_recovers_from_outages() {
+    let counts = counts_of(ScenarioKind::Outbox);
+    assert!(
+        counts.sharded_restores > 0 && counts.outages > 0,
+        "{counts:?}"
+    );
+    assert!(counts.locks > 100, "{counts:?}");
+}
+
+#[test]
+fn the_datacenter_scenario_fails_agents_and_replicates_revocations() {
+    let counts = counts_of(ScenarioKind::Datacenters);
+    assert!(
+        counts.agents_failed > 3 && counts.revocations > 3,
+        "{counts:?}"
+    );
+}

@@ -12,7 +12,9 @@ use wire::{Index, ShardId};
 
 use super::{
     counts::Counts,
-    plan::{Fault, MS, Plan, Wish},
+    datacenter_scenario::Datacenters,
+    outbox_scenario::Scenario,
+    plan::{Fault, MS, Plan, ScenarioKind, Wish},
     random::Digest,
     recorder::Broken,
     server::{Server, Stage, place_of},
@@ -24,6 +26,8 @@ use crate::verify::checker::{Answer, History, indexed, indexed::Place, wgl};
 pub const TORMENT_NS_MAX: u64 = 12_000 * MS;
 /// How long after the last fault everything must be well, ns of virtual time. Clients have half of it.
 pub const CALM_NS_MAX: u64 = 60_000 * MS;
+/// A scenario's time with faults for each operation that is asked for, ns.
+const OPERATION_NS: u64 = 3 * MS;
 /// Between two looks at whether everything is well, ns of virtual time.
 const LOOK_NS: u64 = 10 * MS;
 /// No run ends before a request is answered whose answer is due for so long, ns.
@@ -50,11 +54,44 @@ pub struct Outcome {
 /// Runs a seed. `Err` says which promise was broken.
 pub fn run(wish: &Wish) -> Result<Outcome, Broken> {
     let plan = Plan::draw(wish);
-    buggify::arm(plan.seed, &plan.rare);
     mutant::choose(wish.mutant);
-    let mut world = World::new(plan);
-    let result = super::outbox_trial::run(wish.seed).and_then(|()| world.run());
+    let scenario = plan.scenario().map(|kind| run_scenario(wish, kind));
+    let result = scenario.transpose().and_then(|scenario| {
+        let mut outcome = in_world(plan, World::run)?;
+        if let Some(scenario) = scenario {
+            outcome.digest.mix(scenario.digest.0);
+            outcome.counts.add(&scenario.counts);
+        }
+        Ok(outcome)
+    });
     mutant::choose(None);
+    result
+}
+
+/// Runs a scenario of a seed.
+pub fn run_scenario(wish: &Wish, kind: ScenarioKind) -> Result<Outcome, Broken> {
+    let end_ns = (500 * MS + wish.operations * OPERATION_NS).min(TORMENT_NS_MAX);
+    let outcome = in_world(Plan::draw_scenario(wish, kind), |world| {
+        if kind == ScenarioKind::Outbox {
+            world.scenario = Some(Scenario::new(&world.plan));
+            world.disrupt_outbox(end_ns)?;
+            world.become_calm();
+        } else {
+            world.datacenters = Some(Datacenters::new(&world.plan));
+            world.run_datacenters(end_ns)?;
+        }
+        world.finish()
+    });
+    outcome.map_err(|why| format!("{why} in the scenario {kind:?}"))
+}
+
+fn in_world(
+    plan: Plan,
+    run: impl FnOnce(&mut World) -> Result<Outcome, Broken>,
+) -> Result<Outcome, Broken> {
+    buggify::arm(plan.seed, &plan.rare);
+    let mut world = World::new(plan);
+    let result = run(&mut world);
     buggify::arm(0, &[]);
     result.map_err(|broken| {
         let at_ms = world.now_ns / MS;
@@ -69,6 +106,11 @@ impl World {
             self.step()?;
         }
         self.become_calm();
+        self.finish()
+    }
+
+    /// The phases after the faults.
+    fn finish(&mut self) -> Result<Outcome, Broken> {
         let until_ns = self.now_ns + CALM_NS_MAX;
         let mut look_ns = 0;
         let mut asked = false;
@@ -94,7 +136,7 @@ impl World {
     }
 
     /// Faults stop.
-    fn become_calm(&mut self) {
+    pub(super) fn become_calm(&mut self) {
         self.calm = true;
         self.calm_ns = Some(self.now_ns);
         self.network.heal();
@@ -134,6 +176,7 @@ impl World {
             && self.overdue().is_none()
             && self.tenure.alive().is_empty()
             && self.left_of_sessions(first).is_none()
+            && self.undelivered().is_none()
             && self.uninformed().next().is_none()
             && self.unconverged().is_none()
             && first.members().all(|(shard, member)| {
@@ -152,6 +195,12 @@ impl World {
                 });
                 equal && leaders == 1 && self.recorder.shard(*shard).last() == last
             })
+    }
+
+    /// Why the outbox of the scenario is not delivered.
+    fn undelivered(&self) -> Option<String> {
+        let holders = &self.scenario.as_ref()?.holders;
+        (!holders.is_delivered()).then(|| holders.describe())
     }
 
     /// Shards of which somebody who follows them was not told everything.
@@ -173,7 +222,7 @@ impl World {
     }
 
     fn unwell(&self) -> Broken {
-        let mut positions = Vec::new();
+        let mut positions = Vec::from_iter(self.undelivered());
         for (at, server) in self.servers.iter().enumerate() {
             let Some(core) = &server.core else {
                 if server.stage != Stage::Destroyed {
@@ -285,7 +334,15 @@ impl World {
         if let Some(shard) = self.plan.restore_shard {
             self.counts.restores = self.restorers.judge(self.recorder.shard(shard))?;
         }
-        self.counts.faults = self.nemesis.strikes + self.network.lost;
+        if let Some(Scenario { holders, .. }) = &self.scenario {
+            self.counts.locks += holders.judged;
+            self.counts.sharded_restores = holders.completed;
+        }
+        if let Some(datacenters) = &self.datacenters {
+            self.counts.agents_failed = datacenters.agents.failed;
+            self.counts.revocations = datacenters.replicas.revoked;
+        }
+        self.counts.faults += self.nemesis.strikes + self.network.lost;
         self.counts.virtual_ns = self.now_ns;
         self.counts.changes = self.chains.changes();
         let is_removed = |it: &Server| it.stage != Stage::Joining && !self.chains.lists(it.id);

@@ -18,6 +18,7 @@ use super::{
     checks::Checks,
     clients::Clients,
     counts::Counts,
+    datacenter_scenario::{DatacenterEvent, Datacenters},
     frames::Frames,
     fronts::Crossing,
     leases::Leases,
@@ -25,6 +26,7 @@ use super::{
     nemesis::Nemesis,
     network::Network,
     operator::Operator,
+    outbox_scenario::{Act, Scenario},
     peer_checks::Chains,
     plan::{Fault, MS, PLACES_MAX, Plan, SHARDS_MAX, TICK_NS},
     queue::Queue,
@@ -120,6 +122,10 @@ pub enum Happening {
     Read(usize),
     /// A restorer does.
     Restore(usize),
+    /// An event of the outbox scenario.
+    Act(Act),
+    /// An event of the datacenter scenario.
+    Datacenter(DatacenterEvent),
     /// A client asks again for what was refused.
     Again(u64),
     /// A request reaches a server.
@@ -167,6 +173,10 @@ pub struct World {
     pub(super) readers: Readers,
     pub(super) spanning: Spanning,
     pub(super) restorers: Restorers,
+    /// Only in the world of the outbox scenario.
+    pub(super) scenario: Option<Scenario>,
+    /// Only in the world of the datacenter scenario.
+    pub(super) datacenters: Option<Datacenters>,
     pub(super) disk_draw: Draw,
     pub(super) time_draw: Draw,
     pub(super) digest: Digest,
@@ -215,6 +225,8 @@ impl World {
             readers: Readers::new(&plan),
             spanning: Spanning::new(&plan),
             restorers: Restorers::new(&plan),
+            scenario: None,
+            datacenters: None,
             disk_draw: Draw::new(plan.seed, 4),
             digest: Digest(plan.seed),
             counts: Counts::default(),
@@ -249,11 +261,16 @@ impl World {
                 Happening::Restore(restorer),
             );
         }
-        world.queue.at(200 * MS, Happening::Strike);
-        if world.operator.acts() {
-            world.queue.at(150 * MS, Happening::Operate);
-        }
+        world.begin_faults();
         world
+    }
+
+    /// Schedules the nemesis and the operator.
+    pub(super) fn begin_faults(&mut self) {
+        self.queue.at(self.now_ns + 200 * MS, Happening::Strike);
+        if self.operator.acts() {
+            self.queue.at(self.now_ns + 150 * MS, Happening::Operate);
+        }
     }
 
     /// The places of the servers that are meant.
@@ -277,6 +294,14 @@ impl World {
         self.counts.events += 1;
         self.digest.mix(at_ns);
         self.happen(what)
+    }
+
+    /// Lets everything happen until then, ns.
+    pub(super) fn step_until(&mut self, until_ns: u64) -> Result<(), Broken> {
+        while self.now_ns < until_ns {
+            self.step()?;
+        }
+        Ok(())
     }
 
     fn happen(&mut self, what: Happening) -> Result<(), Broken> {
@@ -345,6 +370,8 @@ impl World {
             Happening::Lock(locker) => self.lock(locker),
             Happening::Read(reader) => self.read(reader),
             Happening::Restore(restorer) => self.restore(restorer),
+            Happening::Act(act) => self.act(act),
+            Happening::Datacenter(event) => self.happen_in_datacenter(event)?,
             Happening::Again(asking) => self.ask(asking),
             Happening::Asked(at, boot, ticket, shard, request) => {
                 if self.is_up(at, boot) {

@@ -65,7 +65,10 @@ impl Replica {
     /// its change could compete with one of an earlier term that it has never seen.
     #[doc(hidden)]
     pub fn may_change(&self) -> bool {
-        self.reads_ready() && (!self.is_changing() || mutant!(ChangesOverlap))
+        // Only a faulty peer reports a set that stays ahead of a leader's log. A change would seem older than it.
+        self.reads_ready()
+            && self.peers.index <= self.last_index()
+            && (!self.is_changing() || mutant!(ChangesOverlap))
     }
 
     /// Proposes `next`, which differs from the current set in at most one voter. Returns the entry's index.

@@ -294,3 +294,18 @@ fn a_non_voter_forgets_a_dead_leader_and_never_campaigns() {
     rig.ticks(50);
     assert_eq!(rig.sent(), []);
 }
+
+#[test]
+fn a_leader_changes_no_set_that_a_peer_has_reported_ahead_of_all_logs() {
+    let mut rig = Rig::of(set(0, &[1, 2, 3], &[]));
+    rig.replica.learn(&set(1 << 40, &[1, 2, 3], &[]));
+    rig.ticks(20);
+    for kind in [
+        MsgRequestPreVoteResponse,
+        MsgRequestVoteResponse,
+        MsgAppendResponse,
+    ] {
+        rig.answered_by(&[2], kind);
+    }
+    assert!(rig.replica.reads_ready() && !rig.replica.may_change());
+}

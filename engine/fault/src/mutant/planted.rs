@@ -146,6 +146,13 @@ mutants! {
     EndLostBetweenSwitches: "no lock is left behind", "A shard that has switched to a restore keeps the archive's holders although shard 0 gives up.";
     SetReleasesRestoredLocks: "no lock is released early", "A full set of sessions from before the switch of shard 0 releases the archive's locks.";
     TombstoneNotWritten: "indexes never fall", "A deletion leaves no tombstone.";
+    // Client agents.
+    ReportGapIgnored: "a live client agent is not failed", "The leader takes a server's report although it has missed the one before.";
+    LostServerTrusted: "a dead client agent is failed", "The leader keeps the reports of a server that has fallen silent.";
+    // Datacenters.
+    DeletionNotReplicated: "a secondary converges", "Replication keeps the objects that the primary has deleted.";
+    RestoreRevivesToken: "a revoked token stays revoked", "A restore in a secondary takes the global tokens from its archive.";
+    FollowUnchecked: "no object is replaced without a confirmation", "Replication starts although an object has changed since the inspection.";
 }
 
 thread_local! {

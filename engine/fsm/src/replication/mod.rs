@@ -14,6 +14,7 @@ mod tests;
 
 use bytes::Bytes;
 use curia_acl::{ANONYMOUS_ACCESSOR, builtin_policy};
+use curia_fault::mutant;
 use curia_state::{
     Tables, Txn,
     index::Key,
@@ -143,7 +144,11 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Ou
     txn.settle();
     let before = txn.savepoint();
     let done = match command {
-        Replication::Follow { index: seen, .. } if tables_index(txn.tables()).0 > seen => Ok(false),
+        Replication::Follow { index: seen, .. }
+            if tables_index(txn.tables()).0 > seen && !mutant!(FollowUnchecked) =>
+        {
+            Ok(false)
+        }
         Replication::Follow { source, .. } => follow(txn, index, &source),
         Replication::Unfollow => Ok(txn.remove::<SystemMetadatas>(source_key().as_bytes())),
         Replication::Copy {

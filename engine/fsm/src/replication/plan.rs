@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use curia_fault::mutant;
+
 use super::{Id, Object, Replication, Source};
 use crate::records::packed;
 
@@ -47,6 +49,7 @@ pub fn plan(source: &Source, local: &[Object], primary: &[Object]) -> Vec<Replic
     };
     // A new primary may not have created its built-in objects yet.
     let gone = (local.iter()).filter(|(id, it)| !primary.contains_key(id) && !it.is_builtin());
+    let gone = gone.filter(|_| !mutant!(DeletionNotReplicated));
     let deletes = batches(gone.map(|(id, _)| id.clone()));
     let changed = (primary.iter()).filter(|(id, object)| local.get(id) != Some(object));
     let puts = batches(changed.map(|(_, object)| Object::clone(object)));

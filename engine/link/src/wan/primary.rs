@@ -234,18 +234,12 @@ impl Wan {
         let mut hasher = Xxh3::new();
         hasher.update(&curia_query::json(&source));
         let mut losses = Vec::new();
-        // A confirmation holds for the primary's cluster, whatever is restored in it.
-        let confirmed = (state.source.as_ref()).filter(|it| it.cluster == source.cluster);
-        for kind in state.own_kinds(confirmed, own.acls) {
+        let (kinds, index) = state.inspection(&source, own.acls);
+        for kind in kinds {
             let (_, (lost, hash)) = self.compare(gateway, &source, (kind, 0), list).await?;
             hasher.update(&hash.to_le_bytes());
             losses.extend(lost);
         }
-        // If all kinds are replicated already, writes of local tokens must not hold up revocations.
-        let index = match confirmed.is_some_and(|it| it.acls == source.acls) {
-            true => u64::MAX,
-            false => state.index,
-        };
         Ok(Some(Pending {
             source,
             losses,

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ahash::{AHashMap, AHashSet};
+use curia_fault::mutant;
 use curia_fsm::{
     catalog::CatalogVerb,
     records::RecordOp,
@@ -99,7 +100,8 @@ impl Liveness {
     pub fn report(&mut self, server: ServerId, report: &PresenceReport) -> PresenceMessage {
         let mut present = match self.reporters.remove(&server) {
             _ if report.is_full => AHashSet::new(),
-            Some(known) if known.sequence + 1 == report.sequence => known.present,
+            Some(known) if known.sequence.wrapping_add(1) == report.sequence => known.present,
+            Some(known) if mutant!(ReportGapIgnored) => known.present,
             _ => return PresenceMessage::Resend,
         };
         present.extend(report.present.iter().copied().map(Uuid));
@@ -166,7 +168,7 @@ impl Liveness {
         self.age += passed;
         self.reporters.retain(|_, reporter| {
             reporter.silence += passed;
-            reporter.silence <= SERVER_LOST_AFTER
+            reporter.silence <= SERVER_LOST_AFTER || mutant!(LostServerTrusted)
         });
         let mut verdicts = Vec::new();
         for (id, node) in catalog.iter() {
@@ -202,6 +204,11 @@ impl Liveness {
         if self.clients.len() > catalog.iter().len() {
             self.clients.retain(|id, _| catalog.get(*id).is_some());
         }
+        assert_eq!(
+            self.clients.len(),
+            catalog.iter().len(),
+            "silence is counted for exactly the catalog's clients"
+        );
         (self.grants)
             .retain(|id, grant| self.age < grant.reserved_until || self.clients.contains_key(id));
         verdicts

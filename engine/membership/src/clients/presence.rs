@@ -63,10 +63,16 @@ impl Presence {
         let is_absent = |client: &NodeId| !self.silences.contains_key(client);
         let absent = sorted(self.told.extract_if(is_absent));
         let is_new = |client: &NodeId| self.told.insert(*client);
+        let present = sorted(self.silences.keys().copied().filter(is_new));
+        assert_eq!(
+            self.told.len(),
+            self.silences.len(),
+            "the leader is told of exactly the clients that are heard"
+        );
         Some(PresenceReport {
             sequence: self.sequence,
             is_full,
-            present: sorted(self.silences.keys().copied().filter(is_new)),
+            present,
             absent,
         })
     }

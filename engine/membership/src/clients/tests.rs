@@ -442,3 +442,19 @@ fn a_new_leader_gives_an_admitted_client_its_node_back_and_refuses_a_clone() {
     assert_eq!(liveness.claim(&claim("own", true)), Ok(()));
     assert_eq!(liveness.claim(&claim("clone", true)), Err("own".to_owned()));
 }
+
+#[test]
+fn a_report_after_the_greatest_sequence_number_is_answered() {
+    let mut liveness = Liveness::default();
+    for (is_full, answer) in [
+        (true, PresenceMessage::Accepted),
+        (false, PresenceMessage::Resend),
+    ] {
+        let report = PresenceReport {
+            sequence: u64::MAX,
+            is_full,
+            ..PresenceReport::default()
+        };
+        assert_eq!(liveness.report(ServerId(1), &report), answer);
+    }
+}

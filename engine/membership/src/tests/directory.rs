@@ -178,3 +178,12 @@ fn servers_of_different_epochs_get_the_same_advice_and_none_that_deletes_data() 
         );
     }
 }
+
+#[test]
+fn peer_sets_beyond_the_limit_of_shards_are_ignored() {
+    let set = peers("a; b; c");
+    let mut long = greeting("b", 2, &set);
+    let sets = &mut long.details.as_mut().unwrap().peer_sets;
+    sets.resize(usize::from(u16::MAX) + 2, Default::default());
+    assert_eq!(directory("a", 1, &set).hear(&long), Admission::Accept);
+}

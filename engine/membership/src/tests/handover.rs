@@ -26,6 +26,7 @@ fn a_leader_gives_way_only_to_a_quorum_without_the_problem() {
         ("a leader full; b; c nonvoter", "stays"),
         ("a leader us=9000; b us=100; c us=9000", "stays"),
         (&disks(9000, 0), "stays"),
+        (&disks(9000, u64::MAX), "stays"),
         (&disks(5000 * SLOW_RATIO_MIN, 5000), slow),
         (&disks(5000 * SLOW_RATIO_MIN - 1, 5000), "stays"),
         (&disks(100 + SLOW_US_MIN, 100), slow),

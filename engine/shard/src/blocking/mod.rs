@@ -206,7 +206,7 @@ impl BlockingQueries {
             at,
         };
         let before = self.waiters.insert(ticket, parked);
-        debug_assert!(before.is_none(), "a ticket waits once");
+        assert!(before.is_none(), "a ticket waits once");
         Ok(())
     }
 

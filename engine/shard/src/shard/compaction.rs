@@ -51,6 +51,10 @@ impl Shard {
                 return;
             }
         };
+        assert!(
+            name.index >= self.fsm.applied().0,
+            "an installed snapshot never takes the state back"
+        );
         self.replica.adopt(&peers);
         let checkpoint = self.checkpoint(log, name.index, name.term);
         log.put_checkpoint(self.shard, checkpoint);
@@ -80,6 +84,10 @@ impl Shard {
     /// in this turn and are not in the log yet.
     fn checkpoint(&self, log: &Log, index: Index, term: Term) -> Checkpoint {
         let state = self.replica.hard_state();
+        assert!(
+            index <= state.commit || mutant!(ImageAheadOfItself),
+            "a snapshot holds only committed entries"
+        );
         let known = log.hard_state(self.shard).commit.max(index);
         Checkpoint {
             hard_state: HardState {

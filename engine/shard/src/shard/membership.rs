@@ -319,6 +319,10 @@ impl Shard {
         let proposed = match step {
             Step::Transfer(to) => return self.begin_transfer(now_ns, to, ticket, effects),
             Step::RaiseLevel(level) => {
+                assert!(
+                    level > self.fsm.feature_level(),
+                    "the feature level only rises"
+                );
                 let line = format!("shard {}: raising the feature level to {level}", self.shard);
                 effects.notices.push(Notice::Info(line));
                 let proposed = self

@@ -52,6 +52,10 @@ impl Shard {
         ticket: Option<Ticket>,
         effects: &mut Effects,
     ) {
+        assert!(
+            to != self.replica.id() && self.replica.peer_set().is_voter(to),
+            "leadership goes to another voter"
+        );
         let line = format!(
             "shard {}: transferring leadership to {}",
             self.shard,

@@ -19,7 +19,7 @@ use crate::{
     Result,
     verify::{
         commands::simulate::Worker,
-        sim::{Fault, Plan, Wish, random::Draw},
+        sim::{Fault, Plan, ScenarioKind, Wish, random::Draw},
     },
 };
 
@@ -180,6 +180,7 @@ fn hunt(
 /// Whether what a mutant does wrong is ever done in this world. To look takes no time, a seed does.
 fn can_show(mutant: Mutant, plan: &Plan) -> bool {
     let any = |faults: &[Fault]| faults.iter().any(|fault| plan.has(*fault));
+    let runs = |kind| plan.scenario() == Some(kind);
     match mutant {
         Mutant::DoubtForgotten | Mutant::RepairFromAnyLeader => {
             plan.servers > 2 && any(&[Fault::Corrupt, Fault::LostWrite, Fault::Misdirected])
@@ -196,6 +197,17 @@ fn can_show(mutant: Mutant, plan: &Plan) -> bool {
         Mutant::LeaseWithoutRecheck => plan.servers > 1 && any(&[Fault::Pause]),
         Mutant::LeaseTooLong | Mutant::PromiseForgotten => plan.servers > 1 && plan.lease_holds,
         Mutant::RestoreKeepsKeys | Mutant::RestoreFreesLocks => plan.restore_shard.is_some(),
+        Mutant::OutboxAppliedTwice
+        | Mutant::OutboxOutOfOrder
+        | Mutant::EndLostAtElection
+        | Mutant::EndLostBetweenSwitches
+        | Mutant::SetReleasesRestoredLocks => runs(ScenarioKind::Outbox),
+        Mutant::EndLostInRecovery => runs(ScenarioKind::Outbox) && any(&[Fault::Outage]),
+        Mutant::ReportGapIgnored
+        | Mutant::LostServerTrusted
+        | Mutant::DeletionNotReplicated
+        | Mutant::RestoreRevivesToken
+        | Mutant::FollowUnchecked => runs(ScenarioKind::Datacenters),
         _ => true,
     }
 }

@@ -86,6 +86,13 @@ impl Totals {
             ("starts after a crash or stop", counts.restarts),
             ("images installed", counts.installs),
             ("archives restored", counts.restores),
+            (
+                "archives restored into several shards",
+                counts.sharded_restores,
+            ),
+            ("outage recoveries", counts.outages),
+            ("client agents failed", counts.agents_failed),
+            ("revocations replicated", counts.revocations),
             ("sectors that rotted beside a good copy", counts.rotted),
             ("repairs", counts.repairs),
             (
