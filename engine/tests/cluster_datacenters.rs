@@ -386,3 +386,51 @@ fn a_cluster_cannot_join_under_a_name_in_use_or_where_the_wan_is_disabled() {
     let leader = until(200, "", || get(&dc1[0], "/v1/status/leader?dc=dc2", ""));
     assert_eq!(leader.json(), dc2[0].server_address().to_string());
 }
+
+/// A secondary cannot tell a late copy of a deleted token from a token that was created after its refusal.
+#[test]
+fn a_copy_of_a_token_that_a_secondary_has_refused_counts_once_the_primary_confirms_it() {
+    const KEY: &str = "/v1/kv/absent";
+    let [global, local] = [3, 4].map(|n| format!("a1b2c3d4-0000-4000-8000-00000000000{n}"));
+    let mut dc1 = datacenter("dc1", 1, ROOT, &[]);
+    let seed = format!("-retry-join-wan={}", dc1[0].ip);
+    let replication = format!("-set=acl.tokens.replication={ROOT}");
+    let dc2 = datacenter("dc2", 1, ROOT, &[&seed, &replication]);
+    let agent_token = format!("-set=acl.tokens.agent={ROOT}");
+    let flags = [
+        "-datacenter=dc2",
+        "-set=acl.enabled=true",
+        "-set=acl.default_policy=deny",
+        &agent_token,
+    ];
+    let client = crate::cluster_clients::client(&dc2, 4, "a", 0, &flags);
+    let agents = [&client, &dc2[0]];
+    let other = bearer(&dc1[0], "app", r#"key_prefix "" { policy = "read" }"#);
+    until(200, "", || get(&dc2[0], "/v1/acl/policy/name/app", ROOT));
+    for agent in agents {
+        until(403, "ACL not found", || get(agent, KEY, &global));
+        until(403, "ACL not found", || get(agent, KEY, &local));
+    }
+    let with_app = |secret: &str, is_local: bool| json!({"SecretID": secret, "Local": is_local, "Policies": [{"Name": "app"}]});
+    token(&dc2[0], with_app(&local, true));
+    let created = token(&dc1[0], with_app(&global, false));
+    let accessor = created["AccessorID"].as_str().unwrap();
+    until(200, accessor, || get(&dc2[0], "/v1/acl/tokens", ROOT));
+
+    dc1[0].kill();
+    for agent in agents {
+        assert_eq!(get(agent, KEY, &global).status, 403, "{}", agent.name);
+        assert_eq!(
+            get(agent, "/v1/agent/checks", &global).status,
+            403,
+            "{}",
+            agent.name
+        );
+        assert_eq!(get(agent, KEY, &local).status, 404, "{}", agent.name);
+        assert_eq!(get(agent, KEY, &other).status, 404, "{}", agent.name);
+    }
+    dc1[0].start();
+    for agent in agents {
+        until(404, "", || get(agent, KEY, &global));
+    }
+}

@@ -284,6 +284,9 @@ pub trait Gateway: Clone + 'static {
     /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.
     fn resolve_in_primary(&self, secret: &str) -> impl Future<Output = Option<Resolved>>;
 
+    /// In a secondary datacenter: whether its token with this secret is a copy that the primary does not confirm now.
+    fn is_unconfirmed_copy(&self, secret: &str) -> impl Future<Output = bool>;
+
     /// The cluster's feature level, as far as this server has applied the log, at once.
     fn feature_level(&self) -> u32;
 

@@ -699,6 +699,10 @@ impl Gateway for Fake {
         Contacts::default()
     }
 
+    async fn is_unconfirmed_copy(&self, _: &str) -> bool {
+        false
+    }
+
     async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
         None
     }

@@ -489,6 +489,10 @@ impl Gateway for Router {
         self.upstream().map(|upstream| upstream.state())
     }
 
+    async fn is_unconfirmed_copy(&self, secret: &str) -> bool {
+        self.0.wan.is_unconfirmed(self, secret).await
+    }
+
     async fn resolve_in_primary(&self, secret: &str) -> Option<Resolved> {
         self.0.wan.resolve(self, secret).await
     }

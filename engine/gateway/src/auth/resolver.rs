@@ -463,10 +463,15 @@ impl AclResolver {
         let is_client = gateway.client_state().is_some();
         // A client's server may be behind an earlier one, and must not undo what the client has learned there.
         let is_behind = |bearer: Rc<Bearer>| gateway.acl_index() < bearer.index.get();
-        if is_client
-            && (self.lookups.is_not_found(secret) || self.cached_for(secret).is_some_and(is_behind))
-        {
-            let resolved = ask(gateway, ReadMode::Default, &question).await;
+        let was_refused = self.lookups.is_not_found(secret) && secret != ANONYMOUS_SECRET;
+        if is_client && (was_refused || self.cached_for(secret).is_some_and(is_behind)) {
+            // A consistent lookup also has the primary confirm a replicated token.
+            let mode = if was_refused {
+                ReadMode::Consistent
+            } else {
+                ReadMode::Default
+            };
+            let resolved = ask(gateway, mode, &question).await;
             return resolved.map_or_else(Found::Unknown, Found::Elsewhere);
         }
         let is_initial = !is_client
@@ -474,9 +479,15 @@ impl AclResolver {
             && same(secret, ready::initial_management(&self.options));
         let found = match ask(gateway, ReadMode::Stale, &question).await {
             Err(why) => return Found::Unknown(why),
-            Ok(Some(resolved)) => Found::Here(resolved),
+            // Otherwise its creation may have arrived after this server has learned of its deletion.
+            Ok(Some(resolved)) if !was_refused => Found::Here(resolved),
             Ok(None) if secret == ANONYMOUS_SECRET => Found::Elsewhere(None),
-            Ok(None) => match ask_leader(gateway, secret, is_initial, &question).await {
+            Ok(_) => match ask_leader(gateway, secret, is_initial, &question).await {
+                Ok(Some(_))
+                    if was_refused && Box::pin(gateway.is_unconfirmed_copy(secret)).await =>
+                {
+                    Found::Elsewhere(None)
+                }
                 Ok(resolved) => Found::Elsewhere(resolved),
                 Err(why) => return Found::Nowhere(why),
             },

@@ -8,9 +8,14 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use curia_fsm::replication::{Id, Kind, Object, Replication, Source, losses};
-use curia_gateway::{AnswerBody, Gateway, auth::AccessState, json_stream::JsonStream};
+use curia_gateway::{
+    AnswerBody, Gateway,
+    auth::{AccessState, ask},
+    json_stream::JsonStream,
+};
 use curia_query::{
-    acl::Resolved,
+    AclQuery,
+    acl::{Resolved, View},
     wan::{ReplicationState, WanQuery},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -139,6 +144,23 @@ impl Wan {
         let resolved = within(PROBE_TIMEOUT, crate::call(&*links, &request, PROBE_TIMEOUT)).await?;
         let resolved: Option<Resolved> = parse(&resolved.ok()?).ok()?;
         resolved.filter(|resolved| resolved.secret == secret)
+    }
+
+    /// Whether this datacenter's token with this secret is a copy that the primary does not confirm now.
+    pub async fn is_unconfirmed<G: Gateway>(&self, gateway: &G, secret: &str) -> bool {
+        use AccessState::*;
+        match self.access_state(gateway, Kind::Token).await {
+            Ok(Starting | Following | CutOff) | Err(_) => {}
+            Ok(_) => return false,
+        }
+        let query = AclQuery::TokenSelf {
+            secret: secret.to_owned(),
+            view: View::default(),
+        };
+        let token: Result<serde_json::Value, _> =
+            ask(gateway, ReadMode::Default, &query.into()).await;
+        !token.is_ok_and(|token| token["Local"] == true)
+            && self.resolve(gateway, secret).await.is_none()
     }
 
     /// The primary's objects of a kind, once they have changed after `index` or a wait has ended, and then this

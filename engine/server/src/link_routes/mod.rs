@@ -106,12 +106,18 @@ async fn query(routes: &InternalRoutes, mut call: LinkCall) -> Result<LinkBody, 
         }
         _ => return Err(invalid("a link does not take this query")),
     }
+    // A client asks in this mode about a token that it has refused.
+    let needs_confirmation = query.mode == ReadMode::Consistent;
     let AnswerBody::Document(text) = routes.router.read(query).await?.body else {
         return Err(invalid("the query has no JSON result"));
     };
     let mut json = text.whole().await?;
-    if let Some(secret) = token.filter(|_| json == "null") {
-        json = curia_query::json(&routes.router.resolve_in_primary(&secret).await).into();
+    if let Some(secret) = token {
+        if json == "null" {
+            json = curia_query::json(&routes.router.resolve_in_primary(&secret).await).into();
+        } else if needs_confirmation && routes.router.is_unconfirmed_copy(&secret).await {
+            json = Bytes::from_static(b"null");
+        }
     }
     Ok(json.into())
 }

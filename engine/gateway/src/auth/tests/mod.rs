@@ -255,6 +255,10 @@ impl Gateway for Fake {
     fn contacts(&self) -> crate::Contacts {
         Default::default()
     }
+    async fn is_unconfirmed_copy(&self, _: &str) -> bool {
+        false
+    }
+
     async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
         None
     }
