@@ -95,10 +95,12 @@ background benches cargo test --workspace --all-targets --no-run --quiet
 background install-clients scripts/clients --list
 # Without the faults that damage or unplug disks, which the campaign has.
 stage nemesis noting_skips "$bench" nemesis --kills 10 --no-report \
-  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock
+  --faults kill,pause,cut,one-way,flapping,loss,delay,throttle,full,clock,stop
 # A run of their own, since ten kills are too few for every fault to have its turn.
 stage nemesis-membership noting_skips "$bench" nemesis --servers 3 --kills 14 --no-report \
   --faults kill,cut,wipe,transfer,grow-shrink,move
+stage nemesis-production noting_skips "$bench" nemesis --production --servers 3 --kills 6 --no-report \
+  --faults kill,pause,cut,client-kill,client-pause,client-cut,secondary-kill,secondary-pause,wan-cut,restore
 stage manual noting_skips scripts/test-manual "$curia"
 stage ui scripts/test-ui "$curia"
 finish benches
