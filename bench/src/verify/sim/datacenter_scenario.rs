@@ -1,5 +1,4 @@
-//! A second cluster of some seeds, with [client agents](super::client_agents) and
-//! [replication](super::replication) between two datacenters.
+//! A second cluster of some seeds, with [client agents](super::client_agents) and [replication](super::replication).
 //!
 //! Shard 0 is the primary datacenter, which has the client agents, and shard 1 the secondary. Each has its own
 //! leader, log and restores. Both use the same simulated servers, and so the same faults.

@@ -1,5 +1,4 @@
-//! Checks the holders of locks in several shards through the restores and outage recoveries of the
-//! [outbox scenario](super::outbox_scenario).
+//! Checks the holders of locks through the restores and outages of the [outbox scenario](super::outbox_scenario).
 //!
 //! Each shard's state is noted whenever a server has applied more of its log than any server before.
 //!

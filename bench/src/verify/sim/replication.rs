@@ -1,5 +1,4 @@
-//! Replicates tokens and config entries between the [simulated datacenters](super::datacenter_scenario), and checks
-//! the secondary.
+//! Replicates and checks tokens and config entries between the [simulated datacenters](super::datacenter_scenario).
 //!
 //! Each leader of the secondary runs a *replicator*, which makes the requests of `engine/server/src/wan/replication.rs`
 //! for one kind after another. The queries, the inspection, the plan and the commands are the shipped ones. Requests
