@@ -9,7 +9,7 @@
 //! their own IDs.
 
 // Each test binary uses a part of this.
-#![allow(dead_code)]
+#![allow(dead_code, unused_imports)]
 
 pub mod acl;
 pub mod dig;
