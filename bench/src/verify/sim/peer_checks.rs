@@ -6,7 +6,7 @@
 //! | a replica's peer set | it is one of that chain |
 //! | a leader's peer set | it is at most one change behind the entries that the leader commits |
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use ahash::{AHashMap, AHashSet};
 use curia_consensus::Replica;
@@ -71,7 +71,7 @@ pub struct Chains {
     chains: Vec<Vec<Version>>,
     used: Seats<Used>,
     /// The position that a replica used before it entered a term, by server, shard and term.
-    entered: AHashMap<(usize, ShardId, u64), usize>,
+    entered: BTreeMap<(usize, ShardId, u64), usize>,
     /// The index of the set that a change was made from, by the shard, index and term of its entry.
     bases: AHashMap<(ShardId, Index, Term), Index>,
     /// The newest term in which a change was proposed that may still be committed.
@@ -91,7 +91,7 @@ impl Chains {
         Self {
             chains: sets.iter().map(|it| vec![Version::of(it)]).collect(),
             used: Seats::default(),
-            entered: AHashMap::default(),
+            entered: BTreeMap::new(),
             bases: AHashMap::default(),
             pending: [None; SHARDS_MAX],
             successors: AHashSet::default(),
@@ -265,7 +265,9 @@ impl Chains {
         at: usize,
         term: u64,
     ) -> impl Iterator<Item = Places> {
-        let entered = self.entered.get(&(at, shard, term)).copied();
+        // A replica may enter that term and a later one in the same turn.
+        let since = (at, shard, term)..=(at, shard, u64::MAX);
+        let entered = self.entered.range(since).next().map(|(_, it)| *it);
         self.voters_since(shard, at, entered.unwrap_or(self.used[(at, shard)].before))
     }
 
