@@ -11,7 +11,7 @@ use super::{SERVERS, run::Run, side::Sampled};
 use crate::{
     Result,
     harness::{
-        cluster::Product,
+        cluster::{Product, curia::Flags},
         process::raise_descriptor_limit,
         report::table::{Table, number, optional},
     },
@@ -25,7 +25,7 @@ use crate::{
 const ADMITTED_IN_FLIGHT: usize = 2_048;
 /// Twice an executor's limit.
 const HTTP_IN_FLIGHT: usize = 16_384;
-/// Four times an executor's limit.
+/// Four times a server's limit.
 const NATIVE_IN_FLIGHT: usize = 65_536;
 /// Descriptors that this process and a server need besides the load's connections.
 const OTHER_DESCRIPTORS: usize = 1_000;
@@ -47,13 +47,21 @@ const COLUMNS: &[&str] = &[
 pub(super) fn measure(run: &mut Run<'_>, baseline: &Product) -> Result<()> {
     let connections_max = raise_descriptor_limit().saturating_sub(OTHER_DESCRIPTORS);
     let curia = run.curia.clone();
-    let mut table = Table::new("Puts under overload, default flags", COLUMNS);
-    for (protocol, in_flight) in [
-        (Protocol::Http, connections_max.clamp(1, HTTP_IN_FLIGHT)),
-        (Protocol::Native, NATIVE_IN_FLIGHT),
+    let mut table = Table::new(
+        "Puts under overload: HTTP on one executor, native with default flags",
+        COLUMNS,
+    );
+    // HTTP's limit is per executor, and a process may lack the descriptors to exceed several.
+    for (protocol, in_flight, flags) in [
+        (
+            Protocol::Http,
+            connections_max.clamp(1, HTTP_IN_FLIGHT),
+            Flags::ONE_EXECUTOR,
+        ),
+        (Protocol::Native, NATIVE_IN_FLIGHT, "default"),
     ] {
         for build in [("baseline", baseline), ("new", &curia)] {
-            let mut side = run.start(0, build, "default", SERVERS, protocol)?;
+            let mut side = run.start(0, build, flags, SERVERS, protocol)?;
             side.subject.fill(&mut run.progress)?;
             let until = Until::Time(Duration::from_secs_f64(run.options.seconds));
             let rung = |in_flight| Rung {

@@ -23,12 +23,14 @@ use crate::{
         report::table::{Table, number},
     },
     measure::{
-        load::{Mux, Op, ShardedFrames},
+        load::{Mux, Op, Rung, ShardedFrames, Until, Unwatched},
         subject::Protocol,
     },
 };
 
 const IN_FLIGHT: usize = 2_048;
+/// Enough to fill a shard's watch history. Until then each write takes fresh memory from the kernel.
+const WARM_UP_PUTS_PER_SHARD: u64 = 50_000;
 const IDLE_SHARDS: u16 = 64;
 /// Time for the work of a start to end before idle time is measured.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -61,6 +63,13 @@ pub(super) fn writes(
         subject.ledger().place_on_shards(shards);
         subject.aim_at_leader()?;
         subject.fill(&mut run.progress)?;
+        run.progress.say("fill the watch histories");
+        let until = Until::Requests(WARM_UP_PUTS_PER_SHARD * u64::from(shards));
+        let rung = Rung {
+            until,
+            ..run.rung(Op::Put, IN_FLIGHT)
+        };
+        subject.drive(&rung, &mut Unwatched)?;
     }
     let row = format!("{} put, {shards} shards on {servers}", protocol.name());
     run.compare(&row, &mut sides, &run.rung(Op::Put, IN_FLIGHT))?;
