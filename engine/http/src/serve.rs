@@ -5,7 +5,6 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    convert::Infallible,
     rc::Rc,
     sync::Arc,
     time::Instant,
@@ -180,20 +179,20 @@ impl<G: Gateway> HttpService<G> {
     }
 }
 
-/// Answers a request that hyper has parsed.
+/// Answers a request that hyper has parsed, or that arrived over a link.
 pub(crate) async fn respond<G: Gateway>(
-    context: Rc<Context<G>>,
-    connection: Rc<Connection>,
-    parts: Parts,
-    mut body: Upload,
-) -> Result<Response<ReplyBody<G::Rows>>, Infallible> {
-    let (mut reply, hold) = reply_to(&context, &connection, &parts, &mut body).await;
+    context: &Context<G>,
+    connection: &Rc<Connection>,
+    parts: &Parts,
+    body: &mut Upload,
+) -> Response<ReplyBody<G::Rows>> {
+    let (mut reply, hold) = reply_to(context, connection, parts, body).await;
     // Over a link, the agent that received the request adds the date.
     if connection.origin().is_none() {
         let date = reply.headers.entry(header::DATE);
         date.or_insert_with(|| context.sender.date());
     }
-    Ok(reply.into_response(hold))
+    reply.into_response(hold)
 }
 
 /// Handles one request. The second result must be kept until the reply's body has been produced.
@@ -251,11 +250,19 @@ pub(crate) async fn reply_to<G: Gateway>(
             reply.headers.insert(name.clone(), value.clone());
         }
     }
-    if gzip::is_wanted(&reply, &parts.headers) {
-        Box::pin(context.gzip.compress(&mut reply)).await;
-    }
     // A body that was refused for its length is not read.
-    keeps_alive = keeps_alive && !reply.ends_connection() && drain(body, connection).await;
+    keeps_alive &= !reply.ends_connection();
+    let compresses = gzip::is_wanted(&reply, &parts.headers);
+    // One boxed future: a reply that is kept across two would enlarge every task.
+    if compresses || keeps_alive && !body.is_over() {
+        let finish = async {
+            if compresses {
+                context.gzip.compress(&mut reply).await;
+            }
+            keeps_alive && drain(body, connection).await
+        };
+        keeps_alive = Box::pin(finish).await;
+    }
     if !keeps_alive || context.stopping.has_begun() {
         reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -296,7 +303,8 @@ async fn answer<G: Gateway>(
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
         && served.is_some_and(|at| ROUTES[at].methods.contains(method))
-        && Box::pin(servers.takes(context, request.parts, &route)).await
+        && (!forward::is_members(&route)
+            || Box::pin(servers.lists_members(context, request.parts)).await)
     {
         return Box::pin(forward::relay(request, request.parts, body, servers)).await;
     }

@@ -7,6 +7,7 @@
 
 use std::{
     cell::Cell,
+    convert::Infallible,
     future::poll_fn,
     mem::MaybeUninit,
     pin::Pin,
@@ -70,7 +71,8 @@ impl<G: Gateway> HttpService<G> {
         &self,
         stream: Stream,
     ) -> impl Future<Output = Option<Detached>> + 'static {
-        serve(self.0.clone(), stream)
+        let connection = Connection::new(stream, self.0.connections.clock());
+        serve(self.0.clone(), Rc::new(connection))
     }
 
     /// Tells a client that it has too many connections, and ends this one.
@@ -95,34 +97,39 @@ impl<G: Gateway> HttpService<G> {
     }
 }
 
-async fn serve<G: Gateway>(context: Rc<Context<G>>, stream: Stream) -> Option<Detached> {
-    let connection = Rc::new(Connection::new(stream, context.connections.clock()));
+async fn serve<G: Gateway>(
+    context: Rc<Context<G>>,
+    connection: Rc<Connection>,
+) -> Option<Detached> {
     let _registered = context.connections.register(&connection)?;
     if context.load.connections.get() > context.limits().connections_max {
         Box::pin(refuse(&context, &connection, FULL)).await;
         return None;
     }
     let (mut parser, mut in_a_row) = (Parser::default(), 0);
-    let error = loop {
+    let error = 'requests: loop {
         let input = poll_fn(|cx| {
             let polled = poll_input(&context, &connection, &mut parser, cx);
             in_a_row = if polled.is_ready() { in_a_row + 1 } else { 0 };
             polled
         });
-        // Taken apart at once, so that the task keeps one copy of the request.
-        let (parts, mut body, is_last) = match input.await {
-            Input::Plain(request) => {
-                let body = Upload::plain(request.body, request.missing_bytes);
-                (request.parts, body, request.is_last)
+        // No other `await` is within the `match`, or the task would keep a second copy of the request.
+        let (parts, mut body, is_last) = 'plain: {
+            match input.await {
+                Input::Plain(request) => {
+                    let body = Upload::plain(request.body, request.missing_bytes);
+                    break 'plain (request.parts, body, request.is_last);
+                }
+                Input::End(error) => break 'requests error,
+                Input::Other => {}
             }
-            Input::Other => match Box::pin(serve_with_hyper(&context, &connection)).await {
-                Some(ended) => break ended.err().map(|error| error.to_string()),
-                None => match shed(&context, &connection) {
-                    Some(socket) => return Some(socket),
-                    None => continue,
-                },
-            },
-            Input::End(error) => break error,
+            if let Some(ended) = Box::pin(serve_with_hyper(&context, &connection)).await {
+                break 'requests ended.err().map(|error| error.to_string());
+            }
+            match shed(&context, &connection) {
+                Some(socket) => return Some(socket),
+                None => continue 'requests,
+            }
         };
         let (sending, is_last) = {
             let (mut reply, hold) = reply_to(&context, &connection, &parts, &mut body).await;
@@ -194,12 +201,11 @@ async fn serve_with_hyper<G: Gateway>(
         is_kept_alive.set(false);
         async move {
             let (parts, body) = request.into_parts();
-            let body = Upload::new(body, &parts.headers);
-            let responding = respond(context.clone(), connection.clone(), parts, body);
-            responding.await.inspect(|response| {
-                // Without this header the request's body has been read, so the next byte starts a request.
-                is_kept_alive.set(!response.headers().contains_key(header::CONNECTION));
-            })
+            let mut body = Upload::new(body, &parts.headers);
+            let response = respond(context, connection, &parts, &mut body).await;
+            // Without this header the request's body has been read, so the next byte starts a request.
+            is_kept_alive.set(!response.headers().contains_key(header::CONNECTION));
+            Ok::<_, Infallible>(response)
         }
     });
     let io = HyperIo {

@@ -3,7 +3,7 @@
 //! A link comes from anyone who reaches the server port. So its requests never get this server's default
 //! token, cannot reach this server's own agent, and pass `http_config` unless the caller is authenticated.
 
-use std::rc::Rc;
+use std::{future::ready, rc::Rc};
 
 use curia_acl::ANONYMOUS_SECRET;
 use curia_gateway::Gateway;
@@ -32,23 +32,21 @@ impl<G: Gateway> HttpService<G> {
     ) -> LocalFuture<'static, ()> {
         let context = Rc::clone(&self.0);
         let closed = peer.closed.clone();
-        let handler: Handler = Rc::new(move |request| {
-            let (context, routes) = (Rc::clone(&context), Rc::clone(&routes));
-            Box::pin(answer(context, peer.clone(), routes, request))
-        });
+        let handler: Handler = Rc::new(move |request| start(&context, &peer, &routes, request));
         curia_link::serve(stream, closed, handler)
     }
 }
 
-async fn answer<G: Gateway>(
-    context: Rc<Context<G>>,
-    peer: LinkPeer,
-    routes: Rc<dyn LinkRoutes>,
+/// Begins to answer a request. Each case has a future of its own, so that it holds only what it needs.
+fn start<G: Gateway>(
+    context: &Rc<Context<G>>,
+    peer: &LinkPeer,
+    routes: &Rc<dyn LinkRoutes>,
     request: Request<RequestBody>,
-) -> Response<LinkBody> {
+) -> LocalFuture<'static, Response<LinkBody>> {
     let (mut parts, body) = request.into_parts();
     if context.stopping.has_begun() {
-        return not_acted_on();
+        return Box::pin(ready(not_acted_on()));
     }
     let token = ensure_token(&mut parts);
     if let Some(name) = parts.uri.path().strip_prefix(ROUTES_PREFIX) {
@@ -56,17 +54,18 @@ async fn answer<G: Gateway>(
             name: name.to_owned(),
             token,
             body: body.into(),
-            peer,
+            peer: peer.clone(),
             rules: context.rules.borrow().clone(),
             body_timeout: context.limits().body_timeout,
         };
-        return internal_response(routes.answer(call).await);
+        let routes = Rc::clone(routes);
+        return Box::pin(async move { internal_response(routes.answer(call).await) });
     }
     if path::parse(&parts.method, parts.uri.path()).is_local() {
         let why = "this endpoint is served only at an agent's own HTTP address";
         let mut refusal = Response::new(bytes::Bytes::from(why).into());
         *refusal.status_mut() = StatusCode::FORBIDDEN;
-        return refusal;
+        return Box::pin(ready(refusal));
     }
     let node = parts.headers.get(X_CURIA_NODE);
     let origin = LinkOrigin {
@@ -77,15 +76,18 @@ async fn answer<G: Gateway>(
     };
     let connection = Rc::new(Connection::of_link(origin, context.connections.clock()));
     let is_read = parts.method == Method::GET;
-    let body = match body {
+    let mut body = match body {
         RequestBody::Whole(bytes) => Upload::plain(bytes, 0),
         RequestBody::Streamed(incoming) => Upload::new(incoming, &parts.headers),
     };
-    let Ok(response) = respond(Rc::clone(&context), connection, parts, body).await;
-    if is_read && response.status().is_server_error() && context.stopping.has_begun() {
-        return not_acted_on();
-    }
-    response.map(LinkBody::of)
+    let context = Rc::clone(context);
+    Box::pin(async move {
+        let response = respond(&context, &connection, &parts, &mut body).await;
+        if is_read && response.status().is_server_error() && context.stopping.has_begun() {
+            return not_acted_on();
+        }
+        response.map(LinkBody::of)
+    })
 }
 
 /// Returns the request's token, and gives the anonymous token to a request that has none.

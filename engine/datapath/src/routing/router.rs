@@ -37,7 +37,7 @@ use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
     ClusterStatus, Failure, FailureKind, FrameKind, Index, PeerSet, Query, ReadMode, ReplyBody,
-    ShardId, shard_of,
+    ShardId, Wait, shard_of,
 };
 
 use super::{
@@ -245,27 +245,27 @@ impl Router {
 
     /// [`Self::hold`] for a read. A blocking query that loses its leader is retried on the next one with its remaining
     /// wait, and its hold time starts again.
-    pub async fn hold_read(&self, shard: ShardId, query: Query) -> Result<Answer<Rows>, Failure> {
-        if !query.waits() {
-            return self.hold(shard, || self.try_read(shard, &query)).await;
-        }
-        let hold = self.0.hold;
+    pub async fn hold_read(&self, shard: ShardId, query: &Query) -> Result<Answer<Rows>, Failure> {
         let begun = Instant::now();
-        let until = begun + Duration::from_millis(u64::from(query.wait.ms));
-        let deadline = Cell::new(begun + hold);
-        let (deadline, query) = (&deadline, &query);
-        self.hold_until(shard, deadline, || async move {
-            let asked = Instant::now();
-            let left = until.saturating_duration_since(asked);
-            let mut query = query.clone();
-            query.wait.ms = left.as_millis() as u32;
-            let attempt = self.try_read(shard, &query).await;
-            if query.waits() && asked.elapsed() > HOLD_PAUSE_MAX {
-                deadline.set(Instant::now() + hold);
+        let deadline = Cell::new(begun + self.0.hold);
+        let attempt = || async {
+            let asked = if query.waits() {
+                begun.elapsed()
+            } else {
+                Duration::ZERO
+            };
+            let left = Duration::from_millis(query.wait.ms.into()).saturating_sub(asked);
+            let wait = Wait {
+                ms: left.as_millis() as u32,
+                ..query.wait
+            };
+            let attempt = self.try_read(shard, query, wait).await;
+            if query.waits() && wait.ms > 0 && begun.elapsed() > asked + HOLD_PAUSE_MAX {
+                deadline.set(Instant::now() + self.0.hold);
             }
             attempt
-        })
-        .await
+        };
+        self.hold_until(shard, &deadline, attempt).await
     }
 
     async fn hold_until<T, F>(
@@ -312,13 +312,18 @@ impl Router {
         }
     }
 
-    async fn try_read(&self, shard: ShardId, query: &Query) -> Attempt<Answer<Rows>> {
-        let (event_loop, waits) = (&self.0.event_loop, query.waits());
+    /// Tries `query` once, with `wait` in place of its own.
+    async fn try_read(&self, shard: ShardId, query: &Query, wait: Wait) -> Attempt<Answer<Rows>> {
+        let (event_loop, waits) = (&self.0.event_loop, query.waits() && wait.ms > 0);
+        let asked = || Query {
+            wait,
+            ..query.clone()
+        };
         let leader = event_loop.leader(shard);
         // A follower that cannot answer in time refuses, and the read is forwarded.
         let as_follower = leader.server.is_some() && follower_may_answer(query);
         if leader.here || query.mode == ReadMode::Stale || as_follower {
-            let response = event_loop.call(shard, Request::Read(query.clone())).await;
+            let response = event_loop.call(shard, Request::Read(asked())).await;
             if let settled @ Attempt::Settled(_) = response.into_read(waits).await {
                 return settled;
             }
@@ -326,7 +331,7 @@ impl Router {
         // Boxed, so that it does not enlarge the future of a local read.
         Box::pin(async {
             match self
-                .forward(FrameKind::Query, shard, query.encode(), waits)
+                .forward(FrameKind::Query, shard, asked().encode(), waits)
                 .await
             {
                 Some(pieces) => rows_read(pieces, false).await,
@@ -386,7 +391,7 @@ impl Router {
                 let body = body.map_or_else(ReplyBody::Failed, ReplyBody::Document);
                 sink.reply(plain(Index(0), body)).await;
             }
-            Request::Read(query) => match self.hold_read(shard, query).await {
+            Request::Read(query) => match self.hold_read(shard, &query).await {
                 Ok(answer) => relay_answer(answer, sink).await,
                 Err(failure) => {
                     sink.reply(plain(Index(0), ReplyBody::Failed(failure)))
@@ -441,22 +446,28 @@ impl Gateway for Router {
         }
     }
 
-    async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
-        self.0.event_loop.status_cache.meter().count(Counted::Query);
-        if let Some(upstream) = self.upstream() {
-            return Box::pin(upstream.read(query)).await;
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an `async fn` would store the query twice"
+    )]
+    fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Rows>, Failure>> {
+        async move {
+            self.0.event_loop.status_cache.meter().count(Counted::Query);
+            if let Some(upstream) = self.upstream() {
+                return Box::pin(upstream.read(query)).await;
+            }
+            self.placed().await?;
+            if prefix_of(&query.body, self.shards()).is_some() {
+                return self.list_all_shards(query).await;
+            }
+            let shard = self.placement().of_query(&query)?;
+            self.hold_read(shard, &query).await
         }
-        self.placed().await?;
-        if prefix_of(&query.body, self.shards()).is_some() {
-            return self.list_all_shards(query).await;
-        }
-        let shard = self.placement().of_query(&query)?;
-        self.hold_read(shard, query).await
     }
 
     async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<Rows>, Failure> {
         self.placed().await?;
-        self.hold_read(shard, query).await
+        self.hold_read(shard, &query).await
     }
 
     async fn agent(&self, request: AgentRequest) -> AgentReply {

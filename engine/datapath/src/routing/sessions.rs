@@ -95,7 +95,7 @@ impl Router {
             wait: Wait::default(),
             body: QueryBody::Status,
         };
-        self.hold_read(ShardId(0), status).await?;
+        self.hold_read(ShardId(0), &status).await?;
         let until = Instant::now() + LEVEL_TIMEOUT;
         while self.feature_level() < LEVEL {
             if Instant::now() >= until {
@@ -166,7 +166,7 @@ impl Router {
         Ok(match request {
             Request::Write(command) => CallOutcome::Written(self.write(shard, command).await?.ok),
             Request::Read(query) => {
-                let answer = self.hold_read(shard, query).await?;
+                let answer = self.hold_read(shard, &query).await?;
                 match answer.body {
                     AnswerBody::Document(json) => {
                         CallOutcome::Document(answer.index, json.whole().await?)

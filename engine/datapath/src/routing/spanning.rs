@@ -82,7 +82,7 @@ impl Router {
     ) -> Result<Answer<Rows>, Failure> {
         match prefix_of(&query.body, self.shards()) {
             Some(_) => self.list_all_shards(query).await,
-            None => self.hold_read(shard, query).await,
+            None => self.hold_read(shard, &query).await,
         }
     }
 
@@ -155,7 +155,7 @@ impl Router {
         // From the first refusal, because an election may come before it.
         let mut refused_at = None;
         loop {
-            match self.hold_read(ShardId(shard), query.clone()).await {
+            match self.hold_read(ShardId(shard), &query).await {
                 // From a shard below the level, or from a leader of an earlier release.
                 Err(failure) if failure.kind == FailureKind::SpansShards => {}
                 result => return result,

@@ -319,11 +319,15 @@ impl Connection {
     /// Waits until the client has closed its sending side or is gone. A link drops the future of a cancelled
     /// request instead.
     pub(crate) async fn ended(&self) {
-        poll_fn(|cx| match &self.transport {
+        poll_fn(|cx| self.poll_ended(cx)).await;
+    }
+
+    /// Polls [`Self::ended`].
+    pub(crate) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        match &self.transport {
             Transport::Socket(stream) => stream.borrow_mut().poll_ended(cx),
             Transport::Link(_) => Poll::Pending,
-        })
-        .await;
+        }
     }
 
     /// Sends all of `parts`, in one system call if the kernel has room.

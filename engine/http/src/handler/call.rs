@@ -229,7 +229,7 @@ impl<G: Gateway> Call<'_, G> {
     ) -> Result<(Meta, JsonStream), HttpError> {
         self.admit(asked.waits())?;
         let body = QueryBody::Record(question.encode());
-        let answer = reads::read(&self.context.gateway, self.connection, asked, body).await?;
+        let answer = reads::read(&self.context.gateway, self.connection, asked, &body).await?;
         let meta = Meta::of(&answer);
         match answer.body {
             AnswerBody::Document(text) => {

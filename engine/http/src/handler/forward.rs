@@ -75,17 +75,13 @@ impl Destination {
         }
     }
 
-    /// Whether a request that is not local is forwarded. A client agent answers `/v1/agent/members` itself if it has no
-    /// server, and for the recovery token while the servers have not admitted it.
-    pub(crate) async fn takes<G: Gateway>(
+    /// Whether a request for `/v1/agent/members` is forwarded. A client agent answers it itself if it has no server,
+    /// and for the recovery token while the servers have not admitted it.
+    pub(crate) async fn lists_members<G: Gateway>(
         &self,
         context: &Context<G>,
         parts: &Parts,
-        route: &Route<'_>,
     ) -> bool {
-        if !is_members(route) {
-            return true;
-        }
         let params = Params::parse(parts.uri.query()).unwrap_or_default();
         let token = auth::presented_token(&parts.headers, params.get("token"));
         let is_recovery = token.is_some_and(|token| must_stay_local(&context.info, token));
@@ -94,7 +90,7 @@ impl Destination {
     }
 }
 
-fn is_members(route: &Route<'_>) -> bool {
+pub(crate) fn is_members(route: &Route<'_>) -> bool {
     matches!(route, Route::Family(Family::Agent, rest) if rest == "members")
 }
 
@@ -157,19 +153,19 @@ impl Relay<'_> {
         parts: &Parts,
         body: &mut Upload,
     ) -> Result<Response<LinkBody>, HttpError> {
-        let (context, limits) = (received.context, &received.context.limits());
-        let params = Params::parse(parts.uri.query())?.within(limits);
+        let context = received.context;
+        let params = Params::parse(parts.uri.query())?.within(&context.limits());
         let route = path::parse(&parts.method, parts.uri.path());
         let mut request = self.request(parts, &params, &route);
         if matches!(route, Route::Family(Family::Snapshot, _)) {
             received.admit_as(Demand::Archive)?;
             if !request.is_read {
-                return self.upload(request, parts, body).await;
+                return Box::pin(self.upload(request, parts, body)).await;
             }
         } else if !request.is_read {
             let bytes_max = match route {
-                Route::Kv(_) => limits.value_bytes_max,
-                Route::Txn => limits.txn_bytes_max,
+                Route::Kv(_) => context.limits().value_bytes_max,
+                Route::Txn => context.limits().txn_bytes_max,
                 _ => RECORD_BODY_BYTES_MAX,
             };
             let named = |error: HttpError| match route {

@@ -127,6 +127,9 @@ const REMOVALS: [&str; 4] = [
 /// Parses the path of a request line.
 #[inline]
 pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
+    if is_ordinary(path.as_bytes()) {
+        return route(Cow::Borrowed(path.as_bytes()));
+    }
     let decoded = match decode(path) {
         Ok(decoded) => decoded,
         Err(at) => {
@@ -141,6 +144,18 @@ pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
         return Route::Moved(clean);
     }
     route(decoded)
+}
+
+/// Whether a path is clean, printable ASCII without escapes. The loop has no branch, so it is vectorised.
+#[inline]
+fn is_ordinary(path: &[u8]) -> bool {
+    let [b'/', rest @ ..] = path else {
+        return false;
+    };
+    path.iter().zip(rest).fold(true, |is, (&before, &byte)| {
+        let is_dirty = (before == b'/') & ((byte == b'/') | (byte == b'.'));
+        is & (byte.wrapping_sub(b' ') <= b'~' - b' ') & (byte != b'%') & !is_dirty
+    })
 }
 
 fn removes(method: &Method, path: &[u8]) -> bool {
@@ -333,6 +348,24 @@ mod tests {
 
     fn kv(key: &str) -> Route<'static> {
         Route::Kv(Cow::Owned(key.as_bytes().to_vec()))
+    }
+
+    #[test]
+    fn an_ordinary_path_needs_none_of_the_other_steps() {
+        let mut ordinary = 0;
+        for pair in 0..0x80 * 0x80_u32 {
+            let [a, b] = [pair / 0x80, pair % 0x80].map(|code| char::from(code as u8));
+            for path in [format!("{a}{b}"), format!("/{a}{b}"), format!("/a{a}{b}b")] {
+                if is_ordinary(path.as_bytes()) {
+                    ordinary += 1;
+                    assert!(matches!(decode(&path), Ok(Cow::Borrowed(_))), "{path:?}");
+                    assert!(printable(path.as_bytes()), "{path:?}");
+                    assert_eq!(clean(&path), None, "{path:?}");
+                }
+            }
+        }
+        assert!(ordinary > 2 * 90 * 90);
+        assert!(!is_ordinary("/\u{e9}".as_bytes()));
     }
 
     #[test]

@@ -4,10 +4,14 @@
 //! gateway query, which waits where its rows are. The HTTP layer adds jitter to the wait, so that clients
 //! that started together do not return together, and watches for the connection to close.
 
-use std::time::{Duration, Instant};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    task::Poll,
+    time::{Duration, Instant},
+};
 
 use curia_gateway::{Answer, Gateway};
-use futures_lite::FutureExt;
 use wire::{Index, Query, QueryBody, ReadMode, Wait, limits};
 
 use super::params::{Freshness, Params};
@@ -74,88 +78,63 @@ impl ReadOptions {
 ///
 /// A half-closed connection cannot be told from a closed one, so both end the wait. The client then gets the current
 /// result.
-pub(crate) async fn read<G: Gateway>(
+pub(crate) fn read<G: Gateway>(
     gateway: &G,
     connection: &Connection,
     asked: ReadOptions,
-    body: QueryBody,
-) -> Result<Answer<G::Rows>, HttpError> {
-    match asked.waits() {
-        false => fresh(gateway, asked.freshness, body).await,
-        // Boxed, so that it does not enlarge the future of a plain read.
-        true => Box::pin(parked(gateway, connection, asked, body)).await,
-    }
-}
-
-async fn parked<G: Gateway>(
-    gateway: &G,
-    connection: &Connection,
-    ReadOptions { freshness, wait }: ReadOptions,
-    body: QueryBody,
-) -> Result<Answer<G::Rows>, HttpError> {
-    let wait = with_jitter(wait, draw());
-    let waiting = async { Some(blocking(gateway, freshness, wait, body.clone()).await) };
-    let gone = async {
-        connection.ended().await;
-        None
-    };
-    match waiting.or(gone).await {
-        Some(answer) => answer,
-        None => fresh(gateway, freshness, body).await,
-    }
+    body: &QueryBody,
+) -> impl Future<Output = Result<Answer<G::Rows>, HttpError>> {
+    read_while(gateway, asked.waits().then_some(connection), asked, body)
 }
 
 /// Reads without blocking.
-pub(crate) fn fresh<G: Gateway>(
+pub(crate) async fn fresh<G: Gateway>(
     gateway: &G,
     freshness: Freshness,
-    body: QueryBody,
-) -> impl Future<Output = Result<Answer<G::Rows>, HttpError>> {
-    blocking(gateway, freshness, Wait::default(), body)
-}
-
-async fn blocking<G: Gateway>(
-    gateway: &G,
-    freshness: Freshness,
-    wait: Wait,
     body: QueryBody,
 ) -> Result<Answer<G::Rows>, HttpError> {
-    match freshness.max_stale_ms {
-        None => Ok(gateway.read(query(freshness.mode, wait, body)).await?),
-        Some(most) => Box::pin(fresh_enough(gateway, freshness, most, wait, body)).await,
-    }
+    let wait = Wait::default();
+    read_while(gateway, None, ReadOptions { freshness, wait }, &body).await
 }
 
-#[inline]
-fn query(mode: ReadMode, wait: Wait, body: QueryBody) -> Query {
-    Query {
-        mode,
-        min_index: Index(0),
-        wait,
-        body,
-    }
-}
-
-/// Reads, and repeats the read on the leader if the result is older than `max_stale`.
-async fn fresh_enough<G: Gateway>(
+/// Reads, and waits no longer than `client` stays connected. A result that is older than `max_stale` is read again
+/// on the leader.
+///
+/// All cases share one `await`, because a parked query's memory is the sum of the futures that it waits in.
+async fn read_while<G: Gateway>(
     gateway: &G,
-    freshness: Freshness,
-    max_stale_ms: u64,
-    mut wait: Wait,
-    body: QueryBody,
+    mut client: Option<&Connection>,
+    mut asked: ReadOptions,
+    body: &QueryBody,
 ) -> Result<Answer<G::Rows>, HttpError> {
-    let begun = (wait.ms > 0).then(Instant::now);
-    let answer = gateway
-        .read(query(freshness.mode, wait, body.clone()))
-        .await?;
-    if answer.last_contact_ms <= max_stale_ms {
-        return Ok(answer);
+    let until = asked.waits().then(|| {
+        asked.wait = with_jitter(asked.wait, draw());
+        Instant::now() + Duration::from_millis(asked.wait.ms.into())
+    });
+    loop {
+        let mut reading = pin!(gateway.read(Query {
+            mode: asked.freshness.mode,
+            min_index: Index(0),
+            wait: asked.wait,
+            body: body.clone(),
+        }));
+        let answered = poll_fn(move |cx| match (reading.as_mut().poll(cx), client) {
+            (Poll::Pending, Some(client)) => client.poll_ended(cx).map(|()| None),
+            (polled, _) => polled.map(Some),
+        });
+        let Some(answer) = answered.await else {
+            (client, asked) = (None, asked.at_once());
+            continue;
+        };
+        let answer = answer?;
+        if (asked.freshness.max_stale_ms).is_none_or(|most| answer.last_contact_ms <= most) {
+            return Ok(answer);
+        }
+        asked.freshness = Freshness::default();
+        if let Some(until) = until.filter(|_| asked.waits()) {
+            asked.wait.ms = until.saturating_duration_since(Instant::now()).as_millis() as u32;
+        }
     }
-    if let Some(begun) = begun {
-        let left = Duration::from_millis(wait.ms.into()).saturating_sub(begun.elapsed());
-        wait.ms = left.as_millis() as u32;
-    }
-    Ok(gateway.read(query(ReadMode::Default, wait, body)).await?)
 }
 
 /// Lengthens a wait by up to a sixteenth, in proportion to the random number `drawn`.

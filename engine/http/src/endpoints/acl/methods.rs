@@ -89,7 +89,7 @@ async fn read<G: Gateway>(
 ) -> Result<(Option<Meta>, JsonStream), HttpError> {
     call.admit(options.waits())?;
     let (gateway, body) = (&call.context.gateway, QueryBody::Record(query.encode()));
-    let answer = match reads::read(gateway, call.connection, options, body).await {
+    let answer = match reads::read(gateway, call.connection, options, &body).await {
         // A leader of an earlier release does not know the query, and has no methods.
         Err(error) => {
             if error.status != StatusCode::BAD_REQUEST || gateway.feature_level() >= login::LEVEL {

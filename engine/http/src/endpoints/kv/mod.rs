@@ -146,18 +146,14 @@ async fn get<G: Gateway>(
     if hides {
         auth::list_all(&mut body);
     }
-    // Only with ACLs is the query kept, to authorize it again after a wait.
-    let named = context.acl_resolver.is_some().then(|| body.clone());
-    let mut answer = reads::read(&context.gateway, request.connection, asked, body).await?;
-    if let Some(mut named) = named
-        && asked.waits()
-    {
+    let mut answer = reads::read(&context.gateway, request.connection, asked, &body).await?;
+    if context.acl_resolver.is_some() && asked.waits() {
         // Permissions may have changed during the wait.
         principal = context.principal(parts, params).await?;
-        must_read(context, &principal, named_key(&named), many)?;
-        hides = many && !principal.may_read_prefix(named_key(&named));
-        if hides && auth::list_all(&mut named) {
-            let all = reads::fresh(&context.gateway, params.freshness()?, named);
+        must_read(context, &principal, named_key(&body), many)?;
+        hides = many && !principal.may_read_prefix(named_key(&body));
+        if hides && auth::list_all(&mut body) {
+            let all = reads::fresh(&context.gateway, params.freshness()?, body);
             answer = Box::pin(all).await?;
         }
     }
@@ -209,7 +205,7 @@ async fn rows<G: Gateway>(
         return Ok(nothing.filtered(seen.reports_filtered()));
     };
     if page.is_bounded() {
-        let reply = page.rows(stream, first, style, &seen).await?;
+        let reply = Box::pin(page.rows(stream, first, style, &seen)).await?;
         return Ok(reply.filtered(seen.reports_filtered()));
     }
     if !params.recurse {
@@ -427,10 +423,8 @@ async fn write<G: Gateway>(
 ) -> Outcome<G> {
     let _stopwatch = context.meter.begin(Timed::KvsApply);
     let shard = context.gateway.shard_of(command.key);
-    let written = context
-        .gateway
-        .write(shard, Command::Kv(command).encode())
-        .await?;
+    let command = Command::Kv(command).encode();
+    let written = context.gateway.write(shard, command).await?;
     Ok(Reply::written(
         written.ok,
         written.index.0,
