@@ -63,14 +63,14 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// A read that arrived at `now_ns`. Fails for a record query that this build does not know.
-    pub fn new(now_ns: u64, ticket: Ticket, query: Query) -> Result<Self, WireError> {
-        Ok(Self {
-            record: decode_record(&query)?,
+    /// A read that arrived at `now_ns`, with the result of [`decode_record`].
+    pub fn new(now_ns: u64, ticket: Ticket, query: Query, record: Option<Box<ShardQuery>>) -> Self {
+        Self {
+            record,
             ticket,
             deadline_ns: now_ns + u64::from(query.wait.ms) * 1_000_000,
             query,
-        })
+        }
     }
 
     /// Parks it, or gives it back if no change can wake it.
@@ -95,7 +95,8 @@ impl From<Waiter> for Asked {
     }
 }
 
-fn decode_record(query: &Query) -> Result<Option<Box<ShardQuery>>, WireError> {
+/// The body of a record query. Fails for one that this build does not know.
+pub fn decode_record(query: &Query) -> Result<Option<Box<ShardQuery>>, WireError> {
     match &query.body {
         QueryBody::Record(question) => Ok(Some(Box::new(ShardQuery::decode(question)?))),
         _ => Ok(None),
@@ -475,7 +476,7 @@ fn settle(
         }
     }
     let Some(changes) = changes else {
-        return answer_now(asked, read_context, lease_until_ns, effects);
+        return answer_now(&mut asked, read_context, lease_until_ns, effects);
     };
     let (index, body) = (read_context.applied, ReadBody::Changes(changes));
     let answer = answer(asked.query.mode, read_context, index, body);
@@ -484,12 +485,12 @@ fn settle(
 
 /// Answers a read from the present state.
 fn answer_now(
-    asked: Asked,
+    asked: &mut Asked,
     read_context: ReadContext<'_>,
     lease_until_ns: Option<u64>,
     effects: &mut Effects,
 ) {
-    match evaluate(&asked.query, asked.record, read_context) {
+    match evaluate(&asked.query, asked.record.take(), read_context) {
         Ok(answer) => effects.read(asked.ticket, answer, lease_until_ns),
         Err(why) => {
             let why = Failure::new(FailureKind::TooLarge, why.to_string());

@@ -39,7 +39,7 @@ use crate::{
     leader_tasks::LeaderTasks,
     proposals::{Applied, Proposals},
     reads::{
-        Asked, FollowerReadStats, FollowerReads, ReadContext, ReadIndex, Reads,
+        Asked, FollowerReadStats, FollowerReads, ReadContext, ReadIndex, Reads, decode_record,
         follower_may_answer, not_leader,
     },
     reconcile::Reconciler,
@@ -197,9 +197,9 @@ impl Shard {
         room: &mut LogRoom,
         effects: &mut Effects,
     ) {
-        let Some(request) = self.hold_during_transfer(ticket, request) else {
-            return;
-        };
+        if let Some(held) = self.transfer_queue(&request) {
+            return held.push((ticket, request));
+        }
         match request {
             Request::Operator(_) if self.stopping => effects.fail(ticket, stopping()),
             Request::Operator(operation) => self.operate(now_ns, ticket, *operation, effects),
@@ -215,8 +215,8 @@ impl Shard {
                     && !self.stopping
                     && follower_may_answer(&query)
                     && !mutant!(FollowerAnswersDefault);
-                let asked = match Asked::new(now_ns, ticket, query) {
-                    Ok(asked) => asked,
+                let asked = match decode_record(&query) {
+                    Ok(record) => Asked::new(now_ns, ticket, query, record),
                     Err(why) => {
                         let why = Failure::new(FailureKind::Invalid, why.to_string());
                         return effects.fail(ticket, why);

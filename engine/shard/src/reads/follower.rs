@@ -227,14 +227,14 @@ impl FollowerReads {
         let is_applied = |group: &mut Group| group.index.is_some_and(|index| index <= applied);
         while let Some(mut group) = queue.closed.pop_front_if(is_applied) {
             queue.is_suspended = false;
-            for asked in group.reads.drain(..) {
+            for mut asked in group.reads.drain(..) {
                 // The leader waits for an index that is not committed yet.
                 if read_context.client_index(applied) < asked.query.min_index {
                     self.stats.forwarded += 1;
                     effects.fail(asked.ticket, not_leader(replica));
                 } else {
                     self.stats.answered += 1;
-                    answer_now(asked, read_context, None, effects);
+                    answer_now(&mut asked, read_context, None, effects);
                 }
             }
             self.spare = group.reads;

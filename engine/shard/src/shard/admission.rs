@@ -142,10 +142,11 @@ impl Shard {
     /// Proposes the held writes that fit, and refuses those that have waited long enough.
     pub(super) fn release_held(&mut self, now_ns: u64, room: &mut LogRoom, effects: &mut Effects) {
         while let Some((since_ns, ticket, command)) = self.admission.held.pop_front() {
-            let request = self.hold_during_transfer(ticket, Request::Write(command));
-            let Some(Request::Write(command)) = request else {
+            let request = Request::Write(command.clone());
+            if let Some(held) = self.transfer_queue(&request) {
+                held.push((ticket, request));
                 continue;
-            };
+            }
             if !self.replica.is_leader() {
                 effects.fail(ticket, not_leader(&self.replica));
                 continue;

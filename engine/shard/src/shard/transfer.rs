@@ -78,25 +78,18 @@ impl Shard {
         handover.map(|it| it.requesters.push(ticket)).is_some()
     }
 
-    /// Holds a request that must wait for the transfer under way, and returns any other.
-    pub(super) fn hold_during_transfer(
+    /// The queue in which a request must wait for the transfer under way, if it must.
+    pub(super) fn transfer_queue(
         &mut self,
-        ticket: Ticket,
-        request: Request,
-    ) -> Option<Request> {
-        let Some(handover) = &mut self.membership.handover else {
-            return Some(request);
-        };
-        let waits = match &request {
+        request: &Request,
+    ) -> Option<&mut Vec<(Ticket, Request)>> {
+        let handover = self.membership.handover.as_mut()?;
+        let waits = match request {
             Request::Write(_) => true,
             Request::Read(query) => query.mode != ReadMode::Stale && handover.told_ns.is_some(),
             Request::Operator(_) => false,
         };
-        if !waits {
-            return Some(request);
-        }
-        handover.held.push((ticket, request));
-        None
+        waits.then_some(&mut handover.held)
     }
 
     pub(super) fn cancel_held(&mut self, tickets: &[Ticket]) {
