@@ -34,7 +34,7 @@ use crate::{
             http::{Http, NODE},
             network::Place,
             production::{Checked, Production, catalog, locks, tokens},
-            schedule::{Done, Torment, wait_for_service},
+            schedule::{Done, Schedule, wait_for_service},
             servers::Servers,
         },
     },
@@ -151,7 +151,7 @@ pub fn run(options: &Options) -> Result<()> {
     });
     println!("seed {seed}");
     let mut report = options.common.report("reliability/nemesis", &site);
-    report.about("Servers, clients and judges share these cores.");
+    report.about("Servers, clients and checkers share these cores.");
     let executors = options.executors.unwrap_or(options.shards);
     report.setting("executors", executors.to_string());
     report.setting("shards", options.shards.to_string());
@@ -212,7 +212,7 @@ pub fn run(options: &Options) -> Result<()> {
             faults,
         };
         let mut home = Scratch::create(site.data_dir(), "nemesis", false)?;
-        match run.torment(place.again(), home.path()) {
+        match run.schedule(place.again(), home.path()) {
             Ok((row, found)) => {
                 rows.push(row);
                 broken = found;
@@ -325,7 +325,7 @@ struct Run {
 
 impl Run {
     /// What was done, and what was found if it ended early.
-    fn torment(&self, place: Place, home: &Path) -> Result<(Row, Option<Error>)> {
+    fn schedule(&self, place: Place, home: &Path) -> Result<(Row, Option<Error>)> {
         let began = Instant::now();
         let needs = |needs: &[Need]| self.faults.iter().any(|f| needs.contains(&f.need()));
         let recording = needs(&[Need::Recorder]);
@@ -351,7 +351,7 @@ impl Run {
         let production =
             (self.production).then(|| Production::new(&mut servers, &self.faults, self.seed, home));
         let mut production = production.transpose()?;
-        let mut torment = Torment::new(place, self.faults.clone(), self.size, self.seed);
+        let mut schedule = Schedule::new(place, self.faults.clone(), self.size, self.seed);
         let mut counts = Counts::default();
         let progress = Progress::new();
         for at in 0..self.size {
@@ -364,7 +364,7 @@ impl Run {
                 production.start(&mut servers)?;
             }
             register_node(&servers)?;
-            while torment.done.kills < self.kills
+            while schedule.done.kills < self.kills
                 || began.elapsed().as_secs() < self.seconds
                 || rounds == 0
             {
@@ -372,7 +372,7 @@ impl Run {
                 self.round(
                     rounds,
                     &mut servers,
-                    &mut torment,
+                    &mut schedule,
                     &mut production,
                     &mut counts,
                     home,
@@ -380,7 +380,7 @@ impl Run {
                 progress.line(format!(
                     "{} servers, round {rounds}: {} kills, {} operations checked, {:.0} s",
                     self.size,
-                    torment.done.kills,
+                    schedule.done.kills,
                     counts.operations,
                     began.elapsed().as_secs_f64()
                 ));
@@ -394,7 +394,7 @@ impl Run {
             counts.violations = counts.violations.max(1);
             let seed = format!(
                 "seed {}, round {rounds}, {:?}: {error}",
-                self.seed, torment.done
+                self.seed, schedule.done
             );
             Error::Violation(seed)
         });
@@ -403,7 +403,7 @@ impl Run {
             seed: self.seed,
             rounds,
             seconds: began.elapsed().as_secs_f64(),
-            done: torment.done.clone(),
+            done: schedule.done.clone(),
             counts,
             production: production.map(|it| it.checked),
         };
@@ -414,7 +414,7 @@ impl Run {
         &self,
         number: u64,
         servers: &mut Servers,
-        torment: &mut Torment,
+        schedule: &mut Schedule,
         production: &mut Option<Production>,
         counts: &mut Counts,
         home: &Path,
@@ -425,11 +425,11 @@ impl Run {
             production.begin_round(servers);
         }
         let clients = Clients::start(&stage, self.clients, self.seed.wrapping_add(number << 20));
-        let tormented = self.cycles(&stage, servers, torment, production);
+        let cycled = self.cycles(&stage, servers, schedule, production);
         let mut history = History {
             operations: clients.finish(),
         };
-        let judged = tormented.and_then(|()| {
+        let judged = cycled.and_then(|()| {
             if let Some(odd) = stage.odd().first() {
                 let what = format!("an answer that no server should give: {odd}");
                 return Err(Error::Violation(what));
@@ -450,7 +450,7 @@ impl Run {
         });
         judged.map_err(|error| final_checks::keep(&error, Some(&history), self.shards, home))?;
         if let Some(production) = production {
-            let judged = production.end_round(servers, torment);
+            let judged = production.end_round(servers, schedule);
             judged.map_err(|error| final_checks::keep(&error, None, self.shards, home))?;
         }
         for prefix in &stage.prefixes {
@@ -463,7 +463,7 @@ impl Run {
         &self,
         stage: &Arc<Stage>,
         servers: &mut Servers,
-        torment: &mut Torment,
+        schedule: &mut Schedule,
         production: &mut Option<Production>,
     ) -> Result<()> {
         let began = Instant::now();
@@ -472,13 +472,13 @@ impl Run {
         } else {
             KILLS_PER_ROUND
         };
-        let until = (torment.done.kills + kills).min(self.kills.max(torment.done.kills));
+        let until = (schedule.done.kills + kills).min(self.kills.max(schedule.done.kills));
         let mut cycles = 0;
-        while (torment.done.kills < until || cycles == 0) && began.elapsed() < ROUND_MAX {
+        while (schedule.done.kills < until || cycles == 0) && began.elapsed() < ROUND_MAX {
             if let Some(production) = production {
-                production.step(servers, torment)?;
+                production.step(servers, schedule)?;
             }
-            torment.cycle(servers)?;
+            schedule.cycle(servers)?;
             cycles += 1;
             if cycles % CYCLES_PER_GENERATION == 0 {
                 stage.next_generation();
@@ -487,7 +487,7 @@ impl Run {
         if let Some(production) = production {
             production.fleet.heal()?;
         }
-        torment.heal(servers)?;
+        schedule.heal(servers)?;
         servers.wait_agreed(final_checks::EQUAL_MAX)?;
         wait_for_service(|| stage.decided(), SERVED, final_checks::EQUAL_MAX, servers)
     }
@@ -520,7 +520,7 @@ fn forget(servers: &Servers, prefix: &str) {
 
 fn table(rows: &[Row]) -> Table {
     let mut table = Table::new(
-        "Torment of real servers: what was done, and what clients saw, judged",
+        "Faults injected into real servers, and the check of the clients' histories",
         &[
             "servers",
             "seed",

@@ -10,7 +10,7 @@
 //! settled cluster, and the cluster settles again before the cycle ends. It never coincides with bit rot:
 //! a server that repairs a lost vote waits for all voters, and a wiped voter never answers.
 //!
-//! Invariant: after [`Torment::heal`] no fault is active, every server is running, and the peer set
+//! Invariant: after [`Schedule::heal`] no fault is active, every server is running, and the peer set
 //! consists of these servers.
 
 use std::{
@@ -101,7 +101,7 @@ impl Done {
 
 /// The one who does it.
 #[derive(Debug)]
-pub struct Torment {
+pub struct Schedule {
     dice: Dice,
     place: Place,
     faults: Vec<Fault>,
@@ -115,7 +115,7 @@ pub struct Torment {
     pub done: Done,
 }
 
-impl Torment {
+impl Schedule {
     /// With these faults, all of which the host allows.
     pub fn new(place: Place, mut faults: Vec<Fault>, servers: usize, seed: u64) -> Self {
         faults.retain(|fault| !fault.is_production());
@@ -583,8 +583,8 @@ mod tests {
 
     #[test]
     fn a_wipe_coincides_with_other_faults_but_never_with_a_second_loss_of_data() {
-        let mut torment = Torment::new(Place::bare(), Fault::all().to_vec(), 3, 1);
-        let cycles: Vec<Vec<Fault>> = (0..500).map(|_| torment.combine(Fault::Wipe)).collect();
+        let mut schedule = Schedule::new(Place::bare(), Fault::all().to_vec(), 3, 1);
+        let cycles: Vec<Vec<Fault>> = (0..500).map(|_| schedule.combine(Fault::Wipe)).collect();
         assert!(cycles.iter().all(|faults| faults[0] == Fault::Wipe));
         let others: Vec<Fault> = cycles
             .iter()
@@ -594,6 +594,6 @@ mod tests {
         for excluded in [Fault::Rot, Fault::Wipe, Fault::GrowShrink] {
             assert!(!others.contains(&excluded), "{excluded:?}");
         }
-        assert_eq!(torment.combine(Fault::Rot), [Fault::Rot]);
+        assert_eq!(schedule.combine(Fault::Rot), [Fault::Rot]);
     }
 }

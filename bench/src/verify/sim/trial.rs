@@ -23,7 +23,7 @@ use super::{
 use crate::verify::checker::{Answer, History, indexed, indexed::Place, wgl};
 
 /// Longest time with faults, ns of virtual time: what is left to be asked for is asked in peace.
-pub const TORMENT_NS_MAX: u64 = 12_000 * MS;
+pub const FAULTS_NS_MAX: u64 = 12_000 * MS;
 /// How long after the last fault everything must be well, ns of virtual time. Clients have half of it.
 pub const CALM_NS_MAX: u64 = 60_000 * MS;
 /// A scenario's time with faults for each operation that is asked for, ns.
@@ -70,7 +70,7 @@ pub fn run(wish: &Wish) -> Result<Outcome, Broken> {
 
 /// Runs a scenario of a seed.
 pub fn run_scenario(wish: &Wish, kind: ScenarioKind) -> Result<Outcome, Broken> {
-    let end_ns = (500 * MS + wish.operations * OPERATION_NS).min(TORMENT_NS_MAX);
+    let end_ns = (500 * MS + wish.operations * OPERATION_NS).min(FAULTS_NS_MAX);
     let outcome = in_world(Plan::draw_scenario(wish, kind), |world| {
         if kind == ScenarioKind::Outbox {
             world.scenario = Some(Scenario::new(&world.plan));
@@ -102,7 +102,7 @@ fn in_world(
 impl World {
     fn run(&mut self) -> Result<Outcome, Broken> {
         self.ask_all_shards();
-        while self.now_ns < TORMENT_NS_MAX && !self.clients.are_done(&self.plan) {
+        while self.now_ns < FAULTS_NS_MAX && !self.clients.are_done(&self.plan) {
             self.step()?;
         }
         self.become_calm();

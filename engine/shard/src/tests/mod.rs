@@ -520,7 +520,7 @@ fn seeds(count: u64) -> Vec<u64> {
 }
 
 /// Writes for a while under crashes and losses. Returns how many snapshots were installed.
-fn torment(seed: u64, servers: usize, image_threshold: u64, acknowledged: &mut usize) -> u64 {
+fn run_with_faults(seed: u64, servers: usize, image_threshold: u64, acknowledged: &mut usize) -> u64 {
     let mut draw = Rng(seed ^ 0xFEED);
     let mut world = World::new(seed, servers, draw.below(6), image_threshold);
     let (crash_per_mille, write_percent) = (draw.below(8), 20 + draw.below(60));
@@ -549,7 +549,7 @@ fn torment(seed: u64, servers: usize, image_threshold: u64, acknowledged: &mut u
 fn three_servers_keep_what_they_acknowledged_through_crashes_and_losses() {
     let mut acknowledged = 0;
     for seed in seeds(40) {
-        torment(seed, 3, u64::MAX, &mut acknowledged);
+        run_with_faults(seed, 3, u64::MAX, &mut acknowledged);
     }
     assert!(
         acknowledged > 1_000,
@@ -564,7 +564,7 @@ fn with_small_images_lagging_followers_are_brought_up_and_nothing_is_lost() {
     let mut acknowledged = 0;
     let installs: u64 = seeds(40)
         .into_iter()
-        .map(|seed| torment(seed, 3, 40 << 10, &mut acknowledged))
+        .map(|seed| run_with_faults(seed, 3, 40 << 10, &mut acknowledged))
         .sum();
     assert!(
         installs > 0 || std::env::var("SEED").is_ok(),
@@ -577,7 +577,7 @@ fn one_two_and_five_servers_do_too() {
     for servers in [1, 2, 5] {
         let mut acknowledged = 0;
         for seed in seeds(10) {
-            torment(seed, servers, 60 << 10, &mut acknowledged);
+            run_with_faults(seed, servers, 60 << 10, &mut acknowledged);
         }
         assert!(
             acknowledged > 100,

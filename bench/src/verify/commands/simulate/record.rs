@@ -69,22 +69,22 @@ impl Totals {
         let counts = &self.counts;
         let rows = [
             ("seeds", self.seeds),
-            ("seeds that broke a promise", self.failures.len() as u64),
+            ("seeds that failed", self.failures.len() as u64),
             ("operations", self.operations),
             ("… of which answered", self.answered),
-            ("answers judged", counts.judged),
+            ("answers checked", counts.judged),
             (
-                "ends of sessions and changes of holders judged",
+                "ends of sessions and changes of holders checked",
                 counts.locks,
             ),
-            ("listings and told changes judged", counts.reads),
+            ("listings and watch events checked", counts.reads),
             ("reads that followers answered", counts.follower_reads),
             ("requests through fronts", counts.crossed),
-            ("objects that the complete judge read", counts.searched),
+            ("objects that the complete checker read", counts.searched),
             ("… of which it could not decide", counts.undecided),
             ("faults (lost messages among them)", counts.faults),
             ("starts after a crash or stop", counts.restarts),
-            ("images installed", counts.installs),
+            ("Raft snapshots installed", counts.installs),
             ("archives restored", counts.restores),
             (
                 "archives restored into several shards",
@@ -93,14 +93,14 @@ impl Totals {
             ("outage recoveries", counts.outages),
             ("client agents failed", counts.agents_failed),
             ("revocations replicated", counts.revocations),
-            ("sectors that rotted beside a good copy", counts.rotted),
+            ("sectors damaged while a good copy remained", counts.rotted),
             ("repairs", counts.repairs),
             (
                 "… while another server repaired itself",
                 counts.repairs_at_once,
             ),
             ("… of a majority at once", counts.repairs_of_most),
-            ("… of lost images", counts.images_lost),
+            ("… of lost Raft snapshots", counts.images_lost),
             ("changes of a peer set", counts.changes),
             ("servers that joined", counts.joins),
             ("servers removed", counts.removals),
@@ -137,7 +137,7 @@ impl Totals {
         let machine = Machine::describe(&Volume::of(Path::new("."))?);
         let mut report = Report::new("reliability/simulate", machine);
         report.about("Servers, disks, network and time are simulated: only the seconds depend on the machine.");
-        let mut table = Table::new("What the seeds came to", &["counted", "number"]);
+        let mut table = Table::new("Totals of all seeds", &["counted", "number"]);
         table.row(vec!["run at commit".to_owned(), self.commit.clone()]);
         for (what, how_many) in self.rows() {
             table.row(vec![what.to_owned(), how_many]);

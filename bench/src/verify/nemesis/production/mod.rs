@@ -32,7 +32,7 @@ use locks::Lockers;
 use restores::Archive;
 use tokens::Revocations;
 
-use super::{faults::Fault, random::Dice, schedule::Torment, servers::Servers};
+use super::{faults::Fault, random::Dice, schedule::Schedule, servers::Servers};
 use crate::{Error, Result};
 
 /// Time for the workers to change the state after a save, and to use it after a restore.
@@ -117,16 +117,16 @@ impl Production {
     }
 
     /// Call it between two cycles, when the primary's servers have no fault.
-    pub fn step(&mut self, servers: &mut Servers, torment: &mut Torment) -> Result<()> {
+    pub fn step(&mut self, servers: &mut Servers, schedule: &mut Schedule) -> Result<()> {
         let round = self.round.as_mut().expect("a round has begun");
         if self.restores && round.archive.is_none() && self.dice.once_in(2) {
             round.archive = Some(Archive::save(servers, None)?);
         }
-        self.fleet.step(servers, &mut torment.done)
+        self.fleet.step(servers, &mut schedule.done)
     }
 
     /// Restores archives and runs the checkers. No fault may be in force.
-    pub fn end_round(&mut self, servers: &mut Servers, torment: &mut Torment) -> Result<()> {
+    pub fn end_round(&mut self, servers: &mut Servers, schedule: &mut Schedule) -> Result<()> {
         let round = self.round.take().expect("a round has begun");
         // A restore makes every agent sync, which would hide what the faults have left.
         self.check_catalog(servers, round.registrars)?;
@@ -145,7 +145,7 @@ impl Production {
                 self.checked.restores += 1;
             }
             for archive in [Some(recent), round.archive].into_iter().flatten() {
-                restores.push(archive.restore_with_faults(servers, torment, &mut self.dice)?);
+                restores.push(archive.restore_with_faults(servers, schedule, &mut self.dice)?);
                 self.checked.restores += 1;
                 sleep(AROUND_RESTORE);
             }

@@ -13,7 +13,7 @@ use curia_harness::{
 use crate::{
     Error, Result,
     verify::nemesis::{
-        faults::Fault, final_checks::EQUAL_MAX, random::Dice, schedule::Torment, servers::Servers,
+        faults::Fault, final_checks::EQUAL_MAX, random::Dice, schedule::Schedule, servers::Servers,
     },
 };
 
@@ -75,7 +75,7 @@ impl Archive {
     pub fn restore_with_faults(
         &self,
         servers: &mut Servers,
-        torment: &mut Torment,
+        schedule: &mut Schedule,
         dice: &mut Dice,
     ) -> Result<Restore> {
         let (ip, delay) = (
@@ -88,15 +88,15 @@ impl Archive {
                 thread::sleep(delay);
                 send(ip, "PUT", SNAPSHOT, &self.bytes)
             });
-            torment.cycle(servers)?;
-            torment.heal(servers)?;
+            schedule.cycle(servers)?;
+            schedule.heal(servers)?;
             Ok::<_, Error>(request.join().expect("the request does not panic"))
         })?;
         match first {
             Ok(_) => self.check_marker(servers)?,
             Err(_) => self.restore(servers)?,
         }
-        torment.done.count(Fault::Restore);
+        schedule.done.count(Fault::Restore);
         Ok(Restore {
             saved: self.saved.clone(),
             restored: began..Instant::now(),
