@@ -71,7 +71,9 @@ pub(super) fn take_messages(
     mut messages: Vec<Message>,
 ) -> bool {
     let mut cursor = cursor(txn.tables());
-    let applied = cursor.applied(epoch);
+    // A faulty peer may have set any number.
+    let has_room = |number: &u64| number.checked_add(1 + messages.len() as u64).is_some();
+    let applied = cursor.applied(epoch).filter(has_room);
     let Some(repeated) = applied.and_then(|number| (number + 1).checked_sub(first)) else {
         return false;
     };

@@ -169,7 +169,7 @@ pub fn next(tables: &Tables, epoch: u64, cursor: &Cursor, most: usize) -> Option
             || mutant!(EndLostBetweenSwitches)
     };
     let restore = cursor.restore.clone().filter(is_pending);
-    let first = cursor.number + 1;
+    let first = cursor.number.saturating_add(1);
     let has_gap = first <= outbox.last && message(tables, first).is_none();
     if !is_same_epoch || has_gap || restore != cursor.restore {
         let to = Cursor {

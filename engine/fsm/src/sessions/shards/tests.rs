@@ -234,6 +234,31 @@ fn repeated_late_and_early_steps_change_nothing() {
 }
 
 #[test]
+fn a_cursor_at_the_greatest_number_takes_no_message_until_a_new_epoch() {
+    let mut pair = Pair::new(&["s"]);
+    let from = inbox::cursor(pair.tables());
+    let set = Step::Set {
+        to: Cursor {
+            number: u64::MAX,
+            ..from.clone()
+        },
+        from,
+        after: None,
+        sessions: Vec::new(),
+    };
+    assert_eq!(run(&mut pair.other, set.encode()), TRUE);
+    let step = Step::Messages {
+        epoch: 0,
+        first: 0,
+        messages: vec![Message::Created(Holder::of(&record("t")))],
+    };
+    assert_eq!(run(&mut pair.other, step.encode()), FALSE);
+    pair.open(1);
+    pair.deliver();
+    assert_eq!(pair.lock("k", "s"), TRUE);
+}
+
+#[test]
 fn a_new_epoch_brings_a_full_set_in_pages_while_sessions_change() {
     let ids = ["a", "b", "c", "e", "f", "g", "h"];
     let mut pair = Pair::new(&ids);
