@@ -18,11 +18,12 @@ use curia_registry::{
 };
 use curia_runtime::{
     dial::{DialError, connect},
+    owned_task::OwnedTask,
     stream::Stream,
 };
 use curia_syntax::go_compat::quote;
 use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
-use glommio::{Task, timer::sleep};
+use glommio::timer::sleep;
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::{
@@ -259,7 +260,7 @@ where
         .await
         .map_err(|error| error.to_string())?;
     // Ends with the answer that holds it, taken in or not.
-    let connection = glommio::spawn_local(async move {
+    let connection = OwnedTask::spawn(async move {
         // Its error is the answer's.
         let _ = connection.await;
     });
@@ -274,7 +275,7 @@ where
 /// An answer's body, and what brings it.
 struct Held {
     body: Incoming,
-    _connection: Task<()>,
+    _connection: OwnedTask,
 }
 
 /// The last bytes of a body. As in Consul, a body that breaks off or outlasts `timeout` is no failure.

@@ -21,8 +21,9 @@ use curia_registry::{
     local::{GrpcCheck, Status},
     target::split_host_port,
 };
+use curia_runtime::owned_task::OwnedTask;
 use futures_lite::{AsyncRead, AsyncWrite, FutureExt, future::poll_fn};
-use glommio::{Task, timer::sleep};
+use glommio::timer::sleep;
 use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Body, client::conn::http2, rt::Executor};
@@ -97,13 +98,13 @@ async fn connect_and_call(reach: &Reach, check: &GrpcCheck) -> Result<&'static s
 
 /// Spawns the tasks of a connection, which are cancelled when their list is dropped.
 #[derive(Clone)]
-struct Spawner(Weak<RefCell<Vec<Task<()>>>>);
+struct Spawner(Weak<RefCell<Vec<OwnedTask>>>);
 
 impl<F: Future + 'static> Executor<F> for Spawner {
     fn execute(&self, future: F) {
         if let Some(tasks) = self.0.upgrade() {
             // A task's error is also that of the response.
-            let task = glommio::spawn_local(async move { drop(future.await) });
+            let task = OwnedTask::spawn(async move { drop(future.await) });
             tasks.borrow_mut().push(task);
         }
     }

@@ -3,9 +3,8 @@
 use std::{cell::OnceCell, rc::Rc};
 
 use bytes::Bytes;
-use curia_runtime::{latch::Latch, stream::Stream};
+use curia_runtime::{latch::Latch, owned_task::OwnedTask, stream::Stream};
 use futures_lite::FutureExt;
-use glommio::Task;
 use http::Response;
 use hyper::client::conn::http2::SendRequest;
 use wire::{Failure, FailureKind};
@@ -54,7 +53,7 @@ struct Inner {
     closed: Latch,
     compact: Rc<Client>,
     /// The task that reads the compact stream.
-    compact_task: OnceCell<Task<()>>,
+    compact_task: OnceCell<OwnedTask>,
 }
 
 impl Drop for Inner {
@@ -90,7 +89,7 @@ impl Link {
             let request = LinkRequest::internal(OPEN_ROUTE, Bytes::new(), false);
             let request = request.to_http(compact.requests()).expect("a valid path");
             let opened = self.0.sender.clone().send_request(request);
-            glommio::spawn_local(async move {
+            OwnedTask::spawn(async move {
                 match opened.await {
                     Ok(response) if response.status().is_success() => {
                         compact.run(LinkBody::of(response.into_body())).await;

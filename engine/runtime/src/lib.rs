@@ -14,6 +14,7 @@ pub mod latch;
 pub mod log_throttle;
 pub mod monitor;
 pub mod notify;
+pub mod owned_task;
 pub mod pacing;
 mod raw_stream;
 pub mod reactor;

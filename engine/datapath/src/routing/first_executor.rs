@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use curia_link::{Broken, LinkBody, LinkCall, LinkPeer, LinkRoutes};
-use curia_runtime::latch::Latch;
+use curia_runtime::{latch::Latch, owned_task::OwnedTask};
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{
     FutureExt, StreamExt,
@@ -32,7 +32,7 @@ impl Router {
         let (close, closed) = oneshot::channel();
         let (channels, link_closed) = (Rc::clone(self.channels()), call.peer.closed);
         let body = call.body;
-        let attending = glommio::spawn_local(async move {
+        let attending = OwnedTask::spawn(async move {
             let close_link = async {
                 if channels.across(closed).await.is_ok() {
                     link_closed.set();

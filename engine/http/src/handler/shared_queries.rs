@@ -13,8 +13,7 @@ use std::{
 
 use ahash::AHashMap;
 use curia_link::{BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links, relay};
-use curia_runtime::latch::Latch;
-use glommio::Task;
+use curia_runtime::{latch::Latch, owned_task::OwnedTask};
 use http::Response;
 
 type Outcome = Result<Response<LinkBody>, LinkError>;
@@ -34,7 +33,7 @@ struct Flight {
     is_closed: Rc<Cell<bool>>,
     done: Latch,
     outcome: Rc<RefCell<Option<Outcome>>>,
-    _request: Task<()>,
+    _request: OwnedTask,
 }
 
 impl SharedQueries {
@@ -79,7 +78,7 @@ impl SharedQueries {
             is_closed: Rc::clone(&is_closed),
             done: done.clone(),
             outcome: Rc::clone(&outcome),
-            _request: glommio::spawn_local(async move {
+            _request: OwnedTask::spawn(async move {
                 let mut answered = relay(&*links, &request, hold).await;
                 is_closed.set(true);
                 let is_broken = match &mut answered {

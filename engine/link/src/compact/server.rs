@@ -4,7 +4,7 @@ use std::{cell::RefCell, rc::Rc};
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use glommio::task::JoinHandle;
+use curia_runtime::owned_task::OwnedTask;
 use http::{Response, StatusCode};
 use hyper::body::Body;
 
@@ -25,16 +25,8 @@ const UNREAD_BYTES_MAX: usize = 2 * COMPACT_UNSENT_BYTES_MAX;
 
 enum Entry {
     /// With its task, if that may be cancelled.
-    Running(Option<JoinHandle<()>>),
+    Running(Option<OwnedTask>),
     Held(Box<Response<LinkBody>>),
-}
-
-impl Entry {
-    fn cancel(self) {
-        if let Self::Running(Some(task)) = self {
-            task.cancel();
-        }
-    }
 }
 
 #[derive(Default)]
@@ -52,7 +44,7 @@ impl Server {
             let Err(why) = self.receive(Frames::new(body), handler).await;
             log::debug!(target: "agent.http", "compact stream ended: error={why}");
             self.outbox.close();
-            self.requests.take().into_values().for_each(Entry::cancel);
+            drop(self.requests.take());
         })
         .detach();
         responses
@@ -79,8 +71,7 @@ impl Server {
             match frame.kind {
                 REQUEST => self.admit(id)?,
                 CANCEL => {
-                    let entry = self.requests.borrow_mut().remove(&id);
-                    entry.into_iter().for_each(Entry::cancel);
+                    let _cancelled = self.requests.borrow_mut().remove(&id);
                     continue;
                 }
                 kind => return Err(Broken(format!("a frame has the unknown kind {kind}"))),
@@ -93,18 +84,20 @@ impl Server {
             };
             let is_cancellable = is_cancellable(&request);
             let (server, response) = (Rc::clone(self), handler(request.map(RequestBody::Whole)));
-            let task = glommio::spawn_local(async move {
+            let answer = async move {
                 let mut response = response.await;
                 let length = response.body().size_hint().exact();
                 let is_intact = length.is_none()
                     || (response.body_mut().buffer(COMPACT_BODY_BYTES_MAX).await).is_ok();
                 server.finish(id, is_intact.then_some(response));
-            })
-            .detach();
+            };
+            if !is_cancellable {
+                glommio::spawn_local(answer).detach();
+                continue;
+            }
+            let task = OwnedTask::spawn(answer);
             // The task may have finished already.
-            if is_cancellable
-                && let Some(Entry::Running(slot)) = self.requests.borrow_mut().get_mut(&id)
-            {
+            if let Some(Entry::Running(slot)) = self.requests.borrow_mut().get_mut(&id) {
                 *slot = Some(task);
             }
         }

@@ -14,7 +14,7 @@ use curia_membership::{
     LinkDetails,
     clients::{Choice, KnownServers, ServerAnswer},
 };
-use curia_runtime::dial::DIAL_TIMEOUT;
+use curia_runtime::{dial::DIAL_TIMEOUT, owned_task::OwnedTask};
 use futures_channel::mpsc;
 use futures_lite::{FutureExt, StreamExt};
 use glommio::timer::sleep;
@@ -216,7 +216,7 @@ impl ServerSearch {
         let (results, mut finished) = mpsc::unbounded();
         let start = |(position, &address): (u32, &SocketAddr)| {
             let (greeter, own, results) = (self.greeter.clone(), self.own.clone(), results.clone());
-            glommio::spawn_local(async move {
+            OwnedTask::spawn(async move {
                 sleep(position.min(DIALS_APART_MAX + position / DIALS_AT_ONCE) * DIAL_DELAY).await;
                 // Another candidate may have won.
                 let _ = results.unbounded_send((address, dial(&greeter, address, own).await));

@@ -15,7 +15,7 @@ use curia_datapath::routing::router::Router;
 use curia_fsm::replication::{Kind, Replication, Source, plan};
 use curia_gateway::{Gateway, auth::AccessState};
 use curia_link::wan::{ReplicationStatus, Wan};
-use curia_runtime::log_throttle::LogThrottle;
+use curia_runtime::{log_throttle::LogThrottle, owned_task::OwnedTask};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{Failure, FailureKind, ReadMode};
@@ -130,9 +130,8 @@ impl Replicator {
         log::info!(target: LOG, "started replication: primary={}", source.datacenter);
         state.replication().is_running = true;
         let kinds = Kind::replicated(source.acls).iter();
-        // Dropping a task cancels it.
         let _tasks: Vec<_> = kinds
-            .map(|kind| glommio::spawn_local(Rc::clone(self).follow(source.clone(), *kind)))
+            .map(|kind| OwnedTask::spawn(Rc::clone(self).follow(source.clone(), *kind)))
             .collect();
         while self.is_current(&source, last_restore).await {
             sleep(PAUSE).await;

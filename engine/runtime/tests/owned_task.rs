@@ -1,0 +1,78 @@
+//! Tests of owned tasks, in a program of their own because they count allocations.
+
+use std::{
+    alloc::{GlobalAlloc, Layout, System},
+    cell::Cell,
+    rc::Rc,
+};
+
+use curia_runtime::{latch::Latch, owned_task::OwnedTask, reactor::let_others_run};
+use glommio::LocalExecutor;
+
+thread_local! {
+    static LIVE_BLOCKS: Cell<isize> = const { Cell::new(0) };
+}
+
+struct Counting;
+
+// SAFETY: every call is passed on to the system's allocator.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        LIVE_BLOCKS.set(LIVE_BLOCKS.get() + 1);
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        LIVE_BLOCKS.set(LIVE_BLOCKS.get() - 1);
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.dealloc(block, layout) }
+    }
+}
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+const TASKS: isize = 1000;
+
+/// The blocks that stay allocated after [`TASKS`] waiting tasks have been started by `spawn` and dropped.
+async fn blocks_left<T>(spawn: impl Fn(Latch) -> T) -> isize {
+    let never = Latch::default();
+    let before = LIVE_BLOCKS.get();
+    for _ in 0..TASKS {
+        drop(spawn(never.clone()));
+        let_others_run().await;
+    }
+    LIVE_BLOCKS.get() - before
+}
+
+#[test]
+fn a_dropped_task_is_freed_unlike_one_of_glommio() {
+    LocalExecutor::default().run(async {
+        let cancelled = blocks_left(|never| glommio::spawn_local(never.wait())).await;
+        assert!(
+            cancelled >= TASKS,
+            "glommio frees them now: remove `OwnedTask`"
+        );
+        let owned = blocks_left(|never| OwnedTask::spawn(never.wait())).await;
+        assert!(owned < TASKS / 10, "{owned} blocks are left");
+    });
+}
+
+#[test]
+fn a_task_runs_while_it_is_owned_and_not_after() {
+    LocalExecutor::default().run(async {
+        let (go, finished) = (Latch::default(), Rc::new(Cell::new(0)));
+        let [_kept, dropped] = [(); 2].map(|()| {
+            let (go, finished) = (go.clone(), Rc::clone(&finished));
+            OwnedTask::spawn(async move {
+                go.wait().await;
+                finished.set(finished.get() + 1);
+            })
+        });
+        go.set();
+        drop(dropped);
+        let_others_run().await;
+        assert_eq!((finished.get(), Rc::strong_count(&finished)), (1, 1));
+    });
+}
