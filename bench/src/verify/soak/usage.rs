@@ -22,8 +22,8 @@ pub struct Resource {
 pub const RESOURCES: [Resource; 3] = [
     Resource {
         name: "memory, KiB",
-        // A server's allocator takes and returns several MiB at a time.
-        tolerance: |before| 1024 + before / 20,
+        // A server's allocator takes and returns 2 MiB at a time, and a client agent's single pages.
+        tolerance: |before| before / 20,
         read: |pid, _| memory_kib(pid),
     },
     Resource {
