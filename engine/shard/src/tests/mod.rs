@@ -520,7 +520,12 @@ fn seeds(count: u64) -> Vec<u64> {
 }
 
 /// Writes for a while under crashes and losses. Returns how many snapshots were installed.
-fn run_with_faults(seed: u64, servers: usize, image_threshold: u64, acknowledged: &mut usize) -> u64 {
+fn run_with_faults(
+    seed: u64,
+    servers: usize,
+    image_threshold: u64,
+    acknowledged: &mut usize,
+) -> u64 {
     let mut draw = Rng(seed ^ 0xFEED);
     let mut world = World::new(seed, servers, draw.below(6), image_threshold);
     let (crash_per_mille, write_percent) = (draw.below(8), 20 + draw.below(60));
