@@ -13,6 +13,7 @@ use std::{
     pin::Pin,
     rc::Rc,
     task::{self, Poll, ready},
+    time::Instant,
 };
 
 use curia_config::http_limits::{
@@ -23,6 +24,7 @@ use curia_runtime::{
     reactor::let_others_run,
     stream::{Detached, Stream},
 };
+use glommio::timer::sleep;
 use http::{HeaderValue, Request, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use socket2::Socket;
@@ -131,13 +133,18 @@ async fn serve<G: Gateway>(
                 None => continue 'requests,
             }
         };
-        let (sending, is_last) = {
+        let (sending, is_last, is_refused) = {
             let (mut reply, hold) = reply_to(&context, &connection, &parts, &mut body).await;
             if is_last {
                 reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
             }
             let is_last = reply.ends_connection();
-            (context.sender.send(&connection, reply, hold), is_last)
+            let is_refused = reply.status == StatusCode::TOO_MANY_REQUESTS;
+            (
+                context.sender.send(&connection, reply, hold),
+                is_last,
+                is_refused,
+            )
         };
         drop((parts.uri, body));
         parser.recycle(parts.headers);
@@ -148,6 +155,9 @@ async fn serve<G: Gateway>(
         connection.flushed();
         if let Some(socket) = shed(&context, &connection) {
             return Some(socket);
+        }
+        if is_refused {
+            sleep(context.load.pause_after_refusal(Instant::now())).await;
         }
         if in_a_row >= REQUESTS_PER_TURN {
             in_a_row = 0;

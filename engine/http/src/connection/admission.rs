@@ -6,11 +6,20 @@
 //!
 //! A short body is admitted whatever the others hold, so that a few slow uploads cannot refuse all writes.
 
-use std::{cell::Cell, rc::Rc};
+use std::{
+    cell::Cell,
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 use curia_config::http_limits::HttpLimits;
 
 use crate::error::HttpError;
+
+/// Time between two connections that are read again after a refusal. A refusal takes about a tenth of it.
+const REFUSAL_INTERVAL: Duration = Duration::from_micros(100);
+/// Longest pause of such a connection: the refusal's `Retry-After`.
+const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Counters and gauges of one executor's HTTP service.
 #[derive(Debug, Default)]
@@ -30,6 +39,8 @@ pub(crate) struct Load {
     pub(crate) requests_refused: Cell<u64>,
     pub(crate) body_bytes: Cell<usize>,
     pub(crate) late: Cell<u64>,
+    /// When the next refused connection may be read again.
+    next_retry: Cell<Option<Instant>>,
 }
 
 /// What a request is counted as.
@@ -62,6 +73,15 @@ impl Load {
             Demand::Watch => &self.watchers,
             Demand::Archive => &self.archives,
         }
+    }
+
+    /// How long a connection is not read after a 429. Otherwise clients that retry at once would keep the executor busy
+    /// with refusals, and the admitted requests waiting.
+    pub(crate) fn pause_after_refusal(&self, now: Instant) -> Duration {
+        let next = self.next_retry.get().unwrap_or(now);
+        let pause = next.saturating_duration_since(now).min(REFUSAL_PAUSE_MAX);
+        self.next_retry.set(Some(now + pause + REFUSAL_INTERVAL));
+        pause
     }
 
     #[cold]
@@ -150,6 +170,16 @@ mod tests {
             (load.requests_total.get(), load.requests_refused.get()),
             (4, 2)
         );
+    }
+
+    #[test]
+    fn refused_connections_resume_at_the_refusal_interval_up_to_refusal_pause_max() {
+        let (load, now) = (Load::default(), Instant::now());
+        let pauses = Vec::from_iter((0..20_000).map(|_| load.pause_after_refusal(now)));
+        assert_eq!(pauses[..3], [0, 1, 2].map(|count| count * REFUSAL_INTERVAL));
+        assert_eq!(pauses.last(), Some(&REFUSAL_PAUSE_MAX));
+        let later = now + 2 * REFUSAL_PAUSE_MAX;
+        assert_eq!(load.pause_after_refusal(later), Duration::ZERO);
     }
 
     #[test]
