@@ -1,49 +1,25 @@
 //! Tests of owned tasks, in a program of their own because they count allocations.
 
-use std::{
-    alloc::{GlobalAlloc, Layout, System},
-    cell::Cell,
-    rc::Rc,
-};
+#[path = "../../../wire/tests/counting/mod.rs"]
+mod counting;
 
+use std::{cell::Cell, rc::Rc};
+
+use counting::COUNT;
 use curia_runtime::{latch::Latch, owned_task::OwnedTask, reactor::let_others_run};
 use glommio::LocalExecutor;
-
-thread_local! {
-    static LIVE_BLOCKS: Cell<isize> = const { Cell::new(0) };
-}
-
-struct Counting;
-
-// SAFETY: every call is passed on to the system's allocator.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        LIVE_BLOCKS.set(LIVE_BLOCKS.get() + 1);
-        // SAFETY: the caller's contract is the same.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        LIVE_BLOCKS.set(LIVE_BLOCKS.get() - 1);
-        // SAFETY: the caller's contract is the same.
-        unsafe { System.dealloc(block, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 const TASKS: isize = 1000;
 
 /// The blocks that stay allocated after [`TASKS`] waiting tasks have been started by `spawn` and dropped.
 async fn blocks_left<T>(spawn: impl Fn(Latch) -> T) -> isize {
     let never = Latch::default();
-    let before = LIVE_BLOCKS.get();
+    let before = COUNT.get().live_blocks;
     for _ in 0..TASKS {
         drop(spawn(never.clone()));
         let_others_run().await;
     }
-    LIVE_BLOCKS.get() - before
+    COUNT.get().live_blocks - before
 }
 
 #[test]

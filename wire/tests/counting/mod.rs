@@ -13,10 +13,11 @@ pub struct Count {
     pub calls: usize,
     pub largest: usize,
     pub live: isize,
+    pub live_blocks: isize,
 }
 
 thread_local! {
-    pub static COUNT: Cell<Count> = const { Cell::new(Count { calls: 0, largest: 0, live: 0 }) };
+    pub static COUNT: Cell<Count> = const { Cell::new(Count { calls: 0, largest: 0, live: 0, live_blocks: 0 }) };
 }
 
 static LIVE_BYTES: AtomicIsize = AtomicIsize::new(0);
@@ -31,6 +32,7 @@ fn count(allocated: usize, freed: usize) {
         count.calls += usize::from(allocated > 0);
         count.largest = count.largest.max(allocated);
         count.live += allocated as isize - freed as isize;
+        count.live_blocks += isize::from(allocated > 0) - isize::from(freed > 0);
         cell.set(count);
     });
 }
