@@ -18,7 +18,7 @@ use crate::{
 /// Exit code when no member matches, as Consul's.
 const NOBODY: u8 = 2;
 
-/// Lists the servers of the cluster.
+/// Lists the servers and client agents of the cluster.
 ///
 ///   curia members
 ///   curia members -detailed
@@ -174,7 +174,7 @@ fn table(members: &[Member], detailed: bool) -> String {
     columns(&rows)
 }
 
-/// Prints a server's status and statistics, grouped by subsystem.
+/// Prints an agent's status and statistics, grouped by subsystem.
 ///
 ///   curia info
 #[derive(Args, Debug, Default)]

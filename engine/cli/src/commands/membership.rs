@@ -33,7 +33,7 @@ pub(crate) struct JoinFlags {
     client: ClientFlags,
 }
 
-/// Removes the contacted server from its cluster and stops it.
+/// Removes the contacted agent from its cluster and stops it.
 ///
 ///   curia leave -http-addr=10.0.0.3:8500
 ///
@@ -48,23 +48,23 @@ pub(crate) struct LeaveFlags {
     client: ClientFlags,
 }
 
-/// Removes a failed server from the cluster.
+/// Removes a failed server or client agent from the cluster.
 ///
 ///   curia force-leave s2
 ///   curia force-leave -prune s2
 ///
-/// `curia members` then shows the server as left. A server that still responds stays a member; remove
+/// `curia members` then shows the node as left. A server that still responds stays a member; remove
 /// it with `curia leave` or `curia operator raft remove-peer`.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ForceLeaveFlags {
-    /// Also removes the server from the list of members
+    /// Also removes the node from the list of members
     #[arg(long)]
     prune: bool,
     /// The server is in another datacenter, and NODE is its name in `curia members -wan`
     #[arg(long)]
     wan: bool,
-    /// Node name of the server
+    /// Node name of the agent
     #[arg(value_name = "NODE")]
     args: Vec<String>,
     #[command(flatten)]

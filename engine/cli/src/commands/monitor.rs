@@ -21,16 +21,16 @@ use crate::{
     process::{child, child::Event},
 };
 
-/// Streams the log messages of a running server.
+/// Streams the log messages of a running agent.
 ///
 ///   curia monitor
 ///   curia monitor -log-level=debug
 ///   curia monitor -log-json | jq
 ///
-/// The level may be more verbose than the server's own log level. If the output is read too slowly,
+/// The level may be more verbose than the agent's own log level. If the output is read too slowly,
 /// lines are dropped and their number is reported.
 ///
-/// Exit code: 0 when stopped by a signal, 1 on error or when the server closes the stream.
+/// Exit code: 0 when stopped by a signal, 1 on error or when the agent closes the stream.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct MonitorFlags {

@@ -16,9 +16,9 @@ pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Reloads the configuration files of a running server.
+/// Reloads the configuration files of a running agent.
 ///
-/// The server logs which settings have changed and which of them require a restart.
+/// The agent logs which settings have changed and which of them require a restart.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ReloadFlags {

@@ -26,14 +26,14 @@ pub(crate) enum ServicesCommand {
     Deregister(ServicesDeregister),
 }
 
-/// Registers services with a server's agent.
+/// Registers services with an agent.
 ///
 ///   curia services register web.hcl
 ///   curia services register -name=web -port=80 -tag=v2 -meta=owner=me
 ///
 /// Files use the agent's configuration format: service = {...} or services = [...]. For a
 /// directory, all files that the agent would load from it are read. Registrations are stored in the
-/// server's data directory and survive restarts.
+/// agent's data directory and survive restarts.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServicesRegister {
@@ -81,7 +81,7 @@ pub(crate) struct ServicesRegister {
     client: ClientFlags,
 }
 
-/// Deregisters services from a server's agent.
+/// Deregisters services from an agent.
 ///
 ///   curia services deregister -id=web
 ///   curia services deregister web.hcl
