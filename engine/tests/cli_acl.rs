@@ -11,6 +11,13 @@ fn field<'a>(text: &'a str, name: &str) -> &'a str {
 }
 
 #[test]
+fn members_names_the_missing_permission_when_acls_hide_all() {
+    let hidden = Dev::start_with_acls().run(&["members"]);
+    assert_eq!((hidden.code, &*hidden.out), (Some(2), ""));
+    assert!(hidden.err.contains("node:read"), "{hidden:?}");
+}
+
+#[test]
 fn tokens_policies_and_roles() {
     let dev = Dev::start_with_acls();
     let bootstrap = dev.run(&["acl", "bootstrap"]);

@@ -137,6 +137,13 @@ pub(crate) fn members(flags: &MembersFlags) -> Result<ExitCode, CliError> {
         .get("/v1/agent/members", &query)
         .and_then(|reply| reply.json())
         .map_err(|CliError(why)| CliError(format!("Error retrieving members: {why}")))?;
+    // An agent lists itself, so only ACLs can empty the unfiltered list.
+    if members.is_empty() && query.is_empty() {
+        eprintln!(
+            "No member is visible: the ACL token may read no node. Pass one with node:read in -token or \
+             CONSUL_HTTP_TOKEN."
+        );
+    }
     members.retain(|member| status.is_match(member.status()));
     if members.is_empty() {
         return Ok(ExitCode::from(NOBODY));
