@@ -111,6 +111,16 @@ impl Directory {
         self.address_of(self.own).is_some()
     }
 
+    /// Whether this server, at `own_address`, must search for the members at its `-retry-join` addresses.
+    ///
+    /// A leader of the system shard does not suffice: two followers that have moved cannot reach each other until
+    /// it has committed an address, and another shard may need both for its quorum. A server that the system shard
+    /// has removed searches too, while it may have a vote in another shard.
+    pub fn needs_search(&self, own_address: &str, has_leader: bool) -> bool {
+        self.address_of(self.own)
+            .is_some_and(|listed| !has_leader || listed != own_address)
+    }
+
     /// The servers to keep connections to, with their addresses.
     pub fn peers(&self) -> BTreeMap<ServerId, String> {
         let others = self.members().map(|member| member.raft_id);

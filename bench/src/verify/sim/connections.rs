@@ -2,7 +2,7 @@
 //!
 //! As in production, a process dials each peer at the address that its directory names, and sends only after
 //! both sides have admitted each other's greeting. A greeting that fails or is refused is repeated, which is how
-//! a server learns of the changes that it has missed. A server without a leader also greets every address, as
+//! a server learns of the changes that it has missed. A server that searches for members greets every address, as
 //! `-retry-join` does. One exchange of greetings takes no time.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use super::{
 const REDIAL_NS: (u64, u64) = (10 * MS, 200 * MS);
 /// How long the connection to a removed server stays open, ns.
 const REMOVAL_GRACE_NS: u64 = 200 * MS;
-/// Between two searches of a server without a leader, ns.
+/// Between two searches of a server for the members, ns.
 pub const SEARCH_NS: u64 = 150 * MS;
 
 /// The connection to one peer.
@@ -172,13 +172,13 @@ impl World {
         self.dial_after(at, server, REDIAL_NS.0);
     }
 
-    /// A server greets every address if it knows no leader, and looks again later.
+    /// A server greets every address if its directory needs a search, and looks again later.
     pub(super) fn search(&mut self, at: usize) -> Result<(), Broken> {
         let server = &self.servers[at];
         let again = Happening::Search(at, server.boot);
         self.queue.at(self.now_ns + SEARCH_NS, again);
-        // Another shard may still need the vote of a server that the system shard has removed.
-        if server.known_leader(ShardId(0)).is_some() || !server.connections.directory.is_listed() {
+        let has_leader = server.known_leader(ShardId(0)).is_some();
+        if !(server.connections.directory).needs_search(&server.node.address, has_leader) {
             return Ok(());
         }
         for to in 0..self.servers.len() {

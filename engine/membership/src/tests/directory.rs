@@ -127,6 +127,20 @@ fn a_peer_of_any_shard_is_admitted_and_a_joiner_waits_for_all_shards() {
 }
 
 #[test]
+fn a_moved_server_searches_until_its_address_is_committed() {
+    let mut a = directory("a", 1, &peers("a; b; c"));
+    assert!(!a.needs_search("a:8300", true));
+    assert!(a.needs_search("new:1", true));
+    let mut updated = peers("a; b; c; set index=5");
+    updated.members[0].address = "new:1".to_owned();
+    a.learn(ShardId(0), &updated);
+    assert!(!a.needs_search("new:1", true));
+    assert!(a.needs_search("new:1", false));
+    a.learn(ShardId(0), &peers("b; c; set index=6"));
+    assert!(!a.needs_search("new:1", false));
+}
+
+#[test]
 fn addresses_are_kept_only_for_members() {
     let set = peers("a; b; c");
     let moved = |label| greeting(&format!("{label} address=new:1"), 2, &set);

@@ -17,7 +17,7 @@ use super::retry_join::{look_up, seed, seeds};
 /// Added to the error for an address to join at which nothing listens.
 pub const ONLY_SERVERS: &str = "only servers can be joined, not client agents";
 
-/// Between two searches for the other members while there is no leader.
+/// Between two searches for the other members.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
 /// How long the only member of a cluster asks its `-retry-join` addresses for a copy of itself before it serves.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -174,8 +174,8 @@ async fn duplicate_among_seeds(
         .await
 }
 
-/// While there is no leader, greets the `-retry-join` addresses and the members that they name. Servers that all
-/// have new addresses find each other this way.
+/// Greets the `-retry-join` addresses and the members that they name, while there is no leader or this server's
+/// address is not committed. Servers that all have new addresses find each other this way.
 pub async fn find_members(config: AgentConfig, greeter: Greeter, has_leader: impl Fn() -> bool) {
     let (seeds, own_port) = (seeds(&config), config.server_bind.port());
     let meet = |address: SocketAddr| {
@@ -187,15 +187,16 @@ pub async fn find_members(config: AgentConfig, greeter: Greeter, has_leader: imp
             Some(theirs.hello.members)
         })
     };
+    let own_address = config.server_advertise.to_string();
     let mut searches = 0;
     loop {
         sleep(SEARCH_PAUSE).await;
-        // A server that the system shard has removed may still have a vote in another shard.
-        if has_leader() || !greeter.directory.with(|it| it.is_listed()) {
+        let has_leader = has_leader();
+        if !(greeter.directory).with(|it| it.needs_search(&own_address, has_leader)) {
             searches = 0;
             continue;
         }
-        searches += 1;
+        searches = if has_leader { 0 } else { searches + 1 };
         if searches % SEARCHES_BETWEEN_ADVICE == SEARCHES_UNTIL_ADVICE {
             advise_recovery(&config);
         }
