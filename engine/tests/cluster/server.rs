@@ -53,12 +53,14 @@ impl Server {
         self.at(SERVER_PORT)
     }
 
-    /// Writes what may be written twice: again if a busy host cost the leader its place meanwhile.
+    /// Writes what may be written twice: again if the leader was lost, or an election outlasted the request.
     pub fn put_through_elections(&self, path: &str, value: &[u8]) {
         wait_for(path, || {
             let answer = self.http().put(path, value).expect("an answer");
             let text = answer.text();
-            super::check(!text.contains("leadership lost"), || text.clone())?;
+            let is_election =
+                text.contains("leadership lost") || text.contains("No cluster leader");
+            super::check(!is_election, || text.clone())?;
             assert!(answer.is_true(), "{path}: {} {text}", answer.status);
             Ok(())
         });
