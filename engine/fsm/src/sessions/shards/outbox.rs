@@ -165,8 +165,8 @@ pub fn next(tables: &Tables, epoch: u64, cursor: &Cursor, most: usize) -> Option
         return None;
     }
     let is_pending = |id: &String| {
-        restore::is_under_way(tables, id) && !mutant!(SetReleasesRestoredLocks)
-            || mutant!(EndLostBetweenSwitches)
+        let is_under_way = restore::is_under_way(tables, id) && !mutant!(SetReleasesRestoredLocks);
+        is_under_way || mutant!(EndLostBetweenSwitches)
     };
     let restore = cursor.restore.clone().filter(is_pending);
     let first = cursor.number.saturating_add(1);
