@@ -9,7 +9,7 @@ use std::{fmt::Display, pin::Pin, time::Duration};
 use bytes::{Bytes, BytesMut};
 use curia_config::http_limits::UNWANTED_BYTES_MAX;
 use futures_lite::{FutureExt, future::poll_fn};
-use http::{HeaderMap, header};
+use http::{HeaderMap, StatusCode, header};
 use hyper::body::{Body, Frame, Incoming};
 
 use crate::{
@@ -18,6 +18,8 @@ use crate::{
 };
 
 const LATE: &str = "Request body was not received in time";
+const CLOSING: &str =
+    "The agent was closing this connection when the request arrived; send it again";
 
 /// A request's body.
 pub(crate) struct Upload {
@@ -183,6 +185,12 @@ async fn next(body: &mut Source, connection: &Connection) -> Result<Option<Bytes
 fn broken(connection: &Connection, why: &dyn Display) -> HttpError {
     match connection.late_in() {
         Some(Phase::Body) => HttpError::timeout(LATE),
+        // A stop or the idle timeout has ended the input, so the client is not at fault.
+        Some(Phase::Idle) => HttpError {
+            close: true,
+            retry_after_s: Some(1),
+            ..HttpError::new(StatusCode::SERVICE_UNAVAILABLE, CLOSING)
+        },
         _ => HttpError {
             close: true,
             ..HttpError::bad(format!("Request body is incomplete or malformed: {why}"))

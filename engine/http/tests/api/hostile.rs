@@ -625,6 +625,30 @@ fn a_stopping_server_finishes_what_it_has_and_closes() {
 }
 
 #[test]
+fn a_request_whose_body_a_stop_cuts_off_is_told_to_retry() {
+    for uses_only_hyper in [false, true] {
+        // Repeated if the server reads the head before it stops.
+        eventually("the answer is 503", || {
+            let server = Server::with(HttpLimits::default(), |state| {
+                state.uses_only_hyper = uses_only_hyper;
+            });
+            let mut client = server.client();
+            assert_eq!(client.get("/v1/status/leader").status, 200);
+            // The executor waits for this lock right after its stop.
+            let state = server.state();
+            server.drain();
+            std::thread::sleep(Duration::from_millis(50));
+            client.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: curia\r\nContent-Length: 1\r\n\r\n");
+            client.stream.shutdown(std::net::Shutdown::Write).unwrap();
+            drop(state);
+            let answer = client.read();
+            assert_eq!(server.state().writes, 0);
+            answer.status == 503 && answer.header("Retry-After") == Some("1")
+        });
+    }
+}
+
+#[test]
 fn old_clients_are_served_and_closed() {
     let server = Server::start();
     server.put("/v1/kv/a", "b");
