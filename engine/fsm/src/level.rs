@@ -112,6 +112,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: &RecordCommand<'_>) -> Result<Ou
     let level_before = txn.feature_level();
     txn.raise_feature_level(feature_level);
     crate::sessions::restart_all(txn, level_before);
+    crate::prefix_part::start_floor(txn, level_before);
     Ok(Outcome::Done { ok: true })
 }
 

@@ -53,7 +53,7 @@ pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
 
 /// The highest feature level that this build knows. Every log starts at level 1; see [`level`].
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

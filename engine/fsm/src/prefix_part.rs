@@ -9,11 +9,18 @@
 //!
 //! Invariant: from [`LEVEL`] on, a part never falls, and rises with every change under its prefix.
 
-use curia_state::{Store, Tables, Txn, records::SystemMetadata, schema::SystemMetadatas};
+use curia_state::{
+    Store, Tables, Txn,
+    records::SystemMetadata,
+    schema::{Kvs, SystemMetadatas},
+    table::TableDef,
+};
 use wire::Index;
 
 /// The feature level from which the floor is kept.
 pub const LEVEL: u32 = 4;
+/// The feature level from which a part also covers the deletions below [`LEVEL`].
+const COMPLETE_LEVEL: u32 = 5;
 
 /// System metadata key of the floor, which is the row's modify index.
 const FLOOR: &str = "prefix-floor";
@@ -31,6 +38,15 @@ pub fn index(store: &Store, prefix: &[u8]) -> Index {
 fn floor(tables: &Tables) -> u64 {
     let row = tables.system_metadata.get(FLOOR_KEY);
     row.map_or(0, |row| row.modify_index)
+}
+
+/// At the raise to [`COMPLETE_LEVEL`], sets the floor to the last change of a key, which may have left no tombstone.
+pub(crate) fn start_floor(txn: &mut Txn<'_>, level_before: u32) {
+    if level_before < COMPLETE_LEVEL && txn.feature_level() >= COMPLETE_LEVEL {
+        // Or the table's index would depend on which entries are applied together.
+        txn.settle();
+        raise_floor(txn, txn.tables().max_index(&[Kvs::NAME]));
+    }
 }
 
 /// Keeps every part at `index` or above.
@@ -129,6 +145,24 @@ mod tests {
         for verb in [KvVerb::Set, KvVerb::Delete, KvVerb::Set, KvVerb::DeleteTree] {
             apply(&mut fsm, kv(verb, "a/x", 0));
             assert_eq!(read(&fsm, "c").0, Index(1));
+        }
+    }
+
+    #[test]
+    fn a_part_covers_a_deletion_from_before_the_raise() {
+        for (level, part) in [(LEVEL, 1), (COMPLETE_LEVEL, 2)] {
+            let entries = [
+                (Index(1), Term(1), kv(KvVerb::Set, "a/x", 0)),
+                (Index(2), Term(1), kv(KvVerb::DeleteTree, "", 0)),
+                (Index(3), Term(1), level::raise(level)),
+            ];
+            for together in 1..=entries.len() {
+                let mut fsm = Fsm::new();
+                for run in entries.chunks(together) {
+                    fsm.apply_run(run, &mut Vec::new()).unwrap();
+                }
+                assert_eq!(read(&fsm, "").0, Index(part));
+            }
         }
     }
 

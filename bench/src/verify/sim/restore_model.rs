@@ -202,8 +202,8 @@ impl Step {
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Model {
     pub keys: Keys,
-    /// The keys with a lock-delay, and its earliest end on the lease clock, ms.
-    pub delays: BTreeMap<String, u64>,
+    /// The keys with a lock-delay: its earliest end on the lease clock, ms, and the session that lost the key.
+    pub delays: BTreeMap<String, (u64, String)>,
     /// The archive that was restored last.
     pub restored: u64,
     pub restores: u64,
@@ -252,7 +252,7 @@ impl Model {
     /// The states after an entry that may be a tick, which takes the lease clock to `clock_ms` at most.
     pub fn after_tick(self, clock_ms: u64) -> Vec<Self> {
         let mut states = vec![self.clone()];
-        for (key, _) in self.delays.iter().filter(|(_, end)| **end <= clock_ms) {
+        for (key, _) in self.delays.iter().filter(|(_, (end, _))| *end <= clock_ms) {
             for mut state in states.clone() {
                 state.delays.remove(key);
                 states.push(state);
@@ -291,8 +291,9 @@ impl Model {
 
     fn delay(&mut self, key: &str, loser: &str) {
         if delay_ms(loser) > 0 {
-            let end_ms = self.delays.entry(key.to_owned()).or_default();
+            let (end_ms, last) = self.delays.entry(key.to_owned()).or_default();
             *end_ms = (self.clock_ms + delay_ms(loser)).max(*end_ms);
+            loser.clone_into(last);
         }
     }
 
@@ -350,7 +351,7 @@ impl Model {
         let (had, named) = (before.holder(key), self.holder(key));
         let stays = match had {
             "" if !before.delays.contains_key(key) => return,
-            "" => !before.sessions.contains(named) && lock_index(before) <= lock_index(self),
+            "" => before.delays[key].1 == named,
             _ => had == named,
         };
         if !stays && !had.is_empty() {

@@ -28,7 +28,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{end, found, put, search};
+use super::{end, found, last_holder, put, search};
 
 /// The feature level from which a session lasts two TTLs.
 pub(super) const TWO_TTLS_LEVEL: u32 = 2;
@@ -192,6 +192,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     });
     for delay in over {
         txn.remove::<LockDelays>(delay.key());
+        last_holder::remove(txn, &delay.key);
     }
     begin(txn, moved, now_ms);
     let row = SystemMetadata {

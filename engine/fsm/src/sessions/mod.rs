@@ -12,6 +12,7 @@
 
 mod clock;
 mod health;
+pub(crate) mod last_holder;
 pub mod shards;
 
 use std::collections::VecDeque;
@@ -293,12 +294,13 @@ pub(crate) fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
         .div_ceil(1_000_000);
     if delay_ms > 0 {
         let tables = txn.tables();
-        // Only a restore at feature level 4 leaves a held key with a lock-delay, which must not be shortened.
+        // Only a restore from feature level 4 on leaves a held key with a lock-delay, which must not be shortened.
         let running = tables.lock_delays.get(key);
         let left_ms = running.map_or(0, |delay| delay.left_ms(lease_clock_ms(tables)));
         let (moved, delay_ms) = (lease_clock_moved(tables), delay_ms.max(left_ms));
         let delay = LockDelay::not_begun(key, moved, delay_ms);
         put::<LockDelays, _>(txn, delay).expect("a key that kvs holds");
+        last_holder::record(txn, key, &session.id);
     }
 }
 

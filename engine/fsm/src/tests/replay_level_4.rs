@@ -1,8 +1,8 @@
-//! Tests that the commands of feature level 4 keep their bytes and their outcomes.
+//! Tests that the commands of feature levels 4 and 5 keep their bytes and their outcomes.
 //!
-//! `golden/commands/version-1/level-4.txt` holds short logs, each after a line with its name. Any other line is the
-//! digest after a command, its result, and its bytes in hexadecimal. Once a released build has level 4, do not regenerate
-//! it: put the change behind a new level.
+//! `golden/commands/version-1/level-N.txt` holds short logs, each after a line with its name. Any other line is the
+//! digest after a command, its result, and its bytes in hexadecimal. Do not regenerate the file of a level that is
+//! final: put the change behind a new level.
 
 use std::{collections::BTreeSet, fmt::Write, fs, path::Path};
 
@@ -504,10 +504,44 @@ fn commands_at_level_4_keep_their_bytes_and_outcomes() {
         script(&mut logs);
         logs.tables().check();
     }
-    if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
-        fs::write(GOLDEN, &logs.text).expect("the golden directory");
+    check_golden(&logs, GOLDEN);
+}
+
+#[test]
+fn commands_at_level_5_keep_their_bytes_and_outcomes() {
+    let mut logs = Logs::default();
+    logs.begin("floor");
+    logs.ok(kv(KvVerb::Set, "a/x", None));
+    logs.ok(kv(KvVerb::DeleteTree, "", None));
+    logs.ok(raise(5));
+
+    logs.begin("last holders");
+    logs.ok(raise(5));
+    logs.register_node();
+    for (key, number) in [("other", 1), ("same", 3)] {
+        logs.ok(session(SessionVerb::Create, number));
+        logs.ok(kv(KvVerb::Lock, key, Some(number)));
     }
-    let golden = fs::read_to_string(GOLDEN).expect("the golden file");
+    let archive = logs.archive();
+    logs.ok(kv(KvVerb::Delete, "other", None));
+    logs.ok(kv(KvVerb::Lock, "other", Some(3)));
+    for number in [1, 3] {
+        logs.ok(session(SessionVerb::Destroy, number));
+    }
+    logs.restore(archive);
+    logs.ok(kv(KvVerb::Lock, "same", Some(3)));
+    logs.expect("false", kv(KvVerb::Lock, "other", Some(1)));
+    for elapsed_ms in [0, 0, 60_000] {
+        logs.ok(RecordOp::LeaseClock(Tick { elapsed_ms }).encode());
+    }
+    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-5.txt"));
+}
+
+fn check_golden(logs: &Logs, path: &str) {
+    if std::env::var_os("CURIA_WRITE_GOLDEN").is_some() {
+        fs::write(path, &logs.text).expect("the golden directory");
+    }
+    let golden = fs::read_to_string(path).expect("the golden file");
     replay(&golden, |_, _| {});
     let mut lines = logs.text.lines().zip(golden.lines());
     assert_eq!(
@@ -520,9 +554,11 @@ fn commands_at_level_4_keep_their_bytes_and_outcomes() {
 
 /// The long recording of `replay.rs`, in shard 0 of several.
 #[test]
-fn the_recording_has_its_recorded_outcome_at_level_4() {
-    let raising = [raise(4), Step::Open { epoch: 0 }.encode()];
-    super::replay_level_2::check_recording("level-4-recording.txt", &raising);
+fn the_recording_has_its_recorded_outcome_at_levels_4_and_5() {
+    for level in [4, 5] {
+        let raising = [raise(level), Step::Open { epoch: 0 }.encode()];
+        super::replay_level_2::check_recording(&format!("level-{level}-recording.txt"), &raising);
+    }
 }
 
 /// The variants of an enum, which serde lists when it refuses another.

@@ -20,7 +20,7 @@ use curia_fault::mutant;
 use curia_state::{KvRow, RecordRow, Txn, index::Key, records::Session, schema::Kvs, tree::View};
 use wire::{Index, KvRowRef};
 
-use crate::sessions::{self, shards::inbox};
+use crate::sessions::{self, last_holder, shards::inbox};
 
 /// The feature level from which a restore follows these rules.
 pub(super) const LEVEL: u32 = 4;
@@ -110,7 +110,11 @@ impl Locks {
         if let Some(holder) = &lock.holder {
             return sessions::is_same(holder.id.as_bytes(), restored.session());
         }
-        // A lock-delay does not name its session. That session has ended, and the key was not locked after it.
+        if txn.feature_level() >= last_holder::LEVEL {
+            let last = last_holder::get(txn.tables(), &lock.key);
+            return last.is_some_and(|id| sessions::is_same(id.as_bytes(), restored.session()));
+        }
+        // Level 4 accepts any session that has ended, unless `LockIndex` shows a later holder.
         let (id, mut named) = (String::from_utf8_lossy(restored.session()), Key::default());
         self.sessions.get(named.lower(&id).as_bytes()).is_none()
             && inbox::known(txn.tables(), &id).is_none()

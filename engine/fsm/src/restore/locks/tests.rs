@@ -46,7 +46,7 @@ struct Cluster {
 fn each_kind(test: impl Fn(Cluster)) {
     for kind in [Kind::KeepsIndexes, Kind::ReservesIndex, Kind::Commit] {
         println!("{kind:?}");
-        test(Cluster::new(LEVEL, kind));
+        test(Cluster::new(last_holder::LEVEL, kind));
     }
 }
 
@@ -237,17 +237,58 @@ fn a_session_that_the_restore_brings_back_holds_its_lock_again() {
     });
 }
 
-/// After a deletion, nothing shows that another session has held the key since the archive was saved.
+/// Restores the key's holder before the last one, after `verb` has reset its `LockIndex`.
+fn restore_earlier_holder(cluster: &mut Cluster, verb: KvVerb) {
+    assert!(cluster.acquire("short"));
+    cluster.release("short");
+    cluster.destroy("short");
+    assert!(cluster.acquire("long"));
+    cluster.destroy("long");
+    set(&mut cluster.fsm, verb, b"k", b"", "");
+    cluster.restore(Some("short"));
+}
+
 #[test]
-fn a_restored_holder_does_not_shorten_a_running_lock_delay() {
+fn an_earlier_holder_does_not_get_a_key_during_a_later_ones_lock_delay() {
+    for verb in [KvVerb::Delete, KvVerb::Set] {
+        each_kind(|mut cluster| {
+            restore_earlier_holder(&mut cluster, verb);
+            assert_eq!(cluster.lock(), Some(("", 1)));
+            assert!(!cluster.acquire("short"));
+            assert_eq!(cluster.wait_out_delay(), 15);
+        });
+    }
+}
+
+#[test]
+fn level_4_restores_an_earlier_holder_and_keeps_the_lock_delay() {
+    let mut cluster = Cluster::new(LEVEL, Kind::ReservesIndex);
+    restore_earlier_holder(&mut cluster, KvVerb::Delete);
+    assert_eq!(cluster.lock(), Some(("short", 1)));
+    cluster.destroy("short");
+    assert_eq!(cluster.wait_out_delay(), 15);
+}
+
+#[test]
+fn a_lock_delay_from_below_level_5_keeps_every_holder_out() {
+    let mut cluster = Cluster::new(LEVEL, Kind::ReservesIndex);
+    assert!(cluster.acquire("long"));
+    cluster.destroy("long");
+    carry_out(&mut cluster.fsm, &level::raise(last_holder::LEVEL));
+    cluster.restore(Some("long"));
+    assert_eq!(cluster.lock(), Some(("", 1)));
+    assert_eq!(cluster.wait_out_delay(), 15);
+}
+
+#[test]
+fn the_last_holder_is_known_through_restores_until_the_lock_delay_ends() {
     each_kind(|mut cluster| {
-        cluster.destroy("short");
         assert!(cluster.acquire("long"));
-        cluster.destroy("long");
-        set(&mut cluster.fsm, KvVerb::Delete, b"k", b"", "");
-        cluster.restore(Some("short"));
-        cluster.destroy("short");
+        cluster.restore(None);
+        cluster.restore(Some("LONG"));
+        assert_eq!(cluster.lock(), Some(("long", 1)));
         assert_eq!(cluster.wait_out_delay(), 15);
+        assert_eq!(last_holder::get(cluster.fsm.store().tables(), b"k"), None);
     });
 }
 
