@@ -42,11 +42,16 @@ struct Cluster {
     kind: Kind,
 }
 
-/// Runs a test with each kind of restore.
+/// Runs a test with each kind of restore, at both levels that have these rules.
 fn each_kind(test: impl Fn(Cluster)) {
+    each_kind_at(LEVEL, &test);
+    each_kind_at(last_holder::LEVEL, &test);
+}
+
+fn each_kind_at(level: u32, test: impl Fn(Cluster)) {
     for kind in [Kind::KeepsIndexes, Kind::ReservesIndex, Kind::Commit] {
-        println!("{kind:?}");
-        test(Cluster::new(last_holder::LEVEL, kind));
+        println!("{kind:?} at level {level}");
+        test(Cluster::new(level, kind));
     }
 }
 
@@ -251,7 +256,7 @@ fn restore_earlier_holder(cluster: &mut Cluster, verb: KvVerb) {
 #[test]
 fn an_earlier_holder_does_not_get_a_key_during_a_later_ones_lock_delay() {
     for verb in [KvVerb::Delete, KvVerb::Set] {
-        each_kind(|mut cluster| {
+        each_kind_at(last_holder::LEVEL, |mut cluster| {
             restore_earlier_holder(&mut cluster, verb);
             assert_eq!(cluster.lock(), Some(("", 1)));
             assert!(!cluster.acquire("short"));
@@ -282,7 +287,7 @@ fn a_lock_delay_from_below_level_5_keeps_every_holder_out() {
 
 #[test]
 fn the_last_holder_is_known_through_restores_until_the_lock_delay_ends() {
-    each_kind(|mut cluster| {
+    each_kind_at(last_holder::LEVEL, |mut cluster| {
         assert!(cluster.acquire("long"));
         cluster.restore(None);
         cluster.restore(Some("LONG"));
