@@ -86,7 +86,7 @@ impl Key {
         Ok(Self { id: None, material })
     }
 
-    /// Reads the supported signing keys of a JWK set. A set without one is an error.
+    /// Reads the supported signing keys of a JWK set. A set without one withdraws all keys.
     pub fn from_set(json: &[u8]) -> Result<Vec<Self>, String> {
         let set: Value = serde_json::from_slice(json).unwrap_or_default();
         let listed = set["keys"].as_array().ok_or("the response is no JWK set")?;
@@ -97,8 +97,7 @@ impl Key {
             })
         }));
         match keys.len() {
-            0 => Err(format!("the JWK set has no key of type {SUPPORTED}")),
-            1..=KEYS_MAX => Ok(keys),
+            0..=KEYS_MAX => Ok(keys),
             _ => Err(format!("the JWK set has over {KEYS_MAX} keys")),
         }
     }

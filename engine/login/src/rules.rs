@@ -76,7 +76,9 @@ fn map_claims(config: &Config, claims: &Value) -> Result<Value, String> {
             Some(Value::Array(items)) => &items[..],
             Some(one) => std::slice::from_ref(one),
         };
-        let items: Result<_, _> = items.iter().map(|item| text(source, item)).collect();
+        // As in Consul, an empty string is no member of a list.
+        let items = items.iter().filter(|item| *item != "");
+        let items: Result<_, _> = items.map(|item| text(source, item)).collect();
         lists.insert(name.clone(), Value::Array(items?));
     }
     Ok(json!({"value": values, "list": lists}))

@@ -210,3 +210,25 @@ fn matching_rules_add_up() {
         assert!(check(&wrong, &config).is_err(), "{wrong:?}");
     }
 }
+
+#[test]
+fn empty_strings_are_no_members_of_a_list_claim() {
+    let config = parse(json!({"ListClaimMappings": {"groups": "groups"}})).unwrap();
+    let rules = [AclBindingRule {
+        selector: "list.groups is not empty".into(),
+        bind_type: "role".into(),
+        bind_name: "member".into(),
+        ..AclBindingRule::default()
+    }];
+    for (groups, roles) in [(json!(""), 0), (json!([""]), 0), (json!(["", "a"]), 1)] {
+        let token = bind(&rules, &config, &json!({"groups": groups}), "dc").unwrap();
+        assert_eq!(token.roles.len(), roles, "{groups}");
+    }
+}
+
+#[test]
+fn a_key_set_may_be_empty() {
+    assert_eq!(Key::from_set(br#"{"keys":[]}"#), Ok(vec![]));
+    assert_eq!(Key::from_set(br#"{"keys":[{"kty":"oct"}]}"#), Ok(vec![]));
+    assert!(Key::from_set(b"{}").is_err());
+}
