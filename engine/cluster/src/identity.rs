@@ -362,7 +362,14 @@ fn new_identity(
     datacenter: &str,
     logs: u16,
 ) -> Result<Identity, IdentityError> {
-    let kept = fs::read(path.join(NODE_ID_FILE)).ok();
+    let kept = match fs::read(path.join(NODE_ID_FILE)) {
+        Ok(bytes) => Some(bytes),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            let path = path.join(NODE_ID_FILE);
+            return Err(IdentityError::Io { path, error });
+        }
+    };
     let kept = kept.map(|bytes| curia_syntax::encoding::decode(&bytes).unwrap_or_default());
     let node_id = match (node_id, kept) {
         (Some(id), _) => id,
@@ -548,6 +555,17 @@ mod tests {
             DataDir::open(other.path(), None, "dc1", 1),
             Err(IdentityError::Foreign(_))
         ));
+    }
+
+    #[test]
+    fn an_unreadable_node_id_is_not_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join(NODE_ID_FILE);
+        // Not even root can read a link to itself.
+        std::os::unix::fs::symlink(&file, &file).unwrap();
+        let opened = DataDir::open(dir.path(), None, "dc1", 1);
+        assert!(matches!(opened, Err(IdentityError::Io { path, .. }) if path == file));
+        assert!(file.is_symlink());
     }
 
     #[test]
