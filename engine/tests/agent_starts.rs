@@ -239,7 +239,7 @@ fn a_reader_of_the_log_that_stalls_costs_lines_and_no_answers() {
     let http = http(http_port);
     wait_for_leader(&http);
     // Each is logged with its URL: in total more than twice the log queue
-    // (`engine/cli/src/logging/writer.rs`).
+    // (`engine/process/cli/src/logging/writer.rs`).
     let path = format!("/v1/status/leader?{}", "x".repeat(12_000));
     for _ in 0..800 {
         assert_eq!(http.get(&path).unwrap().status, 200);

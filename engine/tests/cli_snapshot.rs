@@ -57,7 +57,7 @@ fn what_was_saved_is_inspected_and_restored() {
     let state = path("state.bin");
     let golden = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/archive/golden/archive/state.bin"
+        "/store/archive/golden/archive/state.bin"
     );
     fs::copy(golden, &state).unwrap();
     let alone = dev.run(&["snapshot", "inspect", &state]).err;
@@ -109,7 +109,7 @@ fn what_a_restore_leaves_out_is_printed() {
     // The archive's one session has a TTL, so it continues.
     let archive = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/archive/golden/archive/consul-1.8.7.snap"
+        "/store/archive/golden/archive/consul-1.8.7.snap"
     );
     let done = dev.run(&["snapshot", "restore", archive]);
     let warnings = ["FederationState", "Intention"].map(|kind| {
@@ -175,7 +175,7 @@ fn an_archive_is_decoded_to_json_lines() {
     };
     let golden = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/archive/golden/archive/consul-1.8.7.snap"
+        "/store/archive/golden/archive/consul-1.8.7.snap"
     );
     let all = rows(golden);
     assert_eq!(all[0]["Type"], "SnapshotHeader");

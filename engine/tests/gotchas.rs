@@ -1,6 +1,6 @@
 //! Tests of surprising Consul behaviour that clients depend on, on a real server.
 //!
-//! The reaping of tombstones takes a quarter of an hour, so `engine/shard/src/leader_tasks` tests it with a
+//! The reaping of tombstones takes a quarter of an hour, so `engine/raft/shard/src/leader_tasks` tests it with a
 //! simulated clock.
 
 use std::{

@@ -97,9 +97,22 @@ fn is_test_file(path: &Path) -> bool {
         .any(|part| part == "tests" || part == "tests.rs")
 }
 
+/// The folders of the internal crates.
+fn crates() -> Vec<PathBuf> {
+    let manifest = read("Cargo.toml");
+    let paths = manifest.split("path = \"engine/").skip(1);
+    let paths = paths.filter_map(|rest| rest.split('"').next());
+    paths.map(|path| root().join("engine").join(path)).collect()
+}
+
+fn source_folder(name: &str) -> PathBuf {
+    let folder = crates().into_iter().find(|path| path.ends_with(name));
+    folder.expect("an internal crate").join("src")
+}
+
 /// Each source file of an internal crate, without its comments and tests.
 fn sources(name: &str) -> Vec<(PathBuf, String)> {
-    let mut all = files(&[&format!("engine/{name}/src")], "rs");
+    let mut all = files(&[source_folder(name).to_str().unwrap()], "rs");
     all.retain(|path| !is_test_file(path));
     let code = |path: PathBuf| {
         let text = read(&path);
@@ -153,7 +166,7 @@ fn modules_import_only_from_those_below() {
     for (name, order) in MODULE_ORDER {
         let position = |module: &str| order.split(' ').position(|known| known == module);
         for (path, code) in sources(name) {
-            let inside = path.strip_prefix(root().join("engine").join(name).join("src"));
+            let inside = path.strip_prefix(source_folder(name));
             let inside = inside.unwrap().with_extension("");
             let parts: Vec<_> = inside.iter().filter(|part| *part != "mod").collect();
             let module = parts[0].to_str().unwrap();
@@ -198,9 +211,7 @@ fn every_file_opens_with_a_statement() {
 
 #[test]
 fn internal_crates_say_that_they_are_internal() {
-    let crates = fs::read_dir(root().join("engine")).unwrap();
-    let mut crates: Vec<PathBuf> = crates.map(|entry| entry.unwrap().path()).collect();
-    crates.retain(|path| path.join("Cargo.toml").exists());
+    let crates = crates();
     assert!(crates.len() > SANS_IO.len());
     for path in crates {
         let is_marked = read(path.join("src/lib.rs")).contains("//! Internal to curia")

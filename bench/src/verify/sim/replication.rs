@@ -1,6 +1,6 @@
 //! Replicates and checks tokens and config entries between the [simulated datacenters](super::datacenter_scenario).
 //!
-//! Each leader of the secondary runs a *replicator*, which makes the requests of `engine/server/src/wan/replication.rs`
+//! Each leader of the secondary runs a *replicator*, which makes the requests of `engine/process/server/src/wan/replication.rs`
 //! for one kind after another. The queries, the inspection, the plan and the commands are the shipped ones. Requests
 //! to the primary are delayed and lost, and the link between the datacenters is cut at times.
 //!

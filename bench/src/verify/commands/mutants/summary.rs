@@ -191,7 +191,7 @@ pub fn write(options: &Options, control_run: &Control, hunts: &[Hunt]) -> Result
     let path = paths.find(|path| !path.exists()).expect("there is no last");
     let mut text = format!(
         "# Mutants\n\n    {}\n\nCommit `{}`; {} × {}. Each mutant is one planted fault \
-         (`engine/fault/src/mutant/planted.rs`); seeds run from {} on, at most {} and {} s for each, {} operations in each \
+         (`engine/base/fault/src/mutant/planted.rs`); seeds run from {} on, at most {} and {} s for each, {} operations in each \
          seed, {} at a time. A finding counts only if the same seed passes without the mutant. Seconds are wall clock \
          on a machine that did other work as well.\n\n{}\n\n",
         command_line(std::env::args()),

@@ -1,0 +1,298 @@
+//! Authorizes reads of the native protocol and decides how their results are filtered.
+//!
+//! Over HTTP the route determines the permission (`engine/api/http/src/auth/permissions.rs`). Both tables lead to
+//! the same permissions; `engine/tests/native_acl.rs` compares them. A query is rewritten to the form that
+//! the caller may run, for example with secrets hidden. Queries that only servers use are restricted to the
+//! operator, and so is a query that a later version adds, until it has a rule here.
+
+use bytes::Bytes;
+use curia_acl::{Access, Resource};
+use curia_query::{
+    AclQuery, CatalogQuery, ConfigQuery, CoordinatesQuery, PreparedQueryRead, RecordQuery,
+    acl::View, catalog::About,
+};
+use serde_json::value::RawValue;
+use wire::{Failure, QueryBody};
+
+use super::{
+    config_entries::config_entry,
+    filter::{AclFilter, Filtered, sees_all, sees_none},
+    keys::{Folders, list_all, must_read},
+    prepared_queries::{executed, found, hides_secrets, must_explain, must_see},
+    resolver::{AclResolver, Principal, internal},
+};
+use crate::{Gateway, json_stream::JsonStream};
+
+/// A read in the form that its caller may run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AuthorizedRead {
+    /// What is read.
+    pub body: QueryBody,
+    /// How its result is filtered.
+    pub shown: Shown,
+}
+
+/// How a result is filtered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shown {
+    /// Not at all.
+    Whole,
+    /// The readable keys, up to this limit; 0 for all.
+    Keys(u64),
+    /// The same for key names and folders.
+    Names(u64, Folders),
+    /// What passes the ACL filter, and whether that is [everything](sees_all).
+    Filtered(AclFilter, bool),
+    /// The same for rows that a filter expression has selected. The result is always marked as filtered, or the mark
+    /// would reveal whether hidden rows match.
+    Selected(AclFilter),
+    /// A prepared query or nothing.
+    Query,
+    /// The prepared query that a name stands for, or nothing.
+    Explained,
+    /// The instances of an executed query, up to this limit; 0 for all.
+    Executed(u64),
+}
+
+impl AuthorizedRead {
+    /// Refuses a read that is not permitted. `now_ns`: the time, ns since 1970. The operations of a
+    /// transaction are authorized one by one, by [`wrong_keys`](super::wrong_keys) and
+    /// [`wrong_ops`](super::wrong_ops).
+    pub fn authorize(
+        acl_resolver: &AclResolver,
+        principal: &Principal,
+        body: &QueryBody,
+        now_ns: u64,
+    ) -> Result<Self, Failure> {
+        let mut body = body.clone();
+        let shown = match &mut body {
+            QueryBody::KvGet { key } => {
+                must_read(acl_resolver, principal, key, false)?;
+                Shown::Whole
+            }
+            QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {
+                must_read(acl_resolver, principal, prefix, true)?;
+                match principal.may_read_prefix(prefix) {
+                    true => Shown::Whole,
+                    false => {
+                        let shown = listed(&body);
+                        list_all(&mut body);
+                        shown
+                    }
+                }
+            }
+            QueryBody::KvWatch { prefix, .. } => {
+                must_read(acl_resolver, principal, prefix, true)?;
+                match principal.may_read_prefix(prefix) {
+                    true => Shown::Whole,
+                    false => Shown::Keys(0),
+                }
+            }
+            // As `/v1/status/leader` and `/v1/status/peers`.
+            QueryBody::Status => Shown::Whole,
+            QueryBody::Txn(_) => Shown::Keys(0),
+            QueryBody::Record(question) => {
+                let mut asked = RecordQuery::decode(question)
+                    .map_err(|error| super::invalid(error.to_string()))?;
+                let shown = authorize_record_query(principal, &mut asked, now_ns)?;
+                *question = asked.encode();
+                shown
+            }
+        };
+        Ok(Self { body, shown })
+    }
+}
+
+/// The filter for a listing that may have hidden keys.
+fn listed(body: &QueryBody) -> Shown {
+    match body {
+        QueryBody::KvKeys {
+            prefix,
+            separator,
+            limit,
+            ..
+        } => Shown::Names(*limit, Folders::new(prefix.len(), separator)),
+        QueryBody::KvList { limit, .. } => Shown::Keys(*limit),
+        _ => Shown::Keys(0),
+    }
+}
+
+fn authorize_record_query(
+    principal: &Principal,
+    question: &mut RecordQuery,
+    now_ns: u64,
+) -> Result<Shown, Failure> {
+    let must = |resource, name: &str, access| principal.must(resource, name.as_bytes(), access);
+    let sees_all = sees_all(principal, question);
+    let sees_none = sees_none(principal, question);
+    let acl_filtered = |acl_filter| Shown::Filtered(acl_filter, sees_all);
+    Ok(match question {
+        RecordQuery::Acl(question) => {
+            authorize_acl_query(principal, question, now_ns)?;
+            Shown::Whole
+        }
+        RecordQuery::Agent(_) => {
+            must(Resource::Operator, "", Access::Write)?;
+            Shown::Whole
+        }
+        RecordQuery::Catalog(question) => {
+            let acl_filter = match question.about {
+                About::Nodes => AclFilter::Nodes,
+                About::Services => AclFilter::ServiceNames,
+                About::Service(_) => AclFilter::ServiceRows,
+                About::Node { .. } => AclFilter::NodeServices,
+                About::NodeServices { .. } => AclFilter::NodeServiceList,
+                About::Health(_) => AclFilter::CheckedServices,
+                About::ChecksOfNode { .. }
+                | About::ChecksOfService { .. }
+                | About::ChecksInState { .. } => AclFilter::Checks,
+            };
+            match sees_none || selects_among_hidden(principal, question) {
+                false => acl_filtered(acl_filter),
+                true => Shown::Selected(acl_filter),
+            }
+        }
+        RecordQuery::Txn(_) => acl_filtered(AclFilter::Results),
+        RecordQuery::Config(ConfigQuery::Get { kind, name }) => {
+            if let Some((resource, name)) = config_entry(kind, name, Access::Read) {
+                must(resource, name, Access::Read)?;
+            }
+            Shown::Whole
+        }
+        RecordQuery::Config(ConfigQuery::List { .. }) => acl_filtered(AclFilter::ConfigEntries),
+        RecordQuery::Coordinates(CoordinatesQuery::Nodes { .. }) => acl_filtered(AclFilter::Nodes),
+        RecordQuery::Coordinates(CoordinatesQuery::Node { node, .. }) => {
+            must(Resource::Node, node, Access::Read)?;
+            Shown::Whole
+        }
+        RecordQuery::Queries(question) => match question {
+            PreparedQueryRead::Get { hide_tokens, .. } => {
+                *hide_tokens = hides_secrets(principal);
+                Shown::Query
+            }
+            PreparedQueryRead::List { hide_tokens } => {
+                *hide_tokens = hides_secrets(principal);
+                acl_filtered(AclFilter::Queries)
+            }
+            PreparedQueryRead::Explain { hide_tokens, .. } => {
+                *hide_tokens = hides_secrets(principal);
+                Shown::Explained
+            }
+            // The limit applies after filtering.
+            PreparedQueryRead::Execute(how) => Shown::Executed(std::mem::take(&mut how.limit)),
+        },
+        RecordQuery::Session(_) => acl_filtered(AclFilter::Sessions),
+        // An archive contains all secrets.
+        RecordQuery::Archive => {
+            must(Resource::Acl, "", Access::Write)?;
+            Shown::Whole
+        }
+        RecordQuery::Autopilot | RecordQuery::Usage(_) => {
+            must(Resource::Operator, "", Access::Read)?;
+            Shown::Whole
+        }
+    })
+}
+
+/// Whether a query has a filter that could select rows which the caller may not read.
+pub fn selects_among_hidden(principal: &Principal, question: &CatalogQuery) -> bool {
+    let sees_all =
+        principal.may_read_all(Resource::Node) && principal.may_read_all(Resource::Service);
+    !question.narrow.filter.is_empty() && !sees_all
+}
+
+fn authorize_acl_query(
+    principal: &Principal,
+    question: &mut AclQuery,
+    now_ns: u64,
+) -> Result<(), Failure> {
+    match question {
+        // The token's secret is the credential.
+        AclQuery::TokenSelf { view, .. } => {
+            let hide_secrets = false;
+            *view = View {
+                now_ns,
+                hide_secrets,
+            };
+            return Ok(());
+        }
+        AclQuery::Token { view, .. } | AclQuery::Tokens { view, .. } => {
+            let hide_secrets = hides_secrets(principal);
+            *view = View {
+                now_ns,
+                hide_secrets,
+            };
+        }
+        AclQuery::Policy { .. }
+        | AclQuery::PolicyByName { .. }
+        | AclQuery::Policies
+        | AclQuery::Role { .. }
+        | AclQuery::RoleByName { .. }
+        | AclQuery::Roles { .. } => {}
+        AclQuery::Resolve { .. }
+        | AclQuery::Duties { .. }
+        | AclQuery::ServiceOf { .. }
+        | AclQuery::SessionNode { .. }
+        | AclQuery::QueryName { .. } => {
+            return principal.must(Resource::Operator, b"", Access::Write);
+        }
+    }
+    principal.must(Resource::Acl, b"", Access::Read)
+}
+
+impl Shown {
+    /// Filters a document, and returns whether anything was removed.
+    pub async fn document<G: Gateway>(
+        self,
+        acl_resolver: &AclResolver,
+        gateway: &G,
+        principal: &Principal,
+        text: JsonStream,
+    ) -> Result<(JsonStream, bool), Failure> {
+        match self {
+            Self::Filtered(acl_filter, sees_all) => {
+                acl_filter
+                    .apply_acls_to_stream(principal, text, sees_all)
+                    .await
+            }
+            Self::Selected(acl_filter) => Ok((
+                acl_filter
+                    .apply_acls_to_stream(principal, text, false)
+                    .await?
+                    .0,
+                true,
+            )),
+            Self::Query => {
+                let json = text.whole().await?;
+                must_see(principal, &json)?;
+                Ok((json.into(), false))
+            }
+            Self::Explained => {
+                let json = text.whole().await?;
+                if let Some(query) = found(&json)? {
+                    must_explain(principal, query)?;
+                }
+                Ok((json.into(), false))
+            }
+            Self::Executed(limit) => {
+                let json = text.whole().await?;
+                let Some(outcome) = found(&json)? else {
+                    return Ok((json.into(), false));
+                };
+                let Filtered { json, filtered } =
+                    executed(Some(acl_resolver), gateway, principal, outcome, limit).await?;
+                Ok((without_token(&json)?.into(), filtered))
+            }
+            Self::Whole => Ok((text, false)),
+            Self::Keys(_) | Self::Names(..) => Err(internal("internal error: a document for keys")),
+        }
+    }
+}
+
+/// An execution's result without the query's token.
+fn without_token(executed: &[u8]) -> Result<Bytes, Failure> {
+    let executed: &RawValue = serde_json::from_slice(executed)
+        .map_err(|error| internal(format!("internal error: {error}")))?;
+    let answer = format!("{{\"Query\":{{\"Token\":\"\",\"Executed\":{executed}}}}}");
+    Ok(answer.into())
+}

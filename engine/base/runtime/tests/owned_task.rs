@@ -1,0 +1,54 @@
+//! Tests of owned tasks, in a program of their own because they count allocations.
+
+#[path = "../../../../wire/tests/counting/mod.rs"]
+mod counting;
+
+use std::{cell::Cell, rc::Rc};
+
+use counting::COUNT;
+use curia_runtime::{latch::Latch, owned_task::OwnedTask, reactor::let_others_run};
+use glommio::LocalExecutor;
+
+const TASKS: isize = 1000;
+
+/// The blocks that stay allocated after [`TASKS`] waiting tasks have been started by `spawn` and dropped.
+async fn blocks_left<T>(spawn: impl Fn(Latch) -> T) -> isize {
+    let never = Latch::default();
+    let before = COUNT.get().live_blocks;
+    for _ in 0..TASKS {
+        drop(spawn(never.clone()));
+        let_others_run().await;
+    }
+    COUNT.get().live_blocks - before
+}
+
+#[test]
+fn a_dropped_task_is_freed_unlike_one_of_glommio() {
+    LocalExecutor::default().run(async {
+        let cancelled = blocks_left(|never| glommio::spawn_local(never.wait())).await;
+        assert!(
+            cancelled >= TASKS,
+            "glommio frees them now: remove `OwnedTask`"
+        );
+        let owned = blocks_left(|never| OwnedTask::spawn(never.wait())).await;
+        assert!(owned < TASKS / 10, "{owned} blocks are left");
+    });
+}
+
+#[test]
+fn a_task_runs_while_it_is_owned_and_not_after() {
+    LocalExecutor::default().run(async {
+        let (go, finished) = (Latch::default(), Rc::new(Cell::new(0)));
+        let [_kept, dropped] = [(); 2].map(|()| {
+            let (go, finished) = (go.clone(), Rc::clone(&finished));
+            OwnedTask::spawn(async move {
+                go.wait().await;
+                finished.set(finished.get() + 1);
+            })
+        });
+        go.set();
+        drop(dropped);
+        let_others_run().await;
+        assert_eq!((finished.get(), Rc::strong_count(&finished)), (1, 1));
+    });
+}

@@ -1,0 +1,294 @@
+//! Normalizes a config entry to Consul's JSON form.
+//!
+//! Fields may be written with the names of Consul's JSON or of its configuration files, and HCL turns a
+//! block into a list. Readers, above all Go's client, know only the JSON names and one type for each.
+//! Names and types are therefore normalized here, for entries from clients and from configuration
+//! files. Keys within maps (`Config`, `Meta`, subset names) stay as written. As in Consul, a field that
+//! the kind does not have is rejected: it is a mistake, and would have no effect.
+//!
+//! `kinds` lists all kinds and their fields. The leader task that creates the entries of
+//! `config_entries.bootstrap` is in `engine/process/server/src/leader/config_entries.rs`.
+
+mod kinds;
+pub mod samples;
+
+use curia_state::records::{ConfigEntry, JsonText};
+use curia_syntax::{
+    durations::{parse_duration, print_duration},
+    go_compat::{duration_error, parse_bool, parse_int, quote},
+    suggest::nearest,
+};
+pub use kinds::kind;
+use kinds::{Field, Holds};
+use serde_json::{Map, Number, Value};
+
+use crate::service_fields::is_spelling;
+
+/// Why something is no config entry, in Consul's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EntryError {
+    /// It is not written as one.
+    #[error("{0}")]
+    Unreadable(String),
+    /// It can be read, but there can be no such entry.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// Reads an entry: an object with `Kind`, `Name` and the fields of its kind.
+pub fn read(mut given: Map<String, Value>) -> Result<ConfigEntry, EntryError> {
+    let unreadable = |why: &str| Err(EntryError::Unreadable(why.to_owned()));
+    let kind = match take(&mut given, "Kind") {
+        Some(Value::String(kind)) => kind,
+        Some(_) => return unreadable("Kind value in payload is not a string"),
+        None => return unreadable("Payload does not contain a kind/Kind key at the top level"),
+    };
+    let known = kinds::kind(&kind).map_err(EntryError::Unreadable)?;
+    // These are the cluster's to say; who writes back what they have read sends them along.
+    for own in ["CreateIndex", "ModifyIndex", "Hash"] {
+        given.retain(|name, _| !is_spelling(name, own));
+    }
+    let mut slips = Slips::default();
+    let name = take(&mut given, "Name").unwrap_or_default();
+    let name = slips.value(Holds::Text, name, "Name");
+    let mut fields = slips.object(known.fields, given, "");
+    if known.complete {
+        slips.none().map_err(EntryError::Unreadable)?;
+    }
+    let name = match (known.only, name.as_str().unwrap_or_default()) {
+        // It is a partition's name, which nobody fills in.
+        (Some(only), name) if known.name == "exported-services" && name != only => {
+            let why = format!("exported-services Name must be {}", quote(only));
+            return Err(EntryError::Invalid(why));
+        }
+        (Some(only), "") => only,
+        (Some(only), name) if name != only => {
+            return Err(EntryError::Invalid(format!(
+                "invalid name ({}), only {} is supported",
+                quote(name),
+                quote(only)
+            )));
+        }
+        (None, "") => return Err(EntryError::Invalid("Name is required".to_owned())),
+        (_, name) => name,
+    };
+    fields.insert("Kind".to_owned(), kind.clone().into());
+    fields.insert("Name".to_owned(), name.into());
+    let body = Value::Object(fields).to_string();
+    // What became a list of itself lies a level deeper, and may be too deep to be read again.
+    if let Err(error) = serde_json::from_str::<Value>(&body) {
+        return Err(EntryError::Unreadable(error.to_string()));
+    }
+    Ok(ConfigEntry {
+        kind,
+        name: name.to_owned(),
+        body: JsonText::parse(&body).expect("it was just read"),
+        ..ConfigEntry::default()
+    })
+}
+
+/// Takes a field out, in whatever case its name is.
+fn take(given: &mut Map<String, Value>, field: &str) -> Option<Value> {
+    let mut names = given.keys();
+    let name = names.find(|name| name.eq_ignore_ascii_case(field))?.clone();
+    given.remove(&name)
+}
+
+/// What does not fit the kind. It stays as it was written, for kinds that are not known in full.
+#[derive(Debug, Default)]
+struct Slips {
+    /// Values of another type.
+    unfit: Vec<String>,
+    /// Fields that are not there.
+    unknown: Vec<String>,
+}
+
+impl Slips {
+    fn none(self) -> Result<(), String> {
+        let (unfit, unknown) = (self.unfit.len(), self.unknown.len());
+        let plural = if unknown == 1 { "" } else { "s" };
+        match (unfit, unknown) {
+            (0, 0) => Ok(()),
+            (0, _) => Err(format!(
+                "{unknown} error{plural} occurred:\n\t* {}",
+                self.unknown.join("\n\t* ")
+            )),
+            _ => Err(format!(
+                "{unfit} error(s) decoding:\n\n* {}",
+                self.unfit.join("\n* ")
+            )),
+        }
+    }
+
+    /// An object at `path` with its fields in Consul's spelling.
+    fn object(
+        &mut self,
+        known: &'static [Field],
+        given: Map<String, Value>,
+        path: &str,
+    ) -> Map<String, Value> {
+        let at = |name: &str| match path {
+            "" => name.to_owned(),
+            path => format!("{path}.{name}"),
+        };
+        let mut fields = Map::new();
+        for (name, value) in given {
+            match field(known, &name) {
+                // Not one that is there already, in another spelling.
+                Some((known, holds)) if !fields.contains_key(known) => {
+                    let value = self.value(holds, value, &at(known));
+                    fields.insert(known.to_owned(), value);
+                }
+                _ => {
+                    self.unknown.push(unknown(known, &name, &at(&name)));
+                    fields.insert(name, value);
+                }
+            }
+        }
+        fields
+    }
+
+    /// A value as a field holds it. Consul is lenient: `"5"` is a number, and one thing a list of itself.
+    fn value(&mut self, holds: Holds, given: Value, path: &str) -> Value {
+        let given = match given {
+            // A block of HCL.
+            Value::Array(mut blocks) if blocks.len() == 1 && !matches!(holds, Holds::List(_)) => {
+                blocks.remove(0)
+            }
+            given => given,
+        };
+        match (holds, given) {
+            // As good as not there.
+            (_, Value::Null) => Value::Null,
+            (Holds::Anything, given @ Value::Object(_)) => given,
+            // PHP's empty map.
+            (Holds::Anything | Holds::Named(_), Value::Array(none)) if none.is_empty() => {
+                Value::Object(Map::new())
+            }
+            (Holds::Object(known), Value::Object(given)) => {
+                Value::Object(self.object(known, given, path))
+            }
+            (Holds::Named(each), Value::Object(given)) => {
+                let members = given.into_iter().map(|(name, member)| {
+                    let member = self.value(*each, member, &format!("{path}[{name}]"));
+                    (name, member)
+                });
+                Value::Object(members.collect())
+            }
+            (Holds::List(each), given) => {
+                let items = match given {
+                    Value::Array(items) => items,
+                    one => vec![one],
+                };
+                let items = items.into_iter().enumerate();
+                let items =
+                    items.map(|(at, item)| self.value(*each, item, &format!("{path}[{at}]")));
+                Value::Array(items.collect())
+            }
+            (holds, given) => plain(holds, &given, path).unwrap_or_else(|why| {
+                self.unfit.push(why);
+                given
+            }),
+        }
+    }
+}
+
+/// The field that is meant by a name.
+fn field(known: &'static [Field], name: &str) -> Option<Field> {
+    let named = |name: &str| {
+        let mut known = known.iter();
+        known.find(|(known, _)| is_spelling(name, known)).copied()
+    };
+    match named(name)? {
+        (_, Holds::Means(other)) => named(other),
+        found => Some(found),
+    }
+}
+
+fn unknown(known: &[Field], name: &str, path: &str) -> String {
+    let path = quote(path);
+    if name.to_lowercase().ends_with("namespace") {
+        return format!("invalid config key {path}, namespaces are a consul enterprise feature");
+    }
+    match nearest(name, known.iter().map(|(known, _)| *known)) {
+        Some(known) => format!("invalid config key {path} (did you mean {}?)", quote(known)),
+        None => format!("invalid config key {path}"),
+    }
+}
+
+/// A value that is neither list nor object, or why the field cannot hold it.
+fn plain(holds: Holds, given: &Value, path: &str) -> Result<Value, String> {
+    let unread = |wanted: &str, why: &str| format!("cannot parse '{path}' as {wanted}: {why}");
+    let syntax = |text: &str| format!("parsing {}: invalid syntax", quote(text));
+    let wanted = match (holds, given) {
+        (Holds::Text, Value::String(_))
+        | (Holds::Flag, Value::Bool(_))
+        | (Holds::Fraction, Value::Number(_)) => return Ok(given.clone()),
+        (Holds::Text, Value::Number(number)) => return Ok(number.to_string().into()),
+        (Holds::Text, Value::Bool(flag)) => return Ok(u8::from(*flag).to_string().into()),
+        (Holds::Flag, Value::Number(number)) => return Ok((number.as_f64() != Some(0.0)).into()),
+        (Holds::Flag, Value::String(text)) => {
+            let flag = parse_bool(text).or(text.is_empty().then_some(false));
+            return flag
+                .map(Value::Bool)
+                .ok_or_else(|| unread("bool", &format!("strconv.ParseBool: {}", syntax(text))));
+        }
+        (Holds::Number | Holds::Nanos, Value::Number(number)) => return Ok(whole(number)),
+        (Holds::Number | Holds::Fraction, Value::Bool(flag)) => return Ok(u8::from(*flag).into()),
+        (Holds::Number, Value::String(text)) => {
+            let number = parse_int(text).map(Value::from);
+            return number.map_err(|why| unread("int", &why));
+        }
+        (Holds::Fraction, Value::String(text)) => {
+            return text
+                .parse::<f64>()
+                .map(Value::from)
+                .map_err(|_| unread("float", &format!("strconv.ParseFloat: {}", syntax(text))));
+        }
+        (Holds::Span, Value::Number(number)) => {
+            let nanos = whole(number).as_i64().unwrap_or(i64::MAX);
+            return Ok(print_duration(nanos).into());
+        }
+        (Holds::Span | Holds::Nanos, Value::String(text)) => {
+            let why = || format!("error decoding '{path}': {}", duration_error(text));
+            let nanos = parse_duration(text).ok_or_else(why)?;
+            return Ok(match holds {
+                Holds::Span => print_duration(nanos).into(),
+                _ => nanos.into(),
+            });
+        }
+        (Holds::Text, _) => "string",
+        (Holds::Flag, _) => "bool",
+        (Holds::Number, _) => "int",
+        (Holds::Fraction, _) => "float32",
+        (Holds::Span | Holds::Nanos, _) => "time.Duration",
+        _ => return Err(format!("'{path}' expected a map, got '{}'", type_of(given))),
+    };
+    let given = type_of(given);
+    Err(format!(
+        "'{path}' expected type '{wanted}', got unconvertible type '{given}'"
+    ))
+}
+
+/// What Go calls it.
+fn type_of(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "nil",
+        Value::Bool(_) => "bool",
+        Value::Number(_) => "float64",
+        Value::String(_) => "string",
+        Value::Array(_) => "[]interface {}",
+        Value::Object(_) => "map[string]interface {}",
+    }
+}
+
+/// A number without what is behind its point: some write 3 as `3.0`.
+fn whole(number: &Number) -> Value {
+    match number.as_f64() {
+        Some(float) if number.is_f64() => (float as i64).into(),
+        _ => number.clone().into(),
+    }
+}
+
+#[cfg(test)]
+mod tests;
