@@ -87,9 +87,9 @@ when_idle mutants "$bench" mutants --known --jobs 1 --only "$mutants"
 stage tests noting_skips scripts/tests
 # Most process tests run one executor, on which nothing crosses threads.
 stage tests-8-executors env CURIA_TEST_EXECUTORS=8 cargo test --locked --workspace --test servers --quiet -- \
-  cluster_kills::nothing_acknowledged cluster_kills::a_sole_server cluster_pause:: \
-  cluster_blocking::through_a_follower cluster_blocking::waiters_outlive \
-  cluster_acl::every_server_enforces cluster_acl::a_wait_is_answered native_acl::rights_end
+  raft::kills::nothing_acknowledged raft::kills::a_sole_server raft::pause:: \
+  kv::blocking::through_a_follower kv::blocking::waiters_outlive \
+  acl::management::every_server_enforces acl::management::a_wait_is_answered acl::native::rights_end
 # Benchmarks are linted, and not run.
 background benches cargo test --workspace --all-targets --no-run --quiet
 background install-clients scripts/clients --list

@@ -323,17 +323,18 @@ fn the_top_level_is_what_it_should_be() {
 /// Cargo does not look for test files by itself (`autotests`): one that no program names would never run.
 #[test]
 fn every_test_file_belongs_to_a_program() {
-    let programs = read("engine/tests/servers.rs") + &read("engine/tests/protocols.rs");
+    let tests = root().join("engine/tests");
+    let programs = read(tests.join("servers.rs")) + &read(tests.join("protocols.rs"));
     let manifest = read("engine/Cargo.toml");
-    let files = fs::read_dir(root().join("engine/tests")).expect("the tests");
-    for entry in files.flatten() {
-        let file = entry.file_name().to_string_lossy().into_owned();
-        let Some(name) = file.strip_suffix(".rs") else {
-            continue;
+    for file in files(&["engine/tests"], "rs") {
+        let inside = file.strip_prefix(&tests).unwrap().with_extension("");
+        let known = match Vec::from_iter(inside.to_str().unwrap().split('/'))[..] {
+            [name] => manifest.contains(&format!("name = \"{name}\"")),
+            [folder, "mod"] => programs.contains(&format!("mod {folder};")),
+            [_, name] => read(file.with_file_name("mod.rs")).contains(&format!("mod {name};")),
+            _ => continue,
         };
-        let known = programs.contains(&format!("mod {name};"))
-            || manifest.contains(&format!("name = \"{name}\""));
-        assert!(known, "{file} is in no test program");
+        assert!(known, "{} is in no test program", file.display());
     }
 }
 

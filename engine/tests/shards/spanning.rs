@@ -22,7 +22,7 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::client,
+    links::client_agents::client,
 };
 
 const SHARDED: [&str; 3] = ["-shards=4", "-executors=2", STEADY];

@@ -34,7 +34,7 @@ fn the_table_knows_every_route() {
     let missing: Vec<_> = served.difference(&known).collect();
     assert!(
         missing.is_empty(),
-        "served, and without a row in tests/matrix/table: {missing:#?}"
+        "served, and without a row in tests/api/matrix/table: {missing:#?}"
     );
     let gone: Vec<_> = known.difference(&served).collect();
     assert!(

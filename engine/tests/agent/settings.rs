@@ -20,7 +20,7 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::{wait_for_serf_health, wait_until},
+    links::client_agents::{wait_for_serf_health, wait_until},
 };
 
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));

@@ -24,8 +24,8 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::client,
-    cluster_listings::{peer, settled},
+    kv::listings::{peer, settled},
+    links::client_agents::client,
 };
 
 const VALUE_BYTES: usize = 500_000;

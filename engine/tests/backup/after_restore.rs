@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cluster::{check, group::Group, http::Answer, server::Server, wait_for},
-    cluster_clients::client,
+    links::client_agents::client,
 };
 
 /// Well below the minute between two periodic syncs, and enough for a busy machine.

@@ -11,8 +11,8 @@ use curia_testing::Server;
 use tempfile::TempDir;
 
 use crate::{
-    cli_kv::{Outcome, curia_with},
     tls_support::{certified, proxy},
+    without_cluster::cli_kv::{Outcome, curia_with},
 };
 
 /// Writes a file, and names it.

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::{
     cli_support::{curia, finish},
     cluster::group::{Group, STEADY},
-    cluster_clients::{client, holder, lock, wait_for_serf_health, wait_until},
+    links::client_agents::{client, holder, lock, wait_for_serf_health, wait_until},
 };
 
 #[test]

@@ -21,7 +21,7 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::{client, wait_until},
+    links::client_agents::{client, wait_until},
 };
 
 const RECOVERY: &str = "bbbbbbbb-0000-4000-8000-000000000001";

@@ -11,7 +11,7 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::{client, wait_until},
+    links::client_agents::{client, wait_until},
 };
 
 const WEB: &str = "/v1/health/service/web?cached";

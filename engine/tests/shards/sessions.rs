@@ -20,7 +20,7 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::client,
+    links::client_agents::client,
 };
 
 const FLAGS: [&str; 4] = [

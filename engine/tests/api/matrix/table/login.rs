@@ -96,7 +96,7 @@ pub fn rows() -> Vec<Row> {
             .gives(200, "true")
             .writes(RULE, WRITE)
             .refuses(NO_RULE, 404, "Cannot find binding rule"),
-        // `cluster_login.rs` has the logins and logouts that succeed.
+        // `acl/login.rs` has the logins and logouts that succeed.
         row("POST", "/v1/acl/login", "/v1/acl/login")
             .json(r#"{"AuthMethod": "base", "BearerToken": "x"}"#)
             .gives(403, "not a JWT"),

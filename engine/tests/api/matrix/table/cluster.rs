@@ -261,7 +261,7 @@ fn itself() -> Vec<Row> {
             400,
             "Must specify either ?node",
         ),
-        // What is in it, and that it comes back: `gotchas.rs`.
+        // What is in it, and that it comes back: `api/gotchas.rs`.
         row("GET", "/v1/snapshot", "/v1/snapshot")
             .gives(200, "")
             .modes()

@@ -10,7 +10,7 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::{client, wait_until},
+    links::client_agents::{client, wait_until},
 };
 
 /// How often a server has looked a token up.

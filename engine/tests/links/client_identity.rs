@@ -10,7 +10,7 @@ use crate::{
         server::Server,
         wait_for,
     },
-    cluster_clients::{client, holder, lock, wait_for_serf_health, wait_until},
+    links::client_agents::{client, holder, lock, wait_for_serf_health, wait_until},
 };
 
 /// A request fails soon if the client has no server.

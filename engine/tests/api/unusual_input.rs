@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     cli_support::{curia, finish},
     cluster::{acl, check, group::Group, server::Server, wait_for},
-    cluster_clients::client,
+    links::client_agents::client,
 };
 
 #[test]

@@ -403,7 +403,7 @@ fn a_copy_of_a_token_that_a_secondary_has_refused_counts_once_the_primary_confir
         "-set=acl.default_policy=deny",
         &agent_token,
     ];
-    let client = crate::cluster_clients::client(&dc2, 4, "a", 0, &flags);
+    let client = crate::links::client_agents::client(&dc2, 4, "a", 0, &flags);
     let agents = [&client, &dc2[0]];
     let other = bearer(&dc1[0], "app", r#"key_prefix "" { policy = "read" }"#);
     until(200, "", || get(&dc2[0], "/v1/acl/policy/name/app", ROOT));

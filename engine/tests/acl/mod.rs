@@ -1,0 +1,9 @@
+//! Tests of access control.
+
+mod access_states;
+mod endpoints;
+mod login;
+mod management;
+mod native;
+mod revocation;
+mod token_cache;

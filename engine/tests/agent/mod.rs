@@ -1,0 +1,11 @@
+//! Tests of an agent's start, settings, checks and logs.
+
+mod checks;
+mod child_processes;
+mod life_cycle;
+mod log_messages;
+mod monitor;
+mod planted_faults;
+mod registrations;
+mod settings;
+mod starts;

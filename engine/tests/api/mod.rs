@@ -1,0 +1,6 @@
+//! Tests of the HTTP API as a whole, and of unusual input.
+
+mod gotchas;
+mod invalid_input;
+mod matrix;
+mod unusual_input;

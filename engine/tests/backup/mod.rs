@@ -1,0 +1,6 @@
+//! Tests of snapshot archives and restores.
+
+mod after_restore;
+mod move_from_consul;
+mod restore;
+mod snapshot_agent;

@@ -1,0 +1,7 @@
+//! Tests of the catalog, DNS and prepared queries.
+
+mod cache;
+mod dns;
+mod http;
+mod prepared_queries;
+mod usage;

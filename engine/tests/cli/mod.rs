@@ -1,0 +1,9 @@
+//! Tests of the command line against real servers.
+
+mod acl;
+mod lock;
+mod recover;
+mod server;
+mod snapshot;
+mod tls;
+mod watch;

@@ -1,0 +1,7 @@
+//! Tests of keys, sessions, transactions and watches.
+
+mod blocking;
+pub mod listings;
+mod sessions;
+mod txn;
+mod watch;

@@ -1,0 +1,8 @@
+//! Tests of client agents and datacenters.
+
+mod client_access;
+pub mod client_agents;
+mod client_cached;
+mod client_identity;
+mod datacenters;
+mod routes;

@@ -1,0 +1,9 @@
+//! Tests of replication, elections and the peer set.
+
+mod autopilot;
+mod follower_reads;
+mod histories;
+mod kills;
+mod membership;
+mod partition;
+mod pause;

@@ -1,0 +1,4 @@
+//! Tests of programs and data of earlier releases.
+
+mod client;
+mod data;

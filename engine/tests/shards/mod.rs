@@ -1,0 +1,5 @@
+//! Tests of clusters with several shards.
+
+mod native_lanes;
+mod sessions;
+mod spanning;

@@ -1,0 +1,5 @@
+//! Tests of disks and Raft snapshots.
+
+mod disk;
+mod snapshots;
+mod space;
