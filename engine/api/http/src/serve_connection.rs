@@ -168,7 +168,6 @@ async fn serve<G: Gateway>(
     None
 }
 
-#[inline]
 fn poll_input<G: Gateway>(
     context: &Context<G>,
     connection: &Connection,
@@ -191,7 +190,6 @@ fn poll_input<G: Gateway>(
 }
 
 /// Takes a connection that is between two requests, if this executor is to give one up.
-#[inline]
 fn shed<G: Gateway>(context: &Context<G>, connection: &Connection) -> Option<Detached> {
     let to_shed = &context.load.connections_to_shed;
     if to_shed.get() == 0 || !connection.is_at_rest() {

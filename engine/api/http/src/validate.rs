@@ -26,7 +26,6 @@ use crate::{
 };
 
 /// Refuses a command that no endpoint would produce. `op` is the decoded form of a record command.
-#[inline]
 pub(crate) fn check(
     command: &Command<'_>,
     op: Option<&RecordOp>,

@@ -9,7 +9,6 @@ pub struct Rng(pub u64);
 impl Rng {
     /// The next number.
     #[expect(clippy::should_implement_trait, reason = "it never ends")]
-    #[inline]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -18,7 +17,6 @@ impl Rng {
     }
 
     /// A number below `bound`, which is not 0.
-    #[inline]
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }

@@ -138,7 +138,6 @@ impl<'a> ReadContext<'a> {
     }
 
     /// This shard's part of the index, if the query lists a prefix that spans shards.
-    #[inline]
     fn prefix_part(&self, body: &QueryBody) -> Option<Index> {
         let prefix = spanning::prefix_of(body, self.replica.peer_set().shards)?;
         Some(prefix_part::index(self.store, prefix))

@@ -16,7 +16,6 @@ use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits, spans_shards};
 use crate::{Outcome, prefix_part, sessions};
 
 /// Applies one KV command at `index`; a refusal comes before any change. `scratch` is a buffer that the caller reuses.
-#[inline]
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
@@ -49,7 +48,6 @@ pub(crate) fn apply(
 }
 
 /// The error message for a command that is invalid in any state.
-#[inline]
 fn refusal(kv: &KvCommand<'_>) -> Option<String> {
     let (key, session) = (kv.key.len(), kv.session.len());
     if key == 0 && kv.verb != KvVerb::DeleteTree {
@@ -70,7 +68,6 @@ fn refusal(kv: &KvCommand<'_>) -> Option<String> {
     (locks && session == 0).then(|| "missing session".to_owned())
 }
 
-#[inline]
 fn set(
     txn: &mut Txn<'_>,
     index: Index,
@@ -86,7 +83,6 @@ fn set(
 }
 
 /// Puts the command's value and flags under its key, unless that changes nothing.
-#[inline]
 fn write(
     txn: &mut Txn<'_>,
     index: Index,

@@ -138,7 +138,6 @@ pub struct Fsm {
 const CHANGES_KEPT_MAX: usize = 64;
 
 /// Reports the changes from position `told` on to `watch`, and commits.
-#[inline]
 fn finish(mut txn: Txn<'_>, applied: Index, told: usize, watch: &mut Option<Watch<'_>>) {
     if let Some(watch) = watch {
         // A blocking query on a service waits for the service's row in the index table.
@@ -374,7 +373,6 @@ fn digest(live: &Tables, staged: Option<&Staged>) -> u64 {
     live.digest().wrapping_add(staged)
 }
 
-#[inline]
 fn apply(
     txn: &mut Txn<'_>,
     staged: &mut Option<Staged>,

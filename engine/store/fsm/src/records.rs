@@ -182,7 +182,6 @@ fn malformed(why: String) -> WireError {
 /// cannot check what newer servers would apply.
 ///
 /// Returns the decoded command and, for a record command, its operation.
-#[inline]
 pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireError> {
     match Command::decode(bytes)? {
         Command::Ignorable => Err(malformed("it is of a later version".to_owned())),
@@ -218,7 +217,6 @@ pub fn check(bytes: &[u8]) -> Result<(), WireError> {
     check_known(&command).map(drop)
 }
 
-#[inline]
 fn check_known(command: &Command<'_>) -> Result<Option<RecordOp>, WireError> {
     match command {
         Command::Kv(_) | Command::Txn(_) | Command::Ignorable => Ok(None),

@@ -99,7 +99,6 @@ impl Store {
     }
 
     /// Begins a transaction.
-    #[inline]
     pub fn begin(&mut self) -> Txn<'_> {
         Txn::new(self)
     }

@@ -48,7 +48,6 @@ pub trait Row: Keyed + fmt::Debug + 'static {
     fn is(&self, other: &Self) -> bool;
 
     /// Whether two rows are the same, by canonical bytes.
-    #[inline]
     fn is_same(&self, other: &Self) -> bool {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         self.encode(&mut ours);
@@ -83,7 +82,6 @@ const HEADER_BYTES: usize = 36;
 pub const SESSION_BYTES_MAX: usize = u8::MAX as usize;
 
 /// Puts the digest of a KV row's canonical bytes into the room in front of them.
-#[inline]
 fn seal(row: &mut [u8]) {
     let (digest, canonical) = row.split_at_mut(DIGEST_BYTES);
     digest.copy_from_slice(&xxh3_64(canonical).to_le_bytes());
@@ -98,7 +96,6 @@ impl KvRow {
     /// A row of these fields. `scratch` is kept by the caller, so that the row is the only allocation.
     ///
     /// Key and session must be within [`limits::KEY_BYTES_MAX`] and [`SESSION_BYTES_MAX`].
-    #[inline]
     pub fn new(row: KvRowRef<'_>, scratch: &mut Vec<u8>) -> Self {
         assert!(row.key.len() <= limits::KEY_BYTES_MAX && row.session.len() <= SESSION_BYTES_MAX);
         scratch.clear();
@@ -219,7 +216,6 @@ impl KvRow {
     }
 
     /// Length of the row: digest, header, key, session and value, bytes.
-    #[inline]
     pub fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -275,12 +271,10 @@ impl Row for KvRow {
         Ok(Self(row))
     }
 
-    #[inline]
     fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    #[inline]
     fn is_same(&self, other: &Self) -> bool {
         self == other
     }
@@ -293,13 +287,11 @@ pub struct IndexRow(Rc<[u8]>);
 
 impl IndexRow {
     /// A row of these fields. Keys are within [`limits::KEY_BYTES_MAX`].
-    #[inline]
     pub fn new(key: &[u8], index: Index) -> Self {
         Self([&index.0.to_le_bytes(), key].concat().into())
     }
 
     /// The index.
-    #[inline]
     pub fn index(&self) -> Index {
         Index(u64_at(&self.0, 0))
     }
@@ -312,15 +304,12 @@ impl fmt::Debug for IndexRow {
 }
 
 impl Keyed for IndexRow {
-    #[inline]
     fn key(&self) -> &[u8] {
         &self.0[8..]
     }
-    #[inline]
     fn stamp(&self) -> u64 {
         self.index().0
     }
-    #[inline]
     fn digest(&self) -> u64 {
         xxh3_64(&self.0)
     }
@@ -339,12 +328,10 @@ impl Row for IndexRow {
         }
     }
 
-    #[inline]
     fn is(&self, other: &Self) -> bool {
         Rc::ptr_eq(&self.0, &other.0)
     }
 
-    #[inline]
     fn is_same(&self, other: &Self) -> bool {
         self == other
     }

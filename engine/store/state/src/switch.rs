@@ -34,7 +34,6 @@ impl LastSwitch {
 }
 
 /// Whether a change marks a switch. The rows that the switch replaced are not reported as changes.
-#[inline]
 pub fn is_switch(change: &Change) -> bool {
     matches!(change, Change::SystemMetadatas(RowChange::Put { new, .. }) if new.key == INDEX_OFFSET)
 }

@@ -34,7 +34,6 @@ pub(crate) struct AccessLogLine {
 
 impl AccessLogLine {
     /// The line for a request with this status; `None` if debug logging is disabled.
-    #[inline]
     pub(crate) fn new(
         parts: &Parts,
         connection: &Connection,

@@ -55,7 +55,6 @@ pub(crate) enum Demand {
 }
 
 impl Demand {
-    #[inline]
     fn body_bytes(self) -> usize {
         match self {
             Self::Request(body_bytes) => body_bytes,
@@ -65,7 +64,6 @@ impl Demand {
 }
 
 impl Load {
-    #[inline]
     fn count_of(&self, demand: Demand) -> &Cell<usize> {
         match demand {
             Demand::Request(_) => &self.requests,
@@ -102,7 +100,6 @@ pub(crate) struct Permit {
 
 impl Permit {
     /// Admits a request, or refuses it with status 429.
-    #[inline]
     pub(crate) fn acquire(
         load: &Rc<Load>,
         limits: &HttpLimits,
@@ -133,7 +130,6 @@ impl Permit {
 }
 
 impl Drop for Permit {
-    #[inline]
     fn drop(&mut self) {
         let (count, body_bytes) = (self.load.count_of(self.demand), &self.load.body_bytes);
         count.set(count.get() - 1);

@@ -109,7 +109,6 @@ impl Connection {
         }
     }
 
-    #[inline]
     fn stream(&self) -> &RefCell<Stream> {
         match &self.transport {
             Transport::Socket(stream) => stream,
@@ -118,7 +117,6 @@ impl Connection {
     }
 
     /// Where the request comes from, if it arrived over a link.
-    #[inline]
     pub(crate) fn origin(&self) -> Option<&LinkOrigin> {
         match &self.transport {
             Transport::Socket(_) => None,
@@ -140,7 +138,6 @@ impl Connection {
         address.map(|at| SocketAddr::new(at.ip().to_canonical(), at.port()))
     }
 
-    #[inline]
     pub(crate) fn enter(&self, phase: Phase) {
         if phase == Phase::Serving {
             self.answering.set(true);
@@ -197,7 +194,6 @@ impl Connection {
     }
 
     /// Whether a response has been sent completely, and nothing has been read since.
-    #[inline]
     pub(crate) fn is_at_rest(&self) -> bool {
         let kept = self.kept.take();
         let is_drained = kept.is_none();
@@ -211,7 +207,6 @@ impl Connection {
     }
 
     /// Puts bytes back, so that the next read yields them again.
-    #[inline]
     pub(crate) fn unread(&self, bytes: &[u8]) {
         if !bytes.is_empty() {
             let later = self.kept.take().unwrap_or_default();
@@ -219,14 +214,12 @@ impl Connection {
         }
     }
 
-    #[inline]
     fn between_requests(&self) -> bool {
         matches!(self.phase.get(), Phase::Idle | Phase::Header)
     }
 
     /// Discards a response of hyper's own, and notes its status. Between two requests, hyper writes only to
     /// refuse one that it cannot parse.
-    #[inline]
     fn hold_back(&self, bufs: &[IoSlice<'_>]) -> Option<usize> {
         if self.answering.get() || !self.between_requests() {
             return None;
@@ -241,7 +234,6 @@ impl Connection {
     }
 
     /// Notes that all output has been written.
-    #[inline]
     pub(crate) fn flushed(&self) {
         if self.between_requests() {
             self.answering.set(false);
@@ -250,7 +242,6 @@ impl Connection {
 
     /// Reads at most `bytes_max` bytes and passes them to `take`, which also returns how many it has used. The others
     /// are read again. No bytes mean the end of the input.
-    #[inline]
     pub(crate) fn poll_read_with<T>(
         &self,
         cx: &mut Context<'_>,
@@ -268,7 +259,6 @@ impl Connection {
     }
 
     /// Reads into the beginning of `buf`, which need not be initialised.
-    #[inline]
     fn poll_read(
         &self,
         cx: &mut Context<'_>,
@@ -294,7 +284,6 @@ impl Connection {
     }
 
     /// Copies what fits into `buf`, and keeps the rest for the next read.
-    #[inline]
     fn hand_out(&self, bytes: &[u8], buf: &mut [MaybeUninit<u8>]) -> usize {
         let (now, later) = bytes.split_at(bytes.len().min(buf.len()));
         buf[..now.len()].write_copy_of_slice(now);
@@ -305,7 +294,6 @@ impl Connection {
         now.len()
     }
 
-    #[inline]
     fn poll_write(&self, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let sent = self.stream().borrow_mut().poll_write(cx, bufs);
         if sent.is_ready() {
@@ -366,7 +354,6 @@ pub(crate) struct HyperIo<'c> {
 }
 
 impl Read for HyperIo<'_> {
-    #[inline]
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -383,7 +370,6 @@ impl Read for HyperIo<'_> {
 }
 
 impl Write for HyperIo<'_> {
-    #[inline]
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -392,7 +378,6 @@ impl Write for HyperIo<'_> {
         self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
 
-    #[inline]
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.connection.flushed();
         Poll::Ready(Ok(()))
@@ -407,7 +392,6 @@ impl Write for HyperIo<'_> {
         true
     }
 
-    #[inline]
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -424,7 +408,6 @@ impl Write for HyperIo<'_> {
 pub(crate) struct Serving(pub(crate) Rc<Connection>);
 
 impl Drop for Serving {
-    #[inline]
     fn drop(&mut self) {
         self.0.enter(Phase::Idle);
     }

@@ -17,7 +17,6 @@ const LATER: &str =
 
 /// The rate limit that applies to a request. As in Consul, agent, status and operator endpoints have none. A
 /// transaction is counted after it is parsed.
-#[inline]
 pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
     match route {
         Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,

@@ -44,7 +44,6 @@ impl<'r, G: Gateway> Request<'r, G> {
     }
 
     /// Acquires a permit for `demand`, in place of any that the request holds.
-    #[inline]
     pub(crate) fn admit_as(&self, demand: Demand) -> Result<(), HttpError> {
         self.permit.set(None);
         let permit = Permit::acquire(&self.context.load, &self.context.limits(), demand)?;
@@ -53,7 +52,6 @@ impl<'r, G: Gateway> Request<'r, G> {
     }
 
     /// Admits a blocking query, or else a request without a body unless it holds a permit already.
-    #[inline]
     pub(crate) fn admit(&self, blocks: bool) -> Result<(), HttpError> {
         if blocks {
             return self.admit_as(Demand::BlockingQuery);

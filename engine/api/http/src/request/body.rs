@@ -38,7 +38,6 @@ enum Source {
 
 impl Upload {
     /// The body of a plain request.
-    #[inline]
     pub(crate) fn plain(start: Bytes, missing_bytes: usize) -> Self {
         Self {
             source: Source::Plain(start, missing_bytes),
@@ -48,7 +47,6 @@ impl Upload {
     }
 
     /// The body of a request that hyper has parsed.
-    #[inline]
     pub(crate) fn new(incoming: Incoming, headers: &HeaderMap) -> Self {
         let waits = headers.contains_key(header::EXPECT);
         Self {
@@ -65,7 +63,6 @@ impl Upload {
 
     /// The most bytes that the body can have. One that announces more than `max` is refused before it is read, and
     /// before `100 Continue` is sent.
-    #[inline]
     pub(crate) fn announced(&self, max: usize) -> Result<usize, HttpError> {
         let unread = self.unread.as_ref().map(|body| body.len() as u64);
         match unread.or_else(|| self.source.remaining()) {
@@ -119,7 +116,6 @@ impl Upload {
     }
 
     /// Whether the whole body has been read.
-    #[inline]
     pub(crate) fn is_over(&self) -> bool {
         self.source.is_over()
     }
@@ -146,7 +142,6 @@ impl Upload {
 
 impl Source {
     /// Bytes that are left, unless the body is chunked.
-    #[inline]
     fn remaining(&self) -> Option<u64> {
         match self {
             Self::Hyper(incoming) => incoming.size_hint().exact(),
@@ -154,7 +149,6 @@ impl Source {
         }
     }
 
-    #[inline]
     fn is_over(&self) -> bool {
         match self {
             Self::Hyper(incoming) => incoming.is_end_stream(),

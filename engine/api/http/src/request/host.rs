@@ -5,7 +5,6 @@ use http::{Version, header, request::Parts};
 use crate::error::HttpError;
 
 /// Refuses a request with several `Host` headers, or one of HTTP/1.1 with none.
-#[inline]
 pub(crate) fn check(parts: &Parts) -> Result<(), HttpError> {
     let why = match parts.headers.get_all(header::HOST).iter().count() {
         0 if parts.version == Version::HTTP_11 => "Malformed request: missing required Host header",

@@ -75,7 +75,6 @@ struct WaitBounds {
 }
 
 impl Default for WaitBounds {
-    #[inline]
     fn default() -> Self {
         Self {
             default_ms: limits::WAIT_MS_DEFAULT,
@@ -94,7 +93,6 @@ pub(crate) struct Freshness {
 
 impl<'q> Params<'q> {
     /// Parses and checks a request's parameters. `datacenter` is this server's; `None` if the endpoint ignores `?dc=`.
-    #[inline]
     pub(crate) fn of(
         parts: &'q Parts,
         datacenter: Option<&str>,
@@ -114,7 +112,6 @@ impl<'q> Params<'q> {
     }
 
     /// Applies the configured default and longest wait.
-    #[inline]
     pub(crate) fn within(mut self, limits: &HttpLimits) -> Self {
         self.waits = WaitBounds {
             default_ms: limits.wait_ms_default,
@@ -124,7 +121,6 @@ impl<'q> Params<'q> {
     }
 
     /// Parses what follows the `?`.
-    #[inline]
     pub(crate) fn parse(query: Option<&'q str>) -> Result<Self, HttpError> {
         let mut params = Params::default();
         let Some(query) = query.filter(|query| !query.is_empty()) else {
@@ -221,7 +217,6 @@ impl<'q> Params<'q> {
     }
 
     /// The wait of a blocking query. A wait above the limit is shortened, and index 0 does not block.
-    #[inline]
     pub(crate) fn wait(&self) -> Result<Wait, HttpError> {
         let ms = self.wait_ms()?;
         let index = self.index()?;
@@ -241,7 +236,6 @@ impl<'q> Params<'q> {
     }
 
     /// The mode of a read.
-    #[inline]
     pub(crate) fn freshness(&self) -> Result<Freshness, HttpError> {
         let mut stale = self.stale;
         let mut max_stale_ms = None;
@@ -293,7 +287,6 @@ impl<'q> Params<'q> {
     }
 
     /// Refuses mutually exclusive parameters.
-    #[inline]
     pub(crate) fn exclusive(&self, given: &[bool]) -> Result<(), HttpError> {
         if given.iter().filter(|given| **given).count() < 2 {
             return Ok(());

@@ -125,7 +125,6 @@ const REMOVALS: [&str; 4] = [
 ];
 
 /// Parses the path of a request line.
-#[inline]
 pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
     if is_ordinary(path.as_bytes()) {
         return route(Cow::Borrowed(path.as_bytes()));
@@ -147,7 +146,6 @@ pub(crate) fn parse<'p>(method: &Method, path: &'p str) -> Route<'p> {
 }
 
 /// Whether a path is clean, printable ASCII without escapes. The loop has no branch, so it is vectorised.
-#[inline]
 fn is_ordinary(path: &[u8]) -> bool {
     let [b'/', rest @ ..] = path else {
         return false;
@@ -163,7 +161,6 @@ fn removes(method: &Method, path: &[u8]) -> bool {
     method == Method::DELETE || method == Method::PUT && REMOVALS.iter().any(is_removal)
 }
 
-#[inline]
 fn route(decoded: Cow<'_, [u8]>) -> Route<'_> {
     const KV: &[u8] = b"/v1/kv/";
     if decoded.starts_with(KV) {
@@ -195,7 +192,6 @@ fn route(decoded: Cow<'_, [u8]>) -> Route<'_> {
 }
 
 /// Undoes percent-encoding. `Err` is the offset of a `%` that two hexadecimal digits do not follow.
-#[inline]
 fn decode(path: &str) -> Result<Cow<'_, [u8]>, usize> {
     let bytes = path.as_bytes();
     let mut from = 0;
@@ -213,14 +209,12 @@ fn decode(path: &str) -> Result<Cow<'_, [u8]>, usize> {
     })
 }
 
-#[inline]
 fn printable(path: &[u8]) -> bool {
     path.iter().all(|b| (b' '..=b'~').contains(b))
         || String::from_utf8_lossy(path).chars().all(is_print)
 }
 
 /// Go's `cleanPath`: `None` when the path is clean, otherwise what it should have been.
-#[inline]
 fn clean(path: &str) -> Option<String> {
     let bytes = path.as_bytes();
     let dirty = bytes.first() != Some(&b'/')

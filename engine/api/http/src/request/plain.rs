@@ -38,7 +38,6 @@ pub(crate) struct Parser {
 
 impl Parser {
     /// The plain request at the start of `input`, and the number of its bytes there.
-    #[inline]
     pub(crate) fn parse(&mut self, input: &[u8]) -> Option<(PlainRequest, usize)> {
         let mut fields = [const { MaybeUninit::uninit() }; HEADERS_MAX];
         let mut head = httparse::Request::new(&mut []);
@@ -82,7 +81,6 @@ impl Parser {
         Some((request, taken))
     }
 
-    #[inline]
     fn copy(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.len() > REUSED_BYTES_MAX {
             return Bytes::copy_from_slice(bytes);
@@ -95,7 +93,6 @@ impl Parser {
     }
 
     /// Takes back the headers of a request that has been handled.
-    #[inline]
     pub(crate) fn recycle(&mut self, mut headers: HeaderMap) {
         if headers.len() <= REUSED_HEADERS_MAX {
             headers.clear();
@@ -105,7 +102,6 @@ impl Parser {
 }
 
 /// The length of the body, and whether the connection ends after this request.
-#[inline]
 fn framing(fields: &[httparse::Header<'_>]) -> Option<(usize, bool)> {
     let (mut length, mut is_last) = (None, false);
     for field in fields {
@@ -130,7 +126,6 @@ fn framing(fields: &[httparse::Header<'_>]) -> Option<(usize, bool)> {
     Some((length.unwrap_or(0), is_last))
 }
 
-#[inline]
 fn body_length(digits: &[u8]) -> Option<usize> {
     digits.first()?;
     digits.iter().try_fold(0, |length, digit| {
@@ -140,7 +135,6 @@ fn body_length(digits: &[u8]) -> Option<usize> {
 }
 
 /// Where `part` is in `whole`. An empty one may be anywhere.
-#[inline]
 fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
     if part.is_empty() {
         return 0..0;

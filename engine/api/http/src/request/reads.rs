@@ -25,7 +25,6 @@ pub(crate) struct ReadOptions {
 }
 
 impl ReadOptions {
-    #[inline]
     pub(crate) fn parse(params: &Params<'_>) -> Result<Self, HttpError> {
         Ok(Self {
             freshness: params.freshness()?,
@@ -68,7 +67,6 @@ impl ReadOptions {
     }
 
     /// Whether this is a blocking query.
-    #[inline]
     pub(crate) fn waits(&self) -> bool {
         self.wait.ms > 0
     }

@@ -8,7 +8,6 @@ use curia_gateway::route_table::{ROUTES, TIMED_ROUTES, at_pattern};
 use super::path::{Family, Route};
 
 /// The index of a route in [`ROUTES`], if it is served.
-#[inline]
 pub(crate) fn place_of(route: &Route<'_>) -> Option<usize> {
     match route {
         Route::Kv(_) => Some(TIMED_ROUTES.keys),

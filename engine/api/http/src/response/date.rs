@@ -22,7 +22,6 @@ pub(crate) struct Date(RefCell<Option<(u64, HeaderValue)>>);
 
 impl Date {
     /// The value for `now` (RFC 9110, section 5.6.7).
-    #[inline]
     pub(crate) fn at(&self, now: SystemTime) -> Ref<'_, HeaderValue> {
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut last = self.0.borrow_mut();

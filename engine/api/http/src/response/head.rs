@@ -54,13 +54,11 @@ enum Value {
 
 impl Common {
     /// Sets `X-Consul-Default-Acl-Policy`, in place of one that a relayed response has in `others`.
-    #[inline]
     pub(crate) fn set_acl_policy(&mut self, policy: &'static str, others: &mut HeaderMap) {
         self.acl_policy = Some(policy);
         others.remove(&ACL_POLICY.0);
     }
 
-    #[inline]
     fn for_each(&self, mut visit: impl FnMut(&Name, Value)) {
         use Value::{Number, Text};
         if let Some(policy) = self.acl_policy {
@@ -90,7 +88,6 @@ impl Common {
     }
 
     /// Adds these headers to a map.
-    #[inline]
     pub(crate) fn add_to(&self, headers: &mut HeaderMap) {
         headers.reserve(8);
         self.for_each(|name, value| {
@@ -112,7 +109,6 @@ pub(crate) enum Framing {
 }
 
 impl Framing {
-    #[inline]
     pub(crate) fn of(status: StatusCode, length: Option<u64>) -> Self {
         match status {
             StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => Self::NoBody,
@@ -122,7 +118,6 @@ impl Framing {
 }
 
 /// Appends the head of an HTTP/1.1 response. Names are in title case, as Go writes them.
-#[inline]
 pub(crate) fn write(
     out: &mut Vec<u8>,
     status: StatusCode,
@@ -174,7 +169,6 @@ fn line(out: &mut Vec<u8>, start: &str, value: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-#[inline]
 fn title_case(out: &mut Vec<u8>, name: &str) {
     let mut previous = b'-';
     out.extend(

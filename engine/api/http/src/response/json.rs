@@ -26,7 +26,6 @@ const INDENT: &[u8] = b"    ";
 
 impl Style {
     /// Starts an element of a top-level array.
-    #[inline]
     fn element(self, out: &mut Vec<u8>, first: bool) {
         if !first {
             out.push(b',');
@@ -38,7 +37,6 @@ impl Style {
     }
 
     /// Ends a top-level array.
-    #[inline]
     pub(crate) fn end_array(self, out: &mut Vec<u8>, empty: bool) {
         if self == Style::Pretty && !empty {
             out.push(b'\n');
@@ -48,7 +46,6 @@ impl Style {
     }
 
     /// Ends a document.
-    #[inline]
     pub(crate) fn end(self, out: &mut Vec<u8>) {
         if self == Style::Pretty {
             out.push(b'\n');
@@ -56,7 +53,6 @@ impl Style {
     }
 
     /// `"Name":` of a member of an object that is an element of the top-level array.
-    #[inline]
     fn member(self, out: &mut Vec<u8>, name: &[u8], first: bool) {
         if !first {
             out.push(b',');
@@ -75,7 +71,6 @@ impl Style {
         });
     }
 
-    #[inline]
     fn end_object(self, out: &mut Vec<u8>) {
         if self == Style::Pretty {
             out.push(b'\n');
@@ -86,13 +81,11 @@ impl Style {
 }
 
 /// About how many bytes [`row`] will write.
-#[inline]
 pub(crate) fn row_size_hint(row: &KvRowRef<'_>) -> usize {
     192 + row.key.len() + row.value.len().div_ceil(3) * 4 + row.session.len()
 }
 
 /// Writes one row as an element of an array.
-#[inline]
 pub(crate) fn row(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>, first: bool) {
     style.element(out, first);
     out.push(b'{');
@@ -101,7 +94,6 @@ pub(crate) fn row(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>, first: bo
 }
 
 /// Writes what [`row`] does up to the Base64 of a value that is not empty.
-#[inline]
 pub(crate) fn row_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>, first: bool) {
     style.element(out, first);
     out.push(b'{');
@@ -110,7 +102,6 @@ pub(crate) fn row_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'
 }
 
 /// Writes what [`row`] does behind that Base64.
-#[inline]
 pub(crate) fn row_after_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     out.push(b'"');
     members_after_value(out, style, row);
@@ -124,7 +115,6 @@ pub(crate) fn row_members(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     members_after_value(out, style, row);
 }
 
-#[inline]
 fn members_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     style.member(out, b"LockIndex", true);
     number(out, row.lock_index);
@@ -135,7 +125,6 @@ fn members_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     style.member(out, b"Value", false);
 }
 
-#[inline]
 fn members_after_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     if !row.session.is_empty() {
         style.member(out, b"Session", false);
@@ -154,7 +143,6 @@ pub(crate) fn string_element(out: &mut Vec<u8>, style: Style, text: &[u8], first
 }
 
 /// Writes a value: Base64 in quotes, or `null` when it is empty.
-#[inline]
 fn value(out: &mut Vec<u8>, value: &[u8]) {
     if value.is_empty() {
         out.extend_from_slice(b"null");
@@ -166,7 +154,6 @@ fn value(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Writes bytes as Base64, which has padding unless their number is a multiple of three.
-#[inline]
 pub(crate) fn base64(out: &mut Vec<u8>, value: &[u8]) {
     let start = out.len();
     out.resize(start + value.len().div_ceil(3) * 4, 0);
@@ -178,7 +165,6 @@ pub(crate) fn base64(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Writes a string in quotes, escaped as Go does. Bytes that are not UTF-8 become U+FFFD each.
-#[inline]
 pub(crate) fn string(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
     let plain =
@@ -285,7 +271,6 @@ impl Indenter {
     }
 }
 
-#[inline]
 fn number(out: &mut Vec<u8>, number: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }

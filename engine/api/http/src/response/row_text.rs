@@ -61,7 +61,6 @@ impl RowText {
     }
 
     /// Bytes that were not taken.
-    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.parts_bytes + self.tail.len()
     }
@@ -72,7 +71,6 @@ impl RowText {
     }
 
     /// Appends a row as [`json::row`] does.
-    #[inline]
     pub(crate) fn push_row(
         &mut self,
         style: Style,
@@ -114,7 +112,6 @@ impl RowText {
     }
 
     /// All of the text.
-    #[inline]
     pub(crate) fn whole(mut self) -> Bytes {
         self.take(self.len())
     }

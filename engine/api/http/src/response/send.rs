@@ -38,7 +38,6 @@ impl Sender {
 
     /// Sends `reply`, and drops `hold` when the last of its body has been produced. After an error the client has an
     /// incomplete response, and the connection must end.
-    #[inline]
     pub(crate) fn send<'a, R: RowStream>(
         &'a self,
         connection: &'a Connection,

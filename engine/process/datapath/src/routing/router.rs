@@ -201,7 +201,6 @@ impl Router {
     }
 
     /// Whether a command is a recursive delete that needs all shards, or may need them while the cluster is unknown.
-    #[inline]
     pub(super) fn is_spanning_delete(&self, command: &[u8]) -> bool {
         self.0.shards.get() != 1 && deleted_prefix(command, 2).is_some()
     }

@@ -64,7 +64,6 @@ fn creates_or_destroys(command: &[u8]) -> bool {
 
 impl Router {
     /// Whether the answer to a command must wait for the other shards.
-    #[inline]
     pub(crate) fn awaits_shards(&self, shard: ShardId, command: &[u8]) -> bool {
         self.shards() > 1 && shard == ShardId(0) && creates_or_destroys(command)
     }

@@ -21,7 +21,6 @@ pub use merge::{Merge, Named};
 use wire::{Failure, FailureKind, Index, Query, QueryBody, Wait, spans_shards};
 
 /// The prefix of a listing that needs all of `shards` shards; `None` for any other query.
-#[inline]
 pub fn prefix_of(body: &QueryBody, shards: u16) -> Option<&Bytes> {
     match body {
         QueryBody::KvList { prefix, .. } | QueryBody::KvKeys { prefix, .. } => {

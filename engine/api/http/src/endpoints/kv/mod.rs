@@ -40,7 +40,6 @@ use crate::{
     },
 };
 
-#[inline]
 fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
     if key.is_empty() && !may_be_empty {
         return Err(HttpError::bad("Missing key name"));
@@ -55,7 +54,6 @@ fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
     Ok(())
 }
 
-#[inline]
 fn owned(key: Cow<'_, [u8]>) -> Bytes {
     match key {
         Cow::Borrowed(key) => Bytes::copy_from_slice(key),
@@ -310,7 +308,6 @@ struct Put {
 const INVALID_SESSION: &str = "raft apply failed: invalid session";
 
 impl Put {
-    #[inline]
     fn parse(key: &[u8], params: &Params<'_>) -> Result<Self, HttpError> {
         check_key(key, false)?;
         Page::refuse(params)?;

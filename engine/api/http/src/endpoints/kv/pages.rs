@@ -47,7 +47,6 @@ pub(crate) struct Page {
 
 impl Page {
     /// The page of the listing of `prefix` that the parameters ask for.
-    #[inline]
     pub(crate) fn parse(params: &Params<'_>, prefix: &[u8]) -> Result<Self, HttpError> {
         if params.limit.is_none() && params.start_after.is_none() {
             return Ok(Self::default());
@@ -69,7 +68,6 @@ impl Page {
     }
 
     /// Refuses pagination parameters outside a listing: a delete is never partial.
-    #[inline]
     pub(crate) fn refuse(params: &Params<'_>) -> Result<(), HttpError> {
         let given = [
             ("limit", params.limit.is_some()),
