@@ -20,7 +20,7 @@ use crate::{
     error::Lost,
     requests,
     requests::{Encoded, Request, Write},
-    route::{Route, Step, Verdict},
+    route::{Route, RouteStep, Verdict},
     session::{Event, Outcome, Session},
     tls::Encryption,
 };
@@ -261,8 +261,8 @@ impl Client {
         let now = Instant::now();
         let left = deadline.saturating_duration_since(now);
         let address = match self.route.next(now) {
-            Step::Dial(address) => address,
-            Step::Pause(pause) => return thread::sleep(pause.min(left)),
+            RouteStep::Dial(address) => address,
+            RouteStep::Pause(pause) => return thread::sleep(pause.min(left)),
         };
         let patience = left.min(attempt_timeout(self.options.connect_timeout));
         if let Err(lost) = self.open(address, patience.max(Duration::from_millis(1))) {

@@ -23,7 +23,7 @@ use crate::{
     handle::{Shared, State, tell},
     requests,
     requests::Encoded,
-    route::{Route, Step, Verdict},
+    route::{Route, RouteStep, Verdict},
     session::{Event, Outcome},
     tls::Encryption,
 };
@@ -46,8 +46,8 @@ pub(crate) async fn drive(shared: Rc<Shared>, mut ready: Option<oneshot::Sender<
     let mut route = shared.state.borrow().route.clone();
     while !shared.state.borrow().closed {
         let address = match route.next(Instant::now()) {
-            Step::Dial(address) => address,
-            Step::Pause(pause) => {
+            RouteStep::Dial(address) => address,
+            RouteStep::Pause(pause) => {
                 sleep(pause).await;
                 continue;
             }

@@ -24,7 +24,7 @@ const ADDRESSES_MAX: usize = 64;
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum RouteStep {
     /// Connect.
     Dial(SocketAddr),
     /// All servers failed: wait.
@@ -72,7 +72,7 @@ impl Route {
     }
 
     /// The next attempt. A server counts as tried from here on.
-    pub(crate) fn next(&mut self, now: Instant) -> Step {
+    pub(crate) fn next(&mut self, now: Instant) -> RouteStep {
         let leader = self
             .leader
             .filter(|&leader| !self.failed_lately(leader, now));
@@ -83,12 +83,12 @@ impl Route {
         // Prefer the first server that has not failed recently.
         if let Some(address) = untried.min_by_key(|&address| self.failed_lately(address, now)) {
             self.tried.push(address);
-            return Step::Dial(address);
+            return RouteStep::Dial(address);
         }
         self.tried.clear();
         let pause = self.pause.mul_f64(self.next_jitter());
         self.pause = (2 * self.pause).min(PAUSE_MAX);
-        Step::Pause(pause)
+        RouteStep::Pause(pause)
     }
 
     /// A factor between 0.75 and 1.25 (xorshift32).
@@ -224,9 +224,9 @@ mod tests {
         let now = after_ms(0);
         let mut route = Route::new(&[address(1), address(2)], 1);
         for _ in 0..2 {
-            assert_eq!(route.next(now), Step::Dial(address(1)));
-            assert_eq!(route.next(now), Step::Dial(address(2)));
-            assert!(matches!(route.next(now), Step::Pause(_)));
+            assert_eq!(route.next(now), RouteStep::Dial(address(1)));
+            assert_eq!(route.next(now), RouteStep::Dial(address(2)));
+            assert!(matches!(route.next(now), RouteStep::Pause(_)));
         }
     }
 
@@ -234,7 +234,7 @@ mod tests {
     fn pauses_grow_and_end() {
         let mut route = Route::new(&[], 12345);
         let mut pauses = (0..20).map(|_| match route.next(after_ms(0)) {
-            Step::Pause(pause) => pause,
+            RouteStep::Pause(pause) => pause,
             step => panic!("{step:?}"),
         });
         let first = pauses.next().unwrap();
@@ -247,9 +247,9 @@ mod tests {
     fn a_follower_leads_to_the_leader() {
         let now = after_ms(0);
         let mut route = Route::new(&[address(1)], 1);
-        assert_eq!(route.next(now), Step::Dial(address(1)));
+        assert_eq!(route.next(now), RouteStep::Dial(address(1)));
         assert_eq!(route.answered(&hello(1, 2), now), Verdict::Elsewhere);
-        assert_eq!(route.next(now), Step::Dial(address(2)));
+        assert_eq!(route.next(now), RouteStep::Dial(address(2)));
         assert_eq!(
             route.answered(&hello(2, 2), now),
             Verdict::Stay { leads: true }
@@ -265,7 +265,7 @@ mod tests {
         route.answered(&hello(2, 2), now);
         route.settled();
         route.failed(address(2), now);
-        assert_eq!(route.next(now), Step::Dial(address(1)));
+        assert_eq!(route.next(now), RouteStep::Dial(address(1)));
         assert_eq!(
             route.answered(&hello(1, 2), now),
             Verdict::Stay { leads: false }
@@ -281,9 +281,9 @@ mod tests {
         let mut route = Route::new(&[address(1)], 1);
         route.next(now);
         assert_eq!(route.answered(&hello(1, 2), now), Verdict::Elsewhere);
-        assert_eq!(route.next(now), Step::Dial(address(2)));
+        assert_eq!(route.next(now), RouteStep::Dial(address(2)));
         route.failed(address(2), now);
-        assert_eq!(route.next(now), Step::Dial(address(1)));
+        assert_eq!(route.next(now), RouteStep::Dial(address(1)));
         assert_eq!(
             route.answered(&hello(1, 2), now),
             Verdict::Stay { leads: false }
@@ -297,7 +297,7 @@ mod tests {
         let verdicts: Vec<_> = (0..=REDIRECTS_MAX)
             .map(|n| {
                 let (here, there) = if n % 2 == 0 { (1, 2) } else { (2, 1) };
-                assert_eq!(route.next(now), Step::Dial(address(here)));
+                assert_eq!(route.next(now), RouteStep::Dial(address(here)));
                 route.answered(&hello(here, there), now)
             })
             .collect();

@@ -57,7 +57,7 @@ impl Server {
     fn starting(&mut self) -> (&mut Starting, Disks<'_>) {
         let disks = Disks {
             log: &self.log_disk,
-            images: &self.image_disk,
+            snapshots: &self.image_disk,
         };
         (self.starting.as_mut().expect("it is starting"), disks)
     }

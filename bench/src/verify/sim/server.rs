@@ -359,7 +359,7 @@ impl Server {
             cache_bytes_max: limits.cache_bytes_max,
             uncommitted_bytes_max: limits.uncommitted_bytes_max,
             restarted: self.boot > 1,
-            images: SnapshotConfig {
+            snapshots: SnapshotConfig {
                 threshold_bytes: limits.image_threshold_bytes,
                 threshold_entries: limits.image_threshold_entries,
                 interval_ns: 100 * MS,

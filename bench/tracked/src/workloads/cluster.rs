@@ -81,7 +81,7 @@ pub fn open_core(at: usize, disk: &CountingDisk, log: Log, recovered: &Recovered
         trailing_entries_max: 10_240,
         uncommitted_bytes_max: 64 << 20,
         restarted: false,
-        images: SnapshotConfig::default(),
+        snapshots: SnapshotConfig::default(),
         history_bytes_max: CACHE_BYTES,
         membership: Settings {
             profile: Profile {

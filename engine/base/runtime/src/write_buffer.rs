@@ -4,7 +4,7 @@
 //! buffer is full does a task take over and wait. With TLS the whole buffer is encrypted at the flush,
 //! not frame by frame.
 //!
-//! A full buffer slows its writers, and never ends the connection: they wait for [room](Outbox::room) before
+//! A full buffer slows its writers, and never ends the connection: they wait for [room](WriteBuffer::room) before
 //! they encode a frame. Short frames have more room than long ones, and so pass those that wait.
 
 use std::{
@@ -38,7 +38,7 @@ const SHORT_ROOM_BYTES: usize = 2 << 20;
 
 /// Write half of a connection.
 #[derive(Debug)]
-pub struct Outbox {
+pub struct WriteBuffer {
     socket: Socket,
     /// Shared with the read half.
     tls: Option<SharedSession>,
@@ -54,7 +54,7 @@ pub struct Outbox {
 }
 
 /// A task that waits for room; dropping it passes the turn on.
-struct Queued<'o>(&'o Outbox, Position);
+struct Queued<'o>(&'o WriteBuffer, Position);
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
@@ -63,7 +63,7 @@ impl Drop for Queued<'_> {
     }
 }
 
-impl Outbox {
+impl WriteBuffer {
     /// The write half of `stream`.
     pub fn new(stream: &Stream) -> io::Result<Rc<Self>> {
         Ok(Rc::new(Self {
@@ -168,11 +168,11 @@ impl Outbox {
         if self.flush_scheduled.replace(true) {
             return;
         }
-        let outbox = Rc::clone(self);
+        let write_buffer = Rc::clone(self);
         glommio::spawn_local(async move {
             let_others_run().await;
-            outbox.flush_scheduled.set(false);
-            outbox.flush();
+            write_buffer.flush_scheduled.set(false);
+            write_buffer.flush();
         })
         .detach();
     }
@@ -265,30 +265,32 @@ mod tests {
 
     const FRAME_BYTES: usize = 1 << 20;
 
-    fn connection() -> (Rc<Outbox>, Stream) {
+    fn connection() -> (Rc<WriteBuffer>, Stream) {
         let (near, far) = Socket::pair(Domain::UNIX, Type::STREAM, None).unwrap();
-        let outbox = Outbox::new(&Stream::new(near).unwrap()).unwrap();
-        (outbox, Stream::new(far).unwrap())
+        let write_buffer = WriteBuffer::new(&Stream::new(near).unwrap()).unwrap();
+        (write_buffer, Stream::new(far).unwrap())
     }
 
     #[test]
     fn long_frames_are_written_as_fast_as_they_are_read_and_short_ones_pass() {
         LocalExecutor::default().run(async {
-            let (outbox, mut far) = connection();
+            let (write_buffer, mut far) = connection();
             for number in 1..=40 {
-                let outbox = Rc::clone(&outbox);
+                let write_buffer = Rc::clone(&write_buffer);
                 let write = async move {
-                    outbox.room(FRAME_BYTES).await;
-                    assert!(outbox.pending() < ROOM_BYTES);
-                    outbox.push(|out| out.resize(out.len() + FRAME_BYTES, number));
-                    outbox.flush();
+                    write_buffer.room(FRAME_BYTES).await;
+                    assert!(write_buffer.pending() < ROOM_BYTES);
+                    write_buffer.push(|out| out.resize(out.len() + FRAME_BYTES, number));
+                    write_buffer.flush();
                 };
                 glommio::spawn_local(write).detach();
             }
             let_others_run().await;
-            assert!(outbox.pending() <= FRAME_BYTES && outbox.backlog() > 39 * FRAME_BYTES);
-            assert!(outbox.has_room(SHORT_FRAME_BYTES_MAX));
-            assert!(!outbox.has_room(SHORT_FRAME_BYTES_MAX + 1));
+            assert!(
+                write_buffer.pending() <= FRAME_BYTES && write_buffer.backlog() > 39 * FRAME_BYTES
+            );
+            assert!(write_buffer.has_room(SHORT_FRAME_BYTES_MAX));
+            assert!(!write_buffer.has_room(SHORT_FRAME_BYTES_MAX + 1));
             let mut frame = vec![0; FRAME_BYTES];
             for number in 1..=40 {
                 far.read_exact(&mut frame).await.unwrap();
@@ -300,17 +302,17 @@ mod tests {
     #[test]
     fn short_frames_wait_too_and_closing_ends_all_waits() {
         LocalExecutor::default().run(async {
-            let (outbox, _far) = connection();
-            outbox.push(|out| out.resize(SHORT_ROOM_BYTES, 0));
-            let mut waits = [1, 1, FRAME_BYTES].map(|bytes| Box::pin(outbox.room(bytes)));
+            let (write_buffer, _far) = connection();
+            write_buffer.push(|out| out.resize(SHORT_ROOM_BYTES, 0));
+            let mut waits = [1, 1, FRAME_BYTES].map(|bytes| Box::pin(write_buffer.room(bytes)));
             for wait in &mut waits {
                 assert!(poll_once(wait).await.is_none());
             }
             let [first, cancelled, last] = waits;
             drop(cancelled);
-            outbox.close();
+            write_buffer.close();
             futures_lite::future::zip(last, first).await;
-            assert_eq!(outbox.backlog(), SHORT_ROOM_BYTES);
+            assert_eq!(write_buffer.backlog(), SHORT_ROOM_BYTES);
         });
     }
 }

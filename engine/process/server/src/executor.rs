@@ -630,10 +630,10 @@ impl Executor {
             meta: profile(&in_force.config).meta,
             ..profile(&self.config)
         })));
-        let images = image_config(&in_force.config, self.place.identity.server_id());
+        let snapshots = image_config(&in_force.config, self.place.identity.server_id());
         self.event_loop.post(Event::Compaction(CompactionBounds {
-            threshold_entries: images.threshold_entries,
-            interval_ns: images.interval_ns,
+            threshold_entries: snapshots.threshold_entries,
+            interval_ns: snapshots.interval_ns,
             trailing_entries_max: in_force.config.raft.trailing_logs,
         }));
     }

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 use wire::{PeerSet, limits::VOTERS_MAX};
 
 use crate::operator::{ClusterState, ServerState, Upgrade};
-use crate::{Change, MEMBERSHIP_LEVEL, Server, Step, View};
+use crate::{Change, MEMBERSHIP_LEVEL, MembershipStep, Server, View};
 
 /// Fewest voters that one voter per redundancy zone may reduce a cluster to.
 const ZONE_VOTERS_MIN: usize = 3;
 
 /// The next step of the system shard's leader, if any.
-pub fn next_step(view: &View) -> Option<Step> {
+pub fn next_step(view: &View) -> Option<MembershipStep> {
     prepare(view).or_else(|| {
         let servers = || view.servers.iter();
         let changes = (servers().filter_map(|it| update(view, it)))
@@ -29,7 +29,7 @@ pub fn next_step(view: &View) -> Option<Step> {
 }
 
 /// The next step of another shard's leader towards `target`, the system shard's peer set.
-pub fn follow(view: &View, target: &PeerSet) -> Option<Step> {
+pub fn follow(view: &View, target: &PeerSet) -> Option<MembershipStep> {
     if let Some(step) = prepare(view) {
         return Some(step);
     }
@@ -63,15 +63,18 @@ pub fn follow(view: &View, target: &PeerSet) -> Option<Step> {
 }
 
 /// What precedes all other steps: the end of an outage recovery, and a higher feature level.
-fn prepare(view: &View) -> Option<Step> {
+fn prepare(view: &View) -> Option<MembershipStep> {
     if view.peers.is_recovering() {
-        return Some(Step::Change(Change::Confirm));
+        return Some(MembershipStep::Change(Change::Confirm));
     }
     let level = view.servers.iter().map(Server::level).min().flatten()?;
-    (level > view.level).then_some(Step::RaiseLevel(level))
+    (level > view.level).then_some(MembershipStep::RaiseLevel(level))
 }
 
-fn first_possible(view: &View, mut changes: impl Iterator<Item = Change>) -> Option<Step> {
+fn first_possible(
+    view: &View,
+    mut changes: impl Iterator<Item = Change>,
+) -> Option<MembershipStep> {
     changes.find_map(|change| view.step_towards(change).ok())
 }
 

@@ -37,7 +37,7 @@ pub enum Change {
 
 /// What a leader does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipStep {
     /// Proposes a change of the peer set.
     Change(Change),
     /// Transfers leadership to this voter.

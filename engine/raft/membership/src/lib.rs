@@ -1,7 +1,7 @@
 //! The sans-io rules for peer set changes, autopilot and peer admission.
 //!
 //! Servers send each other [`Report`]s. A [`Roster`] keeps them, and gives the leader a [`View`] of the
-//! cluster. Pure functions turn a view into the next single [`Step`]: [`autopilot`] by itself,
+//! cluster. Pure functions turn a view into the next single [`MembershipStep`]: [`autopilot`] by itself,
 //! [`operations`] for an operator, [`handover`] when the leader should give way. The [`Directory`] decides
 //! which connections are those of peers, and [`recovery`] forces the peer set of a [`peers_file`] after an
 //! outage. [`clients`] decides which client agents are alive, and [`wan`] tracks the servers of other datacenters.
@@ -26,7 +26,7 @@ mod tests;
 mod view;
 pub mod wan;
 
-pub use change::{Change, Step, describe_changes};
+pub use change::{Change, MembershipStep, describe_changes};
 pub use directory::{Admission, Directory, PeerSets};
 pub use messages::{
     AgentToken, CertificateRequest, Details, Disk, Greeting, LinkDetails, Profile, Report,

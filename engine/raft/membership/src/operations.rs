@@ -6,7 +6,7 @@ use wire::{Member, ServerId, Uuid, limits};
 
 use crate::operator::{Candidate, Operation, Selector, StopVerdict};
 use crate::{
-    Change, MEMBERSHIP_LEVEL, Server, Step, View, autopilot,
+    Change, MEMBERSHIP_LEVEL, MembershipStep, Server, View, autopilot,
     view::{Obstacle, names},
 };
 
@@ -20,9 +20,9 @@ pub enum Decision {
     /// Decides again later. The text says what it waits for.
     Wait(&'static str),
     /// Takes this step, and answers with its outcome.
-    Last(Step),
+    Last(MembershipStep),
     /// Takes this step, and then decides again.
-    First(Step),
+    First(MembershipStep),
 }
 
 const SHARDS_LAG: &str = "other shards have not yet followed the previous change of the peer set";
@@ -38,7 +38,7 @@ pub fn decide(view: &View, term: u64, operation: &Operation) -> Decision {
         Operation::Transfer(selector) => transfer(view, selector.as_ref()),
         Operation::StepDown => Ok(view
             .next_leader()
-            .map_or(done(), |to| Decision::Last(Step::Transfer(to)))),
+            .map_or(done(), |to| Decision::Last(MembershipStep::Transfer(to)))),
         Operation::State => Ok(document(&autopilot::state(view, term))),
         Operation::MayStop(selector) => {
             latest(view, selector).map(|server| document(&may_stop(view, server)))
@@ -78,7 +78,7 @@ fn latest<'v>(view: &'v View, selector: &Selector) -> Result<&'v Server, String>
 /// The decision for a change; `what` names it in a refusal. `last`: the change completes the operation.
 fn attempt(view: &View, change: Change, what: &str, last: bool) -> Decision {
     match view.step_towards(change) {
-        Ok(step @ Step::Change(_)) if last => Decision::Last(step),
+        Ok(step @ MembershipStep::Change(_)) if last => Decision::Last(step),
         Ok(step) => Decision::First(step),
         Err(Obstacle::Refused(why)) => Decision::Refuse(format!("cannot {what}: {why}")),
         Err(Obstacle::ShardsLag) => Decision::Wait(SHARDS_LAG),
@@ -173,7 +173,7 @@ fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, String
         let to = view.next_leader().ok_or(
             "cannot transfer leadership: no other voter is available; see `curia operator autopilot state`",
         )?;
-        return Ok(Decision::Last(Step::Transfer(to)));
+        return Ok(Decision::Last(MembershipStep::Transfer(to)));
     };
     let server = latest(view, selector)?;
     let why = match server {
@@ -183,7 +183,7 @@ fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, String
         _ if server.disk.full => "its disk is full",
         _ if server.stalled => "it takes no new entries",
         _ if server.stopping => "it is shutting down",
-        _ => return Ok(Decision::Last(Step::Transfer(server.id()))),
+        _ => return Ok(Decision::Last(MembershipStep::Transfer(server.id()))),
     };
     Err(format!(
         "cannot transfer leadership to {}: {why}; choose another voter",

@@ -5,7 +5,7 @@ use std::{cmp::Ordering, sync::Arc};
 use curia_state::records::AutopilotConfig;
 use wire::{Member, PeerSet, ServerId};
 
-use crate::{Change, Disk, MEMBERSHIP_LEVEL, Profile, Step};
+use crate::{Change, Disk, MEMBERSHIP_LEVEL, MembershipStep, Profile};
 
 /// One member as the leader sees it.
 #[derive(Clone, Debug, Default)]
@@ -210,14 +210,16 @@ impl View {
     }
 
     /// The step towards `change`. A leader hands over instead of giving up its own vote.
-    pub(crate) fn step_towards(&self, change: Change) -> Result<Step, Obstacle> {
+    pub(crate) fn step_towards(&self, change: Change) -> Result<MembershipStep, Obstacle> {
         self.check(&change)?;
         let subject = change.subject().and_then(|id| self.server(id));
         if !subject.is_some_and(|server| server.member.leader) {
-            return Ok(Step::Change(change));
+            return Ok(MembershipStep::Change(change));
         }
         let none = || Obstacle::Refused("no other voter can take over leadership".to_owned());
-        self.next_leader().map(Step::Transfer).ok_or_else(none)
+        self.next_leader()
+            .map(MembershipStep::Transfer)
+            .ok_or_else(none)
     }
 }
 

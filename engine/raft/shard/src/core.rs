@@ -86,7 +86,7 @@ impl Core {
     /// Limits the rate at which this server sends snapshots. Each shard of the cluster gets an equal part.
     pub fn throttle_transfers(&mut self, bytes_per_second: u64) {
         for member in self.members.values_mut() {
-            member.images().throttle(bytes_per_second);
+            member.snapshots().throttle(bytes_per_second);
         }
     }
 
@@ -181,7 +181,7 @@ impl Core {
             let needed = pinned.contains(shard) || member.needs_snapshot_for_space(now_ns);
             member.tend_images(now_ns, needed, durable, effects);
             if is_full {
-                member.images().resume(true, effects);
+                member.snapshots().resume(true, effects);
             }
             member.compacted(self.log.first_index(*shard));
         }
@@ -200,7 +200,7 @@ impl Core {
                 ..Usage::default()
             };
             for member in members.values_mut() {
-                member.images().add_usage(&mut usage);
+                member.snapshots().add_usage(&mut usage);
             }
             (usable, usage.budget())
         });
@@ -213,7 +213,7 @@ impl Core {
         });
         for member in members.values_mut() {
             if divided.is_some_and(|(_, budget)| !budget.keeps_spares) {
-                member.images().drop_spares(effects);
+                member.snapshots().drop_spares(effects);
             }
             member.tend_space(now_ns, share, &self.room, effects);
         }
@@ -274,7 +274,7 @@ impl Core {
             }
             Event::ImageFetch { from, shard, fetch } => {
                 if let Some(member) = self.members.get_mut(&shard) {
-                    member.images().serve(now_ns, from, &fetch, effects);
+                    member.snapshots().serve(now_ns, from, &fetch, effects);
                 }
             }
             Event::ImageChunk {
@@ -284,7 +284,9 @@ impl Core {
                 bytes,
             } => {
                 if let Some(member) = self.members.get_mut(&shard) {
-                    member.images().chunk(now_ns, from, &chunk, bytes, effects);
+                    member
+                        .snapshots()
+                        .chunk(now_ns, from, &chunk, bytes, effects);
                 }
             }
             Event::EntriesFetch { from, shard, fetch } => {

@@ -13,12 +13,12 @@ impl Shard {
     /// A blocked query whose key or records have changed. Call this between two turns, when all woken
     /// queries have been evaluated again.
     pub fn slept_through(&self) -> Option<Ticket> {
-        let watches = self.watches();
-        if watches.has_woken() {
+        let blocking_queries = self.blocking_queries();
+        if blocking_queries.has_woken() {
             return None;
         }
         let tables = self.fsm().store().tables();
-        let waiting = watches.waiting();
+        let waiting = blocking_queries.waiting();
         let slept = waiting.filter(|(_, query)| missed(tables, query));
         slept.map(|(ticket, _)| ticket).min()
     }

@@ -135,7 +135,7 @@ pub struct ShardSettings {
     /// Whether the server held raft state before.
     pub restarted: bool,
     /// Snapshots.
-    pub images: SnapshotConfig,
+    pub snapshots: SnapshotConfig,
     /// Bytes of changes that each shard remembers for watches; 0 for none.
     pub history_bytes_max: usize,
     /// This server's part in the peer set.
@@ -160,14 +160,14 @@ pub fn open_shards(
         loaded.push((shard, found, load_image(*shard, found, image_disk)?));
     }
     // Only after each snapshot is known to be intact: a leftover one could replace a lost one.
-    let images = remove_leftovers(shards, image_disk, recovered)?;
+    let snapshots = remove_leftovers(shards, image_disk, recovered)?;
     for (shard, found, fsm) in loaded {
-        let own = images.iter().filter(|(name, _)| name.shard == *shard);
+        let own = snapshots.iter().filter(|(name, _)| name.shard == *shard);
         let (kept, partial): (Vec<_>, Vec<_>) =
             own.partition(|(name, _)| name.index == found.checkpoint.snapshot_index);
         let mut member = open_shard(settings, *shard, log, found, log_disk, fsm, kept, now_ns)?;
         if let Some(&(name, bytes)) = partial.first() {
-            member.images().set_partial(name, bytes);
+            member.snapshots().set_partial(name, bytes);
         }
         opened.insert(*shard, member);
     }
@@ -232,16 +232,17 @@ fn open_shard(
         election_ns,
         settings.seed,
     );
-    let mut images = Snapshots::new(shard, settings.cluster_id, settings.images.clone(), kept);
-    images.shards = replica.peer_set().shards.max(1);
+    let mut snapshots =
+        Snapshots::new(shard, settings.cluster_id, settings.snapshots.clone(), kept);
+    snapshots.shards = replica.peer_set().shards.max(1);
     // What was replayed counts towards the next snapshot, or a server that restarts often never makes one.
-    images.count_applied(applied.0 - checkpoint.snapshot_index.0, replayed_bytes);
+    snapshots.count_applied(applied.0 - checkpoint.snapshot_index.0, replayed_bytes);
     Ok(Shard::new(
         shard,
         replica,
         fsm,
         history,
-        images,
+        snapshots,
         membership,
         settings.seed,
     ))

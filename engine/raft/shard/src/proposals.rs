@@ -145,16 +145,16 @@ mod tests {
 
     #[test]
     fn an_answer_goes_to_the_one_who_proposed_that_very_entry() {
-        let mut tickets = Proposals::default();
+        let mut proposals = Proposals::default();
         let mut effects = Effects::default();
-        tickets.proposed(5, Term(2), Some(Ticket(1)));
-        tickets.proposed(6, Term(2), None);
-        tickets.proposed(7, Term(2), Some(Ticket(2)));
-        tickets.applied(done(4, 1, true), &mut effects);
+        proposals.proposed(5, Term(2), Some(Ticket(1)));
+        proposals.proposed(6, Term(2), None);
+        proposals.proposed(7, Term(2), Some(Ticket(2)));
+        proposals.applied(done(4, 1, true), &mut effects);
         assert!(effects.answers.is_empty());
-        tickets.applied(done(5, 2, true), &mut effects);
-        tickets.applied(done(6, 2, true), &mut effects);
-        tickets.applied(done(7, 3, true), &mut effects);
+        proposals.applied(done(5, 2, true), &mut effects);
+        proposals.applied(done(6, 2, true), &mut effects);
+        proposals.applied(done(7, 3, true), &mut effects);
         let kinds: Vec<_> = effects
             .answers
             .iter()
@@ -165,15 +165,15 @@ mod tests {
             [(1, true), (2, false)],
             "the entry of another term is not ours"
         );
-        assert!(tickets.is_empty());
+        assert!(proposals.is_empty());
     }
 
     #[test]
     fn a_deposed_leader_says_that_it_does_not_know() {
-        let mut tickets = Proposals::default();
+        let mut proposals = Proposals::default();
         let mut effects = Effects::default();
-        tickets.proposed(5, Term(2), Some(Ticket(1)));
-        tickets.deposed(&mut effects);
+        proposals.proposed(5, Term(2), Some(Ticket(1)));
+        proposals.deposed(&mut effects);
         let failure = effects.answers.pop().unwrap().result.unwrap_err();
         assert_eq!(failure.kind, FailureKind::OutcomeUnknown);
     }

@@ -74,13 +74,13 @@ impl Asked {
     }
 
     /// Parks it, or gives it back if no change can wake it.
-    fn park(self, watches: &mut BlockingQueries) -> Option<Self> {
+    fn park(self, blocking_queries: &mut BlockingQueries) -> Option<Self> {
         let waiter = Waiter {
             ticket: self.ticket,
             query: self.query,
             deadline_ns: self.deadline_ns,
         };
-        watches.park(waiter).err().map(Self::from)
+        blocking_queries.park(waiter).err().map(Self::from)
     }
 }
 
@@ -212,7 +212,7 @@ impl Reads {
         &mut self,
         asked: Asked,
         read_context: ReadContext<'_>,
-        watches: &mut BlockingQueries,
+        blocking_queries: &mut BlockingQueries,
         effects: &mut Effects,
     ) {
         let replica = read_context.replica;
@@ -222,17 +222,17 @@ impl Reads {
         let may_answer = replica.is_leader() || is_stale && replica.last_contact_ns() != 0;
         match asked.query.mode {
             ReadMode::Default if mutant!(FollowerAnswersDefault) && !replica.is_leader() => {
-                settle(asked, read_context, None, watches, effects);
+                settle(asked, read_context, None, blocking_queries, effects);
             }
             _ if !may_answer => effects.fail(asked.ticket, not_leader(replica)),
             _ if !fresh_enough => self.early.hold(read_context.now_ns, asked),
-            ReadMode::Stale => settle(asked, read_context, None, watches, effects),
+            ReadMode::Stale => settle(asked, read_context, None, blocking_queries, effects),
             // Committed entries may already be visible elsewhere: a follower with a faster disk than the
             // leader's may have applied them.
             ReadMode::Default if replica.applied_index() >= replica.commit() => {
                 match replica.lease_until_ns(read_context.now_ns) {
                     Some(until) if !buggify!(LeaseUnused) => {
-                        settle(asked, read_context, Some(until), watches, effects)
+                        settle(asked, read_context, Some(until), blocking_queries, effects)
                     }
                     _ => self.keep(read_context.now_ns, asked),
                 }
@@ -247,15 +247,15 @@ impl Reads {
         &mut self,
         mut waiter: Waiter,
         read_context: ReadContext<'_>,
-        watches: &mut BlockingQueries,
+        blocking_queries: &mut BlockingQueries,
         effects: &mut Effects,
     ) {
         read_context.history.skip_to_wake(&mut waiter.query);
         let asked = Asked::from(waiter);
         if has_news(&asked, read_context) {
-            self.take(asked, read_context, watches, effects);
-        } else if let Some(asked) = asked.park(watches) {
-            self.take(asked, read_context, watches, effects);
+            self.take(asked, read_context, blocking_queries, effects);
+        } else if let Some(asked) = asked.park(blocking_queries) {
+            self.take(asked, read_context, blocking_queries, effects);
         }
     }
 
@@ -340,7 +340,7 @@ impl Reads {
     pub fn after_apply(
         &mut self,
         read_context: ReadContext<'_>,
-        watches: &mut BlockingQueries,
+        blocking_queries: &mut BlockingQueries,
         effects: &mut Effects,
     ) {
         if self.len() == 0 {
@@ -351,7 +351,7 @@ impl Reads {
         while let Some(asked) = self.early.release(read_context.client_index(applied)) {
             // It may need a heartbeat round, which only the next turn can start.
             effects.again |= asked.query.mode != ReadMode::Stale;
-            self.take(asked, read_context, watches, effects);
+            self.take(asked, read_context, blocking_queries, effects);
         }
         self.early.sweep(read_context, effects);
         let confirmation = Confirmation::of(replica, read_context.now_ns);
@@ -369,7 +369,7 @@ impl Reads {
                 // A read confirmed by an echoed round needs no lease, and no later clock check.
                 let lease = confirmation.lease_for(ready.asked.query.mode);
                 let until = lease.filter(|_| !confirmation.is_echoed(ready.arrived_ns));
-                settle(ready.asked, read_context, until, watches, effects);
+                settle(ready.asked, read_context, until, blocking_queries, effects);
             }
         }
     }
@@ -435,7 +435,7 @@ fn settle(
     mut asked: Asked,
     read_context: ReadContext<'_>,
     lease_until_ns: Option<u64>,
-    watches: &mut BlockingQueries,
+    blocking_queries: &mut BlockingQueries,
     effects: &mut Effects,
 ) {
     if read_context.store.feature_level() < prefix_part::LEVEL
@@ -469,7 +469,7 @@ fn settle(
     let told_all = from_cursor && !changes.as_ref().is_some_and(Changes::is_news);
     let waits = asked.query.waits() && asked.deadline_ns > read_context.now_ns;
     if !has_news(&asked, read_context) || waits && told_all {
-        match asked.park(watches) {
+        match asked.park(blocking_queries) {
             None => return,
             Some(back) => asked = back,
         }

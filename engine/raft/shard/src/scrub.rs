@@ -78,7 +78,7 @@ impl Scrubber {
                 None => log.scrub(PIECE_BYTES, &mut effects.log),
                 Some(Some((shard, member))) => {
                     self.shard = Some(*shard);
-                    member.images().scrub(PIECE_BYTES, effects)
+                    member.snapshots().scrub(PIECE_BYTES, effects)
                 }
                 Some(None) => {
                     self.stats.passes += 1;
@@ -109,7 +109,7 @@ impl Scrubber {
         let in_log = log.take_damage().into_iter();
         let in_log = in_log.map(|at| format!("log segment {at}"));
         let in_snapshots = members.values_mut();
-        for damage in in_log.chain(in_snapshots.filter_map(|it| it.images().take_damage())) {
+        for damage in in_log.chain(in_snapshots.filter_map(|it| it.snapshots().take_damage())) {
             self.stats.damaged += 1;
             effects.notices.push(Notice::Warn(format!(
                 "scrub found damage in {damage}; replacing the file with a snapshot of the state in memory. Check \
@@ -120,7 +120,7 @@ impl Scrubber {
             return;
         }
         log.retire_damaged();
-        if !log.is_damaged() && !members.values_mut().any(|it| it.images().is_damaged()) {
+        if !log.is_damaged() && !members.values_mut().any(|it| it.snapshots().is_damaged()) {
             self.stats.repaired = self.stats.damaged;
             let line = "scrub repaired all damage that it found".to_owned();
             effects.notices.push(Notice::Info(line));

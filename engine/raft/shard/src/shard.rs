@@ -53,15 +53,15 @@ pub struct Shard {
     shard: ShardId,
     replica: Replica,
     fsm: Fsm,
-    tickets: Proposals,
+    proposals: Proposals,
     reads: Reads,
     follower_reads: FollowerReads,
-    watches: BlockingQueries,
+    blocking_queries: BlockingQueries,
     history: History,
     catalog_cache: CatalogCache,
     acl_changes: AclChanges,
     stopping: bool,
-    images: Snapshots,
+    snapshots: Snapshots,
     repairs: Repairs,
     commands: Vec<Bytes>,
     proposers: Vec<Option<Ticket>>,
@@ -71,7 +71,7 @@ pub struct Shard {
     turns: u8,
     /// Whether rows remained to be freed at the last check.
     releases: bool,
-    duties: LeaderTasks,
+    leader_tasks: LeaderTasks,
     reconciler: Reconciler,
     membership: Membership,
     admission: Admission,
@@ -90,7 +90,7 @@ impl Shard {
         replica: Replica,
         fsm: Fsm,
         history: History,
-        images: Snapshots,
+        snapshots: Snapshots,
         membership: Membership,
         process: u64,
     ) -> Self {
@@ -100,13 +100,13 @@ impl Shard {
             catalog_cache: CatalogCache::new(fsm.store().tables()),
             acl_changes: AclChanges::default(),
             fsm,
-            tickets: Proposals::default(),
+            proposals: Proposals::default(),
             reads: Reads::default(),
             follower_reads: FollowerReads::new(process),
-            watches: BlockingQueries::default(),
+            blocking_queries: BlockingQueries::default(),
             history,
             stopping: false,
-            images,
+            snapshots,
             repairs: Repairs::default(),
             commands: Vec::new(),
             proposers: Vec::new(),
@@ -115,7 +115,7 @@ impl Shard {
             digests: Digests::default(),
             turns: 0,
             releases: false,
-            duties: LeaderTasks::default(),
+            leader_tasks: LeaderTasks::default(),
             reconciler: Reconciler::default(),
             membership,
             admission: Admission::default(),
@@ -142,7 +142,7 @@ impl Shard {
     /// Number of pending requests, excluding parked blocking queries.
     pub fn waiting(&self) -> usize {
         let reads = self.reads.len() + self.follower_reads.len();
-        self.tickets.len() + reads + self.proposers.len() + self.admission.held.len()
+        self.proposals.len() + reads + self.proposers.len() + self.admission.held.len()
     }
 
     /// What became of the `default` and `consistent` reads that this server took as a follower.
@@ -156,8 +156,8 @@ impl Shard {
     }
 
     /// Blocking queries that wait here for a change.
-    pub fn watches(&self) -> &BlockingQueries {
-        &self.watches
+    pub fn blocking_queries(&self) -> &BlockingQueries {
+        &self.blocking_queries
     }
 
     /// The recent changes, for watches.
@@ -231,7 +231,9 @@ impl Shard {
                 );
                 match as_follower {
                     true => self.follower_reads.take(asked, read_context, effects),
-                    false => (self.reads).take(asked, read_context, &mut self.watches, effects),
+                    false => {
+                        (self.reads).take(asked, read_context, &mut self.blocking_queries, effects)
+                    }
                 }
             }
             Request::Write(_) if !self.replica.is_leader() => {
@@ -265,7 +267,7 @@ impl Shard {
     /// Drops reads whose callers have stopped waiting.
     pub fn cancel(&mut self, tickets: &[Ticket]) {
         for ticket in tickets {
-            self.watches.take(*ticket);
+            self.blocking_queries.take(*ticket);
         }
         self.reads.cancel(tickets);
         self.cancel_held(tickets);
@@ -317,7 +319,7 @@ impl Shard {
                 // A snapshot is being installed in this turn; the leader will offer another.
                 MessageType::MsgSnapshot if self.replica.has_pending_image() => {}
                 MessageType::MsgSnapshot if self.needs_image(&envelope) => {
-                    self.images.receive(now_ns, from, envelope, effects);
+                    self.snapshots.receive(now_ns, from, envelope, effects);
                 }
                 _ => self.replica.step(now_ns, from, envelope),
             }
@@ -357,12 +359,12 @@ impl Shard {
                             .proposed
                             .push((self.shard, ticket, Index(index), term));
                     }
-                    self.tickets.proposed(index, term, proposer);
+                    self.proposals.proposed(index, term, proposer);
                 }
             }
             Err(why) => {
                 self.commands.clear();
-                self.duties.refused(now_ns);
+                self.leader_tasks.refused(now_ns);
                 let refusal = self.refusal(why);
                 for proposer in self.proposers.drain(..).flatten() {
                     effects.fail(proposer, refusal.clone());
@@ -385,7 +387,9 @@ impl Shard {
             return;
         }
         let applied = self.replica.applied_index().0 + self.fsm.store().index_offset();
-        let mut due = self.duties.due(now_ns, applied, self.fsm.store().tables());
+        let mut due = self
+            .leader_tasks
+            .due(now_ns, applied, self.fsm.store().tables());
         due.extend(self.look_at_servers(now_ns));
         // Validate like a client's command: an undecodable command would stop every server that applies it.
         due.retain(|command| Command::decode(command).is_ok());
@@ -399,7 +403,7 @@ impl Shard {
 
     /// When the next leader task is due, ns.
     pub fn next_duty_ns(&self) -> Option<u64> {
-        let next = self.duties.next_ns();
+        let next = self.leader_tasks.next_ns();
         next.into_iter()
             .chain(self.reconciler.next_ns())
             .min()
@@ -493,26 +497,30 @@ impl Shard {
             &self.catalog_cache,
         );
         self.reads
-            .after_apply(read_context, &mut self.watches, effects);
+            .after_apply(read_context, &mut self.blocking_queries, effects);
         if !self.follower_reads.is_idle() {
             (self.follower_reads).after_apply(self.shard, read_context, effects);
         }
-        if self.watches.is_empty() {
+        if self.blocking_queries.is_empty() {
             return;
         }
         let waiting = self.reads.len();
         let answered_max = buggify!(WokenSingly, 1, WOKEN_PER_TURN_MAX);
         let mut answered = 0;
         while answered < answered_max {
-            if let Some(waiter) = self.watches.next_woken() {
+            if let Some(waiter) = self.blocking_queries.next_woken() {
                 self.reads
-                    .resume(waiter, read_context, &mut self.watches, effects);
-            } else if let Some(mut late) = self.watches.next_late(now_ns) {
+                    .resume(waiter, read_context, &mut self.blocking_queries, effects);
+            } else if let Some(mut late) = self.blocking_queries.next_late(now_ns) {
                 late.query.wait = Wait::default();
                 let applied = self.fsm.client_index(self.fsm.applied().0);
                 self.history.skip_to_end(&mut late.query, applied);
-                self.reads
-                    .take(late.into(), read_context, &mut self.watches, effects);
+                self.reads.take(
+                    late.into(),
+                    read_context,
+                    &mut self.blocking_queries,
+                    effects,
+                );
             } else {
                 break;
             }
@@ -526,14 +534,14 @@ impl Shard {
         for role in output.roles.drain(..) {
             let leads = matches!(role, RoleChange::Elected(_));
             match leads {
-                true => self.duties.elected(now_ns),
-                false => self.duties.role_changed(),
+                true => self.leader_tasks.elected(now_ns),
+                false => self.leader_tasks.role_changed(),
             }
             self.reconciler.role_changed();
             self.membership.role_changed(now_ns, &self.replica);
             if !leads {
-                self.tickets.deposed(effects);
-                for ticket in self.watches.take_unless_stale() {
+                self.proposals.deposed(effects);
+                for ticket in self.blocking_queries.take_unless_stale() {
                     effects.fail(ticket, not_leader(&self.replica));
                 }
             }
@@ -545,7 +553,7 @@ impl Shard {
         for mut outgoing in output.send.drain(..) {
             let message = &mut outgoing.envelope.message;
             match message.get_msg_type() {
-                MessageType::MsgSnapshot => self.images.offered(now_ns, outgoing.to),
+                MessageType::MsgSnapshot => self.snapshots.offered(now_ns, outgoing.to),
                 MessageType::MsgHeartbeat => self.digests.ask(&self.fsm, message),
                 MessageType::MsgHeartbeatResponse => Digests::answer(&self.fsm, message),
                 _ => {}
@@ -577,14 +585,14 @@ impl Shard {
             }
         };
         self.outcomes.clear();
-        let (watches, history) = (&mut self.watches, &mut self.history);
-        let somebody_waits = !watches.is_empty();
-        if !watches.has_woken() {
+        let (blocking_queries, history) = (&mut self.blocking_queries, &mut self.history);
+        let somebody_waits = !blocking_queries.is_empty();
+        if !blocking_queries.has_woken() {
             history.wakes_from(self.fsm.client_index(run[0].0));
         }
         let mut changed = |index, changes: &[Change]| {
             if somebody_waits {
-                watches.changed(changes);
+                blocking_queries.changed(changes);
             }
             history.record(index, changes);
             self.catalog_cache.changed(changes);
@@ -597,7 +605,7 @@ impl Shard {
             return;
         }
         assert_eq!(self.outcomes.len(), run.len(), "each entry has its outcome");
-        self.watches.applied(self.fsm.store().tables());
+        self.blocking_queries.applied(self.fsm.store().tables());
         self.catalog_cache.applied(self.fsm.store().tables());
         if let Some(trace) = &mut effects.trace {
             trace.applied.extend(committed.iter().map(|entry| {
@@ -616,12 +624,12 @@ impl Shard {
         for ((index, term, data), outcome) in run.iter().zip(self.outcomes.drain(..)) {
             bytes += data.len() as u64 + ENTRY_LOG_OVERHEAD_BYTES;
             let applied = Applied::new(*index, self.fsm.client_index(*index), *term, outcome);
-            self.tickets.applied(applied, effects);
+            self.proposals.applied(applied, effects);
         }
-        self.images.count_applied(run.len() as u64, bytes);
+        self.snapshots.count_applied(run.len() as u64, bytes);
         let deletes = |(.., command): &(Index, Term, &[u8])| Growth::of(command) == Growth::Shrinks;
         if self.admission.awaits_deletions() && run.iter().any(deletes) {
-            self.images.may_have_shrunk();
+            self.snapshots.may_have_shrunk();
         }
         if let Some(last) = committed.last() {
             assert!(
@@ -633,7 +641,7 @@ impl Shard {
         for (_, peers) in &peer_sets {
             self.replica.adopt(peers);
         }
-        self.duties.observe(now_ns, self.fsm.store().tables());
+        self.leader_tasks.observe(now_ns, self.fsm.store().tables());
     }
 
     /// Starts the disk reads that lagging followers wait for.
@@ -699,12 +707,12 @@ impl Shard {
     ) {
         self.membership.roster.heard(from);
         let store = self.replica.store();
-        let image = self.images.newest().filter(|image| {
+        let image = self.snapshots.newest().filter(|image| {
             // Only the snapshot can satisfy the request.
             fetch.first <= image.index && (fetch.image || fetch.first < store.first())
         });
         if image.is_some() {
-            self.images.offered(now_ns, from);
+            self.snapshots.offered(now_ns, from);
         } else if fetch.image && fetch.first <= self.fsm.applied().0 {
             store.want_image();
         }
@@ -715,7 +723,7 @@ impl Shard {
 
     /// Sets new compaction limits.
     pub fn set_compaction(&mut self, bounds: CompactionBounds) {
-        self.images
+        self.snapshots
             .set_bounds(bounds.threshold_entries, bounds.interval_ns);
         self.replica
             .set_trailing_entries_max(bounds.trailing_entries_max);
@@ -731,10 +739,10 @@ impl Shard {
     pub fn shut_down(&mut self, effects: &mut Effects) {
         self.stopping = true;
         self.abandon_operations(&stopping(), effects);
-        self.tickets.deposed(effects);
+        self.proposals.deposed(effects);
         self.reads.refuse_all(&stopping(), effects);
         self.follower_reads.refuse_all(&self.replica, effects);
-        for ticket in self.watches.take_all() {
+        for ticket in self.blocking_queries.take_all() {
             effects.fail(ticket, stopping());
         }
         let held = self.admission.held.drain(..).map(|(_, ticket, _)| ticket);

@@ -31,7 +31,7 @@ pub struct Disks<'a> {
     /// The log's.
     pub log: &'a dyn Disk,
     /// The snapshots'.
-    pub images: &'a dyn Disk,
+    pub snapshots: &'a dyn Disk,
 }
 
 /// The result of [`Startup::advance`].
@@ -174,7 +174,7 @@ impl Startup {
             log,
             recovered,
             disks.log,
-            disks.images,
+            disks.snapshots,
             now_ns,
         ) {
             Ok(opened) => return Ok(Some(opened)),
@@ -186,7 +186,7 @@ impl Startup {
             .filter(|shard| self.replaced.insert(*shard));
         let shard = lost.ok_or_else(|| error.to_string())?;
         log::error!(target: "agent.server.log", "{error}");
-        if !adopt_image(shard, settings.cluster_id, log, recovered, disks.images)? {
+        if !adopt_image(shard, settings.cluster_id, log, recovered, disks.snapshots)? {
             if is_alone(recovered, &self.joined) {
                 return Err(error.to_string());
             }
@@ -251,7 +251,7 @@ impl Startup {
         let mut responder = RepairResponder {
             log,
             log_disk: disks.log,
-            image_disk: disks.images,
+            image_disk: disks.snapshots,
             verified: &mut self.verified,
         };
         let useful = match event {
@@ -274,16 +274,19 @@ impl Startup {
                 peers,
             } if shard == repaired => {
                 let is_newer = peers.is_some_and(|peers| repair.take_peers(log, from, &peers));
-                is_newer || repair.take(log, disks.images, from, PeerResponse::Entries(chunk))?
+                is_newer || repair.take(log, disks.snapshots, from, PeerResponse::Entries(chunk))?
             }
             Event::ImageChunk {
                 from,
                 shard,
                 chunk,
                 bytes,
-            } if shard == repaired => {
-                repair.take(log, disks.images, from, PeerResponse::Image(chunk, bytes))?
-            }
+            } if shard == repaired => repair.take(
+                log,
+                disks.snapshots,
+                from,
+                PeerResponse::Image(chunk, bytes),
+            )?,
             Event::PeerSets(known) => {
                 let mut useful = false;
                 for (shard, peers) in (0..).map(ShardId).zip(&known) {
@@ -326,7 +329,7 @@ impl Startup {
         if self.silent_rounds.is_multiple_of(LOGGED_EVERY_ROUNDS) {
             log::warn!(target: "agent.server.log", "still repairing: {}", repair.describe(&self.log));
         }
-        repair.round_over(disks.images)
+        repair.round_over(disks.snapshots)
     }
 
     fn flush(&mut self, now_ns: u64, disks: Disks<'_>) -> Result<(), String> {

@@ -21,7 +21,7 @@ fn park_all(name: &str, body: impl Fn(Bytes) -> QueryBody) {
     // A frame that a blocked query must not keep alive.
     let frame = Bytes::from(vec![b'k'; 4096]);
     let before = live_bytes();
-    let mut watches = BlockingQueries::default();
+    let mut blocking_queries = BlockingQueries::default();
     for number in 0..WAITERS {
         let key = match name {
             "one key" => frame.slice(..32),
@@ -40,13 +40,13 @@ fn park_all(name: &str, body: impl Fn(Bytes) -> QueryBody) {
             },
             deadline_ns: number,
         };
-        watches.park(waiter).expect("it can be watched");
+        blocking_queries.park(waiter).expect("it can be watched");
     }
     let each = (live_bytes() - before) / WAITERS as isize;
     println!("{name}: {each} bytes for each waiter");
     assert!(each <= WAITER_BYTES_MAX, "{name}: {each} bytes each");
     for number in 0..WAITERS {
-        watches.take(Ticket(number)).expect("it waits");
+        blocking_queries.take(Ticket(number)).expect("it waits");
     }
     let left = live_bytes() - before;
     assert!(left < 64 << 10, "{left} bytes left when all have gone");

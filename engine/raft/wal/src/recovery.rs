@@ -25,7 +25,7 @@ use crate::{
     index::ShardIndex,
     replay::Replay,
     segments::{File, Segments},
-    walk::{Step, Walk},
+    walk::{Walk, WalkStep},
 };
 
 /// How far batch numbers jump after a corrupt tail. The first batch behind it must name durable
@@ -194,7 +194,7 @@ pub(crate) fn walk_until(
             break;
         }
         match walk.step()? {
-            Step::Batch {
+            WalkStep::Batch {
                 header,
                 padding_damaged,
             } => {
@@ -219,7 +219,7 @@ pub(crate) fn walk_until(
                 oldest = header.oldest;
                 report.last_lsn = Lsn(header.stamp.lsn);
             }
-            Step::Lost(lost) => {
+            WalkStep::Lost(lost) => {
                 last_place = lost.place;
                 tell(Seen::Lost(&lost.at))?;
                 replay.lose(lost.header.as_ref());
@@ -229,7 +229,7 @@ pub(crate) fn walk_until(
                     break;
                 }
             }
-            Step::End { at, place } => {
+            WalkStep::End { at, place } => {
                 tell(Seen::End(&at))?;
                 report.end = Some(at);
                 end = Some(place);

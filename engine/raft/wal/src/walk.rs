@@ -29,7 +29,7 @@ const SECTORS_PER_BLOCK: usize = BLOCK_BYTES / SECTOR_BYTES;
 
 /// One step of the walk.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum WalkStep {
     /// A batch that counts; its bytes are [`Walk::batch`].
     Batch {
         header: BatchHeader,
@@ -125,8 +125,8 @@ impl<'a> Walk<'a> {
         self.scan.read(place, bytes)
     }
 
-    /// The next step. After [`Step::End`], or a loss that does not resume, there is none.
-    pub fn step(&mut self) -> Result<Step, LogError> {
+    /// The next step. After [`WalkStep::End`], or a loss that does not resume, there is none.
+    pub fn step(&mut self) -> Result<WalkStep, LogError> {
         let (head, mut header, digest) = self.examine()?;
         let mut place = self.place;
         let ahead = match head {
@@ -162,15 +162,15 @@ impl<'a> Walk<'a> {
                 let header = header.expect("judged by its header");
                 self.accept(&header, digest);
                 let padding_damaged = verdict == Verdict::WholePaddingDamaged;
-                Ok(Step::Batch {
+                Ok(WalkStep::Batch {
                     header,
                     padding_damaged,
                 })
             }
-            Verdict::Corrupt(_) if mutant!(CutOnCorruption) => Ok(Step::End { at, place }),
-            Verdict::End | Verdict::Torn => Ok(Step::End { at, place }),
+            Verdict::Corrupt(_) if mutant!(CutOnCorruption) => Ok(WalkStep::End { at, place }),
+            Verdict::End | Verdict::Torn => Ok(WalkStep::End { at, place }),
             Verdict::Spliced => Err(LogError::Spliced(at)),
-            Verdict::Corrupt(_) => self.lose(at, place, header, ahead).map(Step::Lost),
+            Verdict::Corrupt(_) => self.lose(at, place, header, ahead).map(WalkStep::Lost),
         }
     }
 

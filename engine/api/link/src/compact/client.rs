@@ -12,8 +12,8 @@ use http::Response;
 
 use super::{
     COMPACT_REQUESTS_MAX, COMPACT_UNSENT_BYTES_MAX,
+    frame_queue::FrameQueue,
     frames::{self, CANCEL, Decoder, Frames, HELD, RESPONSE},
-    outbox::Outbox,
     repeats::Received,
 };
 use crate::{Broken, LinkBody, LinkRequest};
@@ -37,7 +37,7 @@ struct Waiter {
 
 #[derive(Default)]
 pub(crate) struct Client {
-    outbox: Rc<Outbox>,
+    frame_queue: Rc<FrameQueue>,
     is_open: Cell<bool>,
     last_id: Cell<u64>,
     waiters: RefCell<AHashMap<u64, Waiter>>,
@@ -48,7 +48,7 @@ pub(crate) struct Client {
 impl Client {
     /// The body of the request that opens the stream.
     pub(crate) fn requests(&self) -> LinkBody {
-        Rc::clone(&self.outbox).body()
+        Rc::clone(&self.frame_queue).body()
     }
 
     /// Takes requests, and hands out the responses in `body`, until it ends.
@@ -65,7 +65,7 @@ impl Client {
     /// Ends the stream of requests.
     pub(crate) fn close(&self) {
         self.is_open.set(false);
-        self.outbox.close();
+        self.frame_queue.close();
     }
 
     async fn receive(&self, mut frames: Frames) -> Result<std::convert::Infallible, Broken> {
@@ -96,7 +96,7 @@ impl Client {
         let mut waiters = self.waiters.borrow_mut();
         if !self.is_open.get()
             || waiters.len() >= COMPACT_REQUESTS_MAX
-            || self.outbox.unsent_bytes() > COMPACT_UNSENT_BYTES_MAX
+            || self.frame_queue.unsent_bytes() > COMPACT_UNSENT_BYTES_MAX
             || !frames::fits(line_bytes, &request.headers, &request.body)
         {
             return None;
@@ -108,7 +108,7 @@ impl Client {
             client: self,
             id,
             piece: self
-                .outbox
+                .frame_queue
                 .push(|out| frames::put_request(out, id, request)),
             is_answered: false,
         })
@@ -138,7 +138,9 @@ impl Call<'_> {
             return Poll::Ready(outcome);
         }
         match &*self.client.end.borrow() {
-            Some(_) if !self.client.outbox.was_taken(self.piece) => Poll::Ready(Outcome::NotSent),
+            Some(_) if !self.client.frame_queue.was_taken(self.piece) => {
+                Poll::Ready(Outcome::NotSent)
+            }
             Some(why) => Poll::Ready(Outcome::Lost(why.clone())),
             None => {
                 waiter.waker = Some(cx.waker().clone());
@@ -152,7 +154,7 @@ impl Drop for Call<'_> {
     fn drop(&mut self) {
         self.client.waiters.borrow_mut().remove(&self.id);
         if !self.is_answered {
-            (self.client.outbox).push(|out| frames::put(out, CANCEL, self.id, |_| {}));
+            (self.client.frame_queue).push(|out| frames::put(out, CANCEL, self.id, |_| {}));
         }
     }
 }

@@ -9,9 +9,9 @@
 //! stream with flow control of its own.
 
 pub(crate) mod client;
+mod frame_queue;
 mod frames;
 pub(crate) mod fuzz;
-mod outbox;
 mod repeats;
 pub(crate) mod server;
 

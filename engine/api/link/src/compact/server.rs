@@ -10,8 +10,8 @@ use hyper::body::Body;
 
 use super::{
     COMPACT_BODY_BYTES_MAX, COMPACT_REQUESTS_MAX, COMPACT_UNSENT_BYTES_MAX,
+    frame_queue::FrameQueue,
     frames::{self, CANCEL, Decoder, Frames, HELD, REQUEST},
-    outbox::Outbox,
     repeats::Sent,
 };
 use crate::{
@@ -31,7 +31,7 @@ enum Entry {
 
 #[derive(Default)]
 pub(crate) struct Server {
-    outbox: Rc<Outbox>,
+    frame_queue: Rc<FrameQueue>,
     requests: RefCell<AHashMap<u64, Entry>>,
     bodies: RefCell<Sent>,
 }
@@ -39,11 +39,11 @@ pub(crate) struct Server {
 impl Server {
     /// Answers the requests in `body` until it ends, and returns the responses.
     pub(crate) fn start(self: Rc<Self>, body: LinkBody, handler: Handler) -> LinkBody {
-        let responses = Rc::clone(&self.outbox).body();
+        let responses = Rc::clone(&self.frame_queue).body();
         glommio::spawn_local(async move {
             let Err(why) = self.receive(Frames::new(body), handler).await;
             log::debug!(target: "agent.http", "compact stream ended: error={why}");
-            self.outbox.close();
+            self.frame_queue.close();
             drop(self.requests.take());
         })
         .detach();
@@ -108,7 +108,7 @@ impl Server {
         let mut requests = self.requests.borrow_mut();
         let why = if requests.len() >= COMPACT_REQUESTS_MAX {
             "has too many requests in flight"
-        } else if self.outbox.unsent_bytes() > UNREAD_BYTES_MAX {
+        } else if self.frame_queue.unsent_bytes() > UNREAD_BYTES_MAX {
             "does not read its responses"
         } else if requests.contains_key(&id) {
             "has repeated a request's id"
@@ -126,17 +126,18 @@ impl Server {
         }
         if let Some(response) = response {
             if let Some(body) = response.body().complete()
-                && self.outbox.unsent_bytes() <= COMPACT_UNSENT_BYTES_MAX
+                && self.frame_queue.unsent_bytes() <= COMPACT_UNSENT_BYTES_MAX
                 && frames::fits(0, response.headers(), &body)
             {
                 let (slot, body) = self.bodies.borrow_mut().encode(&body);
-                (self.outbox).push(|out| frames::put_response(out, id, &response, slot, body));
+                (self.frame_queue).push(|out| frames::put_response(out, id, &response, slot, body));
                 return;
             }
             let held = Entry::Held(Box::new(response));
             self.requests.borrow_mut().insert(id, held);
         }
-        self.outbox.push(|out| frames::put(out, HELD, id, |_| {}));
+        self.frame_queue
+            .push(|out| frames::put(out, HELD, id, |_| {}));
     }
 }
 
@@ -153,7 +154,7 @@ mod tests {
         assert!(server.admit(u64::MAX).unwrap_err().0.contains("too many"));
 
         let server = Server::default();
-        (server.outbox).push(|out| out.resize(UNREAD_BYTES_MAX + 1, 0));
+        (server.frame_queue).push(|out| out.resize(UNREAD_BYTES_MAX + 1, 0));
         assert!(server.admit(0).unwrap_err().0.contains("does not read"));
     }
 
@@ -161,7 +162,7 @@ mod tests {
     fn responses_are_held_beyond_compact_unsent_bytes_max() {
         let server = Server::default();
         for (id, is_held) in [(1, false), (2, true)] {
-            (server.outbox).push(|out| out.resize(out.len().max(COMPACT_UNSENT_BYTES_MAX), 0));
+            (server.frame_queue).push(|out| out.resize(out.len().max(COMPACT_UNSENT_BYTES_MAX), 0));
             server.admit(id).unwrap();
             assert!(server.fetch(id).is_none(), "it is still running");
             server.finish(id, Some(Response::default()));

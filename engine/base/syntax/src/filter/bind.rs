@@ -23,14 +23,14 @@ pub(super) enum Node {
 /// One look at one field.
 #[derive(Debug)]
 pub(super) struct Test {
-    pub(super) path: Vec<Step>,
+    pub(super) path: Vec<PathStep>,
     pub(super) check: Check,
     pub(super) negated: bool,
 }
 
 /// One part of the way to a field.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum PathStep {
     /// A field of a struct.
     Field(&'static str),
     /// A key of a map.
@@ -141,7 +141,7 @@ impl Binder<'_> {
 }
 
 /// The way that a selector goes, and what is at its end.
-fn path(shape: &Shape, selector: &[String]) -> Result<(Vec<Step>, Kind), FilterError> {
+fn path(shape: &Shape, selector: &[String]) -> Result<(Vec<PathStep>, Kind), FilterError> {
     let mut steps = Vec::with_capacity(selector.len());
     let mut at: Option<Kind> = None;
     for (depth, part) in selector.iter().enumerate() {
@@ -152,18 +152,18 @@ fn path(shape: &Shape, selector: &[String]) -> Result<(Vec<Step>, Kind), FilterE
             None => shape,
             Some(Kind::Struct(inner)) => inner,
             Some(Kind::List(inner)) => {
-                steps.push(Step::Each);
+                steps.push(PathStep::Each);
                 inner
             }
             Some(Kind::Map(kind)) => {
-                steps.push(Step::Key(part.clone()));
+                steps.push(PathStep::Key(part.clone()));
                 at = Some(*kind);
                 continue;
             }
             Some(Kind::Text | Kind::Number | Kind::Bool | Kind::Texts) => return Err(unknown()),
         };
         let field = fields.field(part).ok_or_else(unknown)?;
-        steps.push(Step::Field(field.name));
+        steps.push(PathStep::Field(field.name));
         at = Some(field.kind);
     }
     Ok((steps, at.expect("a selector has at least one part")))

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::bind::{Check, Node, Step, Test};
+use super::bind::{Check, Node, PathStep, Test};
 
 /// A row, or a part of one, that a filter can test.
 pub trait Selectable {
@@ -20,7 +20,7 @@ pub trait Selectable {
 #[derive(Clone, Copy, Debug)]
 pub struct Selector<'f> {
     test: &'f Test,
-    path: &'f [Step],
+    path: &'f [PathStep],
 }
 
 impl Node {
@@ -43,7 +43,7 @@ impl Selector<'_> {
     /// the filter expects no struct here.
     pub fn field(self) -> (&'static str, Self) {
         match self.path {
-            [Step::Field(name), path @ ..] => (name, Self { path, ..self }),
+            [PathStep::Field(name), path @ ..] => (name, Self { path, ..self }),
             _ => ("", self),
         }
     }
@@ -52,9 +52,9 @@ impl Selector<'_> {
     pub fn absent(self) -> bool {
         let check = &self.test.check;
         match self.path {
-            [Step::Field(_), ..] => self.field().1.absent(),
-            [Step::Key(_), ..] => self.outcome(matches!(check, Check::Empty)),
-            [Step::Each, ..] => false,
+            [PathStep::Field(_), ..] => self.field().1.absent(),
+            [PathStep::Key(_), ..] => self.outcome(matches!(check, Check::Empty)),
+            [PathStep::Each, ..] => false,
             [] => self.outcome(match check {
                 Check::TextIs(text) | Check::TextHas(text) => text.is_empty(),
                 Check::NumberIs(number) => *number == 0,
@@ -73,7 +73,7 @@ impl Selector<'_> {
     /// The outcome for a list of structs.
     pub fn list(self, mut items: impl Iterator<Item = impl Selectable>) -> bool {
         match (self.path, &self.test.check) {
-            ([Step::Each, path @ ..], _) => items.any(|item| item.holds(Self { path, ..self })),
+            ([PathStep::Each, path @ ..], _) => items.any(|item| item.holds(Self { path, ..self })),
             ([], Check::Empty) => self.outcome(items.next().is_none()),
             _ => self.absent(),
         }
@@ -82,7 +82,7 @@ impl Selector<'_> {
     /// The outcome for a map whose values `get` returns.
     pub fn map<T: Selectable>(self, is_empty: bool, get: impl Fn(&str) -> Option<T>) -> bool {
         match (self.path, &self.test.check) {
-            ([Step::Key(key), path @ ..], _) => match get(key) {
+            ([PathStep::Key(key), path @ ..], _) => match get(key) {
                 Some(value) => value.holds(Self { path, ..self }),
                 None => self.absent(),
             },

@@ -19,7 +19,7 @@ use curia_gateway::{
     flow_control::{Arrivals, Producer, ReplyStream, Window, Windows},
 };
 use curia_runtime::{
-    clock::boottime_ns, notify::Signal, reactor::let_others_run, write_buffer::Outbox,
+    clock::boottime_ns, notify::Signal, reactor::let_others_run, write_buffer::WriteBuffer,
 };
 use curia_shard::{
     Answered, Event, Request, Ticket,
@@ -61,7 +61,7 @@ pub struct ResponseSlot {
 
 impl Responder {
     /// `dirty` collects the connections to be flushed.
-    fn answer(self, response: Response, dirty: &mut Vec<Rc<Outbox>>) {
+    fn answer(self, response: Response, dirty: &mut Vec<Rc<WriteBuffer>>) {
         match self {
             Self::Task(slot) => {
                 slot.response.set(Some(response));
@@ -211,7 +211,9 @@ impl EventLoop {
             {
                 taken += self.take(message, &mut dirty);
             }
-            dirty.drain(..).for_each(|outbox| outbox.flush());
+            dirty
+                .drain(..)
+                .for_each(|write_buffer| write_buffer.flush());
             match taken < RECEIVED_AT_ONCE {
                 true => rung.rung().await,
                 false => let_others_run().await,
@@ -220,7 +222,7 @@ impl EventLoop {
     }
 
     /// Returns the number of the message's items.
-    fn take(self: &Rc<Self>, message: CoreMessage, dirty: &mut Vec<Rc<Outbox>>) -> usize {
+    fn take(self: &Rc<Self>, message: CoreMessage, dirty: &mut Vec<Rc<WriteBuffer>>) -> usize {
         let mut items = 1;
         match message {
             CoreMessage::Calls(front, batch) => {
@@ -258,7 +260,7 @@ impl EventLoop {
         from: u16,
         id: CallId,
         piece: wire::Reply,
-        dirty: &mut Vec<Rc<Outbox>>,
+        dirty: &mut Vec<Rc<WriteBuffer>>,
     ) {
         let responder = self.calls.caller.borrow_mut().answered(id);
         let mut streams = self.calls.streams.borrow_mut();
@@ -310,7 +312,9 @@ impl EventLoop {
         while let Some((front, batch)) = self.calls.answers.borrow_mut().pop() {
             self.channels.send(front, CoreMessage::Answers(batch));
         }
-        dirty.into_iter().for_each(|outbox| outbox.flush());
+        dirty
+            .into_iter()
+            .for_each(|write_buffer| write_buffer.flush());
         let load = self.calls.callee.borrow().load();
         self.channels.set_overloaded(load >= SHARD_REQUESTS_MAX);
     }

@@ -26,7 +26,7 @@ pub struct DiskSpace {
     /// The directory of its log.
     pub log: PathBuf,
     /// The directory of all executors' snapshots.
-    pub images: PathBuf,
+    pub snapshots: PathBuf,
     /// Its shards.
     pub shards: Vec<ShardId>,
     /// The number of executors that share the free space.
@@ -79,7 +79,7 @@ impl DiskSpace {
         };
         let segments = Dir::open(&self.log)?.list()?.into_iter();
         let segments = segments.filter(|(file, _)| !file.ends_with(".cut"));
-        let snapshots = Dir::open(&self.images)?.list()?.into_iter();
+        let snapshots = Dir::open(&self.snapshots)?.list()?.into_iter();
         let files = segments.chain(snapshots.filter(|(file, _)| is_own(file)));
         Ok(files.map(|(_, bytes)| bytes).sum())
     }

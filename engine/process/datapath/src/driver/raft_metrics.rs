@@ -239,7 +239,7 @@ mod tests {
             (counted(Counted::LeaderSilent), counted(Counted::GaveUp)),
             (1, 1)
         );
-        let images = &times[Timed::ImageWritten as usize];
-        assert_eq!((images.count, images.sum_us), (1, 7));
+        let snapshots = &times[Timed::ImageWritten as usize];
+        assert_eq!((snapshots.count, snapshots.sum_us), (1, 7));
     }
 }

@@ -249,8 +249,8 @@ impl StatusCache {
             let replica = member.replica();
             elections += replica.elections();
             led += u16::from(replica.is_leader());
-            waiters += member.watches().len();
-            woken += member.watches().woken_total();
+            waiters += member.blocking_queries().len();
+            woken += member.blocking_queries().woken_total();
             kept += member.history().len();
             kept_bytes += member.history().bytes();
             let status = status(replica, now_ns);

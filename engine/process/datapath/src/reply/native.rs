@@ -9,7 +9,7 @@
 use std::{cell::Cell, rc::Rc};
 
 use curia_gateway::{Answer, AnswerBody, flow_control::Window};
-use curia_runtime::{cancellation::Entered, reactor::let_others_run, write_buffer::Outbox};
+use curia_runtime::{cancellation::Entered, reactor::let_others_run, write_buffer::WriteBuffer};
 use curia_state::{KvList, KvRow};
 use wire::{
     Failure, Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId, encode_rows_reply,
@@ -38,12 +38,12 @@ pub struct NativeResponder {
 
 impl NativeResponder {
     /// Encodes the answer, or leaves it to a task. `dirty` collects connections to be flushed.
-    pub fn answer(self, response: Response, dirty: &mut Vec<Rc<Outbox>>) {
-        let outbox = &self.sink.outbox;
+    pub fn answer(self, response: Response, dirty: &mut Vec<Rc<WriteBuffer>>) {
+        let write_buffer = &self.sink.write_buffer;
         if let Err(later) = self.sink.push_now(response) {
             glommio::spawn_local(self.stream(*later)).detach();
-        } else if !dirty.iter().any(|other| Rc::ptr_eq(other, outbox)) {
-            dirty.push(Rc::clone(outbox));
+        } else if !dirty.iter().any(|other| Rc::ptr_eq(other, write_buffer)) {
+            dirty.push(Rc::clone(write_buffer));
         }
     }
 
@@ -70,7 +70,7 @@ impl NativeResponder {
 /// A native connection that an answer goes to.
 pub struct OutboxSink {
     /// The connection.
-    pub outbox: Rc<Outbox>,
+    pub write_buffer: Rc<WriteBuffer>,
     /// The shard.
     pub shard: ShardId,
     /// The request's id on that connection.
@@ -86,17 +86,18 @@ pub struct OutboxSink {
 
 impl OutboxSink {
     fn push(&self, reply: &WireReply) {
-        (self.outbox).push(|out| reply.encode_frame(self.shard, self.request, out));
+        (self.write_buffer).push(|out| reply.encode_frame(self.shard, self.request, out));
     }
 
     fn push_rows(&self, meta: &ReplyMeta, rows: &[KvRow]) {
         let rows = rows.iter().map(KvRow::as_ref);
-        (self.outbox).push(|out| encode_rows_reply(self.shard, self.request, meta, rows, out));
+        (self.write_buffer)
+            .push(|out| encode_rows_reply(self.shard, self.request, meta, rows, out));
     }
 
     /// Encodes an answer that fits into one frame and into the buffer; returns any other.
     fn push_now(&self, response: Response) -> Result<(), Box<Response>> {
-        let has_room = |bytes| self.outbox.has_room(bytes);
+        let has_room = |bytes| self.write_buffer.has_room(bytes);
         match response {
             Response::Whole(Whole::Failed(failure)) => {
                 self.push(&plain(Index(0), ReplyBody::Failed(failure)));
@@ -148,7 +149,7 @@ impl OutboxSink {
             return false;
         }
         self.push_rows(meta, rows);
-        self.outbox.flush();
+        self.write_buffer.flush();
         true
     }
 
@@ -175,11 +176,11 @@ impl OutboxSink {
 impl ReplySink for OutboxSink {
     fn is_wanted(&self) -> bool {
         let window = self.window.as_ref();
-        !self.outbox.is_closed() && window.is_none_or(Window::is_wanted)
+        !self.write_buffer.is_closed() && window.is_none_or(Window::is_wanted)
     }
 
     fn is_overloaded(&self) -> bool {
-        self.is_client && self.outbox.backlog() > BACKLOG_BYTES_MAX
+        self.is_client && self.write_buffer.backlog() > BACKLOG_BYTES_MAX
     }
 
     async fn ready(&self, bytes: usize) -> bool {
@@ -189,7 +190,7 @@ impl ReplySink for OutboxSink {
             window.ready().await;
         }
         if self.is_wanted() {
-            self.outbox.room(bytes).await;
+            self.write_buffer.room(bytes).await;
         }
         self.is_wanted()
     }
@@ -199,13 +200,13 @@ impl ReplySink for OutboxSink {
             return false;
         }
         self.push(&reply);
-        self.outbox.flush_soon();
+        self.write_buffer.flush_soon();
         let more = reply.more;
         drop(reply);
         if more {
             let_others_run().await;
         }
-        !self.outbox.is_closed()
+        !self.write_buffer.is_closed()
     }
 }
 

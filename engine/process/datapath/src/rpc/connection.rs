@@ -9,7 +9,7 @@ use std::{
 use curia_gateway::flow_control::Windows;
 use curia_link::LinkPeer;
 use curia_membership::clients::{FLAG_PRESENCE, PresenceMessage};
-use curia_runtime::{stream::Stream, write_buffer::Outbox};
+use curia_runtime::{stream::Stream, write_buffer::WriteBuffer};
 use curia_shard::{Event, Transfer};
 use futures_lite::{FutureExt, future::yield_now};
 use glommio::timer::sleep;
@@ -62,13 +62,14 @@ impl RpcListener {
         let (dispatcher, result);
         match remote {
             Remote::Peer(hello) => {
-                dispatcher = Dispatcher::new(Outbox::new(&stream)?, Sender::Peer(Windows::new()));
+                dispatcher =
+                    Dispatcher::new(WriteBuffer::new(&stream)?, Sender::Peer(Windows::new()));
                 result = self
                     .peer(&hello, &mut stream, &mut decoder, &dispatcher)
                     .await;
             }
             Remote::Client(token) => {
-                dispatcher = Dispatcher::new(Outbox::new(&stream)?, Sender::Client(token));
+                dispatcher = Dispatcher::new(WriteBuffer::new(&stream)?, Sender::Client(token));
                 result = self.client(&mut stream, &mut decoder, &dispatcher).await;
             }
             Remote::Link {
@@ -89,7 +90,7 @@ impl RpcListener {
             }
         }
         dispatcher.waiting.cancel_all();
-        dispatcher.outbox.close();
+        dispatcher.write_buffer.close();
         result
     }
 
@@ -175,7 +176,7 @@ impl RpcListener {
         // flight are still sent.
         dispatcher.waiting.cancel_all();
         dispatcher
-            .outbox
+            .write_buffer
             .drained(OWN_HANDLES, HALF_CLOSED_TIMEOUT)
             .await;
         Ok(())
@@ -225,14 +226,14 @@ async fn take_turns(taken: &mut usize, frame: &Frame) {
 pub(super) async fn turn_away(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
-    outbox: &Rc<Outbox>,
+    write_buffer: &Rc<WriteBuffer>,
 ) -> Result<(), End> {
     let why = over_bounds("native clients");
     let answer = async {
         while let Some(frame) = next_limited(stream, decoder).await? {
-            outbox.room(0).await;
-            refuse(outbox, &frame, why.clone());
-            outbox.flush();
+            write_buffer.room(0).await;
+            refuse(write_buffer, &frame, why.clone());
+            write_buffer.flush();
         }
         Ok(())
     };

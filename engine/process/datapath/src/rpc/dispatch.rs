@@ -17,7 +17,7 @@ use curia_link::LinkRoutes;
 use curia_query::RecordQuery;
 use curia_runtime::{
     cancellation::{Cancels, Entered},
-    write_buffer::Outbox,
+    write_buffer::WriteBuffer,
 };
 use curia_shard::Request;
 use glommio::timer::sleep;
@@ -54,7 +54,7 @@ pub enum Sender {
 /// Dispatches the requests of one connection.
 pub struct Dispatcher {
     /// The connection's write half.
-    pub outbox: Rc<Outbox>,
+    pub write_buffer: Rc<WriteBuffer>,
     /// Its blocking queries.
     pub waiting: Cancels<RequestId>,
     /// Whether a client or a peer sends the requests.
@@ -64,9 +64,9 @@ pub struct Dispatcher {
 
 impl Dispatcher {
     /// The dispatcher of a new connection.
-    pub fn new(outbox: Rc<Outbox>, sender: Sender) -> Self {
+    pub fn new(write_buffer: Rc<WriteBuffer>, sender: Sender) -> Self {
         Self {
-            outbox,
+            write_buffer,
             waiting: Cancels::default(),
             sender,
             share: Share::new(AdmissionLimits::default()),
@@ -76,12 +76,14 @@ impl Dispatcher {
     /// Waits while a client has too many requests in flight or too many answers unread. A peer is never paused,
     /// because many clients share its connection.
     pub async fn pause_if_behind(&self) {
-        if self.outbox.backlog() > BACKLOG_PAUSE_BYTES {
-            while self.outbox.backlog() > BACKLOG_PAUSE_BYTES / 2 && !self.outbox.is_closed() {
-                self.outbox.room(limits::FRAME_BYTES_MAX).await;
+        if self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES {
+            while self.write_buffer.backlog() > BACKLOG_PAUSE_BYTES / 2
+                && !self.write_buffer.is_closed()
+            {
+                self.write_buffer.room(limits::FRAME_BYTES_MAX).await;
             }
         }
-        while self.share.is_used_up() && !self.outbox.is_closed() {
+        while self.share.is_used_up() && !self.write_buffer.is_closed() {
             sleep(SHARE_POLL).await;
         }
     }
@@ -110,8 +112,8 @@ impl Dispatcher {
 
     /// Answers a request with a failure.
     pub fn refuse(&self, frame: &Frame, why: Failure) {
-        refuse(&self.outbox, frame, why);
-        self.outbox.flush();
+        refuse(&self.write_buffer, frame, why);
+        self.write_buffer.flush();
     }
 
     /// Registers a blocking query for cancellation; `None` for other requests.
@@ -219,7 +221,7 @@ impl Dispatcher {
             permits = permits.waits().map_err(over_bounds)?;
         }
         let sink = OutboxSink {
-            outbox: Rc::clone(&self.outbox),
+            write_buffer: Rc::clone(&self.write_buffer),
             shard,
             request: id,
             window,
@@ -313,9 +315,9 @@ fn invalid(error: wire::WireError) -> Failure {
 }
 
 /// Answers a request with a failure, at the next flush.
-pub fn refuse(outbox: &Rc<Outbox>, frame: &Frame, why: Failure) {
+pub fn refuse(write_buffer: &Rc<WriteBuffer>, frame: &Frame, why: Failure) {
     let reply = plain(Index(0), ReplyBody::Failed(why));
-    outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
+    write_buffer.push(|out| reply.encode_frame(frame.shard, frame.request, out));
 }
 
 /// What a serving executor's connections use.

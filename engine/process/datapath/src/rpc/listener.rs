@@ -23,7 +23,7 @@ use curia_runtime::{
     log_throttle::{LogThrottle, left_out},
     security::Claim,
     stream::Stream,
-    write_buffer::Outbox,
+    write_buffer::WriteBuffer,
 };
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use socket2::{Socket, TcpKeepalive};
@@ -284,11 +284,11 @@ impl RpcListener {
                 }
             }
             (None, Role::Probe) => {
-                let outbox = Outbox::new(&stream)?;
+                let write_buffer = WriteBuffer::new(&stream)?;
                 let result = self
-                    .probe(&mut stream, &mut decoder, &outbox, &mut slot)
+                    .probe(&mut stream, &mut decoder, &write_buffer, &mut slot)
                     .await;
-                outbox.close();
+                write_buffer.close();
                 return result;
             }
             (None, Role::Peer) => {
@@ -300,9 +300,9 @@ impl RpcListener {
                 Remote::Client(hello.token.clone())
             }
             (None, Role::Client) => {
-                let outbox = Outbox::new(&stream)?;
-                let result = turn_away(&mut stream, &mut decoder, &outbox).await;
-                outbox.close();
+                let write_buffer = WriteBuffer::new(&stream)?;
+                let result = turn_away(&mut stream, &mut decoder, &write_buffer).await;
+                write_buffer.close();
                 return result;
             }
         };

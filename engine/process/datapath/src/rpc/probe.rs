@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use curia_gateway::Gateway;
 use curia_membership::operator::Operation;
-use curia_runtime::{stream::Stream, write_buffer::Outbox};
+use curia_runtime::{stream::Stream, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use socket2::Socket;
@@ -27,12 +27,12 @@ impl RpcListener {
         &self,
         stream: &mut Stream,
         decoder: &mut FrameDecoder,
-        outbox: &Rc<Outbox>,
+        write_buffer: &Rc<WriteBuffer>,
         slot: &mut Slot<Socket>,
     ) -> Result<(), End> {
         let mut promised = None;
         let result = self
-            .answer_proposals(stream, decoder, outbox, slot, &mut promised)
+            .answer_proposals(stream, decoder, write_buffer, slot, &mut promised)
             .await;
         if let Some((bootstrap_state, proposal)) = promised {
             bootstrap_state.released(&proposal);
@@ -45,12 +45,12 @@ impl RpcListener {
         &self,
         stream: &mut Stream,
         decoder: &mut FrameDecoder,
-        outbox: &Rc<Outbox>,
+        write_buffer: &Rc<WriteBuffer>,
         slot: &mut Slot<Socket>,
         promised: &mut Option<(Rc<dyn BootstrapHandler>, Bootstrap)>,
     ) -> Result<(), End> {
         loop {
-            if !outbox.has_room(0) {
+            if !write_buffer.has_room(0) {
                 return Err(End::Refused("a probe does not read its answers".to_owned()));
             }
             // A proposer may take any time to make its cluster durable, as long as its machine responds. Other probes
@@ -79,10 +79,10 @@ impl RpcListener {
                         end_with_machine(stream.socket())?;
                     }
                     push(
-                        outbox,
+                        write_buffer,
                         &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
                     );
-                    outbox.flush();
+                    write_buffer.flush();
                 }
                 (FrameKind::BootstrapPropose, _) => {
                     let reason = format!("{} already has a cluster", (self.greeter.hello)().name);
@@ -91,10 +91,10 @@ impl RpcListener {
                         reason,
                     };
                     push(
-                        outbox,
+                        write_buffer,
                         &curia_runtime::dial::frame(FrameKind::BootstrapAnswer, answer.encode()),
                     );
-                    outbox.flush();
+                    write_buffer.flush();
                 }
                 (FrameKind::BootstrapCommit, Phase::Forming(_)) => {
                     let decision = Bootstrap::decode(&frame.payload)?;
@@ -112,8 +112,8 @@ impl RpcListener {
                 (FrameKind::BootstrapCommit, _) => {}
                 (FrameKind::Event, phase) if frame.flags & FLAG_OPERATION != 0 => {
                     let reply = plain(Index(0), join(&phase, &frame).await);
-                    outbox.push(|out| reply.encode_frame(frame.shard, frame.request, out));
-                    outbox.flush();
+                    write_buffer.push(|out| reply.encode_frame(frame.shard, frame.request, out));
+                    write_buffer.flush();
                 }
                 (other, _) => return Err(unexpected(other, "probe")),
             }
@@ -136,8 +136,8 @@ async fn join(phase: &Phase, frame: &Frame) -> ReplyBody {
     result.map_or_else(ReplyBody::Failed, ReplyBody::Document)
 }
 
-fn push(outbox: &Rc<Outbox>, frame: &Frame) {
-    outbox.push(|out| frame.encode(out));
+fn push(write_buffer: &Rc<WriteBuffer>, frame: &Frame) {
+    write_buffer.push(|out| frame.encode(out));
 }
 
 /// The next frame, within a timeout.

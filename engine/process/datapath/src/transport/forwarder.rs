@@ -13,7 +13,7 @@ use std::{
 use ahash::AHashMap;
 use bytes::Bytes;
 use curia_gateway::flow_control::{Arrivals, Producer, ReplyStream};
-use curia_runtime::{latch::Latch, write_buffer::Outbox};
+use curia_runtime::{latch::Latch, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{
@@ -64,7 +64,7 @@ impl Drop for Counted {
 /// The requests that are forwarded to one server.
 #[derive(Default)]
 pub(super) struct Forwarder {
-    outbox: RefCell<Option<Rc<Outbox>>>,
+    write_buffer: RefCell<Option<Rc<WriteBuffer>>>,
     asked: RefCell<AHashMap<u64, InFlight>>,
     in_flight: Rc<Cell<usize>>,
     waiting: Rc<Cell<usize>>,
@@ -75,19 +75,19 @@ pub(super) struct Forwarder {
 
 impl Forwarder {
     /// The write half of the connection, if there is one.
-    pub(super) fn outbox(&self) -> Option<Rc<Outbox>> {
-        self.outbox.borrow().clone()
+    pub(super) fn write_buffer(&self) -> Option<Rc<WriteBuffer>> {
+        self.write_buffer.borrow().clone()
     }
 
     /// Forwards on this connection from now on.
-    pub(super) fn connect(&self, outbox: Rc<Outbox>) {
-        self.outbox.replace(Some(outbox));
+    pub(super) fn connect(&self, write_buffer: Rc<WriteBuffer>) {
+        self.write_buffer.replace(Some(write_buffer));
     }
 
     /// Closes the connection, which breaks off all answers.
     pub(super) fn disconnect(&self) {
-        if let Some(outbox) = self.outbox.take() {
-            outbox.close();
+        if let Some(write_buffer) = self.write_buffer.take() {
+            write_buffer.close();
         }
         self.asked.borrow_mut().clear();
     }
@@ -100,17 +100,17 @@ impl Forwarder {
         payload: Bytes,
         waits: bool,
     ) -> Result<ReplyStream, NotSent> {
-        let outbox = self.outbox().ok_or(NotSent)?;
+        let write_buffer = self.write_buffer().ok_or(NotSent)?;
         let place = match waits {
             true => Counted::among(&self.waiting, FORWARDS_WAITING_MAX),
             false => Counted::among(&self.in_flight, FORWARDS_IN_FLIGHT_MAX),
         };
         let place = place.ok_or(NotSent)?;
-        if !outbox.has_room(payload.len()) {
+        if !write_buffer.has_room(payload.len()) {
             // Boxed, so that the wait does not enlarge every request's future.
-            Box::pin(self.room(&outbox, payload.len())).await?;
+            Box::pin(self.room(&write_buffer, payload.len())).await?;
         }
-        if outbox.is_closed() {
+        if write_buffer.is_closed() {
             return Err(NotSent);
         }
         let request = self.next_request.get() + 1;
@@ -126,7 +126,7 @@ impl Forwarder {
             payload,
             blob: Bytes::new(),
         };
-        outbox.push(|out| frame.encode(out));
+        write_buffer.push(|out| frame.encode(out));
         let (arrivals, pieces) = ReplyStream::expect(Rc::<Self>::clone(&self), request);
         let asked = InFlight {
             shard,
@@ -135,19 +135,19 @@ impl Forwarder {
             place: Some(place),
         };
         self.asked.borrow_mut().insert(request, asked);
-        outbox.flush_soon();
+        write_buffer.flush_soon();
         Ok(pieces)
     }
 
     /// Waits for room, unless the server loses its leadership first.
-    async fn room(&self, outbox: &Outbox, bytes: usize) -> Result<(), NotSent> {
+    async fn room(&self, write_buffer: &WriteBuffer, bytes: usize) -> Result<(), NotSent> {
         let deposed = self.deposed.borrow().wait();
         let deposed = async {
             deposed.await;
             Err(NotSent)
         };
         let room = async {
-            outbox.room(bytes).await;
+            write_buffer.room(bytes).await;
             Ok(())
         };
         deposed.or(room).await
@@ -230,9 +230,9 @@ impl Producer for Forwarder {
             blob: Bytes::new(),
         };
         // Credit does not wait for buffer space, or the answer would stall.
-        if let Some(outbox) = self.outbox() {
-            outbox.push(|out| frame.encode(out));
-            outbox.flush();
+        if let Some(write_buffer) = self.write_buffer() {
+            write_buffer.push(|out| frame.encode(out));
+            write_buffer.flush();
         }
     }
 }
@@ -265,7 +265,7 @@ mod tests {
         LocalExecutor::default().run(async {
             let (near, _far) = Socket::pair(Domain::UNIX, Type::STREAM, None).unwrap();
             let forwarder = Rc::new(Forwarder::default());
-            forwarder.connect(Outbox::new(&Stream::new(near).unwrap()).unwrap());
+            forwarder.connect(WriteBuffer::new(&Stream::new(near).unwrap()).unwrap());
             let write = |bytes| {
                 let (forwarder, payload) = (Rc::clone(&forwarder), vec![0; bytes].into());
                 Box::pin(forwarder.forward(FrameKind::Propose, ShardId(0), payload, false))

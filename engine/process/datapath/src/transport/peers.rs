@@ -17,7 +17,7 @@ use bytes::{Bytes, BytesMut};
 use curia_gateway::flow_control::ReplyStream;
 use curia_runtime::{
     latch::Latch, log_throttle::LogThrottle, notify::Signal, reactor::let_others_run,
-    stream::Stream, write_buffer::Outbox,
+    stream::Stream, write_buffer::WriteBuffer,
 };
 use futures_lite::{AsyncReadExt, FutureExt};
 use glommio::timer::sleep;
@@ -64,14 +64,14 @@ enum Purpose {
 struct Peer {
     address: RefCell<String>,
     /// The write half of Raft's connection.
-    outbox: RefCell<Option<Rc<Outbox>>>,
+    write_buffer: RefCell<Option<Rc<WriteBuffer>>>,
     forwarder: Rc<Forwarder>,
     retired: Cell<bool>,
     /// Whether the connected server is of release 0.1, which takes no reports or operations.
     is_first_release: Cell<bool>,
     /// By [`Purpose`]: ends the wait before the next attempt to connect.
     redial: [Signal; 2],
-    complaints: LogThrottle,
+    log_throttle: LogThrottle,
     /// Of a connection that a request has asked for: set when its dialling has ended.
     dialled: RefCell<Option<Latch>>,
 }
@@ -154,24 +154,24 @@ impl PeerPool {
     pub fn send(&self, to: ServerId, write: impl FnOnce(&mut BytesMut)) {
         let peers = self.0.peers.borrow();
         let Some(peer) = peers.get(&to) else { return };
-        let outbox = peer.outbox.borrow();
+        let write_buffer = peer.write_buffer.borrow();
         // A full write buffer drops the frame, as a network does; raft sends again.
-        if let Some(outbox) = outbox
+        if let Some(write_buffer) = write_buffer
             .as_ref()
             .filter(|it| it.pending() <= UNSENT_BYTES_MAX)
         {
-            outbox.push(write);
+            write_buffer.push(write);
         }
     }
 
     /// Sends a user event to all servers that can be reached now.
     pub fn tell_all(&self, frame: &Frame) {
         for peer in self.0.peers.borrow().values() {
-            if let Some(outbox) = peer.forwarder.outbox()
-                && outbox.pending() <= UNSENT_BYTES_MAX
+            if let Some(write_buffer) = peer.forwarder.write_buffer()
+                && write_buffer.pending() <= UNSENT_BYTES_MAX
             {
-                outbox.push(|out| frame.encode(out));
-                outbox.flush();
+                write_buffer.push(|out| frame.encode(out));
+                write_buffer.flush();
             }
         }
     }
@@ -179,10 +179,10 @@ impl PeerPool {
     /// Sends the buffered frames, one system call per server.
     pub fn flush(&self) {
         for peer in self.0.peers.borrow().values() {
-            if let Some(outbox) = peer.outbox.borrow().as_ref()
-                && outbox.pending() > 0
+            if let Some(write_buffer) = peer.write_buffer.borrow().as_ref()
+                && write_buffer.pending() > 0
             {
-                outbox.flush();
+                write_buffer.flush();
             }
         }
     }
@@ -199,7 +199,7 @@ impl PeerPool {
         waits: bool,
     ) -> Result<ReplyStream, NotSent> {
         let forwarder = self.forwarder(to).ok_or(NotSent)?;
-        if !self.0.has_shards && forwarder.outbox().is_none() {
+        if !self.0.has_shards && forwarder.write_buffer().is_none() {
             Box::pin(self.dial(to).or(sleep(DIAL_TIMEOUT))).await;
         }
         forwarder.forward(kind, shard, payload, waits).await
@@ -248,29 +248,29 @@ impl Peer {
     fn new(address: String) -> Self {
         Self {
             address: RefCell::new(address),
-            outbox: RefCell::default(),
+            write_buffer: RefCell::default(),
             forwarder: Rc::default(),
             retired: Cell::new(false),
             is_first_release: Cell::new(false),
             redial: Default::default(),
-            complaints: LogThrottle::new(COMPLAINTS_PAUSE),
+            log_throttle: LogThrottle::new(COMPLAINTS_PAUSE),
             dialled: RefCell::default(),
         }
     }
 
     /// Dials at once what is not connected.
     fn redial(&self) {
-        if self.outbox.borrow().is_none() {
+        if self.write_buffer.borrow().is_none() {
             self.redial[Purpose::Raft as usize].ring();
         }
-        if self.forwarder.outbox().is_none() {
+        if self.forwarder.write_buffer().is_none() {
             self.redial[Purpose::Forwarding as usize].ring();
         }
     }
 
     fn disconnect(&self) {
-        if let Some(outbox) = self.outbox.take() {
-            outbox.close();
+        if let Some(write_buffer) = self.write_buffer.take() {
+            write_buffer.close();
         }
         self.forwarder.disconnect();
     }
@@ -293,11 +293,11 @@ async fn keep(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>, purpose: Purpo
 }
 
 /// A connection after its greetings.
-type Connection = (Stream, FrameDecoder, Rc<Outbox>);
+type Connection = (Stream, FrameDecoder, Rc<WriteBuffer>);
 
 /// Forwards requests on a connection until it breaks.
-async fn carry_requests(peer: &Peer, (stream, decoder, outbox): Connection) {
-    peer.forwarder.connect(outbox);
+async fn carry_requests(peer: &Peer, (stream, decoder, write_buffer): Connection) {
+    peer.forwarder.connect(write_buffer);
     // The reason does not matter: the connection is dialled again either way.
     let _ = read_replies(&peer.forwarder, stream, decoder).await;
     peer.forwarder.disconnect();
@@ -305,12 +305,12 @@ async fn carry_requests(peer: &Peer, (stream, decoder, outbox): Connection) {
 
 /// Offers a connection to Raft until it breaks, and reports that.
 async fn carry_raft(inner: &Inner, server: ServerId, peer: &Peer, connection: Connection) {
-    let (mut stream, _, outbox) = connection;
-    peer.outbox.replace(Some(Rc::clone(&outbox)));
+    let (mut stream, _, write_buffer) = connection;
+    peer.write_buffer.replace(Some(Rc::clone(&write_buffer)));
     peer.redial();
     while let Ok(1..) = stream.read(&mut [0; 64]).await {}
-    peer.outbox.take();
-    outbox.close();
+    peer.write_buffer.take();
+    write_buffer.close();
     let notify = inner.notify.borrow().clone();
     if let Some(notify) = notify {
         notify(server);
@@ -359,8 +359,8 @@ async fn connect(
         (Ok(()), _) if theirs.hello.raft_id != server => return Err(()),
         (Ok(()), None) => {
             peer.is_first_release.set(theirs.details.is_none());
-            let outbox = Outbox::new(&stream).map_err(|_| ())?;
-            return Ok((stream, decoder, outbox));
+            let write_buffer = WriteBuffer::new(&stream).map_err(|_| ())?;
+            return Ok((stream, decoder, write_buffer));
         }
         _ if theirs.hello.raft_id == own.hello.raft_id || inner.greeter.directory.is_removed() => {
             return Err(());
@@ -368,7 +368,7 @@ async fn connect(
         (Ok(()), Some(why)) => format!("server {} refuses this server: {why}", theirs.hello.name),
         (Err(why), _) => why,
     };
-    if peer.complaints.speak(Instant::now()).is_some() {
+    if peer.log_throttle.speak(Instant::now()).is_some() {
         log::error!(target: "agent.server.rpc", "{complaint}");
     }
     Err(())

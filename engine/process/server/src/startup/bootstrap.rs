@@ -423,7 +423,7 @@ async fn probe_all<'s>(
         }
         // Of several addresses of a name, one is enough.
         if let Some(why) = failed.filter(|_| !answers)
-            && seed.complaints.speak(Instant::now()).is_some()
+            && seed.log_throttle.speak(Instant::now()).is_some()
         {
             log::warn!(target: "agent.server", "-retry-join={}: {why}", seed.name);
         }

@@ -94,7 +94,7 @@ pub struct Connector {
     current: Cell<Option<(Incarnation, u64)>>,
     acl_warning: Cell<Option<&'static str>>,
     last_complaint: RefCell<String>,
-    complaints: LogThrottle,
+    log_throttle: LogThrottle,
 }
 
 impl Connector {
@@ -112,7 +112,7 @@ impl Connector {
             current: Cell::new(None),
             acl_warning: Cell::new(None),
             last_complaint: RefCell::default(),
-            complaints: LogThrottle::new(COMPLAINTS_PAUSE),
+            log_throttle: LogThrottle::new(COMPLAINTS_PAUSE),
         }
     }
 
@@ -417,7 +417,7 @@ impl Connector {
 
     fn complain(&self, text: String) {
         let is_new = self.last_complaint.replace(text.clone()) != text;
-        if self.complaints.speak(Instant::now()).is_some() || is_new {
+        if self.log_throttle.speak(Instant::now()).is_some() || is_new {
             log::warn!(target: "agent.client", "{text}");
         }
     }

@@ -201,7 +201,7 @@ impl Opened {
     ) -> Result<(Core, RealDevices), String> {
         let id = place.identity.server_id();
         let images_path = place.images_path();
-        let images = Dir::open(&images_path).map_err(in_dir(&images_path))?;
+        let snapshots = Dir::open(&images_path).map_err(in_dir(&images_path))?;
         let tick_ns = tick(config).as_nanos() as u64;
         let reconnect_timeout = config.raft.membership.reconnect_timeout;
         let settings = ShardSettings {
@@ -215,7 +215,7 @@ impl Opened {
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
             restarted,
             trailing_entries_max: config.raft.trailing_logs,
-            images: image_config(config, id),
+            snapshots: image_config(config, id),
             history_bytes_max: config.watch_history_bytes,
             membership: Settings {
                 profile: profile(config),
@@ -227,14 +227,14 @@ impl Opened {
         let shards = shards_of(self.index, place.logs(), system.shards);
         let space = DiskSpace {
             log: self.path.clone(),
-            images: images_path.clone(),
+            snapshots: images_path.clone(),
             shards: shards.clone(),
             logs: place.logs(),
         };
         let mut startup = Startup::new(settings, shards, system.clone(), self.found);
         let disks = Disks {
             log: &self.disk,
-            images: &images,
+            snapshots: &snapshots,
         };
         let began = Instant::now();
         let mut members = open(&mut startup, disks, reach)

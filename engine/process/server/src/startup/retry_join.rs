@@ -33,7 +33,7 @@ pub struct Seed {
     /// `host:port` as it was given, or the name of a program.
     pub name: String,
     /// Limits the log to one failure per `-retry-interval`.
-    pub complaints: LogThrottle,
+    pub log_throttle: LogThrottle,
     resolver: Resolver,
     /// The program that prints its addresses, and the time between two runs.
     program: Option<(JoinProgram, Duration)>,
@@ -45,11 +45,11 @@ pub struct Seed {
 }
 
 impl Seed {
-    fn new(name: &str, complaints: LogThrottle, resolver: Resolver) -> Self {
+    fn new(name: &str, log_throttle: LogThrottle, resolver: Resolver) -> Self {
         Self {
             program: None,
             name: name.to_owned(),
-            complaints,
+            log_throttle,
             resolver,
             worker_thread: WorkerThread::new("curia-names"),
             is_asked: Cell::new(false),
@@ -77,7 +77,7 @@ impl Seed {
             }
         };
         if let Err(error) = &found
-            && self.complaints.speak(Instant::now()).is_some()
+            && self.log_throttle.speak(Instant::now()).is_some()
         {
             let seed = &self.name;
             log::warn!(target: "agent.server", "-retry-join={seed}: cannot be resolved: {error}");

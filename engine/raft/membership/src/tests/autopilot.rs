@@ -11,7 +11,7 @@ use crate::{
     view::compare_versions,
 };
 
-fn settle(view: &mut View, next: impl Fn(&View) -> Option<Step>) -> String {
+fn settle(view: &mut View, next: impl Fn(&View) -> Option<MembershipStep>) -> String {
     let mut steps = Vec::new();
     while let Some(step) = next(view) {
         steps.push(take(view, &step));

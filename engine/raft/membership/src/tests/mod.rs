@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use wire::{Index, Member, PeerSet, ServerId, Uuid};
 
-use crate::{Change, MEMBERSHIP_LEVEL, Profile, Server, Step, View};
+use crate::{Change, MEMBERSHIP_LEVEL, MembershipStep, Profile, Server, View};
 
 /// The raft id that spells `label`.
 fn id(label: &str) -> ServerId {
@@ -135,14 +135,14 @@ fn many(prefix: &str, count: usize, words: &str) -> String {
 }
 
 /// Carries out a step, checks the crate's invariant, and returns the step in words.
-fn take(view: &mut View, step: &Step) -> String {
+fn take(view: &mut View, step: &MembershipStep) -> String {
     let change = match step {
-        Step::Change(change) => change,
-        Step::RaiseLevel(level) => {
+        MembershipStep::Change(change) => change,
+        MembershipStep::RaiseLevel(level) => {
             view.level = *level;
             return format!("level {level}");
         }
-        Step::Transfer(to) => {
+        MembershipStep::Transfer(to) => {
             for server in &mut view.servers {
                 server.member.leader = server.id() == *to;
             }

@@ -182,9 +182,9 @@ fn query(kind: u8, key: Vec<u8>, stale: bool) -> Query {
     }
 }
 
-fn take_woken(watches: &mut BlockingQueries, model: &mut Model, at_most: usize) {
+fn take_woken(blocking_queries: &mut BlockingQueries, model: &mut Model, at_most: usize) {
     for _ in 0..at_most {
-        let Some(waiter) = watches.next_woken() else {
+        let Some(waiter) = blocking_queries.next_woken() else {
             assert!(model.woken.is_empty(), "not woken: {:?}", model.woken);
             return;
         };
@@ -197,7 +197,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
     #[test]
     fn exactly_those_wake_whose_rows_have_changed(steps in prop::collection::vec(step(), 1..60)) {
-        let mut watches = BlockingQueries::default();
+        let mut blocking_queries = BlockingQueries::default();
         let mut model = Model::default();
         // One applies runs and tells what has changed, the other shows every state in between.
         let (mut fsm, mut plain) = (Fsm::new(), Fsm::new());
@@ -211,7 +211,7 @@ proptest! {
                         query: query(kind, key, stale),
                         deadline_ns: now_ns + 1 + for_ns,
                     };
-                    prop_assert!(watches.park(waiter.clone()).is_ok());
+                    prop_assert!(blocking_queries.park(waiter.clone()).is_ok());
                     model.waiting.insert(waiter.ticket, waiter);
                 }
                 Step::Run(commands) => {
@@ -246,16 +246,16 @@ proptest! {
                         }
                         run.push(entry);
                     }
-                    let mut changed = |_, changes: &[Change]| watches.changed(changes);
+                    let mut changed = |_, changes: &[Change]| blocking_queries.changed(changes);
                     fsm.apply_run_watched(&run, &mut Vec::new(), Some(&mut changed)).unwrap();
-                    watches.applied(fsm.store().tables());
+                    blocking_queries.applied(fsm.store().tables());
                     prop_assert_eq!(fsm.digest(), plain.digest());
                 }
-                Step::Drain(at_most) => take_woken(&mut watches, &mut model, at_most),
+                Step::Drain(at_most) => take_woken(&mut blocking_queries, &mut model, at_most),
                 Step::Pass(ns) => {
                     now_ns += ns;
-                    take_woken(&mut watches, &mut model, usize::MAX);
-                    while let Some(late) = watches.next_late(now_ns) {
+                    take_woken(&mut blocking_queries, &mut model, usize::MAX);
+                    while let Some(late) = blocking_queries.next_late(now_ns) {
                         let expected = model.waiting.remove(&late.ticket);
                         prop_assert_eq!(expected.as_ref(), Some(&late));
                         prop_assert!(late.deadline_ns <= now_ns);
@@ -265,12 +265,12 @@ proptest! {
                 Step::Cancel(which) => {
                     let ticket = Ticket(which.index(next_ticket as usize + 1) as u64);
                     let known = model.is_known(&ticket);
-                    let taken = watches.take(ticket);
+                    let taken = blocking_queries.take(ticket);
                     prop_assert_eq!(taken.is_some(), known);
                     prop_assert_eq!(taken, model.remove(ticket));
                 }
                 Step::Deposed => {
-                    let gone = watches.take_unless_stale();
+                    let gone = blocking_queries.take_unless_stale();
                     prop_assert!(gone.is_sorted());
                     for ticket in gone {
                         let waiter = model.remove(ticket).expect("it waited");
@@ -280,24 +280,24 @@ proptest! {
                     prop_assert!(stay.into_iter().all(|w| w.query.mode == ReadMode::Stale));
                 }
                 Step::Replaced => {
-                    watches.wake_all();
+                    blocking_queries.wake_all();
                     model.woken.append(&mut model.waiting);
                     for waiter in model.woken.values_mut() {
                         waiter.query.wait = Wait::default();
                     }
                 }
             }
-            watches.check();
-            prop_assert_eq!(watches.len(), model.waiting.len() + model.woken.len());
+            blocking_queries.check();
+            prop_assert_eq!(blocking_queries.len(), model.waiting.len() + model.woken.len());
         }
-        take_woken(&mut watches, &mut model, usize::MAX);
-        for ticket in watches.take_all() {
+        take_woken(&mut blocking_queries, &mut model, usize::MAX);
+        for ticket in blocking_queries.take_all() {
             prop_assert!(model.waiting.remove(&ticket).is_some());
         }
-        prop_assert!(model.waiting.is_empty() && watches.is_empty());
-        watches.check();
-        prop_assert!(watches.keys.by_key.is_empty() && watches.prefixes.by_key.is_empty());
-        prop_assert!(watches.folders.by_key.is_empty() && watches.moved.is_empty());
+        prop_assert!(model.waiting.is_empty() && blocking_queries.is_empty());
+        blocking_queries.check();
+        prop_assert!(blocking_queries.keys.by_key.is_empty() && blocking_queries.prefixes.by_key.is_empty());
+        prop_assert!(blocking_queries.folders.by_key.is_empty() && blocking_queries.moved.is_empty());
     }
 }
 
@@ -306,7 +306,7 @@ proptest! {
 #[test]
 fn a_key_in_a_folder_that_stays_wakes_nobody_who_sees_all_folders() {
     let mut fsm = Fsm::new();
-    let mut apply = |watches: &mut BlockingQueries, verb, key: &[u8]| {
+    let mut apply = |blocking_queries: &mut BlockingQueries, verb, key: &[u8]| {
         let command = KvCommand {
             verb,
             key,
@@ -317,37 +317,40 @@ fn a_key_in_a_folder_that_stays_wakes_nobody_who_sees_all_folders() {
         };
         let index = Index(fsm.applied().0.0 + 1);
         let run = [(index, Term(1), Command::Kv(command).encode())];
-        let mut changed = |_, changes: &[Change]| watches.changed(changes);
+        let mut changed = |_, changes: &[Change]| blocking_queries.changed(changes);
         fsm.apply_run_watched(&run, &mut Vec::new(), Some(&mut changed))
             .expect("a known command");
-        watches.applied(fsm.store().tables());
-        let woken = std::iter::from_fn(|| watches.next_woken());
+        blocking_queries.applied(fsm.store().tables());
+        let woken = std::iter::from_fn(|| blocking_queries.next_woken());
         woken.map(|waiter| waiter.ticket.0).collect::<Vec<_>>()
     };
     let (of_part, of_all) = (3, 4);
-    let mut watches = BlockingQueries::default();
-    let park = |watches: &mut BlockingQueries, kind: u8| {
+    let mut blocking_queries = BlockingQueries::default();
+    let park = |blocking_queries: &mut BlockingQueries, kind: u8| {
         let waiter = Waiter {
             ticket: Ticket(u64::from(kind)),
             query: query(kind, b"a/".to_vec(), false),
             deadline_ns: 1,
         };
-        watches.park(waiter).expect("it can be watched");
+        blocking_queries.park(waiter).expect("it can be watched");
     };
-    apply(&mut watches, KvVerb::Set, b"a/b/1");
-    park(&mut watches, of_part);
-    park(&mut watches, of_all);
-    assert_eq!(apply(&mut watches, KvVerb::Set, b"a/b/2"), vec![3]);
-    assert!(apply(&mut watches, KvVerb::Delete, b"a/b/1").is_empty());
-    assert_eq!(apply(&mut watches, KvVerb::Delete, b"a/b/2"), vec![4]);
-    park(&mut watches, of_all);
-    assert_eq!(apply(&mut watches, KvVerb::Set, b"a/c/1"), vec![4]);
+    apply(&mut blocking_queries, KvVerb::Set, b"a/b/1");
+    park(&mut blocking_queries, of_part);
+    park(&mut blocking_queries, of_all);
+    assert_eq!(apply(&mut blocking_queries, KvVerb::Set, b"a/b/2"), vec![3]);
+    assert!(apply(&mut blocking_queries, KvVerb::Delete, b"a/b/1").is_empty());
+    assert_eq!(
+        apply(&mut blocking_queries, KvVerb::Delete, b"a/b/2"),
+        vec![4]
+    );
+    park(&mut blocking_queries, of_all);
+    assert_eq!(apply(&mut blocking_queries, KvVerb::Set, b"a/c/1"), vec![4]);
 }
 
 /// While nobody waits nothing is looked up, and what cannot be watched is given back.
 #[test]
 fn a_status_is_not_watched() {
-    let mut watches = BlockingQueries::default();
+    let mut blocking_queries = BlockingQueries::default();
     let waiter = Waiter {
         ticket: Ticket(1),
         query: Query {
@@ -356,6 +359,6 @@ fn a_status_is_not_watched() {
         },
         deadline_ns: 1,
     };
-    assert_eq!(watches.park(waiter.clone()), Err(waiter));
-    assert!(watches.is_empty() && watches.next_woken().is_none());
+    assert_eq!(blocking_queries.park(waiter.clone()), Err(waiter));
+    assert!(blocking_queries.is_empty() && blocking_queries.next_woken().is_none());
 }

@@ -35,9 +35,9 @@ pub fn adopt_image(
     cluster: ClusterId,
     log: &mut Log,
     recovered: &mut Recovered,
-    images: &dyn Disk,
+    snapshots: &dyn Disk,
 ) -> Result<bool, String> {
-    let adopted = snapshot::adopt(shard, cluster, log, images)?;
+    let adopted = snapshot::adopt(shard, cluster, log, snapshots)?;
     note_repaired(shard, log, recovered);
     Ok(adopted)
 }

@@ -235,7 +235,7 @@ impl ShardRepair {
     pub fn take(
         &mut self,
         log: &mut Log,
-        images: &dyn Disk,
+        snapshots: &dyn Disk,
         from: ServerId,
         letter: PeerResponse,
     ) -> Result<bool, String> {
@@ -246,7 +246,7 @@ impl ShardRepair {
         let useful = match letter {
             PeerResponse::Entries(chunk) => self.take_entries(log, from, &chunk),
             PeerResponse::Image(chunk, bytes) => {
-                self.take_piece(log, images, from, &chunk, &bytes)?
+                self.take_piece(log, snapshots, from, &chunk, &bytes)?
             }
         };
         if useful {
@@ -260,7 +260,7 @@ impl ShardRepair {
     }
 
     /// Ends a round without a useful answer: no peer has the entries, so an offered snapshot is pulled.
-    pub fn round_over(&mut self, images: &dyn Disk) -> Result<(), String> {
+    pub fn round_over(&mut self, snapshots: &dyn Disk) -> Result<(), String> {
         self.silent_rounds += 1;
         if self.pull.is_some() && self.silent_rounds >= SILENT_ROUNDS_MAX {
             self.give_up("the peer stopped sending it");
@@ -275,7 +275,7 @@ impl ShardRepair {
                 "the missing entries are in a peer's snapshot; fetching it: shard={} index={} from={from}",
                 self.shard, name.index
             );
-            self.pull = Some(Pull::begin(from, name, self.peers.cluster_id, images)?);
+            self.pull = Some(Pull::begin(from, name, self.peers.cluster_id, snapshots)?);
             self.silent_rounds = 0;
         }
         Ok(())
@@ -415,7 +415,7 @@ impl ShardRepair {
     fn take_piece(
         &mut self,
         log: &mut Log,
-        images: &dyn Disk,
+        snapshots: &dyn Disk,
         from: ServerId,
         chunk: &ImageChunk,
         bytes: &Bytes,
@@ -423,7 +423,7 @@ impl ShardRepair {
         let Some(pull) = &mut self.pull else {
             return Ok(false);
         };
-        match pull.take(images, from, chunk, bytes) {
+        match pull.take(snapshots, from, chunk, bytes) {
             Ok(Progress::None) => return Ok(false),
             Ok(Progress::Piece) => self.silent_rounds = 0,
             Ok(Progress::Whole(meta)) => {

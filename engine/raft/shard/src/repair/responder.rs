@@ -74,8 +74,8 @@ impl RepairResponder<'_> {
         if fetch.is_for_tail() {
             return None;
         }
-        let images = stored::list(self.image_disk, shard).ok()?;
-        let mut names = images.into_iter().map(|(name, _)| name);
+        let snapshots = stored::list(self.image_disk, shard).ok()?;
+        let mut names = snapshots.into_iter().map(|(name, _)| name);
         names.rfind(|name| name.index >= fetch.first && self.is_whole(*name))
     }
 

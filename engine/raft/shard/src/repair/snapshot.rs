@@ -131,9 +131,9 @@ pub(crate) fn adopt(
     log: &mut Log,
     disk: &dyn Disk,
 ) -> Result<bool, String> {
-    let images = stored::list(disk, shard).map_err(|error| format!("images: {error}"))?;
+    let snapshots = stored::list(disk, shard).map_err(|error| format!("images: {error}"))?;
     let newer = |name: &SnapshotName| name.index >= log.first_index(shard);
-    let names: Vec<SnapshotName> = images.iter().rev().map(|(name, _)| *name).collect();
+    let names: Vec<SnapshotName> = snapshots.iter().rev().map(|(name, _)| *name).collect();
     for name in names.into_iter().take_while(newer) {
         match stored::load(disk, name) {
             Ok((_, meta)) if meta.cluster_id == cluster => {

@@ -192,7 +192,7 @@ impl Shard {
         if lasts(&mut admission.exhausted_since_ns, is_exhausted) {
             let why = "no quorum of the servers has space for this write; it may take effect when space returns";
             let failure = Failure::new(FailureKind::OutcomeUnknown, why);
-            self.tickets.abandon(&failure, effects);
+            self.proposals.abandon(&failure, effects);
         }
         let is_short = admission.left() <= 0 || room.full.is_some();
         let shard = self.shard;
@@ -222,7 +222,7 @@ impl Shard {
         };
         let low = share.is_some_and(|share| share.room_bytes < least);
         if low && !admission.own.low {
-            self.images.may_have_shrunk();
+            self.snapshots.may_have_shrunk();
         }
         let most = match low {
             true => 0,
@@ -241,7 +241,7 @@ impl Shard {
     fn renew_credit(&mut self) {
         let (admission, roster) = (&mut self.admission, &self.membership.roster);
         let own = admission.own;
-        (admission.applied).sample(own.applied, self.images.applied_bytes_total());
+        (admission.applied).sample(own.applied, self.snapshots.applied_bytes_total());
         let (configuration, id) = (self.replica.configuration(), self.replica.id());
         let voters = configuration.voters().map(|member| member.raft_id);
         let disks = voters.filter_map(|voter| match voter == id {
@@ -265,7 +265,7 @@ impl Shard {
             true => 0,
             false => share.room_bytes as u64,
         });
-        room.is_some_and(|room| self.images.would_make_room(room))
-            || admission.peer_is_stuck && self.images.would_help_peer(now_ns)
+        room.is_some_and(|room| self.snapshots.would_make_room(room))
+            || admission.peer_is_stuck && self.snapshots.would_help_peer(now_ns)
     }
 }

@@ -32,7 +32,7 @@ impl Shard {
             meta,
             name,
             bytes,
-        }) = self.images.take_loaded(effects)
+        }) = self.snapshots.take_loaded(effects)
         else {
             effects.fatal = Some(format!(
                 "shard {}: raft accepted a snapshot that was not loaded",
@@ -68,10 +68,10 @@ impl Shard {
         self.history.replaced(self.fsm.client_index(name.index));
         self.catalog_cache.replaced(self.fsm.store().tables());
         self.acl_changes = Default::default();
-        self.watches.wake_all();
-        self.duties.role_changed();
+        self.blocking_queries.wake_all();
+        self.leader_tasks.role_changed();
         self.replica.applied(name.index);
-        self.images.keep(name, bytes, log.open_lsn());
+        self.snapshots.keep(name, bytes, log.open_lsn());
         // As a leader, this server will need the snapshot for followers that lack the earlier entries.
         self.offer(name);
         effects.notices.push(Notice::Info(format!(
@@ -109,45 +109,45 @@ impl Shard {
     /// Begins a snapshot if one is due, removes old snapshots and ends idle transfers. `durable` is the log's
     /// durable LSN.
     pub fn tend_images(&mut self, now_ns: u64, pinned: bool, durable: Lsn, effects: &mut Effects) {
-        self.images.expire(now_ns, effects);
-        (self.images).drop_partial_up_to(self.replica.commit(), effects);
-        self.images.serve_waiting(now_ns, effects);
-        self.images.release(durable, effects);
-        for server in self.images.take_idle(now_ns) {
+        self.snapshots.expire(now_ns, effects);
+        (self.snapshots).drop_partial_up_to(self.replica.commit(), effects);
+        self.snapshots.serve_waiting(now_ns, effects);
+        self.snapshots.release(durable, effects);
+        for server in self.snapshots.take_idle(now_ns) {
             let needed = |image: SnapshotName| self.replica.matched(server) < image.index;
-            if self.replica.is_leader() && self.images.newest().is_some_and(needed) {
-                self.images.gave_up();
+            if self.replica.is_leader() && self.snapshots.newest().is_some_and(needed) {
+                self.snapshots.gave_up();
             }
             self.replica.report_image(server, false);
         }
         let wanted = self.replica.store().take_image_wanted();
-        if self.images.is_due(now_ns, wanted, pinned) {
+        if self.snapshots.is_due(now_ns, wanted, pinned) {
             let configuration = self.replica.peer_set().encode();
             let mut view = self.fsm.view();
             if mutant!(ImageAheadOfItself) {
                 view.index = self.replica.last_index();
             }
-            self.images
+            self.snapshots
                 .begin(view, self.fsm.staged(), configuration, effects);
         }
-        self.images.resume(wanted || pinned, effects);
+        self.snapshots.resume(wanted || pinned, effects);
     }
 
     /// A background file operation of this shard ended.
     pub fn file_done(&mut self, now_ns: u64, done: FileDone, log: &mut Log, effects: &mut Effects) {
-        match self.images.file_done(now_ns, done, effects) {
+        match self.snapshots.file_done(now_ns, done, effects) {
             SnapshotEvent::Nothing => {}
             SnapshotEvent::Written(name, bytes) => {
                 let checkpoint = self.checkpoint(log, name.index, name.term);
                 log.put_checkpoint(self.shard, checkpoint);
-                self.images.keep(name, bytes, log.open_lsn());
+                self.snapshots.keep(name, bytes, log.open_lsn());
                 self.offer(name);
             }
             SnapshotEvent::Received(boxed) => {
                 let (from, message) = *boxed;
                 self.replica.step(now_ns, from, message);
                 if !self.replica.has_pending_image() {
-                    self.images.drop_loaded(effects);
+                    self.snapshots.drop_loaded(effects);
                 }
             }
         }
@@ -160,21 +160,21 @@ impl Shard {
 
     /// The last entry of the snapshot that is being written.
     pub fn written_image(&self) -> Option<Index> {
-        self.images.written()
+        self.snapshots.written()
     }
 
     /// The newest snapshot and what has been written of the next, bytes.
     pub fn snapshot_bytes(&self) -> u64 {
-        self.images.stored_bytes()
+        self.snapshots.stored_bytes()
     }
 
     /// Bytes of snapshots that were read for peers since the start.
     pub fn snapshot_bytes_sent(&self) -> u64 {
-        self.images.bytes_sent()
+        self.snapshots.bytes_sent()
     }
 
     /// Snapshots of this shard.
-    pub fn images(&mut self) -> &mut Snapshots {
-        &mut self.images
+    pub fn snapshots(&mut self) -> &mut Snapshots {
+        &mut self.snapshots
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use curia_consensus::Replica;
 use curia_fsm::{autopilot::get as stored_config, records::RecordOp};
 use curia_membership::{
-    Disk, PeerSets, Profile, Progress, Report, Roster, Settings, Step, View, autopilot,
+    Disk, MembershipStep, PeerSets, Profile, Progress, Report, Roster, Settings, View, autopilot,
     describe_changes, handover::DiskWatch, recovery,
 };
 use wire::{Index, Member, PeerSet, ServerId};
@@ -207,10 +207,10 @@ impl Shard {
                 Some(target) => autopilot::follow(&view, target),
                 None => None,
             };
-            let fits = |step: &Step| match step {
-                Step::Change(_) => true,
-                Step::Transfer(_) => now_ns >= self.membership.pause_until_ns,
-                Step::RaiseLevel(_) => !log_full,
+            let fits = |step: &MembershipStep| match step {
+                MembershipStep::Change(_) => true,
+                MembershipStep::Transfer(_) => now_ns >= self.membership.pause_until_ns,
+                MembershipStep::RaiseLevel(_) => !log_full,
             };
             if let Some(step) = step.filter(fits) {
                 self.take_step(now_ns, step, None, effects);
@@ -312,13 +312,15 @@ impl Shard {
     pub(super) fn take_step(
         &mut self,
         now_ns: u64,
-        step: Step,
+        step: MembershipStep,
         ticket: Option<Ticket>,
         effects: &mut Effects,
     ) {
         let proposed = match step {
-            Step::Transfer(to) => return self.begin_transfer(now_ns, to, ticket, effects),
-            Step::RaiseLevel(level) => {
+            MembershipStep::Transfer(to) => {
+                return self.begin_transfer(now_ns, to, ticket, effects);
+            }
+            MembershipStep::RaiseLevel(level) => {
                 assert!(
                     level > self.fsm.feature_level(),
                     "the feature level only rises"
@@ -330,7 +332,7 @@ impl Shard {
                     .propose(&mut vec![curia_fsm::level::raise(level)]);
                 proposed.map(|indexes| Index(indexes.start))
             }
-            Step::Change(change) => {
+            MembershipStep::Change(change) => {
                 let mut next = change.apply(self.replica.peer_set());
                 if let Some(target) = self.system_peer_set().filter(|_| self.shard.0 != 0) {
                     next.follows = next.follows.max(target.index);
@@ -341,7 +343,8 @@ impl Shard {
         };
         match (proposed, ticket) {
             (Ok(index), _) => {
-                self.tickets.proposed(index.0, self.replica.term(), ticket);
+                self.proposals
+                    .proposed(index.0, self.replica.term(), ticket);
                 (self.membership.step_index, self.membership.reconsider) = (index, true);
             }
             (Err(why), Some(ticket)) => effects.fail(ticket, self.refusal(why)),

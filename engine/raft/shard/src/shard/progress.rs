@@ -51,7 +51,7 @@ impl Shard {
             behind.join(", ")
         );
         let why = format!("{cause}. This write may still take effect");
-        (self.tickets).abandon(&Failure::new(FailureKind::OutcomeUnknown, why), effects);
+        (self.proposals).abandon(&Failure::new(FailureKind::OutcomeUnknown, why), effects);
         if !replica.reads_ready() {
             self.reads.refuse_all(&not_leader(replica), effects);
         }

@@ -107,7 +107,7 @@ impl Shard {
             return;
         };
         let is_drained =
-            self.tickets.is_empty() || now_ns >= handover.began_ns + self.membership.election_ns;
+            self.proposals.is_empty() || now_ns >= handover.began_ns + self.membership.election_ns;
         let is_due =
             (handover.told_ns).is_none_or(|told_ns| now_ns >= told_ns + self.replica.tick_ns());
         let is_current = self.replica.term() == handover.term;

@@ -11,7 +11,7 @@ use super::{
 
 const BYTES: u64 = 1 << 40;
 
-fn images(threshold_entries: u64, image_bytes: u64) -> Snapshots {
+fn snapshots(threshold_entries: u64, image_bytes: u64) -> Snapshots {
     let config = SnapshotConfig {
         threshold_entries,
         interval_ns: 100,
@@ -35,32 +35,32 @@ fn images(threshold_entries: u64, image_bytes: u64) -> Snapshots {
 /// the server would not start after a power cut.
 #[test]
 fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
-    let mut images = images(10, 0);
+    let mut snapshots = snapshots(10, 0);
     let at = |index| SnapshotName {
         index: Index(index),
-        ..images.kept[0].0
+        ..snapshots.kept[0].0
     };
     let names = [at(6), at(7), at(8)];
     let mut effects = Effects::default();
     let removed = |effects: &mut Effects| effects.files.drain(..).count();
     for (name, lsn) in names.into_iter().zip([3, 3, 4]) {
-        images.keep(name, 0, Lsn(lsn));
+        snapshots.keep(name, 0, Lsn(lsn));
     }
-    images.release(Lsn(2), &mut effects);
+    snapshots.release(Lsn(2), &mut effects);
     assert_eq!(
         removed(&mut effects),
         0,
         "the image at 5 may be the durable one"
     );
-    images.release(Lsn(3), &mut effects);
+    snapshots.release(Lsn(3), &mut effects);
     assert_eq!(
         removed(&mut effects),
         1,
         "that at 7 is, and that at 6 its elder"
     );
-    images.release(Lsn(4), &mut effects);
+    snapshots.release(Lsn(4), &mut effects);
     assert_eq!(removed(&mut effects), 1);
-    assert_eq!(images.newest(), Some(names[2]));
+    assert_eq!(snapshots.newest(), Some(names[2]));
 }
 
 /// A snapshot is being renamed when a received one replaces it, and another is begun before the disk
@@ -68,151 +68,151 @@ fn an_image_goes_only_when_no_durable_checkpoint_can_name_it() {
 /// written.
 #[test]
 fn an_image_is_written_when_its_own_name_is_durable() {
-    let mut images = images(10, 0);
+    let mut snapshots = snapshots(10, 0);
     let view = |index| {
         let mut view = Fsm::new().view();
         (view.index, view.term) = (Index(index), Term(1));
         view
     };
     let mut effects = Effects::default();
-    let done = |images: &mut Snapshots, token| {
+    let done = |snapshots: &mut Snapshots, token| {
         let result = Ok(Bytes::new());
-        images.file_done(0, FileDone { token, result }, &mut Effects::default())
+        snapshots.file_done(0, FileDone { token, result }, &mut Effects::default())
     };
-    images.begin(view(7), None, Bytes::new(), &mut effects);
+    snapshots.begin(view(7), None, Bytes::new(), &mut effects);
     let published = loop {
         match effects.files.pop() {
             Some(FileOp::Publish { token, .. }) => break token,
             Some(FileOp::Write { token, .. }) => {
                 let result = Ok(Bytes::new());
-                images.file_done(0, FileDone { token, result }, &mut effects);
+                snapshots.file_done(0, FileDone { token, result }, &mut effects);
             }
             other => panic!("an image is written, then named: {other:?}"),
         }
     };
-    images.take_loaded(&mut effects);
+    snapshots.take_loaded(&mut effects);
     effects.files.clear();
-    images.begin(view(9), None, Bytes::new(), &mut effects);
+    snapshots.begin(view(9), None, Bytes::new(), &mut effects);
     assert!(matches!(
-        done(&mut images, published),
+        done(&mut snapshots, published),
         SnapshotEvent::Nothing
     ));
-    assert!(images.is_writing(SnapshotName {
+    assert!(snapshots.is_writing(SnapshotName {
         index: Index(9),
-        ..images.kept[0].0
+        ..snapshots.kept[0].0
     }));
 }
 
 /// No piece is requested while many wait for the disk, so a slow disk must not be taken for a silent leader.
 #[test]
 fn a_slow_disk_is_no_silent_leader() {
-    let mut images = images(10, 0);
+    let mut snapshots = snapshots(10, 0);
     let mut effects = Effects::default();
-    images.receive(0, ServerId(2), RaftEnvelope::default(), &mut effects);
-    let receiving = images.receiving.as_mut().expect("just begun");
+    snapshots.receive(0, ServerId(2), RaftEnvelope::default(), &mut effects);
+    let receiving = snapshots.receiving.as_mut().expect("just begun");
     receiving.storing = 1;
-    images.expire(60_000_000_000, &mut effects);
-    let stored = images.token(Purpose::Receive(images.attempts));
+    snapshots.expire(60_000_000_000, &mut effects);
+    let stored = snapshots.token(Purpose::Receive(snapshots.attempts));
     let done = FileDone {
         token: stored,
         result: Ok(Bytes::new()),
     };
-    images.file_done(60_000_000_000, done, &mut effects);
-    assert!(images.receiving.is_some(), "it was given up");
-    images.expire(70_000_000_000, &mut effects);
-    assert!(images.receiving.is_none(), "the leader is silent now");
+    snapshots.file_done(60_000_000_000, done, &mut effects);
+    assert!(snapshots.receiving.is_some(), "it was given up");
+    snapshots.expire(70_000_000_000, &mut effects);
+    assert!(snapshots.receiving.is_none(), "the leader is silent now");
 }
 
 /// A received snapshot cannot be stored, and another is offered before the disk has answered everything.
 /// The late answer must not be taken for the new snapshot's.
 #[test]
 fn a_late_answer_is_not_of_the_image_that_comes_now() {
-    let mut images = images(10, 0);
+    let mut snapshots = snapshots(10, 0);
     let mut effects = Effects::default();
     let from = ServerId(2);
-    images.receive(0, from, RaftEnvelope::default(), &mut effects);
-    let late = images.token(Purpose::PublishReceived(images.attempts));
-    images.receiving = None;
-    images.receive(0, from, RaftEnvelope::default(), &mut effects);
+    snapshots.receive(0, from, RaftEnvelope::default(), &mut effects);
+    let late = snapshots.token(Purpose::PublishReceived(snapshots.attempts));
+    snapshots.receiving = None;
+    snapshots.receive(0, from, RaftEnvelope::default(), &mut effects);
     let done = FileDone {
         token: late,
         result: Ok(Bytes::new()),
     };
-    let event = images.file_done(0, done, &mut effects);
-    assert!(matches!(event, SnapshotEvent::Nothing) && images.receiving.is_some());
+    let event = snapshots.file_done(0, done, &mut effects);
+    assert!(matches!(event, SnapshotEvent::Nothing) && snapshots.receiving.is_some());
 }
 
 #[test]
 fn entries_count_at_each_look_and_bytes_at_once() {
-    let mut images = images(10, 0);
-    assert!(!images.is_due(1000, false, false), "nothing was applied");
-    images.count_applied(10, 10);
+    let mut snapshots = snapshots(10, 0);
+    assert!(!snapshots.is_due(1000, false, false), "nothing was applied");
+    snapshots.count_applied(10, 10);
     assert!(
-        !images.is_due(1099, false, false),
+        !snapshots.is_due(1099, false, false),
         "the next look is at 1100"
     );
-    assert!(images.is_due(1100, false, false));
-    images.count_applied(1, BYTES);
+    assert!(snapshots.is_due(1100, false, false));
+    snapshots.count_applied(1, BYTES);
     assert!(
-        images.is_due(1101, false, false),
+        snapshots.is_due(1101, false, false),
         "a log of that many bytes does not wait for a look"
     );
 }
 
 #[test]
 fn a_large_state_is_not_written_for_a_little_log() {
-    let mut images = images(1, 1000);
-    images.count_applied(100, 499);
-    assert!(!images.is_due(1000, false, false));
+    let mut snapshots = snapshots(1, 1000);
+    snapshots.count_applied(100, 499);
+    assert!(!snapshots.is_due(1000, false, false));
     assert!(
-        images.is_due(1001, true, false),
+        snapshots.is_due(1001, true, false),
         "but a follower that needs one gets it"
     );
     assert!(
-        images.is_due(1002, false, true),
+        snapshots.is_due(1002, false, true),
         "and a log that cannot keep to its bound is cut"
     );
-    images.count_applied(0, 1);
-    assert!(images.is_due(1100, false, false));
+    snapshots.count_applied(0, 1);
+    assert!(snapshots.is_due(1100, false, false));
 }
 
 /// A leader whose newest snapshot is damaged on its disk writes it again, or the follower that needs it
 /// would never catch up.
 #[test]
 fn an_image_that_nobody_can_use_is_written_anew() {
-    let mut images = images(u64::MAX, 0);
+    let mut snapshots = snapshots(u64::MAX, 0);
     let mut effects = Effects::default();
     let mut view = Fsm::new().view();
     (view.index, view.term) = (Index(5), Term(1));
     let mut now_ns = 0;
     for silences in 1..=SILENCES_MAX {
-        images.begin(view.clone(), None, Bytes::new(), &mut effects);
+        snapshots.begin(view.clone(), None, Bytes::new(), &mut effects);
         assert!(effects.files.is_empty(), "it is there");
-        images.offered(now_ns, ServerId(2));
+        snapshots.offered(now_ns, ServerId(2));
         now_ns += 6_000_000_000;
-        assert_eq!(images.take_idle(now_ns), [ServerId(2)]);
-        images.gave_up();
-        let due = images.is_due(now_ns, false, false);
+        assert_eq!(snapshots.take_idle(now_ns), [ServerId(2)]);
+        snapshots.gave_up();
+        let due = snapshots.is_due(now_ns, false, false);
         assert_eq!(due, silences == SILENCES_MAX);
     }
-    images.begin(view, None, Bytes::new(), &mut effects);
+    snapshots.begin(view, None, Bytes::new(), &mut effects);
     assert!(!effects.files.is_empty());
-    let name = images.newest().unwrap();
-    images.keep(name, 10, Lsn(1));
-    assert_eq!(images.kept, [(name, 10)]);
-    images.release(Lsn(1), &mut effects);
-    assert!(images.leaving.is_empty());
-    images.writing = None;
+    let name = snapshots.newest().unwrap();
+    snapshots.keep(name, 10, Lsn(1));
+    assert_eq!(snapshots.kept, [(name, 10)]);
+    snapshots.release(Lsn(1), &mut effects);
+    assert!(snapshots.leaving.is_empty());
+    snapshots.writing = None;
     for _ in 0..SILENCES_MAX {
-        images.gave_up();
+        snapshots.gave_up();
     }
-    let due = images.is_due(now_ns, false, false);
+    let due = snapshots.is_due(now_ns, false, false);
     assert!(!due, "the fault may be the follower's");
     for _ in 0..SILENCES_MAX {
-        images.gave_up();
+        snapshots.gave_up();
     }
     assert!(
-        images.is_due(now_ns, false, false),
+        snapshots.is_due(now_ns, false, false),
         "or this disk's once more"
     );
 }
@@ -221,21 +221,21 @@ fn an_image_that_nobody_can_use_is_written_anew() {
 /// Otherwise it would be offered the same damaged snapshot for as long as no client writes.
 #[test]
 fn an_image_that_a_damaged_peer_pulls_in_vain_is_written_anew() {
-    let mut images = images(u64::MAX, 100);
+    let mut snapshots = snapshots(u64::MAX, 100);
     let fetch = ImageFetch {
         index: Index(5),
         term: Term(1),
         ..ImageFetch::default()
     };
     for _ in 0..10 {
-        images.offered(0, ServerId(2));
+        snapshots.offered(0, ServerId(2));
     }
     for _ in 0..SILENCES_MAX {
-        assert!(!images.is_due(0, false, false));
-        images.serve(0, ServerId(2), &fetch, &mut Effects::default());
-        images.offered(0, ServerId(2));
+        assert!(!snapshots.is_due(0, false, false));
+        snapshots.serve(0, ServerId(2), &fetch, &mut Effects::default());
+        snapshots.offered(0, ServerId(2));
     }
-    assert!(images.is_due(0, false, false));
+    assert!(snapshots.is_due(0, false, false));
 }
 
 /// A peer that pulls a removed snapshot must get a valid frame. It would reject "byte 4096 of 0 bytes"
@@ -249,7 +249,7 @@ fn the_word_that_an_image_is_gone_can_be_read() {
         length: 100,
     };
     let mut effects = Effects::default();
-    images(1, 0).serve(0, ServerId(2), &fetch, &mut effects);
+    snapshots(1, 0).serve(0, ServerId(2), &fetch, &mut effects);
     let [(_, _, Transfer::ImageChunk(chunk, _))] = &effects.transfers[..] else {
         panic!("one answer")
     };
@@ -258,28 +258,28 @@ fn the_word_that_an_image_is_gone_can_be_read() {
 
 #[test]
 fn a_follower_that_pulls_an_image_keeps_the_log_behind_it() {
-    let mut images = images(1, 0);
-    images.count_applied(10, 10);
-    images.offered(1000, ServerId(2));
-    assert!(!images.is_due(1000, false, false));
-    assert_eq!(images.take_idle(1000 + 6_000_000_000), [ServerId(2)]);
-    assert!(images.is_due(6_000_001_100, false, false));
+    let mut snapshots = snapshots(1, 0);
+    snapshots.count_applied(10, 10);
+    snapshots.offered(1000, ServerId(2));
+    assert!(!snapshots.is_due(1000, false, false));
+    assert_eq!(snapshots.take_idle(1000 + 6_000_000_000), [ServerId(2)]);
+    assert!(snapshots.is_due(6_000_001_100, false, false));
 }
 
 #[test]
 fn a_snapshot_waits_for_a_transfer_unless_it_is_needed() {
     for needed in [false, true] {
-        let mut images = images(1, 0);
+        let mut snapshots = snapshots(1, 0);
         let mut effects = Effects::default();
-        images.offered(0, ServerId(2));
-        images.begin(Fsm::new().view(), None, Bytes::new(), &mut effects);
-        images.resume(false, &mut effects);
+        snapshots.offered(0, ServerId(2));
+        snapshots.begin(Fsm::new().view(), None, Bytes::new(), &mut effects);
+        snapshots.resume(false, &mut effects);
         assert!(effects.files.is_empty());
         if !needed {
-            images.take_idle(6_000_000_000);
+            snapshots.take_idle(6_000_000_000);
         }
         for _ in 0..2 {
-            images.resume(needed, &mut effects);
+            snapshots.resume(needed, &mut effects);
             assert!(matches!(effects.files[..], [FileOp::Write { .. }]));
         }
     }
@@ -287,7 +287,7 @@ fn a_snapshot_waits_for_a_transfer_unless_it_is_needed() {
 
 /// A follower that pulls a snapshot in pieces of one byte.
 struct Pull {
-    images: Snapshots,
+    snapshots: Snapshots,
     file: Bytes,
     effects: Effects,
 }
@@ -297,11 +297,11 @@ impl Pull {
         let view = Fsm::new().view();
         let mut writer = SnapshotWriter::new(view, ClusterId::default(), ShardId(0), Bytes::new());
         let mut pull = Self {
-            images: images(10, 0),
+            snapshots: snapshots(10, 0),
             file: writer.next_chunk(1 << 20).unwrap(),
             effects: Effects::default(),
         };
-        (pull.images).receive(0, ServerId(2), RaftEnvelope::default(), &mut pull.effects);
+        (pull.snapshots).receive(0, ServerId(2), RaftEnvelope::default(), &mut pull.effects);
         assert_eq!(pull.requested(), [0]);
         pull
     }
@@ -315,7 +315,7 @@ impl Pull {
             crc: crc32c::crc32c(&bytes),
             ..ImageChunk::default()
         };
-        (self.images).chunk(0, ServerId(2), &chunk, bytes, &mut self.effects);
+        (self.snapshots).chunk(0, ServerId(2), &chunk, bytes, &mut self.effects);
         self.requested()
     }
 
@@ -341,14 +341,14 @@ fn pieces_are_requested_ahead_until_too_many_wait_for_the_disk() {
         panic!("pieces are written")
     };
     let result = Ok(Bytes::new());
-    (pull.images).file_done(0, FileDone { token, result }, &mut pull.effects);
+    (pull.snapshots).file_done(0, FileDone { token, result }, &mut pull.effects);
     assert_eq!(pull.requested(), [last + PIECES_REQUESTED_MAX]);
 }
 
 #[test]
 fn many_shards_request_one_piece_each() {
     let mut pull = Pull::begin();
-    pull.images.shards = 8;
+    pull.snapshots.shards = 8;
     assert_eq!(pull.deliver(0), [1]);
     assert!(pull.deliver(1).is_empty());
 }
@@ -375,20 +375,20 @@ fn an_interrupted_transfer_resumes_unless_its_file_is_damaged() {
                 panic!("pieces are written")
             };
             let result = Ok(Bytes::new());
-            (pull.images).file_done(0, FileDone { token, result }, &mut pull.effects);
+            (pull.snapshots).file_done(0, FileDone { token, result }, &mut pull.effects);
         }
         pull.requested();
-        pull.images.expire(2_000_000_000, &mut pull.effects);
+        pull.snapshots.expire(2_000_000_000, &mut pull.effects);
         assert_eq!(pull.requested(), [20], "the request may have been lost");
-        pull.images.expire(6_000_000_000, &mut pull.effects);
-        assert!(pull.images.receiving.is_none() && pull.effects.files.is_empty());
+        pull.snapshots.expire(6_000_000_000, &mut pull.effects);
+        assert!(pull.snapshots.receiving.is_none() && pull.effects.files.is_empty());
 
-        (pull.images).receive(0, ServerId(2), RaftEnvelope::default(), &mut pull.effects);
+        (pull.snapshots).receive(0, ServerId(2), RaftEnvelope::default(), &mut pull.effects);
         let Some(FileOp::Read { length, token, .. }) = pull.effects.files.pop() else {
             panic!("the stored part is read")
         };
         let result = Ok(pull.file.slice(usize::from(is_damaged)..).slice(..length));
-        (pull.images).file_done(0, FileDone { token, result }, &mut pull.effects);
+        (pull.snapshots).file_done(0, FileDone { token, result }, &mut pull.effects);
         assert_eq!(pull.requested(), [if is_damaged { 0 } else { 19 }]);
     }
 }
@@ -396,26 +396,26 @@ fn an_interrupted_transfer_resumes_unless_its_file_is_damaged() {
 #[test]
 fn the_log_is_kept_for_a_while_after_a_transfer_was_interrupted() {
     const SECOND: u64 = 1_000_000_000;
-    let mut images = images(1, 100);
-    images.count_applied(1, BYTES);
-    images.offered(0, ServerId(2));
+    let mut snapshots = snapshots(1, 100);
+    snapshots.count_applied(1, BYTES);
+    snapshots.offered(0, ServerId(2));
     let fetch = ImageFetch {
         index: Index(5),
         term: Term(1),
         offset: 0,
         length: 10,
     };
-    images.serve(0, ServerId(2), &fetch, &mut Effects::default());
+    snapshots.serve(0, ServerId(2), &fetch, &mut Effects::default());
     for (seconds, is_due) in [(6, false), (65, false), (66, true)] {
-        images.take_idle(seconds * SECOND);
-        assert_eq!(images.is_due(seconds * SECOND, false, false), is_due);
+        snapshots.take_idle(seconds * SECOND);
+        assert_eq!(snapshots.is_due(seconds * SECOND, false, false), is_due);
     }
 }
 
 #[test]
 fn all_peers_together_get_no_more_than_the_rate() {
-    let mut images = images(1, BYTES);
-    images.throttle(1 << 20);
+    let mut snapshots = snapshots(1, BYTES);
+    snapshots.throttle(1 << 20);
     let mut effects = Effects::default();
     for ms in 0..10_000 {
         let fetch = ImageFetch {
@@ -424,9 +424,9 @@ fn all_peers_together_get_no_more_than_the_rate() {
             offset: ms,
             length: 1 << 20,
         };
-        images.serve(ms * 1_000_000, ServerId(ms % 2), &fetch, &mut effects);
+        snapshots.serve(ms * 1_000_000, ServerId(ms % 2), &fetch, &mut effects);
     }
-    assert_eq!(images.bytes_sent(), 10 << 20);
+    assert_eq!(snapshots.bytes_sent(), 10 << 20);
 }
 
 #[test]
@@ -445,16 +445,16 @@ fn a_snapshot_that_lags_behind_the_log_is_written_several_slices_at_a_time() {
         fsm.apply_run(&run, &mut Vec::new()).unwrap();
     }
     for (applied, slices) in [(0, 1), (2000, 4), (BYTES, writing::SLICES_IN_FLIGHT_MAX)] {
-        let mut images = images(1, 0);
-        images.config.slice_bytes = 1;
+        let mut snapshots = snapshots(1, 0);
+        snapshots.config.slice_bytes = 1;
         let mut effects = Effects::default();
-        images.begin(fsm.view(), None, Bytes::new(), &mut effects);
-        images.count_applied(1, applied);
+        snapshots.begin(fsm.view(), None, Bytes::new(), &mut effects);
+        snapshots.count_applied(1, applied);
         let Some(FileOp::Write { token, .. }) = effects.files.pop() else {
             panic!("the header is written")
         };
         let result = Ok(Bytes::new());
-        images.file_done(0, FileDone { token, result }, &mut effects);
+        snapshots.file_done(0, FileDone { token, result }, &mut effects);
         assert_eq!(effects.files.len(), slices);
     }
 }

@@ -56,7 +56,7 @@ impl World {
     }
 
     pub(super) fn waiters(&self, at: usize) -> usize {
-        self.member(at).watches().len()
+        self.member(at).blocking_queries().len()
     }
 
     pub(super) fn ask(&mut self, at: usize, request: Request) -> Ticket {
@@ -211,7 +211,7 @@ fn a_waiter_returns_with_the_change_in_every_mode_and_not_before() {
     world.written(leader, "k", b"1");
     world.steps(50);
     assert!(!waiting.iter().any(|ticket| world.is_answered(*ticket)));
-    assert_eq!(world.member(leader).watches().woken_total(), 0);
+    assert_eq!(world.member(leader).blocking_queries().woken_total(), 0);
     let after = world.written(leader, "k", b"2");
     for ticket in waiting {
         let found = index_and_value(world.answer(ticket));

@@ -172,7 +172,7 @@ impl World {
             cache_bytes_max: 16 << 10,
             uncommitted_bytes_max: 1 << 20,
             restarted,
-            images: SnapshotConfig {
+            snapshots: SnapshotConfig {
                 threshold_bytes: self.image_threshold,
                 slice_bytes: 4 << 10,
                 idle_ns_max: 200 * MS,

@@ -27,7 +27,7 @@ const LEVELS: std::ops::RangeInclusive<u32> = 1..=2;
 /// A replica: its state, and when it applied what.
 struct Replica {
     fsm: Fsm,
-    duties: LeaderTasks,
+    leader_tasks: LeaderTasks,
 }
 
 /// Replicas that apply one log, each when it likes.
@@ -51,7 +51,7 @@ impl Cluster {
             txn.commit();
             Replica {
                 fsm: Fsm::from_parts(store, Index(0), Term(0), level),
-                duties: LeaderTasks::default(),
+                leader_tasks: LeaderTasks::default(),
             }
         });
         Self {
@@ -72,7 +72,7 @@ impl Cluster {
             .collect();
         replica.fsm.apply_run(&entries, &mut Vec::new()).unwrap();
         let tables = replica.fsm.store().tables();
-        replica.duties.observe(self.now_ns, tables);
+        replica.leader_tasks.observe(self.now_ns, tables);
     }
 
     /// The leader has this in the log and applies it, which takes `took_ms`.
@@ -105,7 +105,7 @@ impl Cluster {
             let replica = &mut self.replicas[leader];
             let tables = replica.fsm.store().tables();
             let due = replica
-                .duties
+                .leader_tasks
                 .due(self.now_ns, self.log.len() as u64, tables);
             for bytes in due {
                 self.commit(bytes, took_ms);
@@ -115,9 +115,9 @@ impl Cluster {
 
     fn elect(&mut self, at: usize) {
         if let Some(old) = self.leader {
-            self.replicas[old].duties.role_changed();
+            self.replicas[old].leader_tasks.role_changed();
         }
-        self.replicas[at].duties.elected(self.now_ns);
+        self.replicas[at].leader_tasks.elected(self.now_ns);
         self.catch_up(at);
         self.leader = Some(at);
     }
@@ -225,8 +225,13 @@ fn nobody_is_told_the_time_who_does_not_ask() {
     cluster.now_ns += 3600 * 1000 * MS;
     let replica = &mut cluster.replicas[0];
     let tables = replica.fsm.store().tables();
-    assert!(replica.duties.due(cluster.now_ns, 1, tables).is_empty());
-    assert_eq!(replica.duties.next_ns(), None);
+    assert!(
+        replica
+            .leader_tasks
+            .due(cluster.now_ns, 1, tables)
+            .is_empty()
+    );
+    assert_eq!(replica.leader_tasks.next_ns(), None);
 }
 
 /// A tick ends a bounded number of sessions that expire together. The next ticks do not wait their full
@@ -254,7 +259,7 @@ fn what_one_tick_leaves_the_next_ends_at_once() {
         cluster.now_ns += 20 * MS;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.duties.due(cluster.now_ns, 0, tables) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables) {
             cluster.commit(bytes, 0);
         }
         turns += usize::from(left(&cluster) < all);
@@ -286,7 +291,7 @@ fn what_one_move_does_not_begin_the_next_begins_at_once() {
         cluster.now_ns += 20 * MS;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.duties.due(cluster.now_ns, 0, tables) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables) {
             cluster.commit(bytes, 0);
             assert!(moves == 0 || cluster.now_ns - last_ns <= 20 * MS);
             (moves, last_ns) = (moves + 1, cluster.now_ns);
@@ -327,7 +332,7 @@ fn pieces_of_a_restore_that_nobody_goes_on_with_are_dropped() {
         cluster.now_ns += ns;
         let replica = &mut cluster.replicas[0];
         let tables = replica.fsm.store().tables();
-        for bytes in replica.duties.due(cluster.now_ns, 0, tables) {
+        for bytes in replica.leader_tasks.due(cluster.now_ns, 0, tables) {
             cluster.commit(bytes, 0);
         }
         let tables = cluster.replicas[0].fsm.store().tables();

@@ -141,8 +141,8 @@ impl Leader {
                 let before = self.on_its_way.len();
                 self.propose();
                 self.on_its_way.truncate(before);
-                self.replica.duties.refused(self.now_ns);
-                let next_ns = self.replica.duties.next_ns();
+                self.replica.leader_tasks.refused(self.now_ns);
+                let next_ns = self.replica.leader_tasks.next_ns();
                 if next_ns.is_some_and(|next_ns| next_ns <= self.now_ns) {
                     return Err("what was refused is tried again at once, for ever".to_owned());
                 }
@@ -153,8 +153,8 @@ impl Leader {
     }
 
     fn propose(&mut self) {
-        let Replica { fsm, duties } = &mut self.replica;
-        let due = duties.due(self.now_ns, fsm.applied().0.0, fsm.store().tables());
+        let Replica { fsm, leader_tasks } = &mut self.replica;
+        let due = leader_tasks.due(self.now_ns, fsm.applied().0.0, fsm.store().tables());
         let due = due.into_iter().map(|bytes| (bytes, About::Clock));
         self.on_its_way.extend(due);
     }
@@ -162,13 +162,13 @@ impl Leader {
     /// Applies the next entry, and checks the state of every session.
     fn apply(&mut self) -> Result<(), String> {
         let (bytes, about) = self.on_its_way.pop_front().expect("it was counted");
-        let Replica { fsm, duties } = &mut self.replica;
+        let Replica { fsm, leader_tasks } = &mut self.replica;
         let index = Index(fsm.applied().0.0 + 1);
         let mut outcomes = Vec::new();
         fsm.apply_run(&[(index, Term(1), bytes)], &mut outcomes)
             .unwrap();
         let tables = fsm.store().tables();
-        duties.observe(self.now_ns, tables);
+        leader_tasks.observe(self.now_ns, tables);
         for (at, life) in self.lives.iter_mut().enumerate() {
             let lives = get(tables, &id(at)).is_some();
             match about {

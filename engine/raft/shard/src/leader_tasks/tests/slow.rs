@@ -124,8 +124,8 @@ impl World {
             }
         }
         let now_ns = self.clock_ns(self.leader);
-        let Replica { fsm, duties } = &mut self.replicas[self.leader];
-        let due = duties.due(now_ns, fsm.applied().0.0, fsm.store().tables());
+        let Replica { fsm, leader_tasks } = &mut self.replicas[self.leader];
+        let due = leader_tasks.due(now_ns, fsm.applied().0.0, fsm.store().tables());
         for bytes in due {
             self.propose(bytes, None);
         }
@@ -135,9 +135,9 @@ impl World {
     /// Another leads, or the same again. It has `kept` of the entries that were on their way.
     fn elect(&mut self, at: usize, kept: usize) -> Result<(), String> {
         self.log.truncate(self.foremost.saturating_add(kept));
-        self.replicas[self.leader].duties.role_changed();
+        self.replicas[self.leader].leader_tasks.role_changed();
         let now_ns = self.clock_ns(at);
-        self.replicas[at].duties.elected(now_ns);
+        self.replicas[at].leader_tasks.elected(now_ns);
         self.leader = at;
         self.apply(at, self.log.len(), false)
     }
@@ -163,8 +163,8 @@ impl World {
             }
         }
         let now_ns = self.clock_ns(at);
-        let Replica { fsm, duties } = &mut self.replicas[at];
-        duties.observe(now_ns, fsm.store().tables());
+        let Replica { fsm, leader_tasks } = &mut self.replicas[at];
+        leader_tasks.observe(now_ns, fsm.store().tables());
         Ok(())
     }
 

@@ -792,8 +792,8 @@ fn a_newer_whole_image_beside_the_lost_one_is_taken() {
         disk.write_at(&name.file_name(), 0, bytes).unwrap();
     };
     let adopted = |log: &mut Log| {
-        let images = &server.image_disk;
-        adopt_image(SHARD, CLUSTER, log, &mut Recovered::default(), images).unwrap()
+        let snapshots = &server.image_disk;
+        adopt_image(SHARD, CLUSTER, log, &mut Recovered::default(), snapshots).unwrap()
     };
     place(3, 1, &image(3, 1, CLUSTER));
     place(7, 2, &image(7, 2, CLUSTER)[1..]);
@@ -803,9 +803,16 @@ fn a_newer_whole_image_beside_the_lost_one_is_taken() {
     assert_eq!(held(&log), (4, vec![2, 2, 2]));
     place(6, 2, &image(6, 2, CLUSTER));
     // One that cannot be asked for is not passed over: it may be the only one.
-    let images = server.image_disk.clone();
-    images.fail_at(2, curia_io::mem::Fault::Errno(libc::EMFILE));
-    adopt_image(SHARD, CLUSTER, &mut log, &mut Recovered::default(), &images).unwrap_err();
+    let snapshots = server.image_disk.clone();
+    snapshots.fail_at(2, curia_io::mem::Fault::Errno(libc::EMFILE));
+    adopt_image(
+        SHARD,
+        CLUSTER,
+        &mut log,
+        &mut Recovered::default(),
+        &snapshots,
+    )
+    .unwrap_err();
     assert!(adopted(&mut log));
     assert_eq!(held(&log), (6, vec![2]));
 }

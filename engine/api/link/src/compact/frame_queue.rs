@@ -18,7 +18,7 @@ use crate::LinkBody;
 const FIRST_BYTES: usize = 4096;
 
 #[derive(Default)]
-pub(super) struct Outbox {
+pub(super) struct FrameQueue {
     frames: RefCell<Vec<u8>>,
     /// Pieces that HTTP/2 has taken.
     taken: Cell<u64>,
@@ -26,7 +26,7 @@ pub(super) struct Outbox {
     sender: Cell<Option<Waker>>,
 }
 
-impl Outbox {
+impl FrameQueue {
     /// The frames as a body, which ends when the outbox is closed.
     pub(super) fn body(self: Rc<Self>) -> LinkBody {
         LinkBody::streamed(stream::poll_fn(move |cx| {
