@@ -21,7 +21,7 @@ pub mod reactor;
 pub mod resolve;
 pub mod security;
 mod send_queue;
-pub mod startup_watchdog;
 pub mod stream;
+pub mod watchdog;
 pub mod worker_thread;
 pub mod write_buffer;

@@ -87,13 +87,6 @@ const WAITERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Polling interval of the waits during a shutdown.
 const STOP_POLL: Duration = Duration::from_millis(20);
 
-/// Longest sleep of an executor without Raft ticks. It bounds a lost wake-up of glommio
-/// ([`curia_runtime::startup_watchdog`]).
-const IDLE_SLEEP_MAX: Duration = Duration::from_millis(100);
-
-/// Longest sleep of any executor, for the same reason.
-const SLEEP_MAX: Duration = Duration::from_secs(1);
-
 /// Where a server listens.
 pub struct Listeners {
     /// For servers and native clients: the server port, and the gossip port where there is one.
@@ -340,11 +333,7 @@ impl Executor {
         let serving = async {
             let index = self.core_channels.index();
             if index < self.place.logs() {
-                (self
-                    .has_cluster
-                    .wait()
-                    .or(self.stop_requested(IDLE_SLEEP_MAX)))
-                .await;
+                (self.has_cluster.wait().or(self.stopping.wait())).await;
             }
             if index >= self.place.logs() || !self.has_cluster.is_set() {
                 self.serve_connections_only().await;
@@ -364,7 +353,7 @@ impl Executor {
 
     /// Serves connections until this executor is stopped, and the answers of the shards' last turns have left.
     async fn serve_connections_only(&self) {
-        self.stop_requested(IDLE_SLEEP_MAX).await;
+        self.stopping.wait().await;
         self.service.stop();
         sleep(STOP_POLL).await;
         self.waiters_answered().await;
@@ -540,16 +529,9 @@ impl Executor {
         }
     }
 
-    /// Ends when the shutdown begins. Until then the executor sleeps no longer than `sleep_max` at a time.
-    async fn stop_requested(&self, sleep_max: Duration) {
-        while !self.stopping.is_set() {
-            self.stopping.wait().or(sleep(sleep_max)).await;
-        }
-    }
-
     /// Ends when a stopping server has waited long enough, or another executor has failed.
     async fn stopped(&self) -> Result<(), String> {
-        (self.stop_requested(SLEEP_MAX).or(self.has_failed.wait())).await;
+        (self.stopping.wait().or(self.has_failed.wait())).await;
         if !self.stopping.is_set() {
             return Err(self.failure.take());
         }

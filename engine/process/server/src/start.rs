@@ -40,7 +40,7 @@ use curia_http::{
 use curia_io::{private, random::random_u64};
 use curia_membership::{Directory, clients::KNOWN_SERVERS_FILE};
 use curia_registry::tokens::Tokens;
-use curia_runtime::{affinity, startup_watchdog::StartupWatchdog};
+use curia_runtime::{affinity, watchdog::Watchdog};
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
 use rustix::process::{Resource, getrlimit};
 
@@ -62,7 +62,7 @@ const GLOMMIO_IO_MEMORY: usize = 64 << 10;
 /// Submissions that glommio's rings hold.
 const GLOMMIO_RING_DEPTH: usize = 128;
 /// After this time a running task is asked to yield. Our tasks bound their own slices, and a task that is
-/// preempted before it began starts late (see [`curia_runtime::startup_watchdog`]).
+/// preempted before it began starts late (see [`curia_runtime::watchdog`]).
 const PREEMPT_AFTER: Duration = Duration::from_millis(10);
 
 /// Runs a server until it is signalled; `source` reads its configuration again. The error is one
@@ -144,11 +144,10 @@ pub fn run_agent(mut config: AgentConfig, signals: Signals, source: Source) -> R
     watches.run(config.watches.clone());
     let (executor, watchdog) = make_executor(&config, &place, 0)?;
     let main_config = config.clone();
-    let result = executor.run(async move {
-        let made = async { Executor::new(main_config, reload, place, &status_cache, first) };
-        let executor = watchdog.through(made).await?;
+    let result = executor.run(watchdog.watch(async move {
+        let executor = Executor::new(main_config, reload, place, &status_cache, first)?;
         executor.run_first(data, listeners, signals).await
-    });
+    }));
     if result.is_ok() {
         for worker in workers {
             // A worker's failure has been logged, and has ended the first executor.
@@ -304,9 +303,8 @@ fn start_worker(
             Err(why) => return sender.send(Err(why)).unwrap_or_default(),
         };
         sender.send(Ok(())).unwrap_or_default();
-        executor.run(async move {
-            let made = async { Executor::new(config, reload, place, &status_cache, ends) };
-            match watchdog.through(made).await {
+        executor.run(watchdog.watch(async move {
+            match Executor::new(config, reload, place, &status_cache, ends) {
                 Ok(executor) => executor.run_worker().await,
                 Err(why) => {
                     // The first executor waits for this one, and nothing has begun yet.
@@ -315,7 +313,7 @@ fn start_worker(
                     std::process::exit(1);
                 }
             }
-        });
+        }));
     };
     let worker = thread::Builder::new()
         .name(format!("curia-{index}"))
@@ -327,19 +325,19 @@ fn start_worker(
     Ok(worker)
 }
 
-/// Creates this thread's executor, and the watchdog that keeps it awake until its main task runs.
+/// Creates this thread's executor, and its watchdog.
 fn make_executor(
     config: &AgentConfig,
     place: &ExecutorSpec,
     index: usize,
-) -> Result<(LocalExecutor, StartupWatchdog), String> {
+) -> Result<(LocalExecutor, Watchdog), String> {
     let executor = builder(config, place, index)
         .make()
         .map_err(|error| match error {
             GlommioError::IoError(error) => host::io_uring_error(&error),
             error => executor_error(error),
         })?;
-    let watchdog = StartupWatchdog::new().map_err(executor_error)?;
+    let watchdog = Watchdog::new().map_err(executor_error)?;
     Ok((executor, watchdog))
 }
 

@@ -23,7 +23,7 @@ use curia_membership::{
     clients::{KnownServers, advice::AclMode},
 };
 use curia_registry::tokens::Tokens;
-use curia_runtime::{security::Security, startup_watchdog::StartupWatchdog};
+use curia_runtime::{security::Security, watchdog::Watchdog};
 use curia_server::startup::{
     connector::{Connector, LocalAgent},
     retry_join::seed,
@@ -58,8 +58,8 @@ impl Fleet {
         let run = move || {
             let executor = LocalExecutorBuilder::default().make();
             let executor = executor.expect("the servers run on io_uring too");
-            let watchdog = StartupWatchdog::new().expect("a timer can be made");
-            executor.run(watchdog.through(async {
+            let watchdog = Watchdog::new().expect("a timer can be made");
+            executor.run(watchdog.watch(async {
                 let mut clients = Vec::new();
                 while !is_stopped.load(Ordering::Relaxed) {
                     let number = clients.len() as u32;

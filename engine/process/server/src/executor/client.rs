@@ -27,7 +27,7 @@ use curia_state::records::Node;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 
-use super::{Executor, IDLE_SLEEP_MAX, STOP_POLL, STOP_TIMEOUT};
+use super::{Executor, STOP_POLL, STOP_TIMEOUT};
 use crate::startup::{
     connector::{Connector, LocalAgent},
     discovery::with_port,
@@ -161,7 +161,7 @@ impl Executor {
             let (router, upstream) = (self.router.clone(), Rc::clone(upstream));
             glommio::spawn_local(token_refresh::keep(router, upstream, resolver))
         });
-        self.stop_requested(IDLE_SLEEP_MAX).or(attached).await;
+        self.stopping.wait().or(attached).await;
         drop(refresh);
         self.service.stop();
         upstream.stop();

@@ -20,7 +20,7 @@ use futures_lite::FutureExt;
 use glommio::{io::BufferedFile, timer::sleep};
 use wire::{Failure, FailureKind, PeerSet, Role, ShardId};
 
-use super::{Executor, IDLE_SLEEP_MAX, STOP_POLL};
+use super::{Executor, STOP_POLL};
 use crate::startup::{
     bootstrap::find_cluster,
     discovery::{ask_to_join, contact, with_port},
@@ -95,7 +95,7 @@ impl Executor {
         };
         // Nothing is promised or durable before it is found, so the search may be dropped at any point.
         let stop_requested = async {
-            self.stop_requested(IDLE_SLEEP_MAX).await;
+            self.stopping.wait().await;
             None
         };
         let Some(formed) = found.or(stop_requested).await else {

@@ -1,44 +1,54 @@
-//! Keeps an executor from parking for ever before its main task has run.
+//! Wakes an executor from outside, because glommio can park while tasks are ready.
 //!
-//! `LocalExecutor::run` of glommio 0.9 polls for I/O, runs the ready tasks, and parks if nothing ran.
-//! Between the first two steps its preemption timer, or anything else that preempts tasks, may fire: on a
-//! busy host it is enough that the thread is descheduled there. Then nothing runs although the main task
-//! is ready, and the executor parks. It wakes only for I/O or a task's timer. Before the main task has
-//! first run there is neither, so it sleeps for ever. Therefore:
+//! `LocalExecutor::run` of glommio 0.9 arms its preemption timer, runs the ready tasks, and parks if nothing ran. If
+//! the thread is descheduled between the first two steps, the timer fires and nothing runs. A task's timer cannot
+//! bound that sleep: its task may be among the ready ones. Therefore:
 //!
 //! - until the main task runs, a kernel timer repeatedly interrupts the thread with a signal. glommio
 //!   treats an interrupted sleep as an ordinary wake-up, and polls again;
-//! - from then until startup is over, a glommio timer bounds each sleep.
-//!
-//! A serving executor always has a timer (ticks, the wait for the shutdown), so the race can cost at most
-//! the time until that timer fires.
+//! - from then on, one thread of the process wakes each executor's main task every [`WAKE_INTERVAL`].
 //!
 //! Invariant: no signal is sent once the main task runs, so the code it calls need not handle
 //! interruption.
 
-use std::{io, mem, ptr, sync::Once, time::Duration};
+use std::{
+    future::poll_fn,
+    io, mem, ptr,
+    sync::{
+        Arc, Mutex, MutexGuard, Once, PoisonError,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    task::Waker,
+    thread,
+    time::Duration,
+};
 
-use futures_lite::FutureExt;
-use glommio::timer::sleep;
-
-/// Between two interruptions, and between two wake-ups while an executor starts.
+/// Between two signals.
 const BEAT: Duration = Duration::from_millis(50);
+
+/// Longest sleep of an executor that has ready tasks. Well below the shortest election timeout.
+pub const WAKE_INTERVAL: Duration = Duration::from_millis(150);
+
+/// Wake-ups that may wait for a blocked executor. Each holds a reference to the task, and glommio counts those in
+/// 15 bits.
+const UNANSWERED_WAKES_MAX: u32 = 16_384;
 
 /// Ignored by default, so that one that comes late or from elsewhere harms nobody.
 const SIGNAL: i32 = libc::SIGURG;
 
-/// Wakes the thread that made it, until it is dropped. Made after the executor and before it runs.
-pub struct StartupWatchdog {
+/// Wakes the thread that made it. Made after the executor and before it runs.
+pub struct Watchdog {
     /// Not to be sent elsewhere, as a pointer is not: the timer is of one thread.
     timer: libc::timer_t,
 }
 
-impl StartupWatchdog {
+impl Watchdog {
     /// Begins to wake this thread.
     ///
     /// # Errors
-    /// When the process may have no more timers (`RLIMIT_SIGPENDING`).
+    /// When the process may have no more threads or timers (`RLIMIT_SIGPENDING`).
     pub fn new() -> io::Result<Self> {
+        start_thread()?;
         catch_signal();
         // SAFETY: a sigevent of zeros is a valid one, and so is a null timer to be overwritten.
         let (mut event, mut timer): (libc::sigevent, libc::timer_t) =
@@ -70,20 +80,78 @@ impl StartupWatchdog {
         }
     }
 
-    /// Runs the start of an executor, as the first thing that its main task does. Until it ends the
-    /// executor sleeps no longer than [`BEAT`] at a time.
-    pub async fn through<T>(self, start: impl Future<Output = T>) -> T {
-        drop(self);
-        let beats = async {
-            loop {
-                sleep(BEAT).await;
-            }
-        };
-        start.or(beats).await
+    /// Runs `main`, which must be the whole main task of the executor.
+    pub fn watch<T>(self, main: impl Future<Output = T>) -> impl Future<Output = T> {
+        let (mut main, mut signals, mut registration) = (Box::pin(main), Some(self), None);
+        poll_fn(move |cx| {
+            let task = registration.get_or_insert_with(|| Registration::new(cx.waker()));
+            task.0.unanswered.store(0, Relaxed);
+            drop(signals.take());
+            main.as_mut().poll(cx)
+        })
     }
 }
 
-impl Drop for StartupWatchdog {
+struct MainTask {
+    waker: Waker,
+    unanswered: AtomicU32,
+}
+
+struct Watched {
+    has_thread: bool,
+    tasks: Vec<Arc<MainTask>>,
+}
+
+fn watched() -> MutexGuard<'static, Watched> {
+    static WATCHED: Mutex<Watched> = Mutex::new(Watched {
+        has_thread: false,
+        tasks: Vec::new(),
+    });
+    WATCHED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn start_thread() -> io::Result<()> {
+    let mut watched = watched();
+    if !watched.has_thread {
+        let thread = thread::Builder::new().name("curia-watchdog".to_owned());
+        thread.spawn(wake_forever)?;
+        watched.has_thread = true;
+    }
+    Ok(())
+}
+
+fn wake_forever() {
+    loop {
+        thread::sleep(WAKE_INTERVAL);
+        for task in &watched().tasks {
+            if task.unanswered.fetch_add(1, Relaxed) < UNANSWERED_WAKES_MAX {
+                task.waker.wake_by_ref();
+            }
+        }
+    }
+}
+
+/// Has a task woken until this is dropped.
+struct Registration(Arc<MainTask>);
+
+impl Registration {
+    fn new(waker: &Waker) -> Self {
+        let task = Arc::new(MainTask {
+            waker: waker.clone(),
+            unanswered: AtomicU32::new(0),
+        });
+        watched().tasks.push(Arc::clone(&task));
+        Self(task)
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        watched().tasks.retain(|task| !Arc::ptr_eq(task, &self.0));
+    }
+}
+
+impl Drop for Watchdog {
     fn drop(&mut self) {
         // SAFETY: the timer is ours, exists, and is not used again.
         unsafe { libc::timer_delete(self.timer) };
@@ -108,9 +176,11 @@ fn catch_signal() {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, os::unix::thread::JoinHandleExt, thread};
+    use std::{
+        cell::Cell, os::unix::thread::JoinHandleExt, sync::atomic::AtomicBool, time::Instant,
+    };
 
-    use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
+    use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, timer::sleep};
 
     use super::*;
 
@@ -156,8 +226,8 @@ mod tests {
             for _ in 0..20 {
                 let start = thread::spawn(move || {
                     let executor = executor(preempt_after);
-                    let awake = StartupWatchdog::new().unwrap();
-                    executor.run(awake.through(async { SIGNALS.get() }))
+                    let awake = Watchdog::new().unwrap();
+                    executor.run(awake.watch(async { SIGNALS.get() }))
                 });
                 rescued += u64::from(start.join().unwrap() > 0);
             }
@@ -168,6 +238,43 @@ mod tests {
             }
             assert!(preempt_after.as_nanos() > 100, "no start was preempted");
         }
+    }
+
+    /// A signal handler stands in for a scheduler that takes the CPU away for longer than the preemption interval.
+    #[test]
+    fn an_executor_that_loses_the_cpu_anywhere_goes_on() {
+        static ROUNDS: AtomicU32 = AtomicU32::new(0);
+        static IS_OVER: AtomicBool = AtomicBool::new(false);
+        extern "C" fn pause(_: i32) {
+            thread::sleep(Duration::from_millis(2));
+            ROUNDS.store(0, Relaxed);
+        }
+        // SAFETY: the handler only sleeps and stores a number.
+        unsafe { libc::signal(libc::SIGUSR2, pause as *const () as libc::sighandler_t) };
+        let running = thread::spawn(|| {
+            let executor = executor(Duration::from_millis(1));
+            executor.run(Watchdog::new().unwrap().watch(async {
+                while !IS_OVER.load(Relaxed) {
+                    sleep(Duration::from_micros(20)).await;
+                    ROUNDS.fetch_add(1, Relaxed);
+                }
+            }));
+        });
+        for pauses in 0..200 {
+            let begun = Instant::now();
+            thread::sleep(Duration::from_millis(3));
+            while ROUNDS.load(Relaxed) == 0 {
+                assert!(
+                    begun.elapsed().as_secs() < 20,
+                    "asleep after {pauses} pauses"
+                );
+                thread::sleep(Duration::from_millis(1));
+            }
+            // SAFETY: the thread was not joined yet, so that its handle is valid; the signal is caught.
+            unsafe { libc::pthread_kill(running.as_pthread_t(), libc::SIGUSR2) };
+        }
+        IS_OVER.store(true, Relaxed);
+        running.join().unwrap();
     }
 
     /// What is relied upon: an interrupted sleep is an ordinary one to glommio.
@@ -194,9 +301,9 @@ mod tests {
     fn no_signal_is_sent_once_the_main_task_runs() {
         count_signals();
         executor(Duration::from_millis(10)).run(async {
-            let awake = StartupWatchdog::new().unwrap();
+            let awake = Watchdog::new().unwrap();
             let taken = awake
-                .through(async {
+                .watch(async {
                     let before = SIGNALS.get();
                     sleep(4 * BEAT).await;
                     SIGNALS.get() - before
