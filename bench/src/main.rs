@@ -29,6 +29,8 @@ enum Mode {
     Discovery(bench::measure::commands::discovery::Options),
     /// Measure: DNS lookups of services, alternating with Consul.
     Dns(bench::measure::commands::dns::Options),
+    /// Measure: a whole fleet's watchers, sessions, checks, lookups and writes, and a mass failure.
+    Fleet(bench::measure::commands::fleet::Options),
     /// Measure: authorized reads with and without frequent logins and logouts.
     Logins(bench::measure::commands::logins::Options),
     /// Measure: the cost of an operation and the memory per key at several numbers of keys.
@@ -89,6 +91,7 @@ fn main() -> ExitCode {
         Mode::Compare(options) => bench::measure::commands::compare::run(options),
         Mode::Discovery(options) => bench::measure::commands::discovery::run(options),
         Mode::Dns(options) => bench::measure::commands::dns::run(options),
+        Mode::Fleet(options) => bench::measure::commands::fleet::run(options),
         Mode::Logins(options) => bench::measure::commands::logins::run(options),
         Mode::Scale(options) => bench::measure::commands::scale::run(options),
         Mode::Memory(options) => bench::measure::commands::memory::run(options),

@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     time::{Duration, Instant},
 };
 
@@ -175,6 +175,19 @@ impl Client {
     fn receive(&mut self) -> Result<&[u8]> {
         let length = self.socket.recv(&mut self.response);
         Ok(&self.response[..length.context(|| "receive a response".into())?])
+    }
+}
+
+/// Looks one service up from a new socket, as a stub resolver does. A response without an address is an error.
+pub fn look_up(server: IpAddr, service: u16) -> Result<()> {
+    let mut client = Client::open(
+        (server, DNS_PORT).into(),
+        vec![request(service, RecordType::A)],
+    )?;
+    client.send(service)?;
+    match *client.receive()? {
+        [_, _, _, flags, _, _, 0, 1..=u8::MAX, ..] if flags & 0x0f == 0 => Ok(()),
+        _ => Err(Error::Server("a response has no address".into())),
     }
 }
 

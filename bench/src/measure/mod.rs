@@ -4,6 +4,7 @@ pub mod commands;
 pub mod counters;
 pub mod discovery;
 pub mod dns;
+pub mod fleet;
 pub mod floor;
 pub mod load;
 pub mod plot;

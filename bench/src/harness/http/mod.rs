@@ -4,6 +4,7 @@
 //! general client brings pools, streamed bodies and a runtime; the bench needs one request in flight
 //! per connection, a status and a body. Response heads are parsed by `httparse`.
 
+mod api;
 mod framing;
 mod response;
 
@@ -14,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+pub use api::Api;
 use bytes::BytesMut;
 pub use framing::{BodyCounter, Summary};
 pub use response::{Malformed, Response, ResponseReader};

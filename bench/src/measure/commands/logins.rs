@@ -10,6 +10,7 @@ use std::{
 };
 
 use clap::{Args, value_parser};
+use curia_harness::acl::ROOT;
 use curia_login::signer::TestSigner;
 use serde_json::{Value, json};
 
@@ -17,13 +18,12 @@ use crate::{
     Error, Result,
     harness::{
         command::{Common, CuriaBinary, CuriaFlags, Progress},
-        http::{Connection, get, request},
+        http::{Api, get},
         report::table::{Table, number},
     },
-    measure::discovery::clients::{ANSWER_MAX, Clients},
+    measure::discovery::clients::Clients,
 };
 
-const ROOT: &str = "b0000000-0000-4000-8000-000000000001";
 /// Logins in flight while the live tokens are created.
 const FILLERS: u32 = 16;
 
@@ -54,42 +54,6 @@ pub struct Options {
     /// Pairs of turns, after one to warm up.
     #[arg(long, default_value_t = 8, value_parser = value_parser!(u32).range(1..))]
     pairs: u32,
-}
-
-/// A connection for everything but the measured reads.
-struct Api(Connection, SocketAddr);
-
-impl Api {
-    fn open(address: SocketAddr) -> Result<Self> {
-        Ok(Self(Connection::open(address, ANSWER_MAX)?, address))
-    }
-
-    /// Repeats a request that is rate-limited, or that precedes the feature level.
-    fn call(&mut self, method: &str, path: &str, token: &str, body: &Value) -> Result<Value> {
-        let (path, body) = (format!("/v1/{path}?token={token}"), body.to_string());
-        let (request, started) = (
-            request(method, &path, self.1, body.as_bytes()),
-            Instant::now(),
-        );
-        loop {
-            let response = self.0.exchange(&request)?;
-            let text = String::from_utf8_lossy(&response.body);
-            if response.status == 200 {
-                return Ok(serde_json::from_str(&text).unwrap_or_default());
-            }
-            let is_temporary = response.status == 429 || text.contains("feature level");
-            if !is_temporary || started.elapsed() > ANSWER_MAX {
-                return Err(Error::Server(format!("{path}: {} {text}", response.status)));
-            }
-            thread::sleep(Duration::from_millis(20));
-            *self = Self::open(self.1)?;
-        }
-    }
-
-    fn secret(&mut self, method: &str, path: &str, body: &Value) -> Result<String> {
-        let token = self.call(method, path, ROOT, body)?;
-        Ok(token["SecretID"].as_str().unwrap_or_default().to_owned())
-    }
 }
 
 /// Runs it.

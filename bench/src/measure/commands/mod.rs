@@ -7,6 +7,7 @@ pub mod curve;
 pub mod discovery;
 pub mod dns;
 pub mod failover;
+pub mod fleet;
 pub mod floor;
 pub mod latency;
 pub mod logins;

@@ -56,32 +56,40 @@ pub struct Clients {
 impl Clients {
     /// Opens `count` connections.
     pub fn open(address: SocketAddr, count: usize) -> Result<Self> {
-        let poll = Poll::new().context(|| "create an epoll instance".into())?;
-        let connect = |number| {
-            let stream = std::net::TcpStream::connect_timeout(&address, ANSWER_MAX)?;
-            stream.set_nodelay(true)?;
-            stream.set_nonblocking(true)?;
-            let mut stream = TcpStream::from_std(stream);
-            poll.registry()
-                .register(&mut stream, Token(number), Interest::READABLE)?;
-            Ok(Client {
-                stream,
-                counter: BodyCounter::default(),
-                sent: None,
-            })
-        };
-        let clients = (0..count).map(connect).collect::<io::Result<_>>();
-        Ok(Self {
+        let mut this = Self {
             address,
-            clients: clients.context(|| {
-                format!("open {count} connections to {address} (`ulimit -n` may be too low)")
-            })?,
-            poll,
+            clients: Vec::new(),
+            poll: Poll::new().context(|| "create an epoll instance".into())?,
             events: Events::with_capacity(1024),
             readable: Vec::new(),
             buffer: vec![0; DISCARD_BYTES],
             outstanding: 0,
-        })
+        };
+        (0..count).try_for_each(|_| this.connect())?;
+        Ok(this)
+    }
+
+    /// Opens one more connection, which gets the next number.
+    pub fn connect(&mut self) -> Result<()> {
+        let (address, number) = (self.address, self.clients.len());
+        let stream =
+            std::net::TcpStream::connect_timeout(&address, ANSWER_MAX).and_then(|stream| {
+                stream.set_nodelay(true)?;
+                stream.set_nonblocking(true)?;
+                let mut stream = TcpStream::from_std(stream);
+                self.poll
+                    .registry()
+                    .register(&mut stream, Token(number), Interest::READABLE)?;
+                Ok(stream)
+            });
+        let doing =
+            || format!("open connection {number} to {address} (`ulimit -n` may be too low)");
+        self.clients.push(Client {
+            stream: stream.context(doing)?,
+            counter: BodyCounter::default(),
+            sent: None,
+        });
+        Ok(())
     }
 
     /// Requests that have no complete answer yet.
@@ -101,18 +109,25 @@ impl Clients {
 
     /// Waits for the next complete answer on any connection.
     pub fn answer(&mut self) -> Result<Answer> {
-        let deadline = Instant::now() + ANSWER_MAX;
+        let answer = self.answer_before(Instant::now() + ANSWER_MAX)?;
+        answer.ok_or_else(|| {
+            Error::Server(format!(
+                "{}: no answer to {} requests within {ANSWER_MAX:?}",
+                self.address, self.outstanding
+            ))
+        })
+    }
+
+    /// The same, or `None` at the deadline.
+    pub fn answer_before(&mut self, deadline: Instant) -> Result<Option<Answer>> {
         loop {
             while let Some(client) = self.readable.pop() {
                 if let Some(answer) = self.read(client)? {
-                    return Ok(answer);
+                    return Ok(Some(answer));
                 }
             }
             let Some(left) = deadline.checked_duration_since(Instant::now()) else {
-                return Err(Error::Server(format!(
-                    "{}: no answer to {} requests within {ANSWER_MAX:?}",
-                    self.address, self.outstanding
-                )));
+                return Ok(None);
             };
             match self.poll.poll(&mut self.events, Some(left)) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,

@@ -1,0 +1,136 @@
+//! `curia-bench fleet`: measures a cluster under a whole fleet's load and a mass failure, beside Consul.
+
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use serde_json::json;
+
+use crate::{
+    Result,
+    harness::{
+        cluster::{Cluster, curia::Flags},
+        command::{Common, CuriaBinary, Peer, PeerBinary, Progress},
+        process,
+        report::{
+            Report,
+            table::{Table, ms},
+        },
+    },
+    measure::fleet::{self, Measured, population::Population},
+};
+
+/// Options of the subcommand.
+#[derive(Args, Debug)]
+pub struct Options {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    curia: CuriaBinary,
+    /// Flags for each curia server, separated by spaces; `default` passes none, as users run it.
+    #[arg(long, default_value = "default", allow_hyphen_values = true)]
+    flags: Flags,
+    #[command(flatten)]
+    peer_binary: PeerBinary,
+    /// Do not measure Consul.
+    #[arg(long, conflicts_with = "peer_binary")]
+    no_peer: bool,
+    /// Servers of each cluster. Requests are spread over all of them.
+    #[arg(long, default_value_t = 3)]
+    servers: usize,
+    /// Nodes, each with 17 instances, a session, and a watcher with its own token.
+    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(100..=100_000))]
+    nodes: u32,
+    /// Nodes of the smaller fleet on which curia and Consul are compared.
+    #[arg(long, default_value_t = 1000, value_parser = value_parser!(u32).range(100..=100_000))]
+    peer_nodes: u32,
+    /// Seconds of load before the mass failure, and again after it.
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=3600))]
+    seconds: u64,
+}
+
+const NOTES: [&str; 2] = [
+    "ACLs are on. Each node has 17 instances, a session, and a watcher with its own token; a service has 85 \
+     instances and 5 watchers. For each node, a key is written and a name looked up every 20 s, the session is \
+     renewed every 15 s, and a check changes every 100 s. Then a tenth of the nodes fail.",
+    "Latency counts from when a request was due. Requests go directly to all servers, in the default read \
+     mode; there are no client agents. The clusters run one after the other.",
+];
+
+/// Runs it.
+pub fn run(options: &Options) -> Result<()> {
+    let curia = options.curia.product()?;
+    let mut runs = vec![(curia.clone(), options.nodes)];
+    if !options.no_peer {
+        let consul = options.peer_binary.product(Peer::Consul)?;
+        runs.extend([curia, consul].map(|product| (product, options.peer_nodes)));
+        runs.dedup();
+    }
+    process::raise_descriptor_limit();
+    let site = options.common.site()?;
+    let (mut report, place) = (options.common.report("fleet", &site), site.place());
+    for (product, nodes) in runs {
+        let title = format!("{}, {nodes} nodes", product.version());
+        let tag = format!("{}-{nodes}", product.name());
+        let mut cluster = Cluster::new(
+            product,
+            options.servers,
+            place.network,
+            place.data_dir,
+            place.keep_data,
+        )?;
+        cluster.add_argument(&fleet::acl_flag());
+        cluster.start_all(&options.flags)?;
+        let population = Population {
+            nodes: nodes as usize,
+        };
+        let (phase, mut progress) = (Duration::from_secs(options.seconds), Progress::new());
+        let measured = fleet::measure(&mut cluster, population, phase, &mut progress);
+        progress.clear();
+        let measured = measured.map_err(|why| cluster.failure(&why.to_string()))?;
+        add(&mut report, &title, &tag, &measured);
+    }
+    report.note(format!("curia ran with {}.", options.flags));
+    for note in NOTES {
+        report.note(note);
+    }
+    options.common.finish(&report)
+}
+
+fn add(report: &mut Report, title: &str, tag: &str, measured: &Measured) {
+    let Measured {
+        requests,
+        elections,
+        resident_bytes_max,
+        cores,
+    } = measured;
+    let title = format!(
+        "{title}: {elections} elections, at most {} MiB per server, {cores:.2} cores in all",
+        resident_bytes_max >> 20
+    );
+    report.raw(&json!({"run": tag, "elections": elections, "resident_bytes_max": resident_bytes_max, "cores": cores}));
+    let columns = [
+        "phase", "request", "done", "failed", "p50 ms", "p99 ms", "max ms",
+    ];
+    let mut table = Table::new(title, &columns);
+    for (at, phase) in ["steady", "failure"].into_iter().enumerate() {
+        for (kind, phases) in requests {
+            let outcome = &phases[at];
+            let counts = [outcome.succeeded(), outcome.failed()];
+            if counts == [0, 0] {
+                continue;
+            }
+            let mut cells = vec![phase.to_owned(), (*kind).to_owned()];
+            cells.extend(counts.map(|count| count.to_string()));
+            cells.extend([0.5, 0.99, 1.0].map(|it| ms(outcome.latency.value_at_quantile(it))));
+            table.row(cells);
+            report.histogram(
+                format!("{tag}-{phase}-{}", kind.replace(' ', "-")),
+                &outcome.latency,
+            );
+            if let Some((why, count)) = outcome.errors.iter().max_by_key(|(_, count)| **count) {
+                report.note(format!("{tag}, {phase}, {kind}: {count} times {why}"));
+            }
+        }
+    }
+    report.table(table);
+}

@@ -1,0 +1,183 @@
+//! The load of a whole fleet on curia or Consul: first steady, then with a mass failure.
+
+pub mod population;
+mod traffic;
+mod watchers;
+
+use std::{
+    net::SocketAddr,
+    thread::{self, ScopedJoinHandle},
+    time::{Duration, Instant},
+};
+
+use curia_harness::{PATIENCE, acl::ROOT, poll};
+use serde_json::{Value, json};
+
+use self::{
+    population::Population,
+    traffic::Traffic,
+    watchers::{Watcher, Watchers},
+};
+use crate::{
+    Error, Result,
+    harness::{cluster::Cluster, command::Progress, http::Api, process},
+    measure::load::Outcome,
+};
+
+/// How long late requests and results are waited for after the last one was due.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// When a request was due, and its latency or why it failed.
+type Sample = (Instant, std::result::Result<Duration, String>);
+
+/// The figures of one run.
+pub struct Measured {
+    /// Each kind of request, before and from the mass failure.
+    pub requests: Vec<(&'static str, [Outcome; 2])>,
+    /// The rise of the term, from before the fleet was registered.
+    pub elections: u64,
+    /// The most resident memory of a server under the load, sampled ten times a second.
+    pub resident_bytes_max: u64,
+    /// The cores that all servers together used under the load.
+    pub cores: f64,
+}
+
+/// The flag that turns ACLs on, in a spelling that both products accept.
+pub fn acl_flag() -> String {
+    let tokens = format!(r#"tokens {{ master = "{ROOT}" agent = "{ROOT}" }}"#);
+    format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" {tokens} }}"#)
+}
+
+/// Creates the fleet in a cluster with [`acl_flag`], and runs both phases, each for `phase`.
+pub fn measure(
+    cluster: &mut Cluster,
+    population: Population,
+    phase: Duration,
+    progress: &mut Progress,
+) -> Result<Measured> {
+    let (servers, name) = (cluster.http_addresses(), cluster.product().name());
+    let leader = servers[cluster.wait_ready()?];
+    let first_term = poll(PATIENCE, || term(&servers))?;
+    progress.say(format!("{name}: register {} nodes", population.nodes));
+    population.register(leader)?;
+    progress.say(format!("{name}: create tokens"));
+    allow_dns(leader)?;
+    let tokens = population.tokens(leader)?.into_iter().enumerate();
+    let mut watchers =
+        Vec::from_iter(tokens.map(|(at, token)| Watcher::new(at % population.services(), token)));
+    progress.say(format!("{name}: start the watchers and sessions"));
+    let shares = watchers.chunks_mut(population.nodes.div_ceil(servers.len()));
+    let parked = servers
+        .iter()
+        .zip(shares)
+        .map(|(server, share)| Watchers::park(*server, share));
+    let parked = parked.collect::<Result<Vec<_>>>()?;
+    let sessions = population.sessions(leader)?;
+
+    progress.say(format!("{name}: {phase:?} before and after the failure"));
+    let start = Instant::now();
+    let (failure, end) = (start + phase, start + 2 * phase);
+    let traffic = &Traffic {
+        population,
+        servers,
+        sessions,
+        time: start..end,
+        failure,
+        changes: Default::default(),
+    };
+    let (mut requests, mut deliveries) = (Vec::new(), Vec::new());
+    let (resident_bytes_max, cores) = thread::scope(|scope| {
+        let follow = |it| scope.spawn(move || Watchers::follow(it, end + GRACE));
+        let following = Vec::from_iter(parked.into_iter().map(follow));
+        let senders = [
+            ("KV write", scope.spawn(|| traffic.writes())),
+            ("session renewal", scope.spawn(|| traffic.renewals())),
+            ("DNS lookup", scope.spawn(|| traffic.lookups())),
+            ("check update", scope.spawn(|| traffic.checks())),
+            ("node failures", scope.spawn(|| traffic.mass_failure())),
+        ];
+        let usage = usage_until(cluster, end);
+        for (kind, thread) in senders {
+            requests.push((kind, by_phase(join(thread)?, failure)));
+        }
+        for thread in following {
+            deliveries.extend(join(thread)?);
+        }
+        usage
+    })?;
+    let changes = traffic.changes.lock().expect("no holder panics");
+    deliveries.extend(
+        changes
+            .iter()
+            .map(|change| watchers::delivery(change, &watchers)),
+    );
+    requests.push(("change to last watcher", by_phase(deliveries, failure)));
+    let elections = poll(PATIENCE, || term(&traffic.servers))? - first_term;
+    Ok(Measured {
+        requests,
+        elections,
+        resident_bytes_max,
+        cores,
+    })
+}
+
+/// Lets the anonymous token, which DNS uses, read the catalog.
+fn allow_dns(server: SocketAddr) -> Result<()> {
+    let mut api = Api::open(server)?;
+    let rules = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
+    api.call(
+        "PUT",
+        "acl/policy",
+        ROOT,
+        &json!({"Name": "dns", "Rules": rules}),
+    )?;
+    let anonymous = "acl/token/00000000-0000-0000-0000-000000000002";
+    api.call(
+        "PUT",
+        anonymous,
+        ROOT,
+        &json!({"Policies": [{"Name": "dns"}]}),
+    )
+    .map(drop)
+}
+
+/// The highest term of the servers.
+fn term(servers: &[SocketAddr]) -> Result<u64> {
+    servers.iter().try_fold(0, |highest, server| {
+        let agent = Api::open(*server)?.call("GET", "agent/self", ROOT, &Value::Null)?;
+        let term = agent["Stats"]["raft"]["term"].as_str();
+        let term = term.and_then(|term| term.parse::<u64>().ok());
+        Ok(term
+            .ok_or_else(|| Error::Server(format!("{server} reports no term")))?
+            .max(highest))
+    })
+}
+
+/// The most resident bytes of a server, and the cores that all of them use.
+fn usage_until(cluster: &Cluster, end: Instant) -> Result<(u64, f64)> {
+    let (start, cpu_ns, mut bytes_max) = (Instant::now(), cluster.cpu_ns()?, 0);
+    while Instant::now() < end {
+        for pid in cluster.pids() {
+            bytes_max = process::resident_bytes(pid)?.max(bytes_max);
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+    let cpu = Duration::from_nanos(cluster.cpu_ns()? - cpu_ns);
+    Ok((bytes_max, cpu.div_duration_f64(start.elapsed())))
+}
+
+fn by_phase(samples: Vec<Sample>, failure: Instant) -> [Outcome; 2] {
+    let mut phases = <[Outcome; 2]>::default();
+    for (due, result) in samples {
+        let outcome = &mut phases[usize::from(due >= failure)];
+        match result {
+            Ok(latency) => outcome.success(latency),
+            Err(why) => outcome.failure(&why),
+        }
+    }
+    phases
+}
+
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().expect("the thread returns its errors")
+}
