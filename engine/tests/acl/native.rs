@@ -181,7 +181,7 @@ fn every_kind_of_request_has_a_row() {
 }
 
 #[test]
-fn both_doors_judge_alike() {
+fn http_and_the_native_protocol_authorize_alike() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];
     for (method, path, body) in table::BEFORE {

@@ -53,7 +53,15 @@ impl Server {
         self.at(SERVER_PORT)
     }
 
+    /// The Raft term of shard 0.
+    pub fn term(&self) -> u64 {
+        let own = wait_for("the term", || self.document("/v1/agent/self"));
+        let term = own["Stats"]["raft"]["term"].as_str().unwrap();
+        term.parse().unwrap()
+    }
+
     /// Writes what may be written twice: again if the leader was lost, or an election outlasted the request.
+    /// A test of several servers that injects no fault must therefore compare [`Self::term`] at its end.
     pub fn put_through_elections(&self, path: &str, value: &[u8]) {
         wait_for(path, || {
             let answer = self.http().put(path, value).expect("an answer");

@@ -106,6 +106,7 @@ fn count_large(bodies: &[ReplyBody]) -> usize {
 #[test]
 fn large_results_and_writes_close_no_shared_connection() {
     let group = Group::formed(3, &[STEADY]);
+    let term = group[0].term();
     let (leader, follower) = (group.wait_for_leader(), group.followers()[0]);
     let agent = client(&group, 3, "agent", follower, &[]);
     let (leader, follower) = (&group[leader], &group[follower]);
@@ -142,6 +143,7 @@ fn large_results_and_writes_close_no_shared_connection() {
     });
     results_for_a_client_that_does_not_read_are_dropped(follower);
     long_lists_are_streamed(follower);
+    assert_eq!(group[0].term(), term, "an election without a fault");
 }
 
 fn results_for_a_client_that_does_not_read_are_dropped(follower: &Server) {

@@ -2,7 +2,13 @@
 
 use std::thread;
 
-use crate::cluster::{check, group::Group, network::Network, server::Server, wait_for};
+use crate::cluster::{
+    check,
+    group::{Group, STEADY},
+    network::Network,
+    server::Server,
+    wait_for,
+};
 
 const MODES: [&str; 2] = ["", "&consistent"];
 const ANSWERED: &str = "curia.follower_reads.answered";
@@ -37,7 +43,8 @@ fn wait_until_it_answers(server: &Server, value: &str) {
 
 #[test]
 fn followers_read_every_acknowledged_write_on_their_fronts() {
-    let group = Group::formed(3, &["-executors=4"]);
+    let group = Group::formed(3, &["-executors=4", STEADY]);
+    let term = group[0].term();
     let (leader, followers) = (group.wait_for_leader(), group.followers());
     let mut round = 0;
     wait_for("each follower answers 100 reads itself", || {
@@ -66,6 +73,7 @@ fn followers_read_every_acknowledged_write_on_their_fronts() {
     });
     put(&group[leader], "changed");
     assert_eq!(blocked.join().unwrap(), "changed");
+    assert_eq!(group[0].term(), term, "an election without a fault");
 }
 
 #[test]

@@ -81,12 +81,7 @@ fn a_server_with_a_forked_log_stops_and_keeps_its_data() {
     forgotten.check(&group);
     // The commit index reaches the disk with the next entry.
     forgotten.add(&group[ahead], 1);
-    let term = |server: &Server| -> u64 {
-        let own = wait_for("the term", || server.document("/v1/agent/self"));
-        let term = own["Stats"]["raft"]["term"].as_str().unwrap();
-        term.parse().unwrap()
-    };
-    let forgotten_term = term(&group[ahead]);
+    let forgotten_term = group[ahead].term();
     group[copied].kill();
     group[ahead].kill();
 
@@ -96,7 +91,13 @@ fn a_server_with_a_forked_log_stops_and_keeps_its_data() {
     group[absent].start();
     Written::default().add(&group[absent], 3);
     // Otherwise `ahead` could win an election, and the other two would be the ones that stop.
-    while term(&group[absent]) <= forgotten_term {
+    let mut restarts = 0;
+    while group[absent].term() <= forgotten_term {
+        restarts += 1;
+        assert!(
+            restarts <= forgotten_term,
+            "a restart did not raise the term"
+        );
         for server in [copied, absent] {
             group[server].kill();
             group[server].start();

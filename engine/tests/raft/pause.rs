@@ -38,7 +38,12 @@ fn a_paused_leader_never_answers_with_what_was_true_before() {
             .into_iter()
             .chain(ask_in_parallel(group[leader].http_address(), 8))
         {
-            for (mode, body) in asker.join().expect("a client ends") {
+            let answers = asker.join().expect("a client ends");
+            assert!(
+                !answers.is_empty(),
+                "round {round}: all reads of a client failed"
+            );
+            for (mode, body) in answers {
                 assert_eq!(body, value, "round {round}: a{mode} read of the old leader");
             }
         }

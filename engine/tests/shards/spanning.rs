@@ -93,6 +93,7 @@ fn woken_by(group: &Group, at: usize, path: &str, change: impl FnOnce()) -> Answ
 #[test]
 fn listings_and_pages_are_merged_in_key_order_by_every_server() {
     let group = Group::formed(3, &SHARDED);
+    let term = group[0].term();
     fill(&group[0]);
     let keys = keys();
     let top = |key: &String| key.split_inclusive('/').next().unwrap().to_owned();
@@ -143,6 +144,7 @@ fn listings_and_pages_are_merged_in_key_order_by_every_server() {
     assert!(group[2].http().delete("/v1/kv/?recurse").unwrap().is_true());
     let nothing = get(&group[0], "/v1/kv/?recurse");
     assert!(nothing.status == 404 && index(&nothing) > sum);
+    assert_eq!(group[0].term(), term, "an election without a fault");
 }
 
 fn native(server: &Server, token: &str) -> Client {

@@ -199,7 +199,7 @@ fn converges(group: &Group, behind: usize) {
         "the newest values are there"
     );
     assert!(
-        group[behind].log_text().contains("fetching the snapshot"),
-        "no image was needed: the test proves nothing"
+        installed(&group[behind]),
+        "the follower installed no snapshot"
     );
 }
