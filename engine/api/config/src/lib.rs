@@ -244,7 +244,7 @@ impl AgentConfig {
     /// A client agent starts as a server does: `run_agent` opens its ports, and `Executor::run_first` starts
     /// its listeners, agent and `HttpService` on a single executor. It has no server port, and keeps a link to a
     /// server instead of opening shards. Its `Gateway` serves only the agent's own needs. Other requests go over
-    /// the link with their token (`Router::upstream`, `curia_link::exchange`).
+    /// the link with their token (`Upstream`, `curia_link::exchange`).
     pub fn is_client(&self) -> bool {
         self.raft.membership.is_client
     }

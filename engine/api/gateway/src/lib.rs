@@ -1,6 +1,6 @@
 //! The interface from protocol handlers to the cluster, with authorization and metrics.
 //!
-//! [`Gateway`] is the only boundary between the protocols (HTTP, native) and the layers below. Its
+//! [`Gateway`] is the only boundary between the protocols (HTTP, native) and the layers below. A server's
 //! implementation routes to the shard's executor, forwards to the leader, holds a request until there is a
 //! leader (Consul's `rpc_hold_timeout`) and runs the lease or quorum check of a read.
 //!
@@ -165,7 +165,7 @@ pub struct ServerInfo {
     pub buckets: Arc<Buckets>,
 }
 
-/// Why [`Gateway::join`] failed.
+/// Why [`AgentProcess::join`] failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinError {
     /// No server answered at the address.
@@ -181,14 +181,19 @@ pub struct Contacts {
     pub is_alive: BTreeMap<wire::ServerId, bool>,
     /// While it has no cluster: the servers that it has found.
     pub discovered: Vec<wire::Member>,
-    /// Whether [`Gateway::client_nodes`] is about to follow a change of the catalog's nodes.
+    /// Whether [`ClusterView::client_nodes`] is about to follow a change of the catalog's nodes.
     pub is_scan_pending: bool,
 }
 
 /// The interface from a request handler to the cluster. One per executor, cheap to clone.
 ///
-/// No method has a default: an implementation that omits one must not compile.
-pub trait Gateway: Clone + 'static {
+/// No method of its parts has a default: an implementation that omits one must not compile.
+pub trait Gateway: ClusterRequests + ClusterView + AgentProcess + Clone + 'static {}
+
+impl<G: ClusterRequests + ClusterView + AgentProcess + Clone + 'static> Gateway for G {}
+
+/// Requests to the replicated state. They may wait for a leader, or for another server.
+pub trait ClusterRequests {
     /// Rows of a read.
     type Rows: RowStream;
 
@@ -234,17 +239,64 @@ pub trait Gateway: Clone + 'static {
         query: Query,
     ) -> impl Future<Output = Result<Answer<Self::Rows>, Failure>>;
 
-    /// Sends a request to this process's agent.
-    fn agent(&self, request: AgentRequest) -> impl Future<Output = AgentReply>;
+    /// Runs an operation on the leader. Returns its JSON result, which is empty if it has none. A leader of release 0.1
+    /// knows no operations: the failure is then of kind `Invalid`.
+    fn operate(&self, operation: Operation) -> impl Future<Output = Result<Bytes, Failure>>;
 
+    /// The state of this datacenter for one kind of object, or that of this client agent.
+    fn access_state(&self, kind: Kind) -> impl Future<Output = Result<AccessState, Failure>>;
+
+    /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.
+    fn resolve_in_primary(&self, secret: &str) -> impl Future<Output = Option<Resolved>>;
+
+    /// In a secondary datacenter: whether its token with this secret is a copy that the primary does not confirm now.
+    fn is_unconfirmed_copy(&self, secret: &str) -> impl Future<Output = bool>;
+}
+
+/// What this agent knows of the cluster now. No method waits or asks another server.
+pub trait ClusterView {
     /// Which shard a key belongs to.
     fn shard_of(&self, key: &[u8]) -> ShardId;
 
-    /// This server's view of the system shard's cluster, at once.
+    /// This server's view of the system shard's cluster.
     fn status(&self) -> ClusterStatus;
 
-    /// This server's view of any shard, at once.
+    /// This server's view of any shard.
     fn shard_status(&self, shard: ShardId) -> ClusterStatus;
+
+    /// The newest peer set of the system shard that this server knows; empty before it has a cluster.
+    fn peer_set(&self) -> PeerSet;
+
+    /// Whether the servers have admitted this agent's node. A server is always admitted.
+    fn standing(&self) -> Standing;
+
+    /// The state of this client agent; `None` on a server.
+    fn client_state(&self) -> Option<AccessState>;
+
+    /// The client agents in this server's catalog. They may be a moment out of date.
+    fn client_nodes(&self) -> Arc<ClientNodes>;
+
+    /// What this server knows of other agents at first hand.
+    fn contacts(&self) -> Contacts;
+
+    /// The cluster's feature level, as far as this server has applied the log.
+    fn feature_level(&self) -> u32;
+
+    /// The index of the last change of a token, policy or role that this agent knows of.
+    fn acl_index(&self) -> u64;
+
+    /// A number that changes whenever this agent learns of a change that may concern the token with this secret.
+    /// [`acl_index`](Self::acl_index) is a valid one.
+    fn token_stamp(&self, secret: &str) -> u64;
+
+    /// Whether this server was cut off from the system shard's leader and has not caught up yet.
+    fn is_behind(&self) -> bool;
+}
+
+/// This agent's own process: its registrations, configuration, lifecycle and metrics.
+pub trait AgentProcess {
+    /// Sends a request to this process's agent.
+    fn agent(&self, request: AgentRequest) -> impl Future<Output = AgentReply>;
 
     /// This agent's configuration and identity.
     fn info(&self) -> ServerInfo;
@@ -252,53 +304,12 @@ pub trait Gateway: Clone + 'static {
     /// Reloads the configuration. After an error nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<(), String>>;
 
-    /// Runs an operation on the leader. Returns its JSON result, which is empty if it has none. A leader of release 0.1
-    /// knows no operations: the failure is then of kind `Invalid`.
-    fn operate(&self, operation: Operation) -> impl Future<Output = Result<Bytes, Failure>>;
-
     /// Contacts the server at `host[:port]`, so that the one of the two that has no cluster joins the other.
     /// Succeeds without a change if both are in one cluster.
     fn join(&self, address: &str) -> impl Future<Output = Result<(), JoinError>>;
 
     /// Removes this server from the peer set, and stops it shortly after this returns.
     fn leave(&self) -> impl Future<Output = Result<(), Failure>>;
-
-    /// The newest peer set of the system shard that this server knows; empty before it has a cluster.
-    fn peer_set(&self) -> PeerSet;
-
-    /// Whether the servers have admitted this agent's node, at once. A server is always admitted.
-    fn standing(&self) -> Standing;
-
-    /// The client agents in this server's catalog, at once. They may be a moment out of date.
-    fn client_nodes(&self) -> Arc<ClientNodes>;
-
-    /// The state of this datacenter for one kind of object, or that of this client agent.
-    fn access_state(&self, kind: Kind) -> impl Future<Output = Result<AccessState, Failure>>;
-
-    /// The state of this client agent, at once; `None` on a server.
-    fn client_state(&self) -> Option<AccessState>;
-
-    /// What this server knows of other agents at first hand, at once.
-    fn contacts(&self) -> Contacts;
-
-    /// In a secondary datacenter: a global token that has not been replicated yet, if the primary has it.
-    fn resolve_in_primary(&self, secret: &str) -> impl Future<Output = Option<Resolved>>;
-
-    /// In a secondary datacenter: whether its token with this secret is a copy that the primary does not confirm now.
-    fn is_unconfirmed_copy(&self, secret: &str) -> impl Future<Output = bool>;
-
-    /// The cluster's feature level, as far as this server has applied the log, at once.
-    fn feature_level(&self) -> u32;
-
-    /// The index of the last change of a token, policy or role that this agent knows of, at once.
-    fn acl_index(&self) -> u64;
-
-    /// A number that changes whenever this agent learns of a change that may concern the token with this secret,
-    /// at once. [`acl_index`](Self::acl_index) is a valid one.
-    fn token_stamp(&self, secret: &str) -> u64;
-
-    /// Whether this server was cut off from the system shard's leader and has not caught up yet, at once.
-    fn is_behind(&self) -> bool;
 
     /// The certificate of the CA of `auto_encrypt` in PEM, once this agent has it.
     fn auto_encrypt_authority(&self) -> impl Future<Output = Option<String>>;

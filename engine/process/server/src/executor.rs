@@ -26,7 +26,10 @@ use curia_consensus::Configuration;
 use curia_datapath::{
     driver::{event_loop, event_loop::EventLoop, status::StatusCache},
     reply::admission::{Admission, AdmissionLimits},
-    routing::{agent_rpc::AgentRpc, router::Router},
+    routing::{
+        agent_rpc::AgentRpc, any_router::AnyRouter, client_router::ClientRouter, process::Process,
+        router::Router, upstream::Upstream,
+    },
     rpc::{
         dispatch::Serving,
         listener::{Phase, RpcListener},
@@ -116,8 +119,11 @@ pub struct Executor {
     core_channels: Rc<CoreChannels>,
     calls: Rc<AgentRpc>,
     event_loop: Rc<EventLoop>,
+    /// The way to the shards. Like `event_loop` and `port`, it is idle on a client agent.
     router: Router,
-    service: HttpService<Router>,
+    /// What the HTTP API, DNS and anti-entropy use.
+    gateway: AnyRouter,
+    service: HttpService<AnyRouter>,
     greeter: Greeter,
     port: Rc<RpcListener>,
     link_routes: Rc<InternalRoutes>,
@@ -170,19 +176,19 @@ impl Executor {
         let info = server_info(&config, &place);
         let calls = AgentRpc::new(Rc::clone(&core_channels));
         let prober = Prober::new(Arc::clone(&place.wan), greeter.clone());
-        let router = Router::new(
-            Rc::clone(&event_loop),
-            Rc::clone(&calls),
-            config.rpc_hold_timeout,
-            info,
-            Wan::new(Arc::clone(&place.wan), prober.clone()),
-        );
-        let service = HttpService::new(router.clone(), config.http);
-        if let Some(upstream) = router.upstream() {
-            service.forward_to(upstream.clone());
-            event_loop.refuse(Some("a client agent has no state of its own".to_owned()));
+        let process = Process::new(Rc::clone(&event_loop), Rc::clone(&calls), info);
+        let wan = Wan::new(Arc::clone(&place.wan), prober.clone());
+        let router = Router::new(Rc::clone(&process), wan);
+        let gateway = if config.is_client() {
+            let upstream = Upstream::new(Arc::clone(&place.tokens), config.rpc_hold_timeout);
+            AnyRouter::Client(ClientRouter::new(Rc::clone(&process), upstream))
         } else {
-            service.set_wan(Rc::clone(router.wan()));
+            AnyRouter::Server(router.clone())
+        };
+        let service = HttpService::new(gateway.clone(), config.http);
+        match &gateway {
+            AnyRouter::Server(router) => service.set_wan(Rc::clone(router.wan())),
+            AnyRouter::Client(router) => service.forward_to(router.upstream().clone()),
         }
         let forming = Phase::Forming(bootstrap_state.clone());
         let link_routes = Rc::new(InternalRoutes {
@@ -214,6 +220,7 @@ impl Executor {
             calls,
             event_loop,
             router,
+            gateway,
             service,
             greeter,
             prober,
@@ -228,7 +235,7 @@ impl Executor {
         executor.configure_http(&executor.config);
         let executor = Rc::new(executor);
         let control = lifecycle::WeakExecutor(Rc::downgrade(&executor));
-        executor.router.set_control(Box::new(control));
+        process.set_control(Box::new(control));
         executor.core_channels.provide(&executor);
         executor.event_loop.connect(rung);
         Ok(executor)
@@ -285,9 +292,9 @@ impl Executor {
         let _watching = glommio::spawn_local(Rc::clone(&self).reload_on_change());
         let _sending = glommio::spawn_local(self.service.clone().send_metrics());
         let _reporting = glommio::spawn_local(Rc::clone(&self).report_ready());
-        let result = match self.router.upstream() {
-            Some(upstream) => self.serve_as_client(upstream).await,
-            None => self.join_and_serve(data).or(self.stopped()).await,
+        let result = match &self.gateway {
+            AnyRouter::Client(router) => self.serve_as_client(router).await,
+            AnyRouter::Server(_) => self.join_and_serve(data).or(self.stopped()).await,
         };
         self.enter(|_| Phase::Stopping);
         if let Some(agent) = self.calls.agent() {
@@ -320,7 +327,7 @@ impl Executor {
         let agent = Agent::start(own, data, tokens, Configured::of(config), tell_peers);
         let anti_entropy = AntiEntropy::new(
             Rc::clone(&agent),
-            self.router.clone(),
+            self.gateway.clone(),
             self.service.sync_authorizer(),
         );
         glommio::spawn_local(anti_entropy.run()).detach();
@@ -542,10 +549,12 @@ impl Executor {
     }
 
     async fn report_ready(self: Rc<Self>) {
-        let has_leader = || {
-            let leader = self.event_loop.leader(ShardId(0));
-            let is_admitted = self.router.upstream().is_some_and(|it| it.is_admitted());
-            leader.here || leader.server.is_some() || is_admitted
+        let has_leader = || match &self.gateway {
+            AnyRouter::Server(_) => {
+                let leader = self.event_loop.leader(ShardId(0));
+                leader.here || leader.server.is_some()
+            }
+            AnyRouter::Client(router) => router.upstream().is_admitted(),
         };
         systemd::report_ready(has_leader, || self.stopping.is_set()).await;
     }

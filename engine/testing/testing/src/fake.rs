@@ -9,8 +9,8 @@ use std::{
 use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, AnswerBody, Contacts, Gateway, JoinError, RowStream, ServerInfo, Written,
-    auth::AccessState, metrics::Meter,
+    AgentProcess, Answer, AnswerBody, ClusterRequests, ClusterView, Contacts, JoinError, RowStream,
+    ServerInfo, Written, auth::AccessState, metrics::Meter,
 };
 use curia_membership::{
     clients::{ClientNodes, Standing},
@@ -465,34 +465,8 @@ impl RowStream for FakeRows {
     }
 }
 
-impl Gateway for Fake {
+impl ClusterRequests for Fake {
     type Rows = FakeRows;
-
-    fn feature_level(&self) -> u32 {
-        self.0.lock().unwrap().feature_level
-    }
-
-    async fn record_with_answer(&self, _command: Bytes) -> Result<(Index, Bytes), Failure> {
-        panic!("the fake keeps no records")
-    }
-
-    async fn record(&self, command: Bytes) -> Result<Written, Failure> {
-        let mut state = self.0.lock().unwrap();
-        let tries = state.records.iter().filter(|tried| **tried == command);
-        let tries = tries.count();
-        state.records.push(command);
-        if state.records.len() > state.records_max {
-            return Err(failure(FailureKind::NoLeader, "No cluster leader"));
-        }
-        if let Some(kind) = state.record_failures.get(tries) {
-            return Err(failure(*kind, ""));
-        }
-        state.index += 1;
-        Ok(Written {
-            ok: true,
-            index: Index(state.index),
-        })
-    }
 
     async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
         assert_eq!(shard, ShardId(0));
@@ -521,6 +495,32 @@ impl Gateway for Fake {
                 index: Index(state.index),
             }),
         }
+    }
+
+    async fn record(&self, command: Bytes) -> Result<Written, Failure> {
+        let mut state = self.0.lock().unwrap();
+        let tries = state.records.iter().filter(|tried| **tried == command);
+        let tries = tries.count();
+        state.records.push(command);
+        if state.records.len() > state.records_max {
+            return Err(failure(FailureKind::NoLeader, "No cluster leader"));
+        }
+        if let Some(kind) = state.record_failures.get(tries) {
+            return Err(failure(*kind, ""));
+        }
+        state.index += 1;
+        Ok(Written {
+            ok: true,
+            index: Index(state.index),
+        })
+    }
+
+    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
+        self.record(command).await
+    }
+
+    async fn record_with_answer(&self, _command: Bytes) -> Result<(Index, Bytes), Failure> {
+        panic!("the fake keeps no records")
     }
 
     async fn txn(
@@ -584,6 +584,86 @@ impl Gateway for Fake {
         })
     }
 
+    async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<FakeRows>, Failure> {
+        assert_eq!(shard, ShardId(0), "the fake has one shard");
+        self.read(query).await
+    }
+
+    async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
+        self.0.lock().unwrap().operate(operation)
+    }
+
+    async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
+        Ok(AccessState::Primary)
+    }
+
+    async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
+        None
+    }
+
+    async fn is_unconfirmed_copy(&self, _: &str) -> bool {
+        false
+    }
+}
+
+impl ClusterView for Fake {
+    fn shard_of(&self, _: &[u8]) -> ShardId {
+        ShardId(0)
+    }
+
+    fn status(&self) -> ClusterStatus {
+        self.0.lock().unwrap().status.clone()
+    }
+
+    fn shard_status(&self, _: ShardId) -> ClusterStatus {
+        self.status()
+    }
+
+    fn peer_set(&self) -> PeerSet {
+        let state = self.0.lock().unwrap();
+        PeerSet {
+            members: state.status.members.clone(),
+            index: state.membership.index,
+            departed: state.membership.departed.clone(),
+            ..PeerSet::default()
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        Standing::Admitted
+    }
+
+    fn client_state(&self) -> Option<AccessState> {
+        None
+    }
+
+    fn client_nodes(&self) -> Arc<ClientNodes> {
+        Arc::default()
+    }
+
+    fn contacts(&self) -> Contacts {
+        Contacts::default()
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.0.lock().unwrap().feature_level
+    }
+
+    /// The fake has no tokens.
+    fn acl_index(&self) -> u64 {
+        0
+    }
+
+    fn token_stamp(&self, _: &str) -> u64 {
+        0
+    }
+
+    fn is_behind(&self) -> bool {
+        self.0.lock().unwrap().is_behind
+    }
+}
+
+impl AgentProcess for Fake {
     async fn agent(&self, request: AgentRequest) -> AgentReply {
         let begun = std::time::Instant::now();
         let hash = match &request {
@@ -613,8 +693,12 @@ impl Gateway for Fake {
         }
     }
 
-    async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
-        self.0.lock().unwrap().operate(operation)
+    fn info(&self) -> ServerInfo {
+        self.0.lock().unwrap().info.clone()
+    }
+
+    async fn reload(&self) -> Result<(), String> {
+        Err("this server cannot reload its configuration".to_owned())
     }
 
     async fn join(&self, address: &str) -> Result<(), JoinError> {
@@ -625,86 +709,6 @@ impl Gateway for Fake {
         let own = self.info().node_id;
         let operation = Operation::Remove(Selector::NodeId(own));
         self.operate(operation).await.map(drop)
-    }
-
-    fn peer_set(&self) -> PeerSet {
-        let state = self.0.lock().unwrap();
-        PeerSet {
-            members: state.status.members.clone(),
-            index: state.membership.index,
-            departed: state.membership.departed.clone(),
-            ..PeerSet::default()
-        }
-    }
-
-    fn shard_of(&self, _: &[u8]) -> ShardId {
-        ShardId(0)
-    }
-
-    fn status(&self) -> ClusterStatus {
-        self.0.lock().unwrap().status.clone()
-    }
-
-    fn standing(&self) -> Standing {
-        Standing::Admitted
-    }
-
-    async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
-        Ok(AccessState::Primary)
-    }
-
-    fn client_state(&self) -> Option<AccessState> {
-        None
-    }
-
-    /// The fake has no tokens.
-    fn acl_index(&self) -> u64 {
-        0
-    }
-
-    fn token_stamp(&self, _: &str) -> u64 {
-        0
-    }
-
-    fn is_behind(&self) -> bool {
-        self.0.lock().unwrap().is_behind
-    }
-
-    fn info(&self) -> ServerInfo {
-        self.0.lock().unwrap().info.clone()
-    }
-
-    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
-        self.record(command).await
-    }
-
-    async fn read_shard(&self, shard: ShardId, query: Query) -> Result<Answer<FakeRows>, Failure> {
-        assert_eq!(shard, ShardId(0), "the fake has one shard");
-        self.read(query).await
-    }
-
-    fn shard_status(&self, _: ShardId) -> ClusterStatus {
-        self.status()
-    }
-
-    async fn reload(&self) -> Result<(), String> {
-        Err("this server cannot reload its configuration".to_owned())
-    }
-
-    fn client_nodes(&self) -> Arc<ClientNodes> {
-        Arc::default()
-    }
-
-    fn contacts(&self) -> Contacts {
-        Contacts::default()
-    }
-
-    async fn is_unconfirmed_copy(&self, _: &str) -> bool {
-        false
-    }
-
-    async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
-        None
     }
 
     async fn auto_encrypt_authority(&self) -> Option<String> {

@@ -3,7 +3,7 @@
 use std::{cell::Cell, rc::Rc};
 
 use bytes::Bytes;
-use curia_gateway::Gateway;
+use curia_gateway::{ClusterRequests, Gateway};
 use http::request::Parts;
 
 use super::context::Context;
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The result of a handler.
-pub(crate) type Outcome<G> = Result<Reply<<G as Gateway>::Rows>, HttpError>;
+pub(crate) type Outcome<G> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
 
 /// A request that is being handled. It holds at most one permit, which passes to its response.
 pub(crate) struct Request<'r, G: Gateway> {

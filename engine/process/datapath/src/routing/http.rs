@@ -3,11 +3,11 @@
 use curia_http::HttpService;
 use curia_runtime::stream::{Detached, Stream};
 
-use super::router::Router;
+use super::any_router::AnyRouter;
 
 /// Starts the task of one connection. `on_shed` gets the connection if the service gives it up.
 pub fn spawn_connection(
-    service: &HttpService<Router>,
+    service: &HttpService<AnyRouter>,
     stream: Stream,
     on_shed: Box<dyn FnOnce(Detached)>,
 ) {

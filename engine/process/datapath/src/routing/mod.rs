@@ -1,10 +1,13 @@
 //! Routes a request to its shard, its executor or the leader.
 
 pub mod agent_rpc;
+pub mod any_router;
+pub mod client_router;
 mod first_executor;
 pub mod http;
 pub(crate) mod operations;
 mod placement;
+pub mod process;
 pub mod router;
 mod sessions;
 mod spanning;

@@ -1,7 +1,7 @@
 //! Routes an operation on the peer set to the leader.
 
 use bytes::Bytes;
-use curia_gateway::Gateway;
+use curia_gateway::{AgentProcess, ClusterView};
 use curia_membership::operator::Operation;
 use curia_shard::Request;
 use wire::{Failure, FailureKind, FrameKind, ShardId};

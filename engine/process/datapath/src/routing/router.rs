@@ -5,9 +5,7 @@
 //! server has acted on may be retried; a request that may have been acted on never is.
 
 use std::{
-    cell::{Cell, OnceCell},
-    collections::BTreeMap,
-    pin::Pin,
+    cell::Cell,
     rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
@@ -16,11 +14,8 @@ use std::{
 use bytes::Bytes;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Answer, Gateway, JoinError, ServerInfo, Written,
-    auth::AccessState,
-    flow_control::ReplyStream,
-    metrics::{Counted, Meter},
-    txn_answer::TxnAnswer,
+    Answer, ClusterRequests, ClusterView, Written, auth::AccessState, flow_control::ReplyStream,
+    metrics::Counted, txn_answer::TxnAnswer,
 };
 use curia_link::wan::Wan;
 use curia_membership::{
@@ -28,10 +23,7 @@ use curia_membership::{
     operator::Operation,
 };
 use curia_query::{acl::Resolved, spanning::prefix_of};
-use curia_registry::{
-    events::UserEvent,
-    request::{AgentReply, AgentRequest},
-};
+use curia_registry::events::UserEvent;
 use curia_shard::{Event, Request, follower_may_answer};
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
@@ -40,9 +32,7 @@ use wire::{
     ShardId, Wait, shard_of,
 };
 
-use super::{
-    agent_rpc::AgentRpc, placement::Placement, spanning::deleted_prefix, upstream::Upstream,
-};
+use super::{placement::Placement, process::Process, spanning::deleted_prefix};
 use crate::{
     driver::{client_agents::ClientAgents, event_loop::EventLoop},
     reply::{
@@ -59,35 +49,18 @@ use crate::{
 const HOLD_PAUSE_MIN: Duration = Duration::from_millis(10);
 const HOLD_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// One executor's [`Gateway`].
+/// A server's [`Gateway`](curia_gateway::Gateway), on one executor.
 #[derive(Clone)]
 pub struct Router(pub(super) Rc<Inner>);
 
 pub(super) struct Inner {
     pub(super) event_loop: Rc<EventLoop>,
-    calls: Rc<AgentRpc>,
+    process: Rc<Process>,
     /// 0 until the cluster is known. Requests wait until then, because a key's shard depends on it.
     shards: Cell<u16>,
     pub(super) hold: Duration,
-    info: ServerInfo,
-    control: OnceCell<Box<dyn Control>>,
     client_agents: ClientAgents,
-    /// Only on a client agent.
-    upstream: Option<Rc<Upstream>>,
     wan: Rc<Wan>,
-}
-
-/// The result of a [`Control`] request.
-pub type Pending<E> = Pin<Box<dyn Future<Output = Result<(), E>>>>;
-
-/// Requests that concern the server process as a whole; see the methods of [`Gateway`].
-pub trait Control {
-    /// [`Gateway::reload`].
-    fn reload(&self) -> Pending<String>;
-    /// [`Gateway::join`].
-    fn join(&self, address: String) -> Pending<JoinError>;
-    /// [`Gateway::leave`].
-    fn leave(&self) -> Pending<Failure>;
 }
 
 /// The failure of a request to an executor that has ended.
@@ -96,25 +69,16 @@ pub(super) fn stopping() -> Failure {
 }
 
 impl Router {
-    /// A router for the tasks of `event_loop`'s executor.
-    pub fn new(
-        event_loop: Rc<EventLoop>,
-        calls: Rc<AgentRpc>,
-        hold: Duration,
-        info: ServerInfo,
-        wan: Rc<Wan>,
-    ) -> Self {
-        let upstream = (info.tokens.clone().filter(|_| info.is_client))
-            .map(|tokens| Rc::new(Upstream::new(tokens, hold)));
+    /// A router for the tasks of one executor.
+    pub fn new(process: Rc<Process>, wan: Rc<Wan>) -> Self {
+        let event_loop = Rc::clone(&process.event_loop);
+        let hold = process.info.borrow().hold;
         let router = Self(Rc::new(Inner {
             client_agents: ClientAgents::new(Rc::clone(&event_loop)),
-            upstream,
             event_loop,
-            calls,
+            process,
             shards: Cell::new(0),
             hold,
-            info,
-            control: OnceCell::new(),
             wan,
         }));
         router.channels().provide(&router.0);
@@ -131,11 +95,6 @@ impl Router {
         self.channels().tell(0, |inner| work(&Self(inner)));
     }
 
-    /// The servers of a client agent; `None` on a server.
-    pub fn upstream(&self) -> Option<&Rc<Upstream>> {
-        self.0.upstream.as_ref()
-    }
-
     /// This server's client agents. Only the first executor has any.
     pub fn client_agents(&self) -> &ClientAgents {
         &self.0.client_agents
@@ -145,18 +104,13 @@ impl Router {
     pub fn user_event(&self, bytes: &[u8]) {
         self.client_agents().broadcast(bytes);
         // An event of a later release may not decode, and is then dropped.
-        if let (Some(agent), Ok(event)) = (self.0.calls.agent(), UserEvent::decode(bytes)) {
+        if let (Some(agent), Ok(event)) = (self.process().calls.agent(), UserEvent::decode(bytes)) {
             agent.hear(event);
         }
     }
 
-    /// Sets the handler of requests to the process. It is called once, before any request.
-    pub fn set_control(&self, control: Box<dyn Control>) {
-        assert!(self.0.control.set(control).is_ok(), "it is set once");
-    }
-
-    fn control(&self) -> &dyn Control {
-        &**self.0.control.get().expect("it is set before any request")
+    pub(super) fn process(&self) -> &Process {
+        &self.0.process
     }
 
     /// The other datacenters.
@@ -184,6 +138,7 @@ impl Router {
     /// Sets the cluster's number of shards.
     pub fn set_shards(&self, shards: u16) {
         self.0.shards.set(shards);
+        self.process().info.borrow_mut().shards = self.shards();
     }
 
     fn placement(&self) -> Placement {
@@ -401,7 +356,7 @@ impl Router {
     }
 }
 
-impl Gateway for Router {
+impl ClusterRequests for Router {
     type Rows = Rows;
 
     async fn write(&self, shard: ShardId, command: Bytes) -> Result<Written, Failure> {
@@ -420,11 +375,8 @@ impl Gateway for Router {
         self.write(shard, command).await
     }
 
-    async fn sync(&self, command: Bytes, tokens: Vec<String>) -> Result<Written, Failure> {
-        match self.upstream() {
-            Some(upstream) => upstream.sync(command, tokens).await,
-            None => self.record(command).await,
-        }
+    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
+        self.record(command).await
     }
 
     async fn record_with_answer(&self, command: Bytes) -> Result<(Index, Bytes), Failure> {
@@ -452,9 +404,6 @@ impl Gateway for Router {
     fn read(&self, query: Query) -> impl Future<Output = Result<Answer<Rows>, Failure>> {
         async move {
             self.0.event_loop.status_cache.meter().count(Counted::Query);
-            if let Some(upstream) = self.upstream() {
-                return Box::pin(upstream.read(query)).await;
-            }
             self.placed().await?;
             if prefix_of(&query.body, self.shards()).is_some() {
                 return self.list_all_shards(query).await;
@@ -469,10 +418,6 @@ impl Gateway for Router {
         self.hold_read(shard, &query).await
     }
 
-    async fn agent(&self, request: AgentRequest) -> AgentReply {
-        self.0.calls.ask(request).await
-    }
-
     async fn operate(&self, operation: Operation) -> Result<Bytes, Failure> {
         match operation {
             Operation::Transfer(Some(_)) => self.run_on_all_shards(&operation).await,
@@ -480,31 +425,30 @@ impl Gateway for Router {
         }
     }
 
-    async fn join(&self, address: &str) -> Result<(), JoinError> {
-        self.control().join(address.to_owned()).await
-    }
-
-    async fn leave(&self) -> Result<(), Failure> {
-        self.control().leave().await
-    }
-
     async fn access_state(&self, kind: Kind) -> Result<AccessState, Failure> {
-        match self.client_state() {
-            Some(state) => Ok(state),
-            None => self.0.wan.access_state(self, kind).await,
-        }
+        self.0.wan.access_state(self, kind).await
     }
 
-    fn client_state(&self) -> Option<AccessState> {
-        self.upstream().map(|upstream| upstream.state())
+    async fn resolve_in_primary(&self, secret: &str) -> Option<Resolved> {
+        self.0.wan.resolve(self, secret).await
     }
 
     async fn is_unconfirmed_copy(&self, secret: &str) -> bool {
         self.0.wan.is_unconfirmed(self, secret).await
     }
+}
 
-    async fn resolve_in_primary(&self, secret: &str) -> Option<Resolved> {
-        self.0.wan.resolve(self, secret).await
+impl ClusterView for Router {
+    fn shard_of(&self, key: &[u8]) -> ShardId {
+        shard_of(key, self.shards())
+    }
+
+    fn status(&self) -> ClusterStatus {
+        self.shard_status(ShardId(0))
+    }
+
+    fn shard_status(&self, shard: ShardId) -> ClusterStatus {
+        self.0.event_loop.status_cache.status(shard)
     }
 
     fn peer_set(&self) -> PeerSet {
@@ -512,22 +456,12 @@ impl Gateway for Router {
         directory.with(|it| it.system().cloned().unwrap_or_default())
     }
 
-    fn shard_of(&self, key: &[u8]) -> ShardId {
-        shard_of(key, self.shards())
-    }
-
-    fn status(&self) -> ClusterStatus {
-        match self.upstream() {
-            Some(upstream) => ClusterStatus {
-                leader: upstream.cluster(|cluster| cluster.leader.clone()),
-                ..ClusterStatus::default()
-            },
-            None => self.0.event_loop.status_cache.status(ShardId(0)),
-        }
-    }
-
     fn standing(&self) -> Standing {
-        (self.upstream()).map_or(Standing::Admitted, |upstream| upstream.standing())
+        Standing::Admitted
+    }
+
+    fn client_state(&self) -> Option<AccessState> {
+        None
     }
 
     fn client_nodes(&self) -> Arc<ClientNodes> {
@@ -538,61 +472,19 @@ impl Gateway for Router {
         self.0.event_loop.status_cache.contacts()
     }
 
-    fn token_stamp(&self, secret: &str) -> u64 {
-        match self.upstream() {
-            // A server does not tell its clients which tokens have changed.
-            Some(_) => self.acl_index(),
-            None => self.0.event_loop.status_cache.token_stamp(secret),
-        }
+    fn feature_level(&self) -> u32 {
+        self.0.event_loop.status_cache.feature_level()
     }
 
     fn acl_index(&self) -> u64 {
-        match self.upstream() {
-            Some(upstream) => upstream.cluster(|cluster| cluster.acl_index),
-            None => self.0.event_loop.status_cache.acl_index(),
-        }
+        self.0.event_loop.status_cache.acl_index()
     }
 
-    fn feature_level(&self) -> u32 {
-        match self.upstream() {
-            Some(upstream) => upstream.cluster(|cluster| cluster.feature_level.max(1)),
-            None => self.0.event_loop.status_cache.feature_level(),
-        }
+    fn token_stamp(&self, secret: &str) -> u64 {
+        self.0.event_loop.status_cache.token_stamp(secret)
     }
 
     fn is_behind(&self) -> bool {
         self.0.event_loop.status_cache.is_behind()
-    }
-
-    fn info(&self) -> ServerInfo {
-        ServerInfo {
-            shards: self.shards(),
-            ..self.0.info.clone()
-        }
-    }
-
-    fn shard_status(&self, shard: ShardId) -> ClusterStatus {
-        self.0.event_loop.status_cache.status(shard)
-    }
-
-    async fn reload(&self) -> Result<(), String> {
-        self.control().reload().await
-    }
-
-    async fn auto_encrypt_authority(&self) -> Option<String> {
-        let asked = self.channels().ask(0, |first: Rc<EventLoop>| {
-            Box::pin(async move { first.peers.greeter().security.auto_encrypt_authority() })
-        });
-        asked.await?
-    }
-
-    fn meter(&self) -> Meter {
-        self.0.event_loop.status_cache.meter().clone()
-    }
-
-    fn metrics(&self) -> BTreeMap<String, f64> {
-        let mut metrics = self.0.event_loop.status_cache.metrics();
-        metrics.extend(self.peers().greeter().security.gauges());
-        metrics
     }
 }

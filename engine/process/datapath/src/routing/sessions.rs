@@ -16,7 +16,7 @@ use curia_fsm::{
         shards::{LEVEL, Step, outbox::BATCH_SESSIONS_MAX},
     },
 };
-use curia_gateway::{AnswerBody, Gateway, session_outbox::delivered};
+use curia_gateway::{AnswerBody, ClusterRequests, ClusterView, session_outbox::delivered};
 use curia_query::outbox::OUTBOX_MARKER;
 use curia_shard::{
     Request,

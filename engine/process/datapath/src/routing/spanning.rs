@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_fsm::prefix_part;
-use curia_gateway::{Answer, AnswerBody, Gateway, Written, key_stream::KeyStream};
+use curia_gateway::{Answer, AnswerBody, ClusterView, Written, key_stream::KeyStream};
 use curia_query::spanning::{Rounds, below_level, prefix_of, probe};
 use curia_shard::Request;
 use glommio::timer::sleep;

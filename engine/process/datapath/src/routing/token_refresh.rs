@@ -9,14 +9,14 @@ use std::{
 };
 
 use curia_gateway::{
-    Gateway,
+    ClusterView,
     auth::{AccessState, AclResolver},
 };
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::FailureKind;
 
-use super::{router::Router, upstream::Upstream};
+use super::client_router::ClientRouter;
 
 /// Most lookups without a pause.
 const LOOKUPS_AT_ONCE_MAX: u32 = 64;
@@ -24,7 +24,8 @@ const LOOKUPS_AT_ONCE_MAX: u32 = 64;
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs for ever.
-pub async fn keep(router: Router, upstream: Rc<Upstream>, resolver: Rc<AclResolver>) {
+pub async fn keep(router: ClientRouter, resolver: Rc<AclResolver>) {
+    let upstream = router.upstream();
     let (started, mut pace) = (Instant::now(), Pace::default());
     loop {
         let outdated = match upstream.state() {

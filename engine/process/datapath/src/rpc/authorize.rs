@@ -17,7 +17,7 @@ use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_fsm::records::RecordOp;
 use curia_gateway::{
-    Answer, AnswerBody, Gateway, auth,
+    Answer, AnswerBody, ClusterRequests, auth,
     auth::{AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Shown, Visibility},
     key_stream::KeyStream,
 };

@@ -35,6 +35,7 @@ use crate::{
         native::{BACKLOG_PAUSE_BYTES, NativeResponder, OutboxSink},
     },
     routing::{
+        any_router::AnyRouter,
         operations::{is_for_router, operation},
         router::Router,
     },
@@ -332,7 +333,7 @@ pub struct Serving {
     /// Authorizes the requests of native clients; absent with ACLs off.
     pub acl_resolver: Option<Rc<AclResolver>>,
     /// The HTTP service, whose limits hold for native clients too.
-    pub service: HttpService<Router>,
+    pub service: HttpService<AnyRouter>,
     /// Answers the internal routes of links.
     pub link_routes: Rc<dyn LinkRoutes>,
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use curia_gateway::Gateway;
+use curia_gateway::ClusterRequests;
 use curia_membership::operator::Operation;
 use curia_runtime::{stream::Stream, write_buffer::WriteBuffer};
 use futures_lite::FutureExt;

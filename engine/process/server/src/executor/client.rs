@@ -11,6 +11,7 @@ use std::{
 use curia_agent::service::Agent;
 use curia_config::{GOSSIP_PORT, SERVER_PORT};
 use curia_datapath::routing::{
+    client_router::ClientRouter,
     token_refresh,
     upstream::{Upstream, acl_mode},
 };
@@ -121,8 +122,8 @@ fn read_known_servers(data_dir: &Path) -> Option<KnownServers> {
 
 impl Executor {
     /// Stays attached to a server until this agent is told to stop.
-    pub(super) async fn serve_as_client(&self, upstream: &Rc<Upstream>) -> Result<(), String> {
-        let config = &self.config;
+    pub(super) async fn serve_as_client(&self, router: &ClientRouter) -> Result<(), String> {
+        let (config, upstream) = (&self.config, router.upstream());
         let own = LinkDetails {
             is_server: false,
             node: config.node_name.clone(),
@@ -157,10 +158,10 @@ impl Executor {
             connector.run().await;
             std::future::pending().await
         };
-        let refresh = self.service.acl_resolver().map(|resolver| {
-            let (router, upstream) = (self.router.clone(), Rc::clone(upstream));
-            glommio::spawn_local(token_refresh::keep(router, upstream, resolver))
-        });
+        let refresh = self
+            .service
+            .acl_resolver()
+            .map(|resolver| glommio::spawn_local(token_refresh::keep(router.clone(), resolver)));
         self.stopping.wait().or(attached).await;
         drop(refresh);
         self.service.stop();

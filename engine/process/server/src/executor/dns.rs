@@ -11,6 +11,7 @@ use std::{
 };
 
 use curia_config::{AgentConfig, dns::DNS_PORT};
+use curia_datapath::routing::any_router::AnyRouter;
 use curia_dns::{Catalog, ClientCatalog, DnsService, Listener, ServerCatalog, Sources};
 use curia_http::bind_after_others;
 
@@ -60,16 +61,16 @@ fn open(address: SocketAddr) -> Result<Listener, String> {
 impl Executor {
     /// Serves DNS. Until the catalog can be read, lookups wait as HTTP requests do.
     pub(super) fn start_dns(&self, listeners: Vec<Listener>) -> Result<(), String> {
-        let (router, config) = (&self.router, &self.config);
-        let catalog: Box<dyn Catalog> = match router.upstream() {
-            Some(upstream) => Box::new(ClientCatalog {
+        let config = &self.config;
+        let catalog: Box<dyn Catalog> = match &self.gateway {
+            AnyRouter::Client(router) => Box::new(ClientCatalog {
                 gateway: router.clone(),
                 acl_resolver: self.service.acl_resolver(),
-                servers: upstream.clone(),
+                servers: router.upstream().clone(),
                 node: config.node_name.clone(),
                 hold: config.rpc_hold_timeout,
             }),
-            None => {
+            AnyRouter::Server(router) => {
                 let (acl_resolver, wan) = (self.service.acl_resolver(), router.wan().clone());
                 Box::new(ServerCatalog::new(router.clone(), acl_resolver, wan))
             }

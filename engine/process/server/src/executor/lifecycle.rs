@@ -8,10 +8,13 @@ use std::{
 
 use curia_cluster::{departure::Departure, identity::DataDir};
 use curia_datapath::{
-    routing::router::{Control, Pending},
+    routing::{
+        any_router::AnyRouter,
+        process::{Control, Pending},
+    },
     transport::greeter::Greeted,
 };
-use curia_gateway::{Gateway, JoinError};
+use curia_gateway::{ClusterRequests, ClusterView, JoinError};
 use curia_membership::{
     Greeting,
     operator::{Operation, Selector},
@@ -50,7 +53,7 @@ async fn until_listed(is_listed: impl AsyncFn() -> bool) {
     listed.or(sleep(LISTING_TIMEOUT)).await;
 }
 
-/// The router's handle on its executor.
+/// The gateway's handle on its executor.
 pub(super) struct WeakExecutor(pub(super) Weak<Executor>);
 
 impl Control for WeakExecutor {
@@ -126,9 +129,10 @@ impl Executor {
 
     /// Handles `curia join`.
     async fn join_server(self: &Rc<Self>, address: &str) -> Result<(), JoinError> {
-        if let Some(connector) = self.connector.get() {
+        if let (Some(connector), AnyRouter::Client(router)) = (self.connector.get(), &self.gateway)
+        {
             self.join_as_client(connector, address).await?;
-            until_listed(async || self.router.upstream().is_some_and(|it| it.is_admitted())).await;
+            until_listed(async || router.upstream().is_admitted()).await;
             return Ok(());
         }
         if self.place.directory.is_removed() {
@@ -215,8 +219,9 @@ impl Executor {
 
     /// Removes this server from the peer set. `rejoin`: its next start joins again.
     async fn leave(&self, rejoin: bool) -> Result<(), Failure> {
-        if let (Some(connector), Some(upstream)) = (self.connector.get(), self.router.upstream()) {
-            self.leave_as_client(connector, upstream).await;
+        if let (Some(connector), AnyRouter::Client(router)) = (self.connector.get(), &self.gateway)
+        {
+            self.leave_as_client(connector, router.upstream()).await;
             return Ok(());
         }
         let (directory, own) = (&self.place.directory, self.place.identity.server_id());

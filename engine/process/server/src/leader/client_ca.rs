@@ -7,7 +7,7 @@ use curia_datapath::{
     driver::event_loop::EventLoop, routing::router::Router, rpc::listener::CertificateIssuer,
 };
 use curia_fsm::cluster_facts::{self, ClusterFact};
-use curia_gateway::{Gateway, auth::AclResolver};
+use curia_gateway::{AgentProcess, ClusterRequests, ClusterView, auth::AclResolver};
 use curia_link::LocalFuture;
 use curia_membership::CertificateRequest;
 use curia_runtime::{

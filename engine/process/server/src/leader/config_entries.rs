@@ -12,7 +12,7 @@ use curia_fsm::{
     records::RecordOp,
     replication::Kind,
 };
-use curia_gateway::{Gateway, auth::ask};
+use curia_gateway::{ClusterRequests, auth::ask};
 use curia_query::{ConfigQuery, RecordQuery};
 use curia_state::records::ConfigEntry;
 use glommio::timer::sleep;

@@ -11,7 +11,7 @@ use curia_datapath::{
     driver::client_agents::Attachment, routing::upstream::acl_mode, transport::lines::Lines,
 };
 use curia_gateway::{
-    Gateway,
+    AgentProcess, ClusterRequests, ClusterView,
     auth::{Principal, ask, check_command},
 };
 use curia_link::{LinkBody, LinkCall};

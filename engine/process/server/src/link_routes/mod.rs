@@ -8,10 +8,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_datapath::routing::router::Router;
+use curia_datapath::routing::{any_router::AnyRouter, router::Router};
 use curia_fsm::{catalog::RegisterRequest, records, records::RecordOp};
 use curia_gateway::{
-    AnswerBody, Gateway,
+    AnswerBody, ClusterRequests,
     auth::{AclResolver, Principal, check_command},
 };
 use curia_http::HttpService;
@@ -36,7 +36,7 @@ pub struct InternalRoutes {
     /// Routes requests to the shards.
     pub router: Router,
     /// Validates commands.
-    pub service: HttpService<Router>,
+    pub service: HttpService<AnyRouter>,
     /// Absent with ACLs off.
     pub acl_resolver: Option<Rc<AclResolver>>,
     /// Answers the probes of other datacenters.

@@ -10,7 +10,7 @@ use curia_acl::{Access, Resource};
 use curia_datapath::routing::router::Router;
 use curia_fsm::replication::Kind;
 use curia_gateway::{
-    Gateway,
+    ClusterView,
     auth::{AclResolver, Principal, ask, executed},
 };
 use curia_io::random::random_u64;

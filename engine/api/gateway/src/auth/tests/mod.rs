@@ -36,7 +36,10 @@ use wire::{
 };
 
 use super::{resolver::unix_time_ns, *};
-use crate::{Answer, AnswerBody, Gateway, RowStream, ServerInfo, Written, json_stream::JsonStream};
+use crate::{
+    AgentProcess, Answer, AnswerBody, ClusterRequests, ClusterView, RowStream, ServerInfo, Written,
+    json_stream::JsonStream,
+};
 
 mod filters;
 mod first_start;
@@ -131,20 +134,29 @@ impl RowStream for NoRows {
     }
 }
 
-impl Gateway for Fake {
+impl ClusterRequests for Fake {
     type Rows = NoRows;
+
     async fn write(&self, _: ShardId, _: Bytes) -> Result<Written, Failure> {
         unimplemented!("nothing is written")
     }
+
     async fn record(&self, _: Bytes) -> Result<Written, Failure> {
         unimplemented!("nothing is written")
     }
+
+    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
+        self.record(command).await
+    }
+
     async fn record_with_answer(&self, _: Bytes) -> Result<(Index, Bytes), Failure> {
         unimplemented!("nothing is written")
     }
+
     async fn txn(&self, _: Bytes) -> Result<(Index, crate::txn_answer::TxnAnswer), Failure> {
         unimplemented!("nothing is written")
     }
+
     async fn read(&self, query: Query) -> Result<Answer<NoRows>, Failure> {
         let mut inside = self.0.borrow_mut();
         if inside.down || inside.has_no_leader && query.mode != ReadMode::Stale {
@@ -183,11 +195,91 @@ impl Gateway for Fake {
             body: AnswerBody::Document(Bytes::from(json.expect("short")).into()),
         })
     }
+
+    async fn read_shard(&self, _: ShardId, query: Query) -> Result<Answer<NoRows>, Failure> {
+        self.read(query).await
+    }
+
+    async fn operate(&self, _: curia_membership::operator::Operation) -> Result<Bytes, Failure> {
+        Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
+    }
+
+    async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
+        Ok(self.0.borrow().state.unwrap_or(AccessState::Primary))
+    }
+
+    async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
+        None
+    }
+
+    async fn is_unconfirmed_copy(&self, _: &str) -> bool {
+        false
+    }
+}
+
+impl ClusterView for Fake {
+    fn shard_of(&self, _: &[u8]) -> ShardId {
+        ShardId(0)
+    }
+
+    fn status(&self) -> ClusterStatus {
+        ClusterStatus::default()
+    }
+
+    fn shard_status(&self, _: ShardId) -> ClusterStatus {
+        self.status()
+    }
+
+    fn peer_set(&self) -> wire::PeerSet {
+        wire::PeerSet::default()
+    }
+
+    fn standing(&self) -> curia_membership::clients::Standing {
+        curia_membership::clients::Standing::Admitted
+    }
+
+    fn client_state(&self) -> Option<AccessState> {
+        let inside = self.0.borrow();
+        inside.state.filter(|_| inside.info.is_client)
+    }
+
+    fn client_nodes(&self) -> std::sync::Arc<curia_membership::clients::ClientNodes> {
+        Default::default()
+    }
+
+    fn contacts(&self) -> crate::Contacts {
+        Default::default()
+    }
+
+    fn feature_level(&self) -> u32 {
+        1
+    }
+
+    fn acl_index(&self) -> u64 {
+        decisions_index(self.0.borrow().here.fsm.store().tables()).0
+    }
+
+    fn token_stamp(&self, secret: &str) -> u64 {
+        let stamps = &self.0.borrow().stamps;
+        (stamps.as_ref()).map_or_else(|| self.acl_index(), |stamps| stamps.of(secret))
+    }
+
+    fn is_behind(&self) -> bool {
+        false
+    }
+}
+
+impl AgentProcess for Fake {
     async fn agent(&self, _: AgentRequest) -> AgentReply {
         unimplemented!("there is no agent")
     }
-    async fn operate(&self, _: curia_membership::operator::Operation) -> Result<Bytes, Failure> {
-        Err(Failure::new(wire::FailureKind::Invalid, "no operations"))
+
+    fn info(&self) -> ServerInfo {
+        self.0.borrow().info.clone()
+    }
+
+    async fn reload(&self) -> Result<(), String> {
+        unimplemented!("nothing is reloaded")
     }
 
     async fn join(&self, _: &str) -> Result<(), crate::JoinError> {
@@ -198,75 +290,16 @@ impl Gateway for Fake {
         Ok(())
     }
 
-    fn peer_set(&self) -> wire::PeerSet {
-        wire::PeerSet::default()
-    }
-
-    fn shard_of(&self, _: &[u8]) -> ShardId {
-        ShardId(0)
-    }
-    fn status(&self) -> ClusterStatus {
-        ClusterStatus::default()
-    }
-    fn info(&self) -> ServerInfo {
-        self.0.borrow().info.clone()
-    }
-    async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
-        Ok(self.0.borrow().state.unwrap_or(AccessState::Primary))
-    }
-    fn client_state(&self) -> Option<AccessState> {
-        let inside = self.0.borrow();
-        inside.state.filter(|_| inside.info.is_client)
-    }
-    fn acl_index(&self) -> u64 {
-        decisions_index(self.0.borrow().here.fsm.store().tables()).0
-    }
-    fn token_stamp(&self, secret: &str) -> u64 {
-        let stamps = &self.0.borrow().stamps;
-        (stamps.as_ref()).map_or_else(|| self.acl_index(), |stamps| stamps.of(secret))
-    }
-    fn standing(&self) -> curia_membership::clients::Standing {
-        curia_membership::clients::Standing::Admitted
-    }
-    fn feature_level(&self) -> u32 {
-        1
-    }
-    fn is_behind(&self) -> bool {
-        false
-    }
-    fn metrics(&self) -> BTreeMap<String, f64> {
-        BTreeMap::new()
-    }
-    async fn reload(&self) -> Result<(), String> {
-        unimplemented!("nothing is reloaded")
-    }
-    async fn sync(&self, command: Bytes, _: Vec<String>) -> Result<Written, Failure> {
-        self.record(command).await
-    }
-    async fn read_shard(&self, _: ShardId, query: Query) -> Result<Answer<NoRows>, Failure> {
-        self.read(query).await
-    }
-    fn shard_status(&self, _: ShardId) -> ClusterStatus {
-        self.status()
-    }
-    fn client_nodes(&self) -> std::sync::Arc<curia_membership::clients::ClientNodes> {
-        Default::default()
-    }
-    fn contacts(&self) -> crate::Contacts {
-        Default::default()
-    }
-    async fn is_unconfirmed_copy(&self, _: &str) -> bool {
-        false
-    }
-
-    async fn resolve_in_primary(&self, _: &str) -> Option<curia_query::acl::Resolved> {
-        None
-    }
     async fn auto_encrypt_authority(&self) -> Option<String> {
         None
     }
+
     fn meter(&self) -> crate::metrics::Meter {
         Default::default()
+    }
+
+    fn metrics(&self) -> BTreeMap<String, f64> {
+        BTreeMap::new()
     }
 }
 

@@ -20,7 +20,7 @@ use std::{rc::Rc, time::Instant};
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
-use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream};
+use curia_gateway::{Answer, AnswerBody, ClusterRequests, Gateway, RowBatch, RowStream};
 use curia_runtime::reactor::let_others_run;
 use curia_syntax::go_compat::{parse_uint, quote};
 use futures_lite::{FutureExt, stream};
@@ -165,7 +165,7 @@ const AHEAD: &str =
     "this index is ahead of the cluster's, which was restored or is another one: start over";
 const GONE: &str = "the history of this server begins later: start over";
 
-type Batch<G> = <<G as Gateway>::Rows as RowStream>::Batch;
+type Batch<G> = <<G as ClusterRequests>::Rows as RowStream>::Batch;
 
 /// The state of a watch.
 struct Feed<G: Gateway> {

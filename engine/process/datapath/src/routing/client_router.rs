@@ -1,0 +1,154 @@
+//! A client agent's gateway, which sends the agent's own reads and writes to its [`Upstream`].
+//!
+//! The requests of applications do not pass here: the HTTP service forwards them with their own tokens.
+
+use std::{rc::Rc, sync::Arc};
+
+use bytes::Bytes;
+use curia_fsm::replication::Kind;
+use curia_gateway::{
+    Answer, ClusterRequests, ClusterView, Contacts, Written, auth::AccessState, metrics::Counted,
+    txn_answer::TxnAnswer,
+};
+use curia_membership::{
+    clients::{ClientNodes, Standing},
+    operator::Operation,
+};
+use curia_query::acl::Resolved;
+use wire::{ClusterStatus, Failure, FailureKind, Index, PeerSet, Query, ShardId};
+
+use super::{process::Process, upstream::Upstream};
+use crate::reply::rows::Rows;
+
+/// A client agent's [`Gateway`](curia_gateway::Gateway).
+#[derive(Clone)]
+pub struct ClientRouter {
+    process: Rc<Process>,
+    upstream: Rc<Upstream>,
+}
+
+impl ClientRouter {
+    /// A router to the servers of `upstream`.
+    pub fn new(process: Rc<Process>, upstream: Upstream) -> Self {
+        let upstream = Rc::new(upstream);
+        Self { process, upstream }
+    }
+
+    /// This agent's servers.
+    pub fn upstream(&self) -> &Rc<Upstream> {
+        &self.upstream
+    }
+
+    pub(super) fn process(&self) -> &Process {
+        &self.process
+    }
+}
+
+fn no_state() -> Failure {
+    let why = "a client agent has no state of its own";
+    Failure::new(FailureKind::NotMember, why)
+}
+
+impl ClusterRequests for ClientRouter {
+    type Rows = Rows;
+
+    async fn write(&self, _: ShardId, _: Bytes) -> Result<Written, Failure> {
+        Err(no_state())
+    }
+
+    async fn record(&self, _: Bytes) -> Result<Written, Failure> {
+        Err(no_state())
+    }
+
+    async fn sync(&self, command: Bytes, tokens: Vec<String>) -> Result<Written, Failure> {
+        self.upstream.sync(command, tokens).await
+    }
+
+    async fn record_with_answer(&self, _: Bytes) -> Result<(Index, Bytes), Failure> {
+        Err(no_state())
+    }
+
+    async fn txn(&self, _: Bytes) -> Result<(Index, TxnAnswer), Failure> {
+        Err(no_state())
+    }
+
+    async fn read(&self, query: Query) -> Result<Answer<Rows>, Failure> {
+        let status_cache = &self.process.event_loop.status_cache;
+        status_cache.meter().count(Counted::Query);
+        self.upstream.read(query).await
+    }
+
+    async fn read_shard(&self, _: ShardId, _: Query) -> Result<Answer<Rows>, Failure> {
+        Err(no_state())
+    }
+
+    async fn operate(&self, _: Operation) -> Result<Bytes, Failure> {
+        Err(no_state())
+    }
+
+    async fn access_state(&self, _: Kind) -> Result<AccessState, Failure> {
+        Ok(self.upstream.state())
+    }
+
+    async fn resolve_in_primary(&self, _: &str) -> Option<Resolved> {
+        // Its server has asked the primary already.
+        None
+    }
+
+    async fn is_unconfirmed_copy(&self, _: &str) -> bool {
+        false
+    }
+}
+
+impl ClusterView for ClientRouter {
+    fn shard_of(&self, _: &[u8]) -> ShardId {
+        ShardId(0)
+    }
+
+    fn status(&self) -> ClusterStatus {
+        ClusterStatus {
+            leader: self.upstream.cluster(|it| it.leader.clone()),
+            ..ClusterStatus::default()
+        }
+    }
+
+    fn shard_status(&self, _: ShardId) -> ClusterStatus {
+        ClusterStatus::default()
+    }
+
+    fn peer_set(&self) -> PeerSet {
+        PeerSet::default()
+    }
+
+    fn standing(&self) -> Standing {
+        self.upstream.standing()
+    }
+
+    fn client_state(&self) -> Option<AccessState> {
+        Some(self.upstream.state())
+    }
+
+    fn client_nodes(&self) -> Arc<ClientNodes> {
+        Arc::default()
+    }
+
+    fn contacts(&self) -> Contacts {
+        Contacts::default()
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.upstream.cluster(|it| it.feature_level.max(1))
+    }
+
+    fn acl_index(&self) -> u64 {
+        self.upstream.cluster(|it| it.acl_index)
+    }
+
+    fn token_stamp(&self, _: &str) -> u64 {
+        self.acl_index()
+    }
+
+    fn is_behind(&self) -> bool {
+        false
+    }
+}
