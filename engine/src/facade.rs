@@ -110,9 +110,22 @@ pub mod documents {
 pub mod fsm {
     pub use curia_fsm::{
         DIGEST_INTERVAL, FEATURE_LEVEL, Fsm, FsmError, FsmView, Outcome, TxnOutcome, TxnRow, Watch,
-        acl, autopilot, catalog, config, queries, read_only, records, restore, sessions,
-        tombstones, txn_catalog as mixed, usage,
+        acl, autopilot, catalog, config, queries, read_only, records, restore, tombstones,
+        txn_catalog as mixed, usage,
     };
+
+    /// Sessions, their locks and the lease clock.
+    pub mod sessions {
+        pub use curia_fsm::sessions::*;
+
+        /// Sessions in a cluster of several shards.
+        pub mod shards {
+            pub use curia_fsm::sessions::shards::{Cursor, Holder, Message, Step, inbox, outbox};
+
+            /// The feature level from which a cluster of several shards has sessions.
+            pub const LEVEL: u32 = curia_fsm::Feature::ShardedSessions.level();
+        }
+    }
 }
 
 /// The segmented write-ahead log.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use curia_membership::MEMBERSHIP_LEVEL;
+use curia_fsm::Feature;
 use curia_membership::operator::{Operation, Selector};
 use curia_shard::{Reply, Request, Ticket, event::Outcome};
 use wire::{FailureKind, ShardId};
@@ -15,7 +15,7 @@ use super::{
     plan::{Fault, MS, PLACES_MAX, Plan, SERVERS_MAX, SHARDS_MAX},
     random::Draw,
     recorder::Broken,
-    server::{Node, Server, Stage, address, place_of, shards},
+    server::{Node, Server, Stage, address, place_of},
     world::{Happening, Unanswered, World},
 };
 
@@ -124,7 +124,9 @@ impl World {
     /// Whether all shards have reached the feature level from which the peer set may change.
     pub(super) fn has_membership_level(&self) -> bool {
         let levels = &self.operator.levels[..usize::from(self.plan.all_shards())];
-        levels.iter().all(|level| *level >= MEMBERSHIP_LEVEL)
+        levels
+            .iter()
+            .all(|level| Feature::PeerSetChanges.is_on(*level))
     }
 
     /// One of the servers that believe that they lead a shard.

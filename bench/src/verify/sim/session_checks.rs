@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use curia_fsm::sessions;
+use curia_fsm::{Feature, sessions};
 use curia_shard::{Core, Ticket};
 use wire::{Index, ShardId};
 
@@ -33,9 +33,9 @@ const SETTLE_NS: u64 = 2_000 * MS;
 /// The least and the most that a session lives after a renewal at a feature level, ns. The most leaves room for
 /// slow commits.
 fn lifetime_ns(ttl_ns: u64, feature_level: u32) -> (u64, u64) {
-    match feature_level {
-        1 => (ttl_ns, 2 * ttl_ns),
-        _ => (2 * ttl_ns, ttl_ns * 26 / 10),
+    match Feature::TwoTtls.is_on(feature_level) {
+        false => (ttl_ns, 2 * ttl_ns),
+        true => (2 * ttl_ns, ttl_ns * 26 / 10),
     }
 }
 
@@ -127,7 +127,10 @@ impl Tenure {
         let mut lost: [Option<(usize, u64)>; LOCKS] = [None; LOCKS];
         let mut judged = 0;
         // Raising the feature level restarts every TTL.
-        let raised = self.notes.iter().find(|note| note.feature_level > 1);
+        let raised = self
+            .notes
+            .iter()
+            .find(|note| Feature::TwoTtls.is_on(note.feature_level));
         let raised_ns = raised.map_or(0, |note| note.at_ns);
         for pair in self.notes.windows(2) {
             let [before, now] = pair else {
@@ -157,9 +160,9 @@ impl Tenure {
                         ttl_ns / MS
                     ));
                 }
-                let restarted_ns = match now.feature_level {
-                    1 => begun_ns,
-                    _ => begun_ns.max(raised_ns),
+                let restarted_ns = match Feature::TwoTtls.is_on(now.feature_level) {
+                    false => begun_ns,
+                    true => begun_ns.max(raised_ns),
                 };
                 let since_ns = calm_ns.map(|calm_ns| restarted_ns.max(calm_ns + SETTLE_NS));
                 if let Some(since_ns) = since_ns

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use curia_fsm::prefix_part;
+use curia_fsm::{Feature, prefix_part};
 use curia_query::spanning::{Merge, Rounds};
 use curia_shard::{ReadBody, Reply};
 use curia_state::KvRow;
@@ -235,7 +235,7 @@ impl World {
         let core = server.core.as_ref().expect("it is up");
         for shard in changed {
             let store = core.member(*shard).expect("it has changed").fsm().store();
-            if store.feature_level() < prefix_part::LEVEL {
+            if !store.has(Feature::SpanningPrefixes) {
                 continue;
             }
             let now = PREFIXES.map(|prefix| prefix_part::index(store, prefix.as_bytes()));

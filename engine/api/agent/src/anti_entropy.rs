@@ -15,14 +15,13 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use curia_acl::Resource;
-use curia_fsm::records::RecordOp;
+use curia_fsm::{Feature, records::RecordOp};
 use curia_gateway::{
     AnswerBody, Gateway,
     auth::{Bearer, SyncAuthorizer},
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
 use curia_registry::local::{Item, Origin};
-use curia_state::locality;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
 use wire::{Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Wait};
@@ -130,7 +129,7 @@ impl<G: Gateway> AntiEntropy<G> {
             .await;
         };
         self.agent.changed.rung().or(due).await;
-        if self.withheld && self.gateway.feature_level() >= locality::LEVEL {
+        if self.withheld && Feature::Locality.is_on(self.gateway.feature_level()) {
             (self.withheld, self.seen) = (false, None);
         }
         if self.agent.take_resync() || now_ms() >= self.full_at_ms {
@@ -205,7 +204,7 @@ impl<G: Gateway> AntiEntropy<G> {
     /// Tells the catalog. What it refuses is said in the log, and again with the next comparison
     /// of everything; what failed otherwise is found again by it.
     async fn tell(&mut self, mut telling: Telling) -> Result<(), Failure> {
-        if self.gateway.feature_level() < locality::LEVEL {
+        if !Feature::Locality.is_on(self.gateway.feature_level()) {
             self.withheld |= telling.remove_localities();
         }
         let Some(telling) = self.allowed(telling).await? else {

@@ -8,10 +8,11 @@
 
 use std::collections::BTreeSet;
 
+use curia_fsm::Feature;
 use wire::{PeerSet, limits::VOTERS_MAX};
 
 use crate::operator::{ClusterState, ServerState, Upgrade};
-use crate::{Change, MEMBERSHIP_LEVEL, MembershipStep, Server, View};
+use crate::{Change, MembershipStep, Server, View};
 
 /// Fewest voters that one voter per redundancy zone may reduce a cluster to.
 const ZONE_VOTERS_MIN: usize = 3;
@@ -24,7 +25,7 @@ pub fn next_step(view: &View) -> Option<MembershipStep> {
             .chain(servers().filter_map(|it| retire(view, it)))
             .chain(servers().filter_map(|it| promote(view, it)))
             .chain(servers().rev().filter_map(|it| shrink(view, it)));
-        first_possible(view, changes).filter(|_| view.level >= MEMBERSHIP_LEVEL)
+        first_possible(view, changes).filter(|_| Feature::PeerSetChanges.is_on(view.level))
     })
 }
 

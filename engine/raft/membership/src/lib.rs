@@ -33,6 +33,3 @@ pub use messages::{
 };
 pub use roster::{Progress, Roster, Settings};
 pub use view::{Server, View};
-
-/// The feature level from which the peer set may change.
-pub const MEMBERSHIP_LEVEL: u32 = 2;

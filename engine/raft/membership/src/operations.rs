@@ -1,12 +1,13 @@
 //! Decides an operator's request, or a server's request to join, from the leader's view.
 
 use bytes::Bytes;
+use curia_fsm::Feature;
 use serde::Serialize;
 use wire::{Member, ServerId, Uuid, limits};
 
 use crate::operator::{Candidate, Operation, Selector, StopVerdict};
 use crate::{
-    Change, MEMBERSHIP_LEVEL, MembershipStep, Server, View, autopilot,
+    Change, MembershipStep, Server, View, autopilot,
     view::{Obstacle, names},
 };
 
@@ -106,7 +107,7 @@ fn join(view: &View, candidate: &Candidate) -> Decision {
         return Decision::Refuse("a server needs a raft id, a name and an address to join".into());
     }
     // Below that level a server cannot decode the entry that adds it.
-    let level = view.level.max(MEMBERSHIP_LEVEL);
+    let level = view.level.max(Feature::PeerSetChanges.level());
     if candidate.feature_level < level {
         return refuse(format!(
             "its build knows feature level {}, and the cluster needs level {level}; upgrade it",

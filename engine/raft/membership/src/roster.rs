@@ -4,10 +4,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use curia_fsm::Feature;
 use curia_state::records::AutopilotConfig;
 use wire::{Member, PeerSet, ServerId};
 
-use crate::{Disk, MEMBERSHIP_LEVEL, Profile, Report, Server, View, change::event_line};
+use crate::{Disk, Profile, Report, Server, View, change::event_line};
 
 /// The configuration of a server's part in the peer set.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +57,7 @@ struct Peer {
 impl Peer {
     /// Whether its silence means anything: followers of release 0.1 send nothing to each other.
     fn is_expected(&self, level: u32) -> bool {
-        level >= MEMBERSHIP_LEVEL || self.report.is_some()
+        Feature::PeerSetChanges.is_on(level) || self.report.is_some()
     }
 }
 

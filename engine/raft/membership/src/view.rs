@@ -2,10 +2,11 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
+use curia_fsm::Feature;
 use curia_state::records::AutopilotConfig;
 use wire::{Member, PeerSet, ServerId};
 
-use crate::{Change, Disk, MEMBERSHIP_LEVEL, MembershipStep, Profile};
+use crate::{Change, Disk, MembershipStep, Profile};
 
 /// One member as the leader sees it.
 #[derive(Clone, Debug, Default)]
@@ -171,13 +172,14 @@ impl View {
     /// Checks that every member that must apply `change` can, and that a quorum of live voters remains.
     pub(crate) fn check(&self, change: &Change) -> Result<(), Obstacle> {
         let next = change.apply(&self.peers);
-        if self.level < MEMBERSHIP_LEVEL {
+        if !Feature::PeerSetChanges.is_on(self.level) {
+            let needed = Feature::PeerSetChanges.level();
             let is_exempt = |it: &Server| it.silent && next.member(it.id()).is_none();
             let old = self.servers.iter();
-            let old = names(old.filter(|it| it.level() < Some(MEMBERSHIP_LEVEL) && !is_exempt(it)));
+            let old = names(old.filter(|it| it.level() < Some(needed) && !is_exempt(it)));
             if !old.is_empty() {
                 return Err(Obstacle::Refused(format!(
-                    "the peer set cannot change below feature level {MEMBERSHIP_LEVEL}, which these servers \
+                    "the peer set cannot change below feature level {needed}, which these servers \
                      have not reported: {old}; upgrade and start them, or remove one that is gone for good \
                      with `curia force-leave`"
                 )));

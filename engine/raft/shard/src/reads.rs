@@ -27,7 +27,7 @@ use std::{
 use curia_consensus::Replica;
 use curia_fault::{buggify, mutant};
 use curia_fsm::{
-    Fsm, prefix_part, read_only,
+    Feature, Fsm, prefix_part, read_only,
     restore::{piecewise::replaced_index, restored_index},
 };
 use curia_query::{CatalogCache, RecordQuery, TooLong, spanning, wan::ShardQuery};
@@ -438,7 +438,7 @@ fn settle(
     blocking_queries: &mut BlockingQueries,
     effects: &mut Effects,
 ) {
-    if read_context.store.feature_level() < prefix_part::LEVEL
+    if !read_context.store.has(Feature::SpanningPrefixes)
         && read_context.prefix_part(&asked.query.body).is_some()
     {
         return effects.fail(asked.ticket, spanning::below_level());

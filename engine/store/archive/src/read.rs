@@ -19,11 +19,10 @@ use std::{
 use curia_acl::{Rules, Template};
 use curia_definitions::prepared::{Definition, template::check as check_template};
 use curia_fsm::{
+    Feature,
     catalog::{DIMENSIONS, cut_output},
-    level::TEMPLATED_POLICIES,
     queries::QUERY_NAME_BYTES_MAX,
     restore::{stage, try_out},
-    sessions::shards,
 };
 use curia_state::{
     IndexRow, KvRow,
@@ -176,14 +175,14 @@ pub fn convert_for(
             consul::ACL_TOKEN => found.token(rows.value(name)?).map_err(wrong)?,
             consul::ACL_POLICY => found.policy(rows.value(name)?).map_err(wrong)?,
             consul::ACL_ROLE => found.role(rows.value(name)?).map_err(wrong)?,
-            consul::ACL_AUTH_METHOD if target.feature_level >= curia_fsm::login::LEVEL => {
+            consul::ACL_AUTH_METHOD if Feature::AuthMethods.is_on(target.feature_level) => {
                 let method = rows.value::<auth_methods::Method>(name)?.into_record();
                 if method.method_type != "jwt" {
                     found.losses.add(Loss::AuthMethodType);
                 }
                 found.record::<AclAuthMethods, _>(method).map_err(wrong)?;
             }
-            consul::ACL_BINDING_RULE if target.feature_level >= curia_fsm::login::LEVEL => {
+            consul::ACL_BINDING_RULE if Feature::AuthMethods.is_on(target.feature_level) => {
                 let rule = rows.value::<auth_methods::Rule>(name)?.into_record();
                 found.record::<AclBindingRules, _>(rule).map_err(wrong)?;
             }
@@ -501,7 +500,7 @@ impl Found {
     fn locate(&self, meta: &mut BTreeMap<String, String>, given: Option<consul::Locality>) -> bool {
         let consul::Locality { region, zone } = given.unwrap_or_default();
         locality::set(meta, Locality { region, zone });
-        self.target.feature_level < locality::LEVEL && locality::remove(meta)
+        !Feature::Locality.is_on(self.target.feature_level) && locality::remove(meta)
     }
 
     /// Counts a token or role whose templated policies will not all take effect.
@@ -509,7 +508,8 @@ impl Found {
         let is_invalid = |policy: &consul::TemplatedPolicy| {
             Template::rules_of(&policy.template_name, &policy.template_variables.name).is_none()
         };
-        let is_early = self.target.feature_level < TEMPLATED_POLICIES && !given.is_empty();
+        let is_early =
+            !Feature::TemplatedPolicies.is_on(self.target.feature_level) && !given.is_empty();
         self.losses.add_if(is_early, Loss::TemplatedPolicies(kind));
         self.losses
             .add_if(given.iter().any(is_invalid), Loss::InvalidTemplate(kind));
@@ -643,7 +643,7 @@ impl Found {
         if given.id.len() > limits::SESSION_BYTES_MAX {
             return Err(format!("session id {:?} is too long", given.id));
         }
-        if self.target.shards > 1 && self.target.feature_level < shards::LEVEL {
+        if self.target.shards > 1 && !Feature::ShardedSessions.is_on(self.target.feature_level) {
             self.losses.add(Loss::Session);
             self.skipped.insert(digest::<Sessions>(&[&given.id]));
             return Ok(());

@@ -1,21 +1,18 @@
 //! The ACL state that outlasts a restore, and the rule for when a datacenter counts as bootstrapped.
 //!
-//! Invariants from [`LEVEL`] on: a datacenter that has held a token stays bootstrapped, and a restore in a secondary
+//! Invariants: a datacenter that has held a token stays bootstrapped, and a restore in a secondary
 //! datacenter changes neither its source nor the ACL objects that it replicates. Otherwise the archive would bring
 //! back tokens that the primary has revoked, for as long as the primary is unreachable.
 
 use curia_acl::ANONYMOUS_ACCESSOR;
 use curia_fault::mutant;
-use curia_state::{Tables, Txn};
+use curia_state::{Feature, Tables, Txn};
 use wire::Index;
 
 use crate::{
     acl::{BOOTSTRAPPED, bootstrapped_index},
     replication::{self, Object, Replication, Source},
 };
-
-/// The feature level from which these rules apply.
-pub const LEVEL: u32 = 4;
 
 /// Whether there is a token besides the anonymous one. Only a holder of `acl:write` can have created it, here or
 /// in the datacenter that it was replicated or restored from.
@@ -26,7 +23,7 @@ pub fn has_issued_token(tables: &Tables) -> bool {
 
 /// Marks the datacenter as bootstrapped if it holds a token. The caller must not roll back afterwards.
 pub(crate) fn note_tokens(txn: &mut Txn<'_>, index: Index) {
-    if txn.feature_level() >= LEVEL && has_issued_token(txn.tables()) {
+    if txn.has(Feature::BootstrapRecord) && has_issued_token(txn.tables()) {
         mark_bootstrapped(txn, index);
     }
 }
@@ -51,7 +48,7 @@ pub(crate) struct Kept {
 impl Kept {
     /// Reads it just before the state is replaced.
     pub(crate) fn before_restore(txn: &Txn<'_>) -> Self {
-        if txn.feature_level() < LEVEL {
+        if !txn.has(Feature::SecondaryRestore) {
             return Self::default();
         }
         let tables = txn.tables();

@@ -1,14 +1,11 @@
 //! Facts about the cluster itself that its servers record: they survive a restore, and are in no archive.
 
 use bytes::Bytes;
-use curia_state::{Tables, Txn, records::SystemMetadata, schema::SystemMetadatas};
+use curia_state::{Feature, Tables, Txn, records::SystemMetadata, schema::SystemMetadatas};
 use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
 use crate::{Outcome, level, records::packed, restore::LAST_RESTORE_KEY};
-
-/// The feature level from which facts are recorded.
-pub const LEVEL: u32 = 4;
 
 const CLIENT_CA_CERTIFICATE: &str = "client-ca-certificate";
 const CLIENT_CA_KEY: &str = "client-ca-key";
@@ -48,8 +45,11 @@ impl ClusterFact {
     }
 
     pub(crate) fn apply(self, txn: &mut Txn<'_>, index: Index) -> Outcome {
-        if txn.feature_level() < LEVEL {
-            return Outcome::Refused(format!("this command needs feature level {LEVEL}"));
+        if !txn.has(Feature::ClusterFacts) {
+            return Outcome::Refused(format!(
+                "this command needs feature level {needed}",
+                needed = Feature::ClusterFacts.level()
+            ));
         }
         let rows = match self {
             Self::ClientCa { .. } if client_ca(txn.tables()).is_some() => {

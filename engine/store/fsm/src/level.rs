@@ -4,22 +4,18 @@
 //! every member has reported that its build knows it. The level never falls.
 
 use bytes::Bytes;
-use curia_state::{Txn, locality, records::AclToken};
+use curia_state::{Feature, Txn, locality, records::AclToken};
 use serde::{Deserialize, Serialize};
 use wire::{Command, RecordCommand, RecordKind, WireError};
 
 use crate::{
     FEATURE_LEVEL, Outcome,
     records::{RecordOp, packed},
-    replication,
     replication::Replication,
     restore::piecewise,
     sessions::shards,
     txn_catalog::MixedOp,
 };
-
-/// The feature level from which tokens and roles are written with templated policies.
-pub const TEMPLATED_POLICIES: u32 = 2;
 
 /// The kind of the command that raises the level. Only a leader proposes it.
 pub(crate) const KIND: RecordKind = RecordKind::SystemMetadata;
@@ -46,22 +42,31 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
         return None;
     };
     if Replication::decode(&record).is_some() {
-        return Some((replication::LEVEL, "Replication between datacenters"));
+        return Some((
+            Feature::Replication.level(),
+            "Replication between datacenters",
+        ));
     }
     if shards::Step::decode(&record).is_some() {
-        return Some((shards::LEVEL, "A session in a cluster of several shards"));
+        return Some((
+            Feature::ShardedSessions.level(),
+            "A session in a cluster of several shards",
+        ));
     }
     if crate::login::LoginCommand::decode(&record).is_some() {
-        return Some((crate::login::LEVEL, "An auth method"));
+        return Some((Feature::AuthMethods.level(), "An auth method"));
     }
     if crate::cluster_facts::ClusterFact::decode(&record).is_some() {
         return Some((
-            crate::cluster_facts::LEVEL,
+            Feature::ClusterFacts.level(),
             "A restore with -grace, or auto_encrypt,",
         ));
     }
     if piecewise::Step::decode(&record).is_some() {
-        return Some((piecewise::LEVEL, "A restore into a staged state"));
+        return Some((
+            Feature::StagedRestore.level(),
+            "A restore into a staged state",
+        ));
     }
     if !matches!(
         record.kind,
@@ -69,8 +74,10 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
     ) {
         return None;
     }
-    let located = |is_used: bool| is_used.then_some((locality::LEVEL, "Locality"));
-    let templated = |is_used: bool| is_used.then_some((TEMPLATED_POLICIES, "TemplatedPolicies"));
+    let located = |is_used: bool| is_used.then_some((Feature::Locality.level(), "Locality"));
+    let templated = |is_used: bool| {
+        is_used.then_some((Feature::TemplatedPolicies.level(), "TemplatedPolicies"))
+    };
     let is_templated = |token: &AclToken| !token.templated_policies.is_empty();
     match RecordOp::decode(&record).ok()? {
         RecordOp::Register(request) => located(
@@ -246,6 +253,27 @@ mod tests {
     fn apply(fsm: &mut Fsm, level: u32) -> Result<(), FsmError> {
         let index = Index(fsm.applied().0.0 + 1);
         fsm.apply_run(&[(index, Term(1), raise(level))], &mut Vec::new())
+    }
+
+    #[test]
+    fn the_manual_lists_every_feature_with_its_level() {
+        let manual = include_str!("../../../../docs/reference/compatibility.md");
+        let without_links = |cell: &str| -> String {
+            let mut parts = cell.split("](");
+            let first = parts.next().into_iter();
+            let texts = first.chain(parts.map(|part| part.split_once(')').unwrap().1));
+            texts.collect::<String>().replace('[', "")
+        };
+        let (_, table) = manual.split_once("| Level | Switches on |").unwrap();
+        let rows = table.lines().skip(2).take_while(|row| !row.is_empty());
+        let listed = rows.map(|row| {
+            let cells: Vec<_> = row.split('|').map(str::trim).collect();
+            (cells[1].parse().unwrap(), without_links(cells[2]))
+        });
+        let known = (Feature::ALL.iter()).map(|it| (it.level(), it.title().to_owned()));
+        assert_eq!(listed.collect::<Vec<(u32, _)>>(), Vec::from_iter(known));
+        assert!(Feature::ALL.is_sorted_by_key(|it| it.level()));
+        assert!(manual.contains(&format!("describes level {FEATURE_LEVEL}.")));
     }
 
     #[test]

@@ -43,6 +43,7 @@ mod tests;
 mod txn;
 
 use curia_fault::mutant;
+pub use curia_state::Feature;
 use curia_state::{Store, TableViews, Tables, Txn, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
@@ -53,7 +54,7 @@ pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
 
 /// The highest feature level that this build knows. Every log starts at level 1; see [`level`].
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = Feature::ALL[Feature::ALL.len() - 1].level();
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,20 +7,15 @@
 //! A part is the greatest index of the rows and tombstones under the prefix, the last restore, and the *floor*: a row
 //! of the system metadata, which rises whenever tombstones are removed from under such a prefix.
 //!
-//! Invariant: from [`LEVEL`] on, a part never falls, and rises with every change under its prefix.
+//! Invariant: from [`Feature::SpanningPrefixes`] on, a part never falls, and rises with every change under its prefix.
 
 use curia_state::{
-    Store, Tables, Txn,
+    Feature, Store, Tables, Txn,
     records::SystemMetadata,
     schema::{Kvs, SystemMetadatas},
     table::TableDef,
 };
 use wire::Index;
-
-/// The feature level from which the floor is kept.
-pub const LEVEL: u32 = 4;
-/// The feature level from which a part also covers the deletions below [`LEVEL`].
-const COMPLETE_LEVEL: u32 = 5;
 
 /// System metadata key of the floor, which is the row's modify index.
 const FLOOR: &str = "prefix-floor";
@@ -40,9 +35,9 @@ fn floor(tables: &Tables) -> u64 {
     row.map_or(0, |row| row.modify_index)
 }
 
-/// At the raise to [`COMPLETE_LEVEL`], sets the floor to the last change of a key, which may have left no tombstone.
+/// At the raise to [`Feature::CompletePrefixIndex`], sets the floor to the last change of a key, which may have left no tombstone.
 pub(crate) fn start_floor(txn: &mut Txn<'_>, level_before: u32) {
-    if level_before < COMPLETE_LEVEL && txn.feature_level() >= COMPLETE_LEVEL {
+    if !Feature::CompletePrefixIndex.is_on(level_before) && txn.has(Feature::CompletePrefixIndex) {
         // Or the table's index would depend on which entries are applied together.
         txn.settle();
         raise_floor(txn, txn.tables().max_index(&[Kvs::NAME]));
@@ -51,7 +46,7 @@ pub(crate) fn start_floor(txn: &mut Txn<'_>, level_before: u32) {
 
 /// Keeps every part at `index` or above.
 pub(crate) fn raise_floor(txn: &mut Txn<'_>, index: Index) {
-    if txn.feature_level() < LEVEL || index.0 <= floor(txn.tables()) {
+    if !txn.has(Feature::SpanningPrefixes) || index.0 <= floor(txn.tables()) {
         return;
     }
     let row = SystemMetadata {
@@ -118,7 +113,7 @@ mod tests {
             steps in prop::collection::vec((0..5u8, 0..KEYS.len(), 0..40u64), 1..40),
         ) {
             let mut fsm = Fsm::new();
-            apply(&mut fsm, level::raise(LEVEL));
+            apply(&mut fsm, level::raise(Feature::SpanningPrefixes.level()));
             for (kind, key, number) in steps {
                 let before = PREFIXES.map(|prefix| read(&fsm, prefix));
                 let applied = apply(&mut fsm, match kind {
@@ -141,7 +136,7 @@ mod tests {
     #[test]
     fn changes_elsewhere_leave_the_part_of_an_empty_prefix_alone() {
         let mut fsm = Fsm::new();
-        apply(&mut fsm, level::raise(LEVEL));
+        apply(&mut fsm, level::raise(Feature::SpanningPrefixes.level()));
         for verb in [KvVerb::Set, KvVerb::Delete, KvVerb::Set, KvVerb::DeleteTree] {
             apply(&mut fsm, kv(verb, "a/x", 0));
             assert_eq!(read(&fsm, "c").0, Index(1));
@@ -150,7 +145,10 @@ mod tests {
 
     #[test]
     fn a_part_covers_a_deletion_from_before_the_raise() {
-        for (level, part) in [(LEVEL, 1), (COMPLETE_LEVEL, 2)] {
+        for (level, part) in [
+            (Feature::SpanningPrefixes.level(), 1),
+            (Feature::CompletePrefixIndex.level(), 2),
+        ] {
             let entries = [
                 (Index(1), Term(1), kv(KvVerb::Set, "a/x", 0)),
                 (Index(2), Term(1), kv(KvVerb::DeleteTree, "", 0)),
@@ -169,7 +167,10 @@ mod tests {
     #[test]
     fn no_floor_is_stored_below_the_level() {
         let mut fsm = Fsm::new();
-        apply(&mut fsm, level::raise(LEVEL - 1));
+        apply(
+            &mut fsm,
+            level::raise(Feature::SpanningPrefixes.level() - 1),
+        );
         for command in [kv(KvVerb::Set, "a", 0), kv(KvVerb::DeleteTree, "a", 0)] {
             apply(&mut fsm, command);
         }

@@ -13,6 +13,7 @@
 //!
 //! Internal to curia: this API may change in any release. Programs use the `engine` package.
 
+mod feature;
 pub mod index;
 mod kv;
 pub mod locality;
@@ -34,6 +35,7 @@ mod samples;
 #[cfg(test)]
 mod tests;
 
+pub use feature::Feature;
 pub use kv::{KvKeys, KvList, name_end};
 pub use records::RecordRow;
 pub use row::{IndexRow, KvRow};

@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 type Meta = BTreeMap<String, String>;
 
-/// The feature level from which nodes and services have a locality.
-pub const LEVEL: u32 = 2;
-
 const REGION_KEY: &str = "curia:region";
 const ZONE_KEY: &str = "curia:zone";
 

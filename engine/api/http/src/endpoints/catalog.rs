@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use curia_definitions::service_fields;
 use curia_fsm::{
-    catalog,
+    Feature, catalog,
     catalog::{DeregisterRequest, RegisterRequest},
     records::RecordOp,
 };
@@ -340,7 +340,7 @@ pub(crate) fn stored_meta(
         // The reserved keys are invalid, but the state machine would accept them.
         catalog::check_meta(of, &meta)?;
     }
-    if let Some(LocalityBody { region, zone }) = given.filter(|_| level >= locality::LEVEL) {
+    if let Some(LocalityBody { region, zone }) = given.filter(|_| Feature::Locality.is_on(level)) {
         locality::set(&mut meta, Locality { region, zone });
     }
     Ok(meta)

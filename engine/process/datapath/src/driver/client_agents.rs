@@ -13,11 +13,11 @@ use std::{
 use ahash::AHashMap;
 use bytes::Bytes;
 use curia_agent::sync::restores::RestoreSyncs;
-use curia_fsm::restore;
+use curia_fsm::{Feature, restore};
 use curia_io::random::random_u64;
 use curia_membership::clients::{
-    ABSENT_AFTER, AddressClaim, CLAIMS_LEVEL, CLIENTS_LEVEL, ClusterNews, FLAG_PRESENCE, Liveness,
-    News, Presence, PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, TokenChanges, Verdict,
+    ABSENT_AFTER, AddressClaim, ClusterNews, FLAG_PRESENCE, Liveness, News, Presence,
+    PresenceMessage, Standing, TICK, TICK_MAX, Timeouts, TokenChanges, Verdict,
 };
 use curia_membership::clients::{ClientNodes, Scan};
 use curia_runtime::{clock::unix_time, dial::frame, notify::Signal, reactor::let_others_run};
@@ -159,7 +159,7 @@ impl ClientAgents {
     /// is alive.
     pub async fn claim(&self, claim: AddressClaim) -> Option<Result<(), String>> {
         // The leader may not know the message, so a client that has moved waits until its node has failed.
-        if self.event_loop.status_cache.feature_level() < CLAIMS_LEVEL {
+        if !Feature::AddressClaims.is_on(self.event_loop.status_cache.feature_level()) {
             let holder = (claim.listed_at).filter(|it| *it != claim.address && !claim.was_admitted);
             return Some(holder.map_or(Ok(()), Err));
         }
@@ -290,7 +290,8 @@ impl ClientAgents {
                 |liveness: &mut Liveness| liveness.tick(passed, &self.catalog(), timeouts, unix_s);
             let verdicts = self.as_leader(tick).unwrap_or_default();
             // Servers below the level have no clients to report.
-            if !verdicts.is_empty() && self.event_loop.status_cache.feature_level() >= CLIENTS_LEVEL
+            if !verdicts.is_empty()
+                && Feature::ClientAgents.is_on(self.event_loop.status_cache.feature_level())
             {
                 self.commit(verdicts).await;
                 scan_at = Instant::now();

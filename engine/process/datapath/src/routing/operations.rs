@@ -1,6 +1,7 @@
 //! Routes an operation on the peer set to the leader.
 
 use bytes::Bytes;
+use curia_fsm::Feature;
 use curia_gateway::{AgentProcess, ClusterView};
 use curia_membership::operator::Operation;
 use curia_shard::Request;
@@ -8,9 +9,6 @@ use wire::{Failure, FailureKind, FrameKind, ShardId};
 
 use super::router::{Router, stopping};
 use crate::reply::forwarded::{Attempt, WriteResult, written};
-
-/// The feature level from which every server takes a transfer for any shard.
-const ALL_SHARDS_LEVEL: u32 = 4;
 
 /// The request in the payload of an operation's frame.
 pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
@@ -44,7 +42,7 @@ impl Router {
     pub(super) async fn run_on_all_shards(&self, operation: &Operation) -> Result<Bytes, Failure> {
         // Shard 0 goes first, so that an invalid request is refused once.
         self.run_operation(ShardId(0), operation).await?;
-        if self.feature_level() < ALL_SHARDS_LEVEL {
+        if !Feature::TransferAllShards.is_on(self.feature_level()) {
             return Ok(Bytes::new());
         }
         let carry = |shard| {

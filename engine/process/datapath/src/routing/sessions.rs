@@ -10,10 +10,11 @@ use std::{
 
 use bytes::Bytes;
 use curia_fsm::{
+    Feature,
     records::RecordOp,
     sessions::{
         SessionVerb,
-        shards::{LEVEL, Step, outbox::BATCH_SESSIONS_MAX},
+        shards::{Step, outbox::BATCH_SESSIONS_MAX},
     },
 };
 use curia_gateway::{AnswerBody, ClusterRequests, ClusterView, session_outbox::delivered};
@@ -84,7 +85,7 @@ impl Router {
     }
 
     async fn require_level(&self) -> Result<(), Failure> {
-        if self.feature_level() >= LEVEL {
+        if Feature::ShardedSessions.is_on(self.feature_level()) {
             return Ok(());
         }
         // This server knows the level only after a leader is elected.
@@ -96,13 +97,14 @@ impl Router {
         };
         self.hold_read(ShardId(0), &status).await?;
         let until = Instant::now() + LEVEL_TIMEOUT;
-        while self.feature_level() < LEVEL {
+        while !Feature::ShardedSessions.is_on(self.feature_level()) {
             if Instant::now() >= until {
                 let why = format!(
-                    "a session in a cluster of {} shards needs feature level {LEVEL}, and the cluster is at level {}; \
+                    "a session in a cluster of {} shards needs feature level {needed}, and the cluster is at level {}; \
                      upgrade and start all servers, or remove those that are gone",
                     self.shards(),
-                    self.feature_level()
+                    self.feature_level(),
+                    needed = Feature::ShardedSessions.level()
                 );
                 return Err(Failure::new(FailureKind::Refused, why));
             }
@@ -130,7 +132,7 @@ impl Router {
 
     /// The recovery epoch, if this server is to send. An unconfirmed recovery may be repeated with the same epoch.
     fn epoch_to_send_in(&self) -> Option<u64> {
-        if !self.leads_here(ShardId(0)) || self.feature_level() < LEVEL {
+        if !self.leads_here(ShardId(0)) || !Feature::ShardedSessions.is_on(self.feature_level()) {
             return None;
         }
         self.0.event_loop.directory().with(|directory| {

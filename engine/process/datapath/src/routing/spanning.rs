@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_fsm::prefix_part;
+use curia_fsm::Feature;
 use curia_gateway::{Answer, AnswerBody, ClusterView, Written, key_stream::KeyStream};
 use curia_query::spanning::{Rounds, below_level, prefix_of, probe};
 use curia_shard::Request;
@@ -215,7 +215,7 @@ fn may_wait_for_level(
     waited: Duration,
     hold: Duration,
 ) -> Result<(), Failure> {
-    let level = prefix_part::LEVEL;
+    let level = Feature::SpanningPrefixes.level();
     match system_level >= level {
         _ if waited < LEVEL_TIMEOUT => Ok(()),
         false => Err(below_level()),
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_shard_that_lags_behind_the_clusters_level_is_waited_for_and_then_named() {
-        let (level, hold) = (prefix_part::LEVEL, Duration::from_secs(7));
+        let (level, hold) = (Feature::SpanningPrefixes.level(), Duration::from_secs(7));
         let after = |level, waited| may_wait_for_level(2, level, waited, hold);
         assert_eq!(after(level - 1, LEVEL_TIMEOUT / 2), Ok(()));
         assert_eq!(after(level - 1, LEVEL_TIMEOUT), Err(below_level()));

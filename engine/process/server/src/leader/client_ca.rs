@@ -6,7 +6,10 @@ use curia_acl::{Access, Resource};
 use curia_datapath::{
     driver::event_loop::EventLoop, routing::router::Router, rpc::listener::CertificateIssuer,
 };
-use curia_fsm::cluster_facts::{self, ClusterFact};
+use curia_fsm::{
+    Feature,
+    cluster_facts::{self, ClusterFact},
+};
 use curia_gateway::{AgentProcess, ClusterRequests, ClusterView, auth::AclResolver};
 use curia_link::LocalFuture;
 use curia_membership::CertificateRequest;
@@ -44,7 +47,7 @@ impl ClientCa {
                 break authority;
             }
             let may_create = self.router.leads_here(ShardId(0))
-                && self.router.feature_level() >= cluster_facts::LEVEL;
+                && Feature::ClusterFacts.is_on(self.router.feature_level());
             if may_create && let Err(why) = self.create().await {
                 log::debug!(target: "agent.tls", "auto_encrypt: the CA was not created, retrying: {why}");
             }

@@ -10,13 +10,14 @@ use curia_acl::{Access, Resource};
 use curia_datapath::{
     driver::client_agents::Attachment, routing::upstream::acl_mode, transport::lines::Lines,
 };
+use curia_fsm::Feature;
 use curia_gateway::{
     AgentProcess, ClusterRequests, ClusterView,
     auth::{Principal, ask, check_command},
 };
 use curia_link::{LinkBody, LinkCall};
 use curia_membership::clients::{
-    AddressClaim, CLIENTS_LEVEL, News, Standing,
+    AddressClaim, News, Standing,
     admission::{Need, clone_refusal, listed_at, name_conflict, need, registration},
 };
 use curia_query::{AgentQuery, NodeRows, RecordQuery};
@@ -49,7 +50,7 @@ pub(super) async fn answer(
     routes: Rc<InternalRoutes>,
     mut call: LinkCall,
 ) -> Result<LinkBody, Failure> {
-    if routes.router.feature_level() < CLIENTS_LEVEL {
+    if !Feature::ClientAgents.is_on(routes.router.feature_level()) {
         let why = below_level(!routes.router.status().leader.is_empty());
         return Err(Failure::new(FailureKind::NotMember, why));
     }
@@ -85,7 +86,7 @@ pub(super) async fn answer(
     Ok(LinkBody::streamed(queued.map(Ok)))
 }
 
-/// Why a cluster below [`CLIENTS_LEVEL`] takes no client. A new cluster is below it until just after its first
+/// Why a cluster below [`Feature::ClientAgents`] takes no client. A new cluster is below it until just after its first
 /// election.
 fn below_level(has_leader: bool) -> &'static str {
     match has_leader {

@@ -154,7 +154,7 @@ pub enum PresenceMessage {
     Accepted,
     /// From the leader: it has missed a report, and needs a full one.
     Resend,
-    /// To the leader, from [`CLAIMS_LEVEL`](super::CLAIMS_LEVEL): a claim, with a number for its decision.
+    /// To the leader, from [`curia_fsm::Feature::AddressClaims`]: a claim, with a number for its decision.
     Claim(u64, AddressClaim),
     /// From the leader: the claim with this number is granted, or the node is alive at this other address.
     Decision(u64, Result<(), String>),

@@ -32,11 +32,6 @@ pub use messages::{
 pub use nodes::{ClientNode, ClientNodes, Scan, serf_health};
 pub use presence::Presence;
 
-/// The feature level from which all servers take client agents.
-pub const CLIENTS_LEVEL: u32 = 3;
-/// The feature level from which every leader decides on an [`AddressClaim`].
-pub const CLAIMS_LEVEL: u32 = 4;
-
 /// Between two heartbeats of a client.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which a client gives up a server that has not answered a heartbeat.

@@ -15,9 +15,10 @@ mod wan;
 
 use std::sync::Arc;
 
+use curia_fsm::Feature;
 use wire::{Index, Member, PeerSet, ServerId, Uuid};
 
-use crate::{Change, MEMBERSHIP_LEVEL, MembershipStep, Profile, Server, View};
+use crate::{Change, MembershipStep, Profile, Server, View};
 
 /// The raft id that spells `label`.
 fn id(label: &str) -> ServerId {
@@ -37,7 +38,7 @@ fn server(text: &str) -> Server {
         name: name.to_owned(),
         address: format!("{name}:8300"),
         version: "1".to_owned(),
-        feature_level: MEMBERSHIP_LEVEL,
+        feature_level: Feature::PeerSetChanges.level(),
         ..Profile::default()
     };
     let mut it = Server {
@@ -91,7 +92,7 @@ fn server(text: &str) -> Server {
 
 fn view(text: &str) -> View {
     let mut view = View::default();
-    (view.level, view.peers.shards) = (MEMBERSHIP_LEVEL, 1);
+    (view.level, view.peers.shards) = (Feature::PeerSetChanges.level(), 1);
     view.peers.cluster_id = Uuid([1; 16]);
     for part in text.split(';').map(str::trim) {
         let Some(settings) = part.strip_prefix("set ") else {

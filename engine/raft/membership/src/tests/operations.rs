@@ -39,7 +39,7 @@ fn candidate(label: &str) -> Candidate {
         node_id: member.node_id.0,
         name: member.name,
         address: member.address,
-        feature_level: MEMBERSHIP_LEVEL,
+        feature_level: Feature::PeerSetChanges.level(),
     }
 }
 

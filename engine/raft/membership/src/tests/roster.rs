@@ -138,7 +138,7 @@ fn a_report_expires_and_a_broken_connection_counts_at_once() {
     (b.stopping, b.disk.full) = (true, true);
     a.take(id("b"), report(&b, "a", &set));
     assert!(a.is_gone(id("b")) && seen(&a).stopping && seen(&a).disk.full);
-    assert_eq!(seen(&a).level(), Some(MEMBERSHIP_LEVEL));
+    assert_eq!(seen(&a).level(), Some(Feature::PeerSetChanges.level()));
     a.count_silence(2 * SECOND, &set, 2);
     assert_eq!((seen(&a).level(), seen(&a).disk.full), (None, false));
 }

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 
 use curia_consensus::Replica;
 use curia_fault::mutant;
+use curia_fsm::Feature;
 use wire::{Index, Query, QueryBody, ReadMode, ServerId, ShardId};
 
 use super::{
@@ -21,9 +22,6 @@ use super::{
     not_leader,
 };
 use crate::event::{Effects, Transfer};
-
-/// The feature level from which every leader knows [`ReadIndex`].
-const LEVEL: u32 = 4;
 
 /// Longest time from a group's request until its index is applied, ns. It allows for a log write, and for a few time
 /// slices of a busy machine.
@@ -130,7 +128,7 @@ impl FollowerReads {
             return effects.fail(asked.ticket, not_leader(replica));
         }
         let queue = &mut self.queues[asked.query.mode as usize];
-        if queue.is_suspended || read_context.feature_level < LEVEL {
+        if queue.is_suspended || !Feature::FollowerReads.is_on(read_context.feature_level) {
             queue.wants_probe = queue.is_suspended;
             self.stats.forwarded += 1;
             return effects.fail(asked.ticket, not_leader(replica));

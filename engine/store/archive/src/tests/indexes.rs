@@ -1,9 +1,6 @@
 //! Tests of the piecewise restore on random states: the rows and their indexes, and archives of several shards.
 
-use curia_fsm::{
-    level,
-    restore::piecewise::{LEVEL, Step},
-};
+use curia_fsm::{Feature, level, restore::piecewise::Step};
 use curia_state::{row::Row, schema::*, tree::Keyed};
 
 use super::*;
@@ -11,7 +8,7 @@ use super::*;
 /// A state at the feature level of the piecewise restore, after these commands.
 fn state(commands: &Drawn) -> Fsm {
     let mut fsm = Fsm::new();
-    carry_out(&mut fsm, &level::raise(LEVEL));
+    carry_out(&mut fsm, &level::raise(Feature::StagedRestore.level()));
     for drawn in commands {
         carry_out(&mut fsm, &command(*drawn));
     }
@@ -20,7 +17,7 @@ fn state(commands: &Drawn) -> Fsm {
 
 /// The same restore as piecewise steps, and as the steps of the lower levels. `cluster_index` is as in `Open`.
 fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
-    let (converted, keys) = converted(state, LEVEL, 1).unwrap();
+    let (converted, keys) = converted(state, Feature::StagedRestore.level(), 1).unwrap();
     let (id, last_index) = (|| "r".to_owned(), converted.last_index);
     let rows = [converted.records.staged, keys].concat();
     let open = Step::Open {
@@ -183,11 +180,14 @@ fn the_rows_of_several_shards_merge_into_one_archive() {
 #[test]
 fn a_cluster_of_several_shards_gets_sessions_from_the_level_of_the_outbox() {
     let state = b"\x81\xa9LastIndex\x05\x03\x81\xa2ID\xa1a";
-    let records = converted(state, LEVEL, 2).unwrap().0.records;
+    let records = converted(state, Feature::StagedRestore.level(), 2)
+        .unwrap()
+        .0
+        .records;
     assert!(records.staged.is_empty());
     assert!(records.notes[0].starts_with("skipped sessions"));
     let state = b"\x81\xa9LastIndex\x05\x03\x82\xa2ID\xa1a\xa4Node\xa1n";
-    let level = curia_fsm::sessions::shards::LEVEL;
+    let level = Feature::ShardedSessions.level();
     let records = converted(state, level, 2).unwrap().0.records;
     assert!(!records.staged.is_empty() && records.notes.is_empty());
 }

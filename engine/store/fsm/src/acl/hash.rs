@@ -4,12 +4,11 @@
 //! another algorithm, but a hash is only compared with other hashes of the same object. The hash is
 //! stored in the rows and so enters the state digest: the algorithm changes only with the feature level.
 
-use curia_state::records::{
-    AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy,
+use curia_state::{
+    Feature,
+    records::{AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy},
 };
 use xxhash_rust::xxh3::Xxh3;
-
-use crate::level::TEMPLATED_POLICIES;
 
 /// Prefixes each string with its length, so that different objects give different hash input.
 #[derive(Default)]
@@ -41,7 +40,7 @@ impl Hasher {
 
     /// Adds nothing for an empty list, so an object without templated policies has one hash at every level.
     fn templated(&mut self, policies: &[TemplatedPolicy], level: u32) {
-        if level < TEMPLATED_POLICIES {
+        if !Feature::TemplatedPolicies.is_on(level) {
             return;
         }
         for policy in policies {

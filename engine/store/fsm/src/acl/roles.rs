@@ -1,6 +1,6 @@
 //! Creates, updates and deletes ACL roles.
 
-use curia_state::{Txn, records::AclRole, schema::AclRoles};
+use curia_state::{Feature, Txn, records::AclRole, schema::AclRoles};
 use wire::Index;
 
 use super::{
@@ -8,7 +8,6 @@ use super::{
     links::{dedup, policy_links},
     role, role_by_name,
 };
-use crate::level::TEMPLATED_POLICIES;
 
 pub(crate) fn set(txn: &mut Txn<'_>, index: Index, request: &RoleSet) -> Done {
     for role in request.roles.iter().cloned() {
@@ -43,7 +42,7 @@ fn set_one(txn: &mut Txn<'_>, index: Index, mut new: AclRole, create: bool) -> R
     new.policies = policy_links(tables, &new.policies)?;
     dedup(&mut new.service_identities);
     dedup(&mut new.node_identities);
-    if txn.feature_level() >= TEMPLATED_POLICIES {
+    if txn.has(Feature::TemplatedPolicies) {
         dedup(&mut new.templated_policies);
     }
     new.hash = hash::of_role(&new, txn.feature_level());

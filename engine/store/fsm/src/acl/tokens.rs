@@ -5,7 +5,7 @@
 
 use curia_acl::ANONYMOUS_ACCESSOR;
 use curia_state::{
-    Tables, Txn,
+    Feature, Tables, Txn,
     records::AclToken,
     schema::{ACL_TOKENS_EXPIRES_GLOBAL, ACL_TOKENS_EXPIRES_LOCAL, AclTokens},
 };
@@ -16,7 +16,7 @@ use super::{
     links::{dedup, policy_links, role_links},
     token, token_by_secret,
 };
-use crate::{access, level::TEMPLATED_POLICIES};
+use crate::access;
 
 pub(crate) fn bootstrap(txn: &mut Txn<'_>, index: Index, request: &Bootstrap) -> Done {
     let before = bootstrapped_index(txn.tables());
@@ -128,7 +128,7 @@ fn put_token(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<(),
     token.roles = role_links(txn.tables(), &token.roles)?;
     dedup(&mut token.service_identities);
     dedup(&mut token.node_identities);
-    if txn.feature_level() >= TEMPLATED_POLICIES {
+    if txn.has(Feature::TemplatedPolicies) {
         dedup(&mut token.templated_policies);
     }
     token.hash = hash::of_token(&token, txn.feature_level());

@@ -6,7 +6,7 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use curia_state::{
-    locality,
+    Feature, locality,
     records::{Check, Node, Service},
 };
 use wire::Uuid;
@@ -138,7 +138,7 @@ fn node_id(id: &str) -> Result<(), String> {
 
 /// Validates the metadata of a record, which may hold a locality if the feature level allows it.
 fn stored_meta(of: &str, pairs: &BTreeMap<String, String>, level: u32) -> Result<(), String> {
-    match level >= locality::LEVEL {
+    match Feature::Locality.is_on(level) {
         true => check_meta(of, &locality::without(pairs)),
         false => check_meta(of, pairs),
     }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use curia_state::{
-    RecordRow, Tables, Txn,
+    Feature, RecordRow, Tables, Txn,
     index::{Arg, Key},
     records::{AclAuthMethod, AclBindingRule, AclToken},
     schema::{
@@ -24,9 +24,6 @@ use crate::{
     records::packed,
     replication::{self, Kind},
 };
-
-/// The feature level from which there are auth methods.
-pub const LEVEL: u32 = 4;
 
 /// Most tokens that one command deletes with their method, so that no turn takes long.
 pub const DELETED_TOKENS_MAX: usize = 512;
@@ -127,8 +124,11 @@ pub fn rules(tables: &Tables, method: &str) -> Vec<RecordRow<AclBindingRule>> {
 
 /// Applies a command at `index`. A refused command changes nothing.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: LoginCommand) -> Outcome {
-    if txn.feature_level() < LEVEL {
-        return Outcome::Refused(format!("auth methods need feature level {LEVEL}"));
+    if !txn.has(Feature::AuthMethods) {
+        return Outcome::Refused(format!(
+            "auth methods need feature level {needed}",
+            needed = Feature::AuthMethods.level()
+        ));
     }
     // A login must see the earlier commands of this run, since runs differ between servers.
     txn.settle();

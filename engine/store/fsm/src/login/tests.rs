@@ -1,6 +1,9 @@
 //! Tests of the commands on auth methods, binding rules and logins.
 
-use curia_state::records::{RoleLink, ServiceIdentity};
+use curia_state::{
+    Feature,
+    records::{RoleLink, ServiceIdentity},
+};
 use wire::Term;
 
 use super::*;
@@ -38,7 +41,7 @@ fn set_rule(number: usize) -> Bytes {
 
 fn with_method() -> Fsm {
     let mut fsm = Fsm::new();
-    run(&mut fsm, level::raise(LEVEL));
+    run(&mut fsm, level::raise(Feature::AuthMethods.level()));
     assert_eq!(run(&mut fsm, set_method()), DONE);
     assert_eq!(run(&mut fsm, set_rule(0)), DONE);
     fsm
@@ -62,7 +65,10 @@ fn log_in(fsm: &mut Fsm, token: AclToken) -> Outcome {
 
 #[test]
 fn the_commands_need_their_level_and_come_from_servers_only() {
-    assert_eq!(level::required(&set_method()).unwrap().0, LEVEL);
+    assert_eq!(
+        level::required(&set_method()).unwrap().0,
+        Feature::AuthMethods.level()
+    );
     let outcome = run(&mut Fsm::new(), set_method());
     assert!(matches!(outcome, Outcome::Refused(_)));
     let (token, index) = (token(1), 0);

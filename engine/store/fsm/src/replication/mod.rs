@@ -2,7 +2,7 @@
 //!
 //! A secondary datacenter stores the [`Source`] that it follows. The source is set by a check-and-set on the
 //! replicated tables, so it covers exactly the objects that were inspected, or confirmed by an operator. While
-//! it is set, only commands that name it change those objects. From [`access::LEVEL`] on it outlasts a restore.
+//! it is set, only commands that name it change those objects. It outlasts a restore.
 //!
 //! The commands share the kind of the feature level command, because [`wire::RecordKind`] is released and takes
 //! no new variant.
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use curia_acl::{ANONYMOUS_ACCESSOR, builtin_policy};
 use curia_fault::mutant;
 use curia_state::{
-    Tables, Txn,
+    Feature, Tables, Txn,
     index::Key,
     records::{AclToken, SystemMetadata},
     schema::SystemMetadatas,
@@ -31,9 +31,6 @@ use crate::{
     records::{RecordOp, packed},
     restore::LAST_RESTORE_KEY,
 };
-
-/// The feature level from which a datacenter can follow a primary.
-pub const LEVEL: u32 = 3;
 
 /// Key of the source in the system metadata.
 const SOURCE_KEY: &str = "replication-source";
@@ -137,8 +134,11 @@ pub fn tables_index(tables: &Tables) -> Index {
 
 /// Applies a command at `index`. A refused command changes nothing.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Outcome {
-    if txn.feature_level() < LEVEL {
-        return Outcome::Refused(format!("replication needs feature level {LEVEL}"));
+    if !txn.has(Feature::Replication) {
+        return Outcome::Refused(format!(
+            "replication needs feature level {needed}",
+            needed = Feature::Replication.level()
+        ));
     }
     // The check-and-set must see the earlier commands of this run, since runs differ between servers.
     txn.settle();
@@ -228,7 +228,7 @@ fn replicated_kind(txn: &Txn<'_>, op: &RecordOp) -> Option<Kind> {
             (Kind::Policy, !(set.create && are_builtin))
         }
         RecordOp::AclBootstrap(request) => {
-            let is_exempt = request.token.local && txn.feature_level() >= access::LEVEL;
+            let is_exempt = request.token.local && txn.has(Feature::LocalBootstrap);
             (Kind::Token, !is_exempt)
         }
         RecordOp::AclTokenSet(set) => {

@@ -5,7 +5,7 @@
 
 use curia_acl::{ANONYMOUS_ACCESSOR, builtin_policy};
 use curia_state::{
-    RecordRow, Txn,
+    Feature, RecordRow, Txn,
     records::{AclPolicy, AclRole, AclToken, ConfigEntry, Record},
     schema::{AclPolicies, AclRoles, AclTokens, ConfigEntries, InSchema},
     table::TableDef,
@@ -193,7 +193,7 @@ impl Object {
             accessor_id: id, ..
         }) = &self
             && acl::id_key(id).is_none()
-            && txn.feature_level() >= crate::access::LEVEL
+            && txn.has(Feature::ReplicatedIdCheck)
         {
             return Err(format!(
                 "the primary datacenter has an ACL object whose ID {id:?} is not a UUID; delete it there"

@@ -1,7 +1,10 @@
 //! Tests of replication: plans reach the primary's state, and nothing else changes replicated objects.
 
 use curia_acl::GLOBAL_MANAGEMENT;
-use curia_state::records::{AclPolicy, AclRole, ConfigEntry, JsonText};
+use curia_state::{
+    Feature,
+    records::{AclPolicy, AclRole, ConfigEntry, JsonText},
+};
 use proptest::prelude::*;
 use wire::Term;
 
@@ -44,7 +47,10 @@ fn follow(source: Source, index: u64) -> Bytes {
 fn secondary() -> Fsm {
     let mut fsm = Fsm::new();
     assert_eq!(
-        run(&mut fsm, &[level::raise(LEVEL), follow(dc1(), 0)]),
+        run(
+            &mut fsm,
+            &[level::raise(Feature::Replication.level()), follow(dc1(), 0)]
+        ),
         DONE
     );
     fsm
@@ -148,8 +154,15 @@ fn a_source_is_set_only_on_the_objects_that_were_inspected() {
     let mut fsm = Fsm::new();
     let below_level = run(&mut fsm, &[follow(dc1(), 0)]);
     assert!(matches!(below_level, Outcome::Refused(_)));
-    assert_eq!(level::required(&follow(dc1(), 0)).unwrap().0, LEVEL);
-    let commands = [level::raise(LEVEL), write_entry(), follow(dc1(), 2)];
+    assert_eq!(
+        level::required(&follow(dc1(), 0)).unwrap().0,
+        Feature::Replication.level()
+    );
+    let commands = [
+        level::raise(Feature::Replication.level()),
+        write_entry(),
+        follow(dc1(), 2),
+    ];
     assert_eq!(run(&mut fsm, &commands), NOT_DONE);
     assert!(matches!(replicate(&mut fsm, &[]), Outcome::Refused(_)));
     assert_eq!(objects(&fsm).len(), 1);
@@ -270,7 +283,13 @@ fn the_golden_commands_still_apply() {
         .encode()
     });
     let mut fsm = Fsm::new();
-    assert_eq!(run(&mut fsm, &[level::raise(LEVEL), follow, copy]), DONE);
+    assert_eq!(
+        run(
+            &mut fsm,
+            &[level::raise(Feature::Replication.level()), follow, copy]
+        ),
+        DONE
+    );
     let row = fsm
         .store()
         .tables()

@@ -7,7 +7,7 @@ use std::vec;
 
 use curia_fault::mutant;
 use curia_state::{
-    KvRow, Tables, Txn,
+    Feature, KvRow, Tables, Txn,
     row::Row,
     schema::{Kvs, LockDelays},
     table::TableDef,
@@ -15,7 +15,7 @@ use curia_state::{
 };
 use wire::{Index, KvRowRef};
 
-use super::{locks, staged::Staged};
+use super::staged::Staged;
 use crate::{kv, sessions};
 
 /// Iterates over the KV rows from before the restore, with one row of lookahead.
@@ -95,7 +95,7 @@ fn put_key(
     // the session record spells it.
     let session = holder.map(|session| session.id.clone()).unwrap_or_default();
     let session = session.as_bytes();
-    if !session.is_empty() && txn.feature_level() < locks::LEVEL {
+    if !session.is_empty() && !txn.has(Feature::RestoreLockDelays) {
         txn.remove::<LockDelays>(row.key());
     }
     let wanted = KvRowRef {

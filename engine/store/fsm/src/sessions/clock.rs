@@ -18,7 +18,7 @@
 //! expires after one and a half TTLs.
 
 use curia_state::{
-    Tables, Txn,
+    Feature, Tables, Txn,
     records::{LockDelay, NOT_BEGUN, RecordRow, Session, SystemMetadata},
     schema::{
         LOCK_DELAYS_UNTIL, LockDelays, SESSIONS_DEADLINE, SESSIONS_TTL, Sessions, SystemMetadatas,
@@ -30,8 +30,6 @@ use wire::Index;
 
 use super::{end, found, last_holder, put, search};
 
-/// The feature level from which a session lasts two TTLs.
-pub(super) const TWO_TTLS_LEVEL: u32 = 2;
 /// Most sessions, and most lock-delays, that expire in one tick. Limits the time that a tick takes.
 pub const EXPIRED_PER_TICK_MAX: usize = 256;
 /// Most TTLs, and most lock-delays, that start in one tick; the rest wait for the next tick.
@@ -145,7 +143,7 @@ pub(super) fn restart(txn: &mut Txn<'_>, session: &Session) {
         return;
     }
     let mut renewed = session.clone();
-    if txn.feature_level() >= TWO_TTLS_LEVEL {
+    if txn.has(Feature::TwoTtls) {
         renewed.await_tick_after(lease_clock_moved(txn.tables()));
     } else if session.has_begun() {
         renewed.renewed_at_ms = lease_clock_ms(txn.tables());
@@ -158,7 +156,7 @@ pub(super) fn restart(txn: &mut Txn<'_>, session: &Session) {
 /// Restarts every TTL if the feature level has just risen from `level_before` to two TTLs, so that no session
 /// keeps a deadline of level 1.
 pub(crate) fn restart_all(txn: &mut Txn<'_>, level_before: u32) {
-    if level_before >= TWO_TTLS_LEVEL || txn.feature_level() < TWO_TTLS_LEVEL {
+    if Feature::TwoTtls.is_on(level_before) || !txn.has(Feature::TwoTtls) {
         return;
     }
     let all = found(|each| search(txn.tables().sessions.find_prefix(&SESSIONS_TTL, &[], each)));
@@ -207,7 +205,7 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
 
 /// Starts the TTLs and lock-delays that waited for this tick. `moved` is the index of the previous tick.
 fn begin(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
-    let two_ttls = txn.feature_level() >= TWO_TTLS_LEVEL;
+    let two_ttls = txn.has(Feature::TwoTtls);
     let new = first(BEGUN_PER_TICK_MAX, |each| {
         let sessions = &txn.tables().sessions;
         search(sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |row| {

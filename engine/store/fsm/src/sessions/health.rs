@@ -4,7 +4,7 @@
 //! two events change it: a registration or a restore stores the status that it was given.
 
 use curia_state::{
-    Txn,
+    Feature, Txn,
     index::Arg,
     records::{Check, RecordRow, Session},
     schema::CHECKS_NODE,
@@ -14,13 +14,10 @@ use wire::Index;
 use super::{found, search};
 use crate::catalog::checks;
 
-/// The feature level from which checks follow sessions.
-const SESSION_CHECKS_LEVEL: u32 = 2;
-
 /// Whether a check prevents the creation of a session that is bound to it. A session check does not, because
 /// it is critical until its session exists.
 pub(super) fn prevents_session(txn: &Txn<'_>, check: &Check) -> bool {
-    let follows = check.is_session_check() && txn.feature_level() >= SESSION_CHECKS_LEVEL;
+    let follows = check.is_session_check() && txn.has(Feature::SessionChecks);
     check.status == "critical" && !follows
 }
 
@@ -43,7 +40,7 @@ pub(super) fn fail(txn: &mut Txn<'_>, index: Index, session: &Session) -> Vec<Re
 }
 
 fn following(txn: &Txn<'_>, session: &Session) -> Vec<RecordRow<Check>> {
-    if txn.feature_level() < SESSION_CHECKS_LEVEL {
+    if !txn.has(Feature::SessionChecks) {
         return Vec::new();
     }
     found(|each| {

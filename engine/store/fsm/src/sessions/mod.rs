@@ -25,7 +25,7 @@ pub use clock::{
 pub(crate) use clock::{restart_all, tick};
 use curia_fault::mutant;
 use curia_state::{
-    KvRow, Tables, Txn,
+    Feature, KvRow, Tables, Txn,
     index::{Arg, IndexError, Key},
     records::{Check, LockDelay, NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
     schema::{
@@ -147,7 +147,7 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
         0 => lease_clock_ms(tables),
         _ => NOT_BEGUN,
     };
-    if session.ttl_ms > 0 && txn.feature_level() >= clock::TWO_TTLS_LEVEL {
+    if session.ttl_ms > 0 && txn.has(Feature::TwoTtls) {
         session.await_tick_after(lease_clock_moved(tables));
     }
     shards::outbox::created(txn, index, &session)?;

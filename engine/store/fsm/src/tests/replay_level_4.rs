@@ -4,10 +4,10 @@
 //! digest after a command, its result, and its bytes in hexadecimal. Do not regenerate the file of a level that is
 //! final: put the change behind a new level.
 
-use std::{collections::BTreeSet, fmt::Write, fs, path::Path};
+use std::{collections::BTreeSet, fmt::Write, fs};
 
 use curia_state::{
-    Tables,
+    Feature, Tables,
     records::{
         AclAuthMethod, AclBindingRule, AclPolicy, AclToken, JsonText, PolicyLink, ServiceIdentity,
         Session, TemplateVariables,
@@ -37,18 +37,14 @@ use crate::{
 /// The first table number of level 4.
 const FIRST_TABLE: u16 = 23;
 
-/// Each file that defines the level for a rule, and the key in the system metadata or the log that shows that rule at work.
-const RULES: [(&str, &[&str]); 6] = [
-    ("access.rs", &["# secondary"]),
+/// Each feature of level 4, and the key in the system metadata or the log that shows it at work. Those without one
+/// change only what servers send to each other.
+const RULES: [(Feature, &[&str]); 12] = [
+    (Feature::FollowerReads, &[]),
+    (Feature::AuthMethods, &["# logins"]),
+    (Feature::SpanningPrefixes, &["prefix-floor"]),
     (
-        "cluster_facts.rs",
-        &["client-ca-certificate", "client-ca-key", "restore-grace"],
-    ),
-    ("login/mod.rs", &["# logins"]),
-    ("prefix_part.rs", &["prefix-floor"]),
-    ("restore/locks/mod.rs", &["# locks"]),
-    (
-        "sessions/shards/mod.rs",
+        Feature::ShardedSessions,
         &[
             "session-outbox",
             "session-outbox/",
@@ -56,6 +52,17 @@ const RULES: [(&str, &[&str]); 6] = [
             "known-session/",
         ],
     ),
+    (Feature::TransferAllShards, &[]),
+    (Feature::RestoreLockDelays, &["# locks"]),
+    (Feature::SecondaryRestore, &["# secondary"]),
+    (Feature::BootstrapRecord, &["# secondary"]),
+    (Feature::LocalBootstrap, &["# secondary"]),
+    (Feature::ReplicatedIdCheck, &["# secondary"]),
+    (
+        Feature::ClusterFacts,
+        &["client-ca-certificate", "client-ca-key", "restore-grace"],
+    ),
+    (Feature::AddressClaims, &[]),
 ];
 
 /// The text of the logs so far, and the state of the last one.
@@ -577,28 +584,6 @@ fn variant(value: &impl Serialize) -> String {
     json.split('"').nth(1).unwrap().to_owned()
 }
 
-/// The files below `folder` that define a constant for level 4.
-fn files_with_rules(folder: &Path, found: &mut Vec<String>) {
-    for path in fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()) {
-        if path.is_dir() {
-            files_with_rules(&path, found);
-            continue;
-        }
-        let is_rule =
-            |line: &str| line.ends_with("LEVEL: u32 = 4;") && !line.contains("FEATURE_LEVEL");
-        if fs::read_to_string(&path).unwrap().lines().any(is_rule) {
-            found.push(
-                path.to_str()
-                    .unwrap()
-                    .rsplit("/src/")
-                    .next()
-                    .unwrap()
-                    .to_owned(),
-            );
-        }
-    }
-}
-
 #[test]
 fn the_golden_file_covers_every_command_table_and_rule_of_level_4() {
     let golden = fs::read_to_string(GOLDEN).expect("the golden file");
@@ -646,15 +631,10 @@ fn the_golden_file_covers_every_command_table_and_rule_of_level_4() {
     missing.retain(|name| !covered.contains(name));
     assert!(missing.is_empty(), "add commands to a log for {missing:?}");
 
-    let mut files = Vec::new();
-    files_with_rules(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        &mut files,
-    );
-    files.sort();
+    let features = Feature::ALL.iter().copied().filter(|it| it.level() == 4);
     assert_eq!(
-        files,
-        RULES.map(|(file, _)| file),
-        "add a log for the new rule"
+        Vec::from_iter(features),
+        RULES.map(|(feature, _)| feature),
+        "level 4 is final"
     );
 }

@@ -412,7 +412,7 @@ fn duties(tables: &Tables, now_ns: u64, initial_management: &str) -> Duties {
         anonymous: acl::token(tables, ANONYMOUS_ACCESSOR).is_none(),
         management: !initial_management.is_empty()
             && acl::token_by_secret(tables, initial_management).is_none(),
-        // Below `access::LEVEL`, tokens that were replicated or restored have left no index.
+        // Below `Feature::BootstrapRecord`, tokens that were replicated or restored have left no index.
         bootstrapped_index: match acl::bootstrapped_index(tables).0 {
             0 => access::has_issued_token(tables).into(),
             index => index,

@@ -16,7 +16,7 @@
 mod merge;
 
 use bytes::Bytes;
-use curia_fsm::prefix_part;
+use curia_fsm::Feature;
 pub use merge::{Merge, Named};
 use wire::{Failure, FailureKind, Index, Query, QueryBody, Wait, spans_shards};
 
@@ -35,7 +35,7 @@ pub fn below_level() -> Failure {
     let why = format!(
         "a prefix without a complete first segment spans shards, which needs feature level {}; upgrade and start \
          all servers, or end the first segment with \"/\"",
-        prefix_part::LEVEL
+        Feature::SpanningPrefixes.level()
     );
     Failure::new(FailureKind::SpansShards, why)
 }

@@ -3,7 +3,10 @@
 //! They belong to their datacenter, so no request is forwarded to the primary.
 
 use bytes::Bytes;
-use curia_fsm::login::{self, LoginCommand};
+use curia_fsm::{
+    Feature,
+    login::{self, LoginCommand},
+};
 use curia_gateway::{AnswerBody, Gateway, Written, json_stream::JsonStream, metrics::Timed};
 use curia_login::{
     config::{Config, KeySource, check_type},
@@ -92,7 +95,9 @@ async fn read<G: Gateway>(
     let answer = match reads::read(gateway, call.connection, options, &body).await {
         // A leader of an earlier release does not know the query, and has no methods.
         Err(error) => {
-            if error.status != StatusCode::BAD_REQUEST || gateway.feature_level() >= login::LEVEL {
+            if error.status != StatusCode::BAD_REQUEST
+                || Feature::AuthMethods.is_on(gateway.feature_level())
+            {
                 return Err(error);
             }
             let is_list = matches!(query, LoginQuery::Methods | LoginQuery::Rules(_));
@@ -160,10 +165,10 @@ pub(super) async fn write<G: Gateway>(
     call.admit(false)?;
     let gateway = &call.context.gateway;
     // A leader of an earlier release would fail the query.
-    if gateway.feature_level() < login::LEVEL {
+    if !Feature::AuthMethods.is_on(gateway.feature_level()) {
         return Err(HttpError::internal(format!(
             "auth methods need feature level {}, which the cluster has not reached: upgrade every server",
-            login::LEVEL
+            Feature::AuthMethods.level()
         )));
     }
     let _timer = call.context.meter.begin(Timed::AclApply);

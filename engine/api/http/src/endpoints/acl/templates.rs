@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_acl::Template;
-use curia_fsm::level::TEMPLATED_POLICIES;
+use curia_fsm::Feature;
 use curia_gateway::Gateway;
 use curia_state::records::TemplatedPolicy;
 use curia_syntax::go_compat::quote;
@@ -87,11 +87,12 @@ pub(super) fn check_level(
     gateway: &impl Gateway,
     given: &[TemplatedPolicy],
 ) -> Result<(), HttpError> {
-    match given.is_empty() || gateway.feature_level() >= TEMPLATED_POLICIES {
+    match given.is_empty() || Feature::TemplatedPolicies.is_on(gateway.feature_level()) {
         true => Ok(()),
         false => Err(HttpError::internal(format!(
-            "TemplatedPolicies needs feature level {TEMPLATED_POLICIES}, which the cluster has \
-             not reached: upgrade every server"
+            "TemplatedPolicies needs feature level {needed}, which the cluster has \
+             not reached: upgrade every server",
+            needed = Feature::TemplatedPolicies.level()
         ))),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use curia_fsm::cluster_facts::{self, ClusterFact};
+use curia_fsm::{Feature, cluster_facts::ClusterFact};
 use curia_gateway::Gateway;
 use curia_runtime::clock::unix_time;
 use curia_syntax::durations::parse_duration;
@@ -34,10 +34,10 @@ pub(super) async fn set<G: Gateway>(
     restore: &str,
     grace: Duration,
 ) -> Result<(), HttpError> {
-    if gateway.feature_level() < cluster_facts::LEVEL {
+    if !Feature::ClusterFacts.is_on(gateway.feature_level()) {
         return Err(HttpError::bad(format!(
             "a grace period needs feature level {}; upgrade and start all servers. Nothing was changed",
-            cluster_facts::LEVEL
+            Feature::ClusterFacts.level()
         )));
     }
     let until = unix_time() + grace;

@@ -24,7 +24,7 @@ use curia_archive::{
     ConvertError, Target,
     container::{Configuration, Meta, Server},
 };
-use curia_fsm::restore::piecewise::{self, RESTORED_INDEX_MAX};
+use curia_fsm::{Feature, restore::piecewise::RESTORED_INDEX_MAX};
 use curia_gateway::{AnswerBody, Gateway, auth::unix_time_ns, json_stream::JsonStream};
 use curia_query::RecordQuery;
 use futures_lite::stream;
@@ -238,7 +238,7 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let target = target(&call.context.gateway).await?;
     let read = workshop.run(move || unpacked(spool, bytes_max as u64, memory_bytes_max, target));
     let mut staged = read.await.map_err(not_read)??;
-    if target.feature_level < piecewise::LEVEL {
+    if !Feature::StagedRestore.is_on(target.feature_level) {
         staged.notes.push(format!(
             "the snapshot's indexes are not kept at feature level {}; upgrade all servers to keep them",
             target.feature_level
@@ -301,10 +301,10 @@ async fn restore<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 async fn target<G: Gateway>(gateway: &G) -> Result<Target, HttpError> {
     let feature_level = steps::feature_level(gateway).await?;
     let shards = gateway.info().shards;
-    if shards > 1 && feature_level < piecewise::LEVEL {
+    if shards > 1 && !Feature::StagedRestore.is_on(feature_level) {
         return Err(HttpError::bad(format!(
             "a restore into {shards} shards needs feature level {}, and the cluster is at level {feature_level}; upgrade and start all servers",
-            piecewise::LEVEL
+            Feature::StagedRestore.level()
         )));
     }
     Ok(Target {
@@ -336,7 +336,7 @@ fn unpacked(
     }
     // Checked again: the size of the keys is known only now, and available memory may have changed.
     let keys_bytes = staged.bytes_left().iter().sum::<u64>() - staged.records_bytes;
-    let for_keys = match target.feature_level >= piecewise::LEVEL {
+    let for_keys = match Feature::StagedRestore.is_on(target.feature_level) {
         true => (keys_bytes + staged.keys * KEY_OVERHEAD_BYTES) * 3 / 2,
         false => keys_bytes * MEMORY_PER_BYTE,
     };

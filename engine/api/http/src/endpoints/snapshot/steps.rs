@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use curia_fsm::{
+    Feature,
     records::RecordOp,
     restore::{
         PIECE_BYTES, RestoreStep,
-        piecewise::{self, LOAD_BYTES, Step},
+        piecewise::{LOAD_BYTES, Step},
     },
-    sessions::shards,
 };
 use curia_gateway::{Gateway, Written, session_outbox};
 use glommio::timer::sleep;
@@ -38,7 +38,7 @@ const RESERVED_INDEXES_PER_PIECE: u64 = 10_000;
 pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpError> {
     index_of(gateway, ShardId(0)).await?;
     let until = Instant::now() + LEVEL_TIMEOUT;
-    while gateway.feature_level() < piecewise::LEVEL && Instant::now() < until {
+    while !Feature::StagedRestore.is_on(gateway.feature_level()) && Instant::now() < until {
         sleep(PAUSE).await;
     }
     Ok(gateway.feature_level())
@@ -46,7 +46,7 @@ pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, HttpEr
 
 /// Waits until every shard knows the sessions of shard 0, if the cluster has a session outbox.
 pub(super) async fn sessions_delivered<G: Gateway>(gateway: &G, level: u32) -> Result<(), Failure> {
-    match gateway.info().shards > 1 && level >= shards::LEVEL {
+    match gateway.info().shards > 1 && Feature::ShardedSessions.is_on(level) {
         true => session_outbox::delivered(gateway, TIMEOUT).await,
         false => Ok(()),
     }
@@ -75,7 +75,7 @@ impl<G: Gateway> Steps<G> {
     /// Has every server restore the archive. Returns the result of the system shard.
     pub(super) async fn run(self, staged: Staged) -> Result<Written, HttpError> {
         let shards = staged.bytes_left().len();
-        let written = match self.feature_level >= piecewise::LEVEL {
+        let written = match Feature::StagedRestore.is_on(self.feature_level) {
             true => self.piecewise(staged).await,
             false => self.in_one_transaction(staged).await,
         };
@@ -158,7 +158,7 @@ impl<G: Gateway> Steps<G> {
         }
     }
 
-    /// The steps of the feature levels below [`piecewise::LEVEL`], for one shard.
+    /// The steps of the feature levels below [`Feature::StagedRestore`], for one shard.
     async fn in_one_transaction(&self, mut staged: Staged) -> Result<Written, HttpError> {
         let id = || self.id.clone();
         let propose = |step| self.propose(0, RecordOp::Restore(step).encode());

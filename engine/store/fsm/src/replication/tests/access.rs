@@ -1,13 +1,14 @@
 //! Tests of what a restore keeps, and of when a datacenter counts as bootstrapped.
 
-use curia_state::{RecordRow, schema::AclTokens};
+use curia_state::{Feature, RecordRow, schema::AclTokens};
 
 use super::*;
 use crate::{
-    access::LEVEL as KEEPS,
     acl::Bootstrap,
     restore::{RestoreStep, piecewise::Step, stage},
 };
+
+const KEEPS: u32 = Feature::SecondaryRestore.level();
 
 fn at_level(level: u32) -> Fsm {
     let mut fsm = Fsm::new();
@@ -81,7 +82,7 @@ fn is_open(fsm: &mut Fsm) -> bool {
 #[test]
 fn a_restore_in_a_secondary_keeps_its_source_and_its_global_tokens_from_level_four() {
     let archive = [token(1, "revoked", false), token(2, "local", true)];
-    for (level, keeps) in [(LEVEL, false), (KEEPS, true)] {
+    for (level, keeps) in [(Feature::Replication.level(), false), (KEEPS, true)] {
         for restore in restores(&archive) {
             let mut fsm = following(level, &[token(3, "later", false)]);
             assert_eq!(run(&mut fsm, &restore), DONE);
@@ -103,7 +104,7 @@ fn a_datacenter_that_has_held_a_token_stays_bootstrapped_from_level_four() {
         accessor_id: ANONYMOUS_ACCESSOR.to_owned(),
         ..token(0, "anonymous", false)
     }];
-    for (level, stays_open) in [(LEVEL, true), (KEEPS, false)] {
+    for (level, stays_open) in [(Feature::Replication.level(), true), (KEEPS, false)] {
         assert!(is_open(&mut following(level, &anonymous)));
 
         let mut emptied = following(level, &one);
@@ -126,7 +127,7 @@ fn a_datacenter_that_has_held_a_token_stays_bootstrapped_from_level_four() {
             assert_eq!(is_open(&mut rewound), stays_open);
         }
     }
-    let mut upgraded = following(LEVEL, &one);
+    let mut upgraded = following(Feature::Replication.level(), &one);
     run(&mut upgraded, &[level::raise(KEEPS)]);
     assert!(!is_open(&mut upgraded));
 }
@@ -134,7 +135,7 @@ fn a_datacenter_that_has_held_a_token_stays_bootstrapped_from_level_four() {
 #[test]
 fn a_secondary_can_bootstrap_only_a_local_token_and_only_from_level_four() {
     for (level, local, is_done) in [
-        (LEVEL, true, false),
+        (Feature::Replication.level(), true, false),
         (KEEPS, false, false),
         (KEEPS, true, true),
     ] {

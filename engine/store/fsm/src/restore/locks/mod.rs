@@ -17,13 +17,12 @@
 mod tests;
 
 use curia_fault::mutant;
-use curia_state::{KvRow, RecordRow, Txn, index::Key, records::Session, schema::Kvs, tree::View};
+use curia_state::{
+    Feature, KvRow, RecordRow, Txn, index::Key, records::Session, schema::Kvs, tree::View,
+};
 use wire::{Index, KvRowRef};
 
 use crate::sessions::{self, last_holder, shards::inbox};
-
-/// The feature level from which a restore follows these rules.
-pub(super) const LEVEL: u32 = 4;
 
 /// The locks and lock-delays of the state that a restore replaces.
 pub(super) struct Locks {
@@ -40,9 +39,9 @@ struct Lock {
 }
 
 impl Locks {
-    /// Those of a state that is about to be replaced; `None` below [`LEVEL`].
+    /// Those of a state that is about to be replaced; `None` below [`Feature::RestoreLockDelays`].
     pub(super) fn of(txn: &Txn<'_>) -> Option<Self> {
-        if txn.feature_level() < LEVEL || mutant!(RestoreFreesLocks) {
+        if !txn.has(Feature::RestoreLockDelays) || mutant!(RestoreFreesLocks) {
             return None;
         }
         let tables = txn.tables();
@@ -110,7 +109,7 @@ impl Locks {
         if let Some(holder) = &lock.holder {
             return sessions::is_same(holder.id.as_bytes(), restored.session());
         }
-        if txn.feature_level() >= last_holder::LEVEL {
+        if txn.has(Feature::LastHolder) {
             let last = last_holder::get(txn.tables(), &lock.key);
             return last.is_some_and(|id| sessions::is_same(id.as_bytes(), restored.session()));
         }

@@ -1,6 +1,6 @@
 //! Tests of what a restore does to locks and lock-delays, with each kind of restore.
 
-use curia_state::schema::Sessions;
+use curia_state::{Feature, schema::Sessions};
 use wire::KvVerb;
 
 use super::*;
@@ -44,8 +44,8 @@ struct Cluster {
 
 /// Runs a test with each kind of restore, at both levels that have these rules.
 fn each_kind(test: impl Fn(Cluster)) {
-    each_kind_at(LEVEL, &test);
-    each_kind_at(last_holder::LEVEL, &test);
+    each_kind_at(Feature::RestoreLockDelays.level(), &test);
+    each_kind_at(Feature::LastHolder.level(), &test);
 }
 
 fn each_kind_at(level: u32, test: impl Fn(Cluster)) {
@@ -256,7 +256,7 @@ fn restore_earlier_holder(cluster: &mut Cluster, verb: KvVerb) {
 #[test]
 fn an_earlier_holder_does_not_get_a_key_during_a_later_ones_lock_delay() {
     for verb in [KvVerb::Delete, KvVerb::Set] {
-        each_kind_at(last_holder::LEVEL, |mut cluster| {
+        each_kind_at(Feature::LastHolder.level(), |mut cluster| {
             restore_earlier_holder(&mut cluster, verb);
             assert_eq!(cluster.lock(), Some(("", 1)));
             assert!(!cluster.acquire("short"));
@@ -267,7 +267,7 @@ fn an_earlier_holder_does_not_get_a_key_during_a_later_ones_lock_delay() {
 
 #[test]
 fn level_4_restores_an_earlier_holder_and_keeps_the_lock_delay() {
-    let mut cluster = Cluster::new(LEVEL, Kind::ReservesIndex);
+    let mut cluster = Cluster::new(Feature::RestoreLockDelays.level(), Kind::ReservesIndex);
     restore_earlier_holder(&mut cluster, KvVerb::Delete);
     assert_eq!(cluster.lock(), Some(("short", 1)));
     cluster.destroy("short");
@@ -276,10 +276,10 @@ fn level_4_restores_an_earlier_holder_and_keeps_the_lock_delay() {
 
 #[test]
 fn a_lock_delay_from_below_level_5_keeps_every_holder_out() {
-    let mut cluster = Cluster::new(LEVEL, Kind::ReservesIndex);
+    let mut cluster = Cluster::new(Feature::RestoreLockDelays.level(), Kind::ReservesIndex);
     assert!(cluster.acquire("long"));
     cluster.destroy("long");
-    carry_out(&mut cluster.fsm, &level::raise(last_holder::LEVEL));
+    carry_out(&mut cluster.fsm, &level::raise(Feature::LastHolder.level()));
     cluster.restore(Some("long"));
     assert_eq!(cluster.lock(), Some(("", 1)));
     assert_eq!(cluster.wait_out_delay(), 15);
@@ -287,7 +287,7 @@ fn a_lock_delay_from_below_level_5_keeps_every_holder_out() {
 
 #[test]
 fn the_last_holder_is_known_through_restores_until_the_lock_delay_ends() {
-    each_kind_at(last_holder::LEVEL, |mut cluster| {
+    each_kind_at(Feature::LastHolder.level(), |mut cluster| {
         assert!(cluster.acquire("long"));
         cluster.restore(None);
         cluster.restore(Some("LONG"));
@@ -322,7 +322,7 @@ fn a_lock_that_is_taken_while_the_archive_loads_is_protected() {
 #[test]
 fn level_3_keeps_its_outcome() {
     for (named, lock) in [(None, None), (Some("short"), Some(("short", 1)))] {
-        let mut cluster = Cluster::new(LEVEL - 1, Kind::ReservesIndex);
+        let mut cluster = Cluster::new(Feature::RestoreLockDelays.level() - 1, Kind::ReservesIndex);
         assert!(cluster.acquire("long"));
         cluster.restore(named);
         assert_eq!(cluster.lock(), lock);

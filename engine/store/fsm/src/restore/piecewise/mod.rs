@@ -28,7 +28,7 @@ mod switch;
 mod tests;
 
 use bytes::Bytes;
-use curia_state::{Store, Tables, Txn, schema::RestorePieces};
+use curia_state::{Feature, Store, Tables, Txn, schema::RestorePieces};
 pub(crate) use follow::follow;
 use serde::{Deserialize, Serialize};
 pub use switch::replaced_index;
@@ -37,8 +37,6 @@ use wire::{Command, Index, RecordCommand, RecordKind};
 use super::{keep, was_last};
 use crate::{Outcome, access::Kept, records::packed};
 
-/// The feature level from which a restore takes these steps.
-pub const LEVEL: u32 = 3;
 /// Bytes of rows in one piece. Limits the time for which a piece occupies the executor.
 pub const LOAD_BYTES: usize = 256 * 1024;
 /// Greatest index that a restore accepts or reserves. JavaScript and `jq` round greater numbers.
@@ -172,8 +170,11 @@ fn try_apply(
     index: Index,
     step: Step,
 ) -> Result<bool, String> {
-    if live.feature_level() < LEVEL {
-        return Err(format!("this restore needs feature level {LEVEL}"));
+    if !live.has(Feature::StagedRestore) {
+        return Err(format!(
+            "this restore needs feature level {needed}",
+            needed = Feature::StagedRestore.level()
+        ));
     }
     let (Step::Open { id, .. } | Step::Load { id, .. } | Step::Switch { id, .. }) = &step;
     if was_last(live.tables(), id) {

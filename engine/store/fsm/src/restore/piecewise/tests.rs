@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use curia_state::{
-    RecordRow,
+    Feature, RecordRow,
     records::{Node, Service, Session},
     schema::{Checks, Nodes, Services, Sessions},
 };
@@ -35,7 +35,7 @@ const RESERVED: u64 = 5000;
 
 fn empty() -> Fsm {
     let mut fsm = Fsm::new();
-    carry_out(&mut fsm, &level::raise(LEVEL));
+    carry_out(&mut fsm, &level::raise(Feature::StagedRestore.level()));
     fsm
 }
 
@@ -267,7 +267,10 @@ fn two_restores() -> Vec<(Index, Term, Bytes)> {
     node(SERVER, "s1", &mut rows);
     rows.extend(keys(&["a", "b"]));
     let (first, rest) = rows.split_at(rows.len() - 3);
-    let mut commands = vec![level::raise(LEVEL), register(SERVER, "10.0.0.1").into()];
+    let mut commands = vec![
+        level::raise(Feature::StagedRestore.level()),
+        register(SERVER, "10.0.0.1").into(),
+    ];
     for id in ["r", "s"] {
         commands.extend([open(id, LAST_INDEX, 100), load(id, 1, first), write(b"2")]);
         commands.extend([load(id, 2, rest), switch(id, 2), write(b"1")]);

@@ -20,7 +20,7 @@ mod tests;
 
 use bytes::Bytes;
 use curia_state::{
-    Tables, Txn,
+    Feature, Tables, Txn,
     index::Key,
     records::{Session, SystemMetadata},
     schema::SystemMetadatas,
@@ -29,9 +29,6 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use wire::{Command, Index, RecordCommand};
 
 use crate::{Outcome, level, records::packed};
-
-/// The feature level from which a cluster of several shards has sessions.
-pub const LEVEL: u32 = 4;
 
 /// What a shard needs to know of a session to release its locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,9 +157,10 @@ impl Step {
 
 /// Applies a step at `index`.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: Step) -> Outcome {
-    if txn.feature_level() < LEVEL {
+    if !txn.has(Feature::ShardedSessions) {
         return Outcome::Refused(format!(
-            "sessions in several shards need feature level {LEVEL}"
+            "sessions in several shards need feature level {needed}",
+            needed = Feature::ShardedSessions.level()
         ));
     }
     let ok = match step {

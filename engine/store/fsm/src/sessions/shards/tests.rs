@@ -1,7 +1,7 @@
 //! Tests of the outbox's rules on two state machines: shard 0 and another shard.
 
 use curia_state::{
-    KvRow, RecordRow,
+    Feature, KvRow, RecordRow,
     schema::{Kvs, Sessions},
 };
 use wire::{KvCommand, KvRowRef, KvVerb, Term, TxnOp, TxnOps, TxnVerb};
@@ -86,8 +86,8 @@ impl Pair {
     /// With these sessions, which both shards know.
     fn new(ids: &[&str]) -> Self {
         let mut pair = Self {
-            zero: at_level(LEVEL),
-            other: at_level(LEVEL),
+            zero: at_level(Feature::ShardedSessions.level()),
+            other: at_level(Feature::ShardedSessions.level()),
             epoch: 0,
         };
         ids.iter().for_each(|id| pair.create(id));
@@ -338,7 +338,7 @@ fn outbox_messages_max_refuses_a_creation_and_never_an_end() {
 
 #[test]
 fn without_an_outbox_sessions_add_no_row() {
-    let mut fsm = at_level(LEVEL);
+    let mut fsm = at_level(Feature::ShardedSessions.level());
     session(&mut fsm, SessionVerb::Create, "s");
     session(&mut fsm, SessionVerb::Destroy, "s");
     assert!(fsm.store().tables().system_metadata.is_empty());
@@ -348,7 +348,10 @@ fn without_an_outbox_sessions_add_no_row() {
 fn steps_come_from_servers_only_and_need_the_feature_level() {
     let open = Step::Open { epoch: 0 }.encode();
     assert!(check(&open).is_ok() && check_sent(&open).is_err());
-    assert_eq!(level::required(&open).map(|it| it.0), Some(LEVEL));
-    let outcome = run(&mut at_level(LEVEL - 1), open);
+    assert_eq!(
+        level::required(&open).map(|it| it.0),
+        Some(Feature::ShardedSessions.level())
+    );
+    let outcome = run(&mut at_level(Feature::ShardedSessions.level() - 1), open);
     assert!(matches!(outcome, Outcome::Refused(_)));
 }

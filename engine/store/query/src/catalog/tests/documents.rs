@@ -1,6 +1,6 @@
 //! Tests of catalog results: their JSON, which rows they contain, and in which order.
 
-use curia_fsm::catalog::DeregisterRequest;
+use curia_fsm::{Feature, catalog::DeregisterRequest};
 use curia_state::{
     Store, locality,
     locality::Locality,
@@ -354,7 +354,11 @@ fn a_locality_is_shown_beside_the_metadata() {
     locality::set(&mut request.node_meta, at("eu"));
     locality::set(&mut request.service.as_mut().unwrap().meta, at("us"));
     let mut fsm = Fsm::new();
-    let raise = (Index(1), Term(1), curia_fsm::level::raise(locality::LEVEL));
+    let raise = (
+        Index(1),
+        Term(1),
+        curia_fsm::level::raise(Feature::Locality.level()),
+    );
     fsm.apply_run(&[raise], &mut Vec::new()).unwrap();
     apply(&mut fsm, RecordOp::Register(request));
     let health = &document(&fsm, &ask(About::Health(service("web"))))[0];

@@ -1,0 +1,100 @@
+//! The table of features, and the feature level that switches each of them on.
+//!
+//! No other code names a level. A new feature gets a row at the end of this table and of the manual's
+//! (`docs/reference/compatibility.md`). The rows of a released level never change.
+
+use crate::{Store, Txn};
+
+macro_rules! features {
+    ($($name:ident = $level:literal, $title:literal $(, subject $subject:literal)?;)*) => {
+        /// A command, rule or message that all servers of a cluster must know before one of them uses it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $(#[doc = $title] $name,)*
+        }
+
+        impl Feature {
+            /// Every feature, in the order of their levels.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// The feature level that switches it on.
+            #[inline]
+            pub const fn level(self) -> u32 {
+                match self {
+                    $(Self::$name => $level,)*
+                }
+            }
+
+            /// Its name in the manual's table.
+            pub const fn title(self) -> &'static str {
+                match self {
+                    $(Self::$name => $title,)*
+                }
+            }
+
+            /// Its name in the error "… needs feature level N". By default its title.
+            pub const fn subject(self) -> &'static str {
+                match self {
+                    $(Self::$name => [$($subject,)? $title][0],)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    PeerSetChanges = 2, "Changes of the peer set";
+    TwoTtls = 2, "Sessions that last two TTLs, as in Consul";
+    SessionChecks = 2, "Checks of type `session`";
+    TemplatedPolicies = 2, "Templated policies",
+        subject "TemplatedPolicies";
+    Locality = 2, "`Locality` of nodes and services",
+        subject "Locality";
+    StagedRestore = 3, "Restores in pieces",
+        subject "A restore into a staged state";
+    ClientAgents = 3, "Client agents";
+    Replication = 3, "Replication between datacenters";
+    FollowerReads = 4, "`default` and `consistent` reads on followers";
+    AuthMethods = 4, "Auth methods, binding rules and logins",
+        subject "An auth method";
+    SpanningPrefixes = 4, "Listings and recursive deletes across shards";
+    ShardedSessions = 4, "Sessions with several shards",
+        subject "A session in a cluster of several shards";
+    TransferAllShards = 4, "`transfer-leader -id` for all shards";
+    RestoreLockDelays = 4, "Lock-delays in a restore";
+    SecondaryRestore = 4, "Restores in a secondary that keep its replicated ACL objects";
+    BootstrapRecord = 4, "The stored record that ACLs were bootstrapped";
+    LocalBootstrap = 4, "The bootstrap of a local token, by the reset file, in a replicating secondary";
+    ReplicatedIdCheck = 4, "The check that IDs of replicated ACL objects are UUIDs";
+    ClusterFacts = 4, "`auto_encrypt` and `snapshot restore -grace`",
+        subject "A restore with -grace, or auto_encrypt,";
+    AddressClaims = 4, "Admission of a client agent at a new address after 5 s";
+    LastHolder = 5, "The record of which session a lock-delay follows";
+    CompletePrefixIndex = 5, "An index of listings across shards that covers deletions from below level 4";
+}
+
+impl Feature {
+    /// Whether a cluster or build at `level` has this feature.
+    #[inline]
+    pub const fn is_on(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}
+
+#[doc(hidden)]
+impl Store {
+    /// Whether the feature level of this state includes `feature`.
+    #[inline]
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.is_on(self.feature_level)
+    }
+}
+
+#[doc(hidden)]
+impl Txn<'_> {
+    /// See [`Store::has`].
+    #[inline]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.store.has(feature)
+    }
+}
