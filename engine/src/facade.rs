@@ -120,10 +120,20 @@ pub mod fsm {
 
         /// Sessions in a cluster of several shards.
         pub mod shards {
-            pub use curia_fsm::sessions::shards::{Cursor, Holder, Message, Step, inbox, outbox};
+            pub use curia_fsm::sessions::shards::{
+                Cursor, Holder, Message, OutboxStep as Step, inbox,
+            };
 
             /// The feature level from which a cluster of several shards has sessions.
             pub const LEVEL: u32 = curia_fsm::Feature::ShardedSessions.level();
+
+            /// The outbox of shard 0.
+            pub mod outbox {
+                pub use curia_fsm::sessions::shards::outbox::{
+                    BATCH_SESSIONS_MAX, OUTBOX_MESSAGES_MAX, OutboxState as Outbox, get, is_change,
+                    modify_index, next,
+                };
+            }
         }
     }
 }

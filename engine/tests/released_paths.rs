@@ -199,3 +199,14 @@ fn every_released_path_resolves() {
     }
     assert_eq!(PATHS, 774, "a released path was removed from the list");
 }
+
+#[test]
+fn the_renamed_items_of_release_0_3_resolve() {
+    resolve! {
+        engine::fsm::sessions::shards {Cursor, Holder, LEVEL, Message, Step}
+        engine::fsm::sessions::shards::inbox {UNKNOWN_LOCK_DELAY_NS, cursor, known}
+        engine::fsm::sessions::shards::outbox {BATCH_SESSIONS_MAX, OUTBOX_MESSAGES_MAX, Outbox, get,
+            is_change, modify_index, next}
+    }
+    assert_eq!((PATHS, engine::fsm::sessions::shards::LEVEL), (15, 4));
+}

@@ -12,7 +12,7 @@ use curia_fsm::{
     records,
     replication::{self, Object, Replication, Source},
     restore::{piecewise, stage},
-    sessions::shards::{Cursor, Holder, Message, Step, inbox},
+    sessions::shards::{Cursor, Holder, Message, OutboxStep, inbox},
 };
 use curia_state::{
     Tables,
@@ -95,7 +95,7 @@ impl Script {
 
     /// Restores the archive, while other commands arrive.
     fn restore(&mut self, feed: &mut Feed<'_>, before: u64) {
-        use piecewise::Step::{Load, Open, Switch};
+        use piecewise::StagedStep::{Load, Open, Switch};
         let id = || format!("r{before}");
         let steps = [
             Open {
@@ -148,15 +148,15 @@ fn holder(feed: &mut Feed<'_>) -> Holder {
     }
 }
 
-fn outbox_step(feed: &mut Feed<'_>, tables: &Tables) -> Step {
+fn outbox_step(feed: &mut Feed<'_>, tables: &Tables) -> OutboxStep {
     let (from, epoch) = (inbox::cursor(tables), feed.below(2) as u64);
     match feed.below(6) {
-        0 => Step::Open { epoch },
-        1 => Step::Trim {
+        0 => OutboxStep::Open { epoch },
+        1 => OutboxStep::Trim {
             epoch,
             through: feed.number(),
         },
-        2 | 3 => Step::Messages {
+        2 | 3 => OutboxStep::Messages {
             epoch,
             first: from.number.wrapping_add(feed.pick(&[1, 1, 0, 2])),
             messages: feed.several(3, |feed| match feed.flag() {
@@ -164,7 +164,7 @@ fn outbox_step(feed: &mut Feed<'_>, tables: &Tables) -> Step {
                 false => Message::Ended(holder(feed)),
             }),
         },
-        _ => Step::Set {
+        _ => OutboxStep::Set {
             to: Cursor {
                 epoch,
                 number: feed.number(),

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use curia_fsm::restore::{piecewise::Step, stage};
+use curia_fsm::restore::{piecewise::StagedStep, stage};
 use curia_shard::{Reply, Request};
 use curia_state::{
     Tables,
@@ -124,18 +124,18 @@ fn save(tables: &Tables) -> Vec<u8> {
 }
 
 fn restore(id: String, bytes: Vec<u8>) -> VecDeque<Bytes> {
-    let open = Step::Open {
+    let open = StagedStep::Open {
         id: id.clone(),
         last_index: 1,
         cluster_index: 1,
         reserve: 100_000,
     };
-    let load = Step::Load {
+    let load = StagedStep::Load {
         id: id.clone(),
         number: 1,
         bytes,
     };
-    let switch = Step::Switch {
+    let switch = StagedStep::Switch {
         id,
         pieces: 1,
         servers: Vec::new(),

@@ -17,7 +17,7 @@ use curia_fsm::{
         self,
         shards::{
             Cursor, Holder, inbox,
-            outbox::{self, Outbox},
+            outbox::{self, OutboxState},
         },
     },
 };
@@ -45,7 +45,7 @@ struct Note {
     sessions: BTreeSet<u64>,
     holders: BTreeMap<String, u64>,
     markers: Vec<String>,
-    outbox: Outbox,
+    outbox: OutboxState,
     cursor: Cursor,
     staged: Option<usize>,
     restored: Option<usize>,

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use curia_fsm::{
     records::RecordOp,
-    restore::{RestoreStep, piecewise::Step, stage},
+    restore::{RestoreStep, piecewise::StagedStep, stage},
     sessions::{SessionRequest, SessionVerb},
 };
 use curia_state::{
@@ -165,20 +165,20 @@ impl Scenario {
             let restore = self.holders.restores.len();
             let id = || restore.to_string();
             for shard in 0..shards {
-                let open = Step::Open {
+                let open = StagedStep::Open {
                     id: id(),
                     last_index: 1,
                     cluster_index: 1,
                     reserve: 100_000,
                 };
-                let load = Step::Load {
+                let load = StagedStep::Load {
                     id: id(),
                     number: 1,
                     bytes: rows(&archive, restore, shard),
                 };
                 (self.steps).extend([open, load].map(|step| (shard, step.encode(), false)));
             }
-            let switch = Step::Switch {
+            let switch = StagedStep::Switch {
                 id: id(),
                 pieces: 1,
                 servers: Vec::new(),

@@ -158,7 +158,7 @@ impl Request {
 }
 
 impl Step {
-    fn command(self) -> piecewise::Step {
+    fn command(self) -> piecewise::StagedStep {
         let ((sessions, keys), mut rows) = (content(self.archive), Vec::new());
         for id in sessions {
             let row = RecordRow::new(session_record(id)).expect("it is short");
@@ -179,7 +179,7 @@ impl Step {
         let (id, number) = (self.archive.to_string(), self.number);
         let end_of = |piece: u64| rows.len() * piece as usize / PIECES as usize;
         match number {
-            0 => piecewise::Step::Open {
+            0 => piecewise::StagedStep::Open {
                 id,
                 last_index: last_index(self.archive),
                 cluster_index: 0,
@@ -187,9 +187,9 @@ impl Step {
             },
             1..=PIECES => {
                 let bytes = rows[end_of(number - 1)..end_of(number)].to_vec();
-                piecewise::Step::Load { id, number, bytes }
+                piecewise::StagedStep::Load { id, number, bytes }
             }
-            _ => piecewise::Step::Switch {
+            _ => piecewise::StagedStep::Switch {
                 id,
                 pieces: PIECES,
                 servers: Vec::new(),

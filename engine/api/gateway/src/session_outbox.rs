@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use curia_fsm::sessions::shards::outbox::Outbox;
+use curia_fsm::sessions::shards::outbox::OutboxState;
 use curia_query::outbox::{OutboxQuery, parse};
 use wire::{Failure, FailureKind, ReadMode, ShardId, Wait};
 
@@ -19,7 +19,7 @@ pub async fn delivered<G: Gateway>(gateway: &G, patience: Duration) -> Result<()
     loop {
         let query = OutboxQuery::State.query(ReadMode::Default, wait);
         let answer = gateway.read_shard(ShardId(0), query).await?;
-        let outbox: Option<Outbox> = match answer.body {
+        let outbox: Option<OutboxState> = match answer.body {
             AnswerBody::Document(json) => parse(&json.whole().await?),
             _ => None,
         };

@@ -47,7 +47,7 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
             "Replication between datacenters",
         ));
     }
-    if shards::Step::decode(&record).is_some() {
+    if shards::OutboxStep::decode(&record).is_some() {
         return Some((
             Feature::ShardedSessions.level(),
             "A session in a cluster of several shards",
@@ -62,7 +62,7 @@ pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
             "A restore with -grace, or auto_encrypt,",
         ));
     }
-    if piecewise::Step::decode(&record).is_some() {
+    if piecewise::StagedStep::decode(&record).is_some() {
         return Some((
             Feature::StagedRestore.level(),
             "A restore into a staged state",

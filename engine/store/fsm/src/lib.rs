@@ -398,7 +398,7 @@ fn apply(
             if let Some(command) = replication::Replication::decode(&record) {
                 return Ok(replication::apply(txn, index, command));
             }
-            if let Some(step) = sessions::shards::Step::decode(&record) {
+            if let Some(step) = sessions::shards::OutboxStep::decode(&record) {
                 return Ok(sessions::shards::apply(txn, index, step));
             }
             if let Some(command) = login::LoginCommand::decode(&record) {
@@ -414,7 +414,7 @@ fn apply(
         Some(Command::Record(record)) => match RecordOp::decode(&record) {
             Ok(op) => Ok(records::apply(txn, index, &op)),
             Err(source) => {
-                let step = piecewise::Step::decode(&record).ok_or_else(|| unknown(source))?;
+                let step = piecewise::StagedStep::decode(&record).ok_or_else(|| unknown(source))?;
                 Ok(piecewise::apply(txn, staged, index, step))
             }
         },

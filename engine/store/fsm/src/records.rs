@@ -210,7 +210,7 @@ pub fn check(bytes: &[u8]) -> Result<(), WireError> {
     {
         return Ok(());
     }
-    if matches!(&command, Command::Record(record) if sessions::shards::Step::decode(record).is_some())
+    if matches!(&command, Command::Record(record) if sessions::shards::OutboxStep::decode(record).is_some())
     {
         return Ok(());
     }
@@ -220,7 +220,7 @@ pub fn check(bytes: &[u8]) -> Result<(), WireError> {
 fn check_known(command: &Command<'_>) -> Result<Option<RecordOp>, WireError> {
     match command {
         Command::Kv(_) | Command::Txn(_) | Command::Ignorable => Ok(None),
-        Command::Record(record) if piecewise::Step::decode(record).is_some() => Ok(None),
+        Command::Record(record) if piecewise::StagedStep::decode(record).is_some() => Ok(None),
         Command::Record(record) if LoginCommand::decode(record).is_some() => Ok(None),
         Command::Record(record) => match RecordOp::decode(record)? {
             RecordOp::Tombstone(_) => Err(leaders_own("Tombstone")),

@@ -17,7 +17,7 @@ pub const OUTBOX_MARKER: [u8; 2] = [MARKER, 0xc0];
 /// A query about the session outbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OutboxQuery {
-    /// To shard 0: its [`outbox::Outbox`].
+    /// To shard 0: its [`outbox::OutboxState`].
     State,
     /// To shard 0: the result of [`outbox::next`]. Its index rises with each new number.
     Next {

@@ -14,7 +14,7 @@ use curia_fsm::{
     records::RecordOp,
     sessions::{
         SessionVerb,
-        shards::{Step, outbox::BATCH_SESSIONS_MAX},
+        shards::{OutboxStep, outbox::BATCH_SESSIONS_MAX},
     },
 };
 use curia_gateway::{AnswerBody, ClusterRequests, ClusterView, session_outbox::delivered};
@@ -45,7 +45,7 @@ type SharedSender = Rc<RefCell<Option<OutboxSender>>>;
 pub(super) fn is_outbox_call(request: &Request) -> bool {
     match request {
         Request::Write(command) => {
-            matches!(Command::decode(command), Ok(Command::Record(it)) if Step::decode(&it).is_some())
+            matches!(Command::decode(command), Ok(Command::Record(it)) if OutboxStep::decode(&it).is_some())
         }
         Request::Read(query) => {
             matches!(&query.body, QueryBody::Record(it) if it.starts_with(&OUTBOX_MARKER))

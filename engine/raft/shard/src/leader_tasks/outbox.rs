@@ -17,7 +17,7 @@
 
 use bytes::Bytes;
 use curia_fault::mutant;
-use curia_fsm::sessions::shards::{Cursor, Step};
+use curia_fsm::sessions::shards::{Cursor, OutboxStep};
 use curia_query::outbox::{OutboxQuery, parse};
 use wire::{Index, ReadMode, ShardId, Wait};
 
@@ -52,7 +52,7 @@ enum Stage {
     ReadCursor,
     /// With the index to wait for, once shard 0 has had nothing to send.
     Ask(Cursor, Option<Index>),
-    Propose(Cursor, Box<Step>),
+    Propose(Cursor, Box<OutboxStep>),
 }
 
 /// The sender's view of a shard other than 0.
@@ -74,7 +74,7 @@ pub struct OutboxSender {
     /// The last message that is known to be dropped.
     trimmed: u64,
     /// The step that is in flight to shard 0.
-    own_step: Option<Step>,
+    own_step: Option<OutboxStep>,
     /// Shard 1 first.
     receivers: Vec<Receiver>,
 }
@@ -110,8 +110,8 @@ impl OutboxSender {
         let through = self.receivers.iter().map(|it| it.applied).min()?;
         let step = match self.is_open {
             _ if self.own_step.is_some() => return None,
-            false => Step::Open { epoch },
-            true if through > self.trimmed => Step::Trim { epoch, through },
+            false => OutboxStep::Open { epoch },
+            true if through > self.trimmed => OutboxStep::Trim { epoch, through },
             true => return None,
         };
         let request = Request::Write(self.own_step.insert(step).encode());
@@ -149,7 +149,7 @@ impl OutboxSender {
     pub fn answered(&mut self, about: ShardId, outcome: CallOutcome) {
         let Some(at) = usize::from(about.0).checked_sub(1) else {
             match (self.own_step.take(), outcome) {
-                (Some(Step::Trim { through, .. }), CallOutcome::Written(_)) => {
+                (Some(OutboxStep::Trim { through, .. }), CallOutcome::Written(_)) => {
                     self.trimmed = through;
                 }
                 (_, CallOutcome::Written(_)) => self.is_open = true,
@@ -180,7 +180,7 @@ impl Stage {
                 None => after.is_none().then_some(Self::Ask(cursor, Some(index))),
             },
             (Self::Propose(mut cursor, step), CallOutcome::Written(true)) => {
-                let Step::Messages { messages, .. } = *step else {
+                let OutboxStep::Messages { messages, .. } = *step else {
                     return None;
                 };
                 cursor.number += messages.len() as u64;

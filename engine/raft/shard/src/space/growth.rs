@@ -7,7 +7,7 @@ use curia_fsm::{
     queries::QueryVerb,
     records::RecordOp,
     replication::Replication,
-    restore::{RestoreStep, piecewise::Step},
+    restore::{RestoreStep, piecewise::StagedStep},
     sessions::{SessionVerb, shards},
 };
 use wire::{Command, KvVerb, TxnVerb};
@@ -44,7 +44,7 @@ impl Growth {
                 }
             }
             // Ends of sessions must reach a shard that is full, and shard 0 has admitted the creations.
-            Ok(Command::Record(record)) if shards::Step::decode(&record).is_some() => {
+            Ok(Command::Record(record)) if shards::OutboxStep::decode(&record).is_some() => {
                 return Self::Keeps;
             }
             Ok(Command::Record(record))
@@ -53,10 +53,10 @@ impl Growth {
             {
                 Self::Shrinks
             }
-            Ok(Command::Record(record)) => match Step::decode(&record) {
+            Ok(Command::Record(record)) => match StagedStep::decode(&record) {
                 // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.
-                Some(Step::Switch { .. }) => Self::Shrinks,
-                Some(Step::Open { .. } | Step::Load { .. }) => Self::Grows,
+                Some(StagedStep::Switch { .. }) => Self::Shrinks,
+                Some(StagedStep::Open { .. } | StagedStep::Load { .. }) => Self::Grows,
                 None => match Replication::decode(&record) {
                     // Revocations in the primary datacenter must arrive.
                     Some(Replication::Copy { put, .. }) if put.is_empty() => Self::Shrinks,
@@ -121,12 +121,12 @@ mod tests {
     #[test]
     fn a_restore_can_end_without_room_but_not_load() {
         let id = || "r".to_owned();
-        let load = Step::Load {
+        let load = StagedStep::Load {
             id: id(),
             number: 1,
             bytes: vec![0],
         };
-        let switch = Step::Switch {
+        let switch = StagedStep::Switch {
             id: id(),
             pieces: 1,
             servers: Vec::new(),

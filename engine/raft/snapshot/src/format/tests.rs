@@ -502,7 +502,7 @@ fn the_golden_image_loads_and_is_what_we_write() {
 
 #[test]
 fn a_snapshot_holds_the_staged_state_of_a_restore() {
-    use curia_fsm::restore::{piecewise::Step, stage};
+    use curia_fsm::restore::{piecewise::StagedStep, stage};
 
     let mut rows = Vec::new();
     for key in [b"k\x01", b"k\x02"] {
@@ -512,15 +512,15 @@ fn a_snapshot_holds_the_staged_state_of_a_restore() {
     let id = || "r".to_owned();
     let load = |number, bytes: &[u8]| {
         let (id, bytes) = (id(), bytes.to_vec());
-        Step::Load { id, number, bytes }.encode()
+        StagedStep::Load { id, number, bytes }.encode()
     };
-    let open = Step::Open {
+    let open = StagedStep::Open {
         id: id(),
         last_index: 1,
         cluster_index: 0,
         reserve: 100,
     };
-    let switch = Step::Switch {
+    let switch = StagedStep::Switch {
         id: id(),
         pieces: 2,
         servers: Vec::new(),

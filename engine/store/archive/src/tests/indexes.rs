@@ -1,6 +1,6 @@
 //! Tests of the piecewise restore on random states: the rows and their indexes, and archives of several shards.
 
-use curia_fsm::{Feature, level, restore::piecewise::Step};
+use curia_fsm::{Feature, level, restore::piecewise::StagedStep};
 use curia_state::{row::Row, schema::*, tree::Keyed};
 
 use super::*;
@@ -20,7 +20,7 @@ fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
     let (converted, keys) = converted(state, Feature::StagedRestore.level(), 1).unwrap();
     let (id, last_index) = (|| "r".to_owned(), converted.last_index);
     let rows = [converted.records.staged, keys].concat();
-    let open = Step::Open {
+    let open = StagedStep::Open {
         id: id(),
         last_index,
         cluster_index,
@@ -29,7 +29,7 @@ fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
     let mut steps = vec![(open, RestoreStep::Begin { id: id() })];
     for (number, piece) in (1..).zip(rows.chunks(500)) {
         let (id, bytes) = (id(), piece.to_vec());
-        let load = Step::Load {
+        let load = StagedStep::Load {
             id: id.clone(),
             number,
             bytes: bytes.clone(),
@@ -37,7 +37,7 @@ fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
         steps.push((load, RestoreStep::Stage { id, number, bytes }));
     }
     let pieces = steps.len() as u64 - 1;
-    let switch = Step::Switch {
+    let switch = StagedStep::Switch {
         id: id(),
         pieces,
         servers: Vec::new(),
@@ -50,7 +50,7 @@ fn steps(state: &[u8], cluster_index: u64) -> Vec<[Vec<u8>; 2]> {
         last_index,
     };
     steps.push((switch, commit));
-    let encode = |(new, old): (Step, _)| [new.encode(), RecordOp::Restore(old).encode()];
+    let encode = |(new, old): (StagedStep, _)| [new.encode(), RecordOp::Restore(old).encode()];
     let commands = steps.into_iter().map(encode);
     commands.map(|both| both.map(Vec::from)).collect()
 }

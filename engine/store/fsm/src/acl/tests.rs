@@ -357,7 +357,7 @@ fn hashes_are_what_they_were() {
 // ------------------------------------------------------------------------------ the model
 
 #[derive(Clone, Debug)]
-enum Step {
+enum AclAction {
     SetPolicy {
         id: u8,
         name: u8,
@@ -396,12 +396,12 @@ struct Model {
 
 impl Model {
     /// Whether the command is done (true), finds nothing (false), or is refused.
-    fn apply(&mut self, step: &Step) -> Result<bool, ()> {
+    fn apply(&mut self, step: &AclAction) -> Result<bool, ()> {
         let linked = |model: &Self, policy: Option<u8>| {
             policy.is_none_or(|policy| model.policies.iter().any(|(id, _)| *id == policy))
         };
         match *step {
-            Step::SetPolicy { id, name, create } => {
+            AclAction::SetPolicy { id, name, create } => {
                 let held = self.policies.iter().position(|(own, _)| *own == id);
                 let taken = self
                     .policies
@@ -414,12 +414,12 @@ impl Model {
                 self.policies.push((id, name));
                 Ok(true)
             }
-            Step::DeletePolicy { id } => {
+            AclAction::DeletePolicy { id } => {
                 let before = self.policies.len();
                 self.policies.retain(|(own, _)| *own != id);
                 Ok(self.policies.len() < before)
             }
-            Step::SetToken {
+            AclAction::SetToken {
                 accessor,
                 secret,
                 policy,
@@ -442,12 +442,12 @@ impl Model {
                 self.tokens.push((accessor, secret, policy));
                 Ok(true)
             }
-            Step::DeleteToken { accessor } => {
+            AclAction::DeleteToken { accessor } => {
                 let before = self.tokens.len();
                 self.tokens.retain(|(own, ..)| *own != accessor);
                 Ok(self.tokens.len() < before)
             }
-            Step::SetRole {
+            AclAction::SetRole {
                 id,
                 name,
                 policy,
@@ -465,7 +465,7 @@ impl Model {
                 self.roles.push((id, name, policy));
                 Ok(true)
             }
-            Step::DeleteRole { id } => {
+            AclAction::DeleteRole { id } => {
                 let before = self.roles.len();
                 self.roles.retain(|(own, ..)| *own != id);
                 Ok(self.roles.len() < before)
@@ -482,15 +482,15 @@ fn links(policy: Option<u8>) -> Vec<PolicyLink> {
     policy.into_iter().map(link).collect()
 }
 
-fn op(step: &Step) -> RecordOp {
+fn op(step: &AclAction) -> RecordOp {
     match *step {
-        Step::SetPolicy { id, name, create } => {
+        AclAction::SetPolicy { id, name, create } => {
             set_policy(a_policy(id, &format!("n{name}")), create)
         }
-        Step::DeletePolicy { id } => RecordOp::AclPolicyDelete(PolicyDelete {
+        AclAction::DeletePolicy { id } => RecordOp::AclPolicyDelete(PolicyDelete {
             ids: vec![uuid(id)],
         }),
-        Step::SetToken {
+        AclAction::SetToken {
             accessor,
             secret,
             policy,
@@ -505,10 +505,10 @@ fn op(step: &Step) -> RecordOp {
                 create,
             )
         }
-        Step::DeleteToken { accessor } => RecordOp::AclTokenDelete(TokenDelete {
+        AclAction::DeleteToken { accessor } => RecordOp::AclTokenDelete(TokenDelete {
             ids: vec![uuid(accessor)],
         }),
-        Step::SetRole {
+        AclAction::SetRole {
             id,
             name,
             policy,
@@ -525,26 +525,26 @@ fn op(step: &Step) -> RecordOp {
                 create,
             })
         }
-        Step::DeleteRole { id } => RecordOp::AclRoleDelete(RoleDelete {
+        AclAction::DeleteRole { id } => RecordOp::AclRoleDelete(RoleDelete {
             ids: vec![uuid(id)],
         }),
     }
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = AclAction> {
     let few = 0u8..4;
     let create = any::<bool>;
     let policy = prop::option::of(0u8..4);
     prop_oneof![
-        (few.clone(), few.clone(), create()).prop_map(|(id, name, create)| Step::SetPolicy {
+        (few.clone(), few.clone(), create()).prop_map(|(id, name, create)| AclAction::SetPolicy {
             id,
             name,
             create
         }),
-        few.clone().prop_map(|id| Step::DeletePolicy { id }),
+        few.clone().prop_map(|id| AclAction::DeletePolicy { id }),
         (0u8..6, 0u8..6, policy.clone(), create()).prop_map(
             |(accessor, secret, policy, create)| {
-                Step::SetToken {
+                AclAction::SetToken {
                     accessor,
                     secret,
                     policy,
@@ -552,16 +552,16 @@ fn step() -> impl Strategy<Value = Step> {
                 }
             }
         ),
-        (0u8..6).prop_map(|accessor| Step::DeleteToken { accessor }),
+        (0u8..6).prop_map(|accessor| AclAction::DeleteToken { accessor }),
         (few.clone(), few.clone(), policy, create()).prop_map(|(id, name, policy, create)| {
-            Step::SetRole {
+            AclAction::SetRole {
                 id,
                 name,
                 policy,
                 create,
             }
         }),
-        few.prop_map(|id| Step::DeleteRole { id }),
+        few.prop_map(|id| AclAction::DeleteRole { id }),
     ]
 }
 

@@ -28,7 +28,7 @@ struct Query {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum QueryAction {
     Query(QueryVerb, u8, Query),
     Session(SessionVerb, &'static str),
     /// The node that all sessions are on comes, or goes.
@@ -52,7 +52,7 @@ fn name() -> impl Strategy<Value = String> {
     ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = QueryAction> {
     let verbs = [
         QueryVerb::Create,
         QueryVerb::Create,
@@ -71,23 +71,23 @@ fn step() -> impl Strategy<Value = Step> {
             }
         });
     let query = (prop::sample::select(verbs.to_vec()), 0..4u8, query)
-        .prop_map(|(verb, id, query)| Step::Query(verb, id, query));
+        .prop_map(|(verb, id, query)| QueryAction::Query(verb, id, query));
     let session = (prop::bool::weighted(0.6), 0..SESSIONS.len()).prop_map(|(comes, at)| {
         let verb = match comes {
             true => SessionVerb::Create,
             false => SessionVerb::Destroy,
         };
-        Step::Session(verb, SESSIONS[at])
+        QueryAction::Session(verb, SESSIONS[at])
     });
-    let node = prop::bool::weighted(0.7).prop_map(Step::Node);
+    let node = prop::bool::weighted(0.7).prop_map(QueryAction::Node);
     prop_oneof![10 => query, 4 => session, 1 => node]
 }
 
 /// The command that a step stands for.
-fn command(step: &Step) -> RecordOp {
+fn command(step: &QueryAction) -> RecordOp {
     let node = "n".to_owned();
     match step {
-        Step::Query(op, id, query) => {
+        QueryAction::Query(op, id, query) => {
             let kind = if query.template {
                 "name_prefix_match"
             } else {
@@ -105,7 +105,7 @@ fn command(step: &Step) -> RecordOp {
             };
             RecordOp::PreparedQuery(QueryRequest { op: *op, query })
         }
-        Step::Session(op, id) => {
+        QueryAction::Session(op, id) => {
             let session = Session {
                 id: (*id).to_owned(),
                 node,
@@ -113,12 +113,12 @@ fn command(step: &Step) -> RecordOp {
             };
             RecordOp::Session(SessionRequest { op: *op, session })
         }
-        Step::Node(true) => RecordOp::Register(RegisterRequest {
+        QueryAction::Node(true) => RecordOp::Register(RegisterRequest {
             node,
             address: "a".to_owned(),
             ..RegisterRequest::default()
         }),
-        Step::Node(false) => RecordOp::Deregister(DeregisterRequest {
+        QueryAction::Node(false) => RecordOp::Deregister(DeregisterRequest {
             node,
             ..DeregisterRequest::default()
         }),
@@ -139,16 +139,16 @@ struct Model {
 
 impl Model {
     /// False for a refusal.
-    fn step(&mut self, index: u64, step: &Step) -> bool {
+    fn step(&mut self, index: u64, step: &QueryAction) -> bool {
         match step {
-            Step::Query(verb, id, query) => return self.query(index, *verb, *id, query),
-            Step::Session(SessionVerb::Create, id) => {
+            QueryAction::Query(verb, id, query) => return self.query(index, *verb, *id, query),
+            QueryAction::Session(SessionVerb::Create, id) => {
                 return self.node && self.sessions.insert((*id).to_owned());
             }
-            Step::Session(_, id) => {
+            QueryAction::Session(_, id) => {
                 self.sessions.remove(*id);
             }
-            Step::Node(there) => {
+            QueryAction::Node(there) => {
                 self.node = *there;
                 if !there {
                     self.sessions.clear();
@@ -252,7 +252,7 @@ proptest! {
     #[test]
     fn prepared_queries_do_what_the_model_does(steps in prop::collection::vec(step(), 1..50)) {
         let (mut fsm, mut model) = (Fsm::new(), Model::default());
-        let steps = std::iter::once(Step::Node(true)).chain(steps);
+        let steps = std::iter::once(QueryAction::Node(true)).chain(steps);
         for (index, step) in (1u64..).zip(steps) {
             let expected = model.step(index, &step).then_some(true);
             prop_assert_eq!(answer(&mut fsm, &command(&step)), expected, "{:?}", step);

@@ -29,7 +29,7 @@ use crate::{
     restore::{piecewise, stage},
     sessions::{
         SessionRequest, SessionVerb, Tick,
-        shards::{Cursor, Holder, Message, Step, inbox},
+        shards::{Cursor, Holder, Message, OutboxStep, inbox},
     },
     tombstones::Reap,
 };
@@ -129,18 +129,18 @@ impl Logs {
 
     fn restore(&mut self, bytes: Vec<u8>) {
         let id = || "r".to_owned();
-        let open = piecewise::Step::Open {
+        let open = piecewise::StagedStep::Open {
             id: id(),
             last_index: 1,
             cluster_index: 0,
             reserve: 100,
         };
-        let load = piecewise::Step::Load {
+        let load = piecewise::StagedStep::Load {
             id: id(),
             number: 1,
             bytes,
         };
-        let switch = piecewise::Step::Switch {
+        let switch = piecewise::StagedStep::Switch {
             id: id(),
             pieces: 1,
             servers: Vec::new(),
@@ -300,28 +300,28 @@ fn logins(logs: &mut Logs) {
 
 /// Shard 0.
 fn outbox(logs: &mut Logs) {
-    logs.expect("refused", Step::Open { epoch: 0 }.encode());
+    logs.expect("refused", OutboxStep::Open { epoch: 0 }.encode());
     logs.ok(raise(4));
     logs.register_node();
-    logs.ok(Step::Open { epoch: 0 }.encode());
+    logs.ok(OutboxStep::Open { epoch: 0 }.encode());
     logs.ok(session(SessionVerb::Create, 1));
     let archive = logs.archive();
     logs.ok(session(SessionVerb::Create, 2));
-    logs.ok(Step::Open { epoch: 0 }.encode());
+    logs.ok(OutboxStep::Open { epoch: 0 }.encode());
     logs.ok(session(SessionVerb::Destroy, 1));
     for (result, epoch, through) in [("true", 0, 2), ("false", 1, 3), ("true", 0, 3)] {
-        logs.expect(result, Step::Trim { epoch, through }.encode());
+        logs.expect(result, OutboxStep::Trim { epoch, through }.encode());
     }
     logs.restore(archive);
     logs.ok(session(SessionVerb::Destroy, 1));
-    logs.ok(Step::Open { epoch: 7 }.encode());
+    logs.ok(OutboxStep::Open { epoch: 7 }.encode());
 }
 
 /// Another shard.
 fn known_sessions(logs: &mut Logs) {
     let page = |logs: &Logs, number, last: Option<u8>, sessions: &[u8]| {
         let from = inbox::cursor(logs.tables());
-        let step = Step::Set {
+        let step = OutboxStep::Set {
             to: Cursor {
                 epoch: 0,
                 number,
@@ -335,7 +335,7 @@ fn known_sessions(logs: &mut Logs) {
         step.encode()
     };
     let messages = |first, messages| {
-        Step::Messages {
+        OutboxStep::Messages {
             epoch: 0,
             first,
             messages,
@@ -563,7 +563,7 @@ fn check_golden(logs: &Logs, path: &str) {
 #[test]
 fn the_recording_has_its_recorded_outcome_at_levels_4_and_5() {
     for level in [4, 5] {
-        let raising = [raise(level), Step::Open { epoch: 0 }.encode()];
+        let raising = [raise(level), OutboxStep::Open { epoch: 0 }.encode()];
         super::replay_level_2::check_recording(&format!("level-{level}-recording.txt"), &raising);
     }
 }
@@ -597,9 +597,9 @@ fn the_golden_file_covers_every_command_table_and_rule_of_level_4() {
         if let Ok(Command::Record(record)) = Command::decode(command) {
             covered.extend(LoginCommand::decode(&record).as_ref().map(variant));
             covered.extend(ClusterFact::decode(&record).as_ref().map(variant));
-            let step = Step::decode(&record);
+            let step = OutboxStep::decode(&record);
             covered.extend(step.as_ref().map(variant));
-            if let Some(Step::Messages { messages, .. }) = step {
+            if let Some(OutboxStep::Messages { messages, .. }) = step {
                 covered.extend(messages.iter().map(variant));
             }
         }
@@ -618,7 +618,7 @@ fn the_golden_file_covers_every_command_table_and_rule_of_level_4() {
     let commands = [
         variants::<LoginCommand>(),
         variants::<ClusterFact>(),
-        variants::<Step>(),
+        variants::<OutboxStep>(),
         variants::<Message>(),
     ];
     let tables = Tables::ALL

@@ -17,7 +17,7 @@ use crate::{
 const VERBS: u8 = (KvVerb::ALL.len() + TxnVerb::READING.len()) as u8;
 
 #[derive(Clone, Debug)]
-struct Step {
+struct DrawnOp {
     verb: TxnVerb,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -27,11 +27,11 @@ struct Step {
     session: &'static [u8],
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = DrawnOp> {
     (0..VERBS, described()).prop_map(|(verb, (_, key, value, flags, near, session))| {
         let verb = TxnVerb::from_number(verb).expect("there are so many");
         let of_prefix = matches!(verb, TxnVerb::GetTree | TxnVerb::Kv(KvVerb::DeleteTree));
-        Step {
+        DrawnOp {
             verb,
             // An operation on the empty key has no encoding.
             key: match key.is_empty() && !of_prefix {
@@ -46,7 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
     })
 }
 
-impl Step {
+impl DrawnOp {
     fn op(&self, model: &Model) -> TxnOp<'_> {
         let modify = model.kvs.get(&self.key).map_or(0, |entry| entry.modify);
         TxnOp {
@@ -130,7 +130,7 @@ fn read(model: &Model, op: &TxnOp<'_>) -> Option<Vec<KvRow>> {
 }
 
 /// The operations of a transaction, where a key is held before it, and whether one is.
-type Drawn = (Vec<Step>, prop::sample::Index, bool);
+type Drawn = (Vec<DrawnOp>, prop::sample::Index, bool);
 
 fn drawn() -> impl Strategy<Value = Drawn> {
     let steps = prop::collection::vec(step(), 1..6);

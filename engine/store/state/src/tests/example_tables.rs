@@ -182,17 +182,17 @@ fn gadget() -> impl Strategy<Value = Gadget> {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum TableAction {
     Put(Gadget),
     Remove(String),
     RemovePrefix(String, bool),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = TableAction> {
     prop_oneof![
-        6 => gadget().prop_map(Step::Put),
-        2 => "[ab]{1,3}".prop_map(Step::Remove),
-        1 => ("[ab]{0,2}", any::<bool>()).prop_map(|(prefix, undo)| Step::RemovePrefix(prefix, undo)),
+        6 => gadget().prop_map(TableAction::Put),
+        2 => "[ab]{1,3}".prop_map(TableAction::Remove),
+        1 => ("[ab]{0,2}", any::<bool>()).prop_map(|(prefix, undo)| TableAction::RemovePrefix(prefix, undo)),
     ]
 }
 
@@ -327,7 +327,7 @@ proptest! {
         let mut model = Model::default();
         for step in steps {
             match step {
-                Step::Put(gadget) => {
+                TableAction::Put(gadget) => {
                     let before = table.digest();
                     let put = table.put(stored(gadget.clone()));
                     if model.put(&gadget) {
@@ -337,14 +337,14 @@ proptest! {
                         prop_assert_eq!(table.digest(), before);
                     }
                 }
-                Step::Remove(name) => {
+                TableAction::Remove(name) => {
                     let known = model.0.iter().any(|gadget| gadget.name.to_lowercase() == name);
                     let mut key = Key::default();
                     key.lower(&name);
                     prop_assert_eq!(table.remove(key.as_bytes()).is_some(), known);
                     model.0.retain(|gadget| gadget.name.to_lowercase() != name);
                 }
-                Step::RemovePrefix(prefix, undo) => {
+                TableAction::RemovePrefix(prefix, undo) => {
                     let removed = table.remove_prefix(prefix.as_bytes());
                     let matching = model.names(|gadget| gadget.name.to_lowercase().starts_with(&prefix)).len();
                     prop_assert_eq!(removed.as_ref().map_or(0, |(count, _)| *count), matching);

@@ -126,7 +126,7 @@ fn token() -> impl Strategy<Value = AclToken> {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum RecordAction {
     Node(Node, bool),
     Service(Service, bool),
     Check(Check, bool),
@@ -135,14 +135,14 @@ enum Step {
 }
 
 /// Some steps, and whether they are made to stay.
-fn steps() -> impl Strategy<Value = (Vec<Step>, bool)> {
+fn steps() -> impl Strategy<Value = (Vec<RecordAction>, bool)> {
     let put = || prop::bool::weighted(0.75);
     let step = prop_oneof![
-        (node(), put()).prop_map(|(row, put)| Step::Node(row, put)),
-        (service(), put()).prop_map(|(row, put)| Step::Service(row, put)),
-        (check(), put()).prop_map(|(row, put)| Step::Check(row, put)),
-        (session(), put()).prop_map(|(row, put)| Step::Session(row, put)),
-        (token(), put()).prop_map(|(row, put)| Step::Token(row, put)),
+        (node(), put()).prop_map(|(row, put)| RecordAction::Node(row, put)),
+        (service(), put()).prop_map(|(row, put)| RecordAction::Service(row, put)),
+        (check(), put()).prop_map(|(row, put)| RecordAction::Check(row, put)),
+        (session(), put()).prop_map(|(row, put)| RecordAction::Session(row, put)),
+        (token(), put()).prop_map(|(row, put)| RecordAction::Token(row, put)),
     ];
     (prop::collection::vec(step, 1..8), prop::bool::weighted(0.7))
 }
@@ -195,21 +195,23 @@ fn change<D, T>(
 }
 
 impl Model {
-    fn step(&mut self, txn: &mut Txn<'_>, step: Step) {
+    fn step(&mut self, txn: &mut Txn<'_>, step: RecordAction) {
         match step {
-            Step::Node(row, put) => change::<Nodes, _>(txn, &mut self.nodes, row, put, |a, b| {
-                !a.id.is_empty() && a.id == b.id
-            }),
-            Step::Service(row, put) => {
+            RecordAction::Node(row, put) => {
+                change::<Nodes, _>(txn, &mut self.nodes, row, put, |a, b| {
+                    !a.id.is_empty() && a.id == b.id
+                })
+            }
+            RecordAction::Service(row, put) => {
                 change::<Services, _>(txn, &mut self.services, row, put, |_, _| false)
             }
-            Step::Check(row, put) => {
+            RecordAction::Check(row, put) => {
                 change::<Checks, _>(txn, &mut self.checks, row, put, |_, _| false)
             }
-            Step::Session(row, put) => {
+            RecordAction::Session(row, put) => {
                 change::<Sessions, _>(txn, &mut self.sessions, row, put, |_, _| false)
             }
-            Step::Token(row, put) => {
+            RecordAction::Token(row, put) => {
                 change::<AclTokens, _>(txn, &mut self.tokens, row, put, |a, b| {
                     a.secret_id == b.secret_id
                 })

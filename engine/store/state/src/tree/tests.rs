@@ -65,7 +65,7 @@ fn agree(view: &View<Row>, model: &Model, prefix: &[u8]) {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum TreeAction {
     Insert(Vec<u8>),
     /// Many at once, so that trees of several levels occur: a prefix and how many.
     Fill(Vec<u8>, u16),
@@ -90,18 +90,18 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = TreeAction> {
     prop_oneof![
-        30 => key().prop_map(Step::Insert),
-        3 => (key(), 1..200u16).prop_map(|(prefix, count)| Step::Fill(prefix, count)),
-        30 => any::<usize>().prop_map(Step::Remove),
-        3 => (any::<usize>(), 1..60u16).prop_map(|(at, count)| Step::RemoveRun(at, count)),
-        3 => key().prop_map(Step::RemovePrefix),
-        6 => (any::<usize>(), 0..4usize).prop_map(|(at, cut)| Step::RemoveAround(at, cut)),
-        6 => Just(Step::Open),
-        6 => any::<usize>().prop_map(Step::Close),
-        2 => any::<usize>().prop_map(Step::Undo),
-        1 => Just(Step::Rebuild),
+        30 => key().prop_map(TreeAction::Insert),
+        3 => (key(), 1..200u16).prop_map(|(prefix, count)| TreeAction::Fill(prefix, count)),
+        30 => any::<usize>().prop_map(TreeAction::Remove),
+        3 => (any::<usize>(), 1..60u16).prop_map(|(at, count)| TreeAction::RemoveRun(at, count)),
+        3 => key().prop_map(TreeAction::RemovePrefix),
+        6 => (any::<usize>(), 0..4usize).prop_map(|(at, cut)| TreeAction::RemoveAround(at, cut)),
+        6 => Just(TreeAction::Open),
+        6 => any::<usize>().prop_map(TreeAction::Close),
+        2 => any::<usize>().prop_map(TreeAction::Undo),
+        1 => Just(TreeAction::Rebuild),
     ]
 }
 
@@ -112,7 +112,7 @@ fn nth(model: &Model, at: usize) -> Vec<u8> {
     }
 }
 
-fn run(steps: Vec<Step>) {
+fn run(steps: Vec<TreeAction>) {
     let mut tree = Tree::new();
     let mut model = Model::new();
     let mut open: Vec<(View<Row>, Model)> = Vec::new();
@@ -120,20 +120,20 @@ fn run(steps: Vec<Step>) {
         let stamp = number as u64 + 1;
         let mut probe = Vec::new();
         let step = match step {
-            Step::RemoveAround(at, cut) => {
+            TreeAction::RemoveAround(at, cut) => {
                 let mut prefix = nth(&model, at);
                 prefix.truncate(prefix.len().saturating_sub(cut));
-                Step::RemovePrefix(prefix)
+                TreeAction::RemovePrefix(prefix)
             }
             other => other,
         };
         match step {
-            Step::Insert(key) => {
+            TreeAction::Insert(key) => {
                 let old = tree.insert(Row::new(&key, stamp)).map(|row| row.0.1);
                 assert_eq!(old, model.insert(key.clone(), stamp));
                 probe = key;
             }
-            Step::Fill(prefix, count) => {
+            TreeAction::Fill(prefix, count) => {
                 // A stride that visits all numbers, out of order.
                 for n in 0..count {
                     let number = (u32::from(n) * 257 % u32::from(count)) as u16;
@@ -143,13 +143,13 @@ fn run(steps: Vec<Step>) {
                 }
                 probe = prefix;
             }
-            Step::Remove(at) => {
+            TreeAction::Remove(at) => {
                 let key = nth(&model, at);
                 assert_eq!(tree.remove(&key).map(|row| row.0.1), model.remove(&key));
                 assert!(tree.remove(&key).is_none());
                 probe = key;
             }
-            Step::RemoveRun(at, count) => {
+            TreeAction::RemoveRun(at, count) => {
                 probe = nth(&model, at);
                 let run: Vec<_> = model
                     .range(probe.clone()..)
@@ -161,7 +161,7 @@ fn run(steps: Vec<Step>) {
                     tree.check();
                 }
             }
-            Step::RemovePrefix(prefix) => {
+            TreeAction::RemovePrefix(prefix) => {
                 let expected = with_prefix(&model, &prefix);
                 match tree.remove_prefix(&prefix) {
                     None => assert!(expected.is_empty()),
@@ -174,17 +174,17 @@ fn run(steps: Vec<Step>) {
                 model.retain(|key, _| !key.starts_with(&prefix));
                 probe = prefix;
             }
-            Step::Open => open.push((tree.view(), model.clone())),
-            Step::Close(at) if !open.is_empty() => {
+            TreeAction::Open => open.push((tree.view(), model.clone())),
+            TreeAction::Close(at) if !open.is_empty() => {
                 let (view, then) = open.swap_remove(at % open.len());
                 agree(&view, &then, b"a");
             }
-            Step::Undo(at) if !open.is_empty() => {
+            TreeAction::Undo(at) if !open.is_empty() => {
                 let (view, then) = &open[at % open.len()];
                 tree.restore(view);
                 model = then.clone();
             }
-            Step::Rebuild => {
+            TreeAction::Rebuild => {
                 let mut builder = TreeBuilder::new();
                 let mut cursor = tree.view().cursor();
                 loop {
@@ -197,7 +197,7 @@ fn run(steps: Vec<Step>) {
                 }
                 tree = builder.finish();
             }
-            Step::Close(_) | Step::Undo(_) | Step::RemoveAround(..) => {}
+            TreeAction::Close(_) | TreeAction::Undo(_) | TreeAction::RemoveAround(..) => {}
         }
         tree.check();
         probe.pop();

@@ -11,7 +11,7 @@ use curia_fsm::{
     records::RecordOp,
     restore::{
         PIECE_BYTES, RestoreStep,
-        piecewise::{LOAD_BYTES, Step},
+        piecewise::{LOAD_BYTES, StagedStep},
     },
 };
 use curia_gateway::{Gateway, Written, session_outbox};
@@ -107,7 +107,7 @@ impl<G: Gateway> Steps<G> {
             }
         }
         let pieces: u64 = sizes.iter().map(|it| it.div_ceil(LOAD_BYTES as u64)).sum();
-        let open = Step::Open {
+        let open = StagedStep::Open {
             id: self.id.clone(),
             last_index: staged.last_index,
             cluster_index,
@@ -124,7 +124,7 @@ impl<G: Gateway> Steps<G> {
             (staged, bytes) = self.next_piece(staged, shard, LOAD_BYTES).await?;
             loaded[shard] += 1;
             let (id, number) = (self.id.clone(), loaded[shard]);
-            let load = Step::Load { id, number, bytes };
+            let load = StagedStep::Load { id, number, bytes };
             self.propose(shard, load.encode()).await?;
         }
         self.worker.run(|| drop(staged)).await.map_err(not_read)?;
@@ -138,7 +138,7 @@ impl<G: Gateway> Steps<G> {
     async fn switch_all(&self, pieces: &[u64]) -> Result<Written, HttpError> {
         let mut shard = pieces.len() - 1;
         loop {
-            let switch = Step::Switch {
+            let switch = StagedStep::Switch {
                 id: self.id.clone(),
                 pieces: pieces[shard],
                 servers: self.servers(),

@@ -16,17 +16,17 @@ fn uuid(n: u8) -> String {
 
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant, reason = "there are few")]
-enum Step {
+enum CatalogAction {
     Register(RegisterRequest),
     Deregister(DeregisterRequest),
 }
 
 /// A command as the state machine carries it out.
-fn carry_out(store: &mut Store, index: u64, step: &Step) -> Result<(), String> {
+fn carry_out(store: &mut Store, index: u64, step: &CatalogAction) -> Result<(), String> {
     let mut txn = store.begin();
     let done = match step {
-        Step::Register(request) => register(&mut txn, Index(index), request),
-        Step::Deregister(request) => deregister(&mut txn, Index(index), request),
+        CatalogAction::Register(request) => register(&mut txn, Index(index), request),
+        CatalogAction::Deregister(request) => deregister(&mut txn, Index(index), request),
     };
     match done {
         Ok(()) => txn.commit(),

@@ -9,7 +9,7 @@ use curia_state::{
 use proptest::prelude::*;
 use wire::{Index, Term};
 
-use super::{Step, carry_out, uuid};
+use super::{CatalogAction, carry_out, uuid};
 use crate::{
     Fsm,
     catalog::{
@@ -66,7 +66,7 @@ fn check() -> impl Strategy<Value = Check> {
     })
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = CatalogAction> {
     let id = prop_oneof![2 => Just(String::new()), 3 => (0..3u8).prop_map(uuid)];
     let address = prop_oneof![1 => Just(""), 8 => Just("1.1.1.1"), 2 => Just("2.2.2.2")];
     let meta = prop::collection::btree_map(name(), name(), 0..2);
@@ -88,7 +88,7 @@ fn step() -> impl Strategy<Value = Step> {
                 seen.push(id_of(check));
                 new
             });
-            Step::Register(RegisterRequest {
+            CatalogAction::Register(RegisterRequest {
                 id,
                 node,
                 address: address.to_owned(),
@@ -103,7 +103,7 @@ fn step() -> impl Strategy<Value = Step> {
     );
     let deregister = (name(), name_or_none(), name_or_none(), 0..3u8).prop_map(
         |(node, service_id, check_id, what)| {
-            Step::Deregister(DeregisterRequest {
+            CatalogAction::Deregister(DeregisterRequest {
                 node,
                 service_id: if what == 0 { service_id } else { String::new() },
                 check_id: if what <= 1 { check_id } else { String::new() },
@@ -240,8 +240,8 @@ proptest! {
             let before = model.clone();
             let digest = store.digest();
             let expected = match step {
-                Step::Register(request) => model.register(request),
-                Step::Deregister(request) => {
+                CatalogAction::Register(request) => model.register(request),
+                CatalogAction::Deregister(request) => {
                     model.deregister(request);
                     true
                 }
@@ -262,11 +262,11 @@ proptest! {
     }
 }
 
-impl Step {
+impl CatalogAction {
     fn encoded(&self) -> bytes::Bytes {
         match self.clone() {
-            Step::Register(request) => RecordOp::Register(request).encode(),
-            Step::Deregister(request) => RecordOp::Deregister(request).encode(),
+            CatalogAction::Register(request) => RecordOp::Register(request).encode(),
+            CatalogAction::Deregister(request) => RecordOp::Deregister(request).encode(),
         }
     }
 }

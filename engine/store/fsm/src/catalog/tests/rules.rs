@@ -10,7 +10,7 @@ use curia_state::{
 use serde::{Serialize, de::DeserializeOwned};
 use wire::Index;
 
-use super::{Step, carry_out, uuid};
+use super::{CatalogAction, carry_out, uuid};
 use crate::{
     catalog::{
         CATALOG_NAME_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CatalogVerb, DeregisterRequest,
@@ -30,7 +30,11 @@ struct Rig {
 impl Rig {
     fn register(&mut self, request: RegisterRequest) -> Result<(), String> {
         self.index += 1;
-        carry_out(&mut self.store, self.index, &Step::Register(request))
+        carry_out(
+            &mut self.store,
+            self.index,
+            &CatalogAction::Register(request),
+        )
     }
 
     fn deregister(&mut self, node: &str, service: &str, check: &str) {
@@ -40,8 +44,12 @@ impl Rig {
             service_id: service.into(),
             check_id: check.into(),
         };
-        carry_out(&mut self.store, self.index, &Step::Deregister(request))
-            .expect("a node is named");
+        carry_out(
+            &mut self.store,
+            self.index,
+            &CatalogAction::Deregister(request),
+        )
+        .expect("a node is named");
     }
 
     /// The error of a registration that is refused.

@@ -5,7 +5,7 @@ use curia_state::{Feature, RecordRow, schema::AclTokens};
 use super::*;
 use crate::{
     acl::Bootstrap,
-    restore::{RestoreStep, piecewise::Step, stage},
+    restore::{RestoreStep, piecewise::StagedStep, stage},
 };
 
 const KEEPS: u32 = Feature::SecondaryRestore.level();
@@ -32,18 +32,18 @@ fn restores(tokens: &[AclToken]) -> [Vec<Bytes>; 2] {
     }
     let (id, digest) = (|| "r".to_owned(), xxhash_rust::xxh3::xxh3_64(&bytes));
     let piecewise = [
-        Step::Open {
+        StagedStep::Open {
             id: id(),
             last_index: 1,
             cluster_index: 0,
             reserve: 10,
         },
-        Step::Load {
+        StagedStep::Load {
             id: id(),
             number: 1,
             bytes: bytes.clone(),
         },
-        Step::Switch {
+        StagedStep::Switch {
             id: id(),
             pieces: 1,
             servers: Vec::new(),

@@ -9,7 +9,7 @@ use crate::{
     records::RecordOp,
     restore::{
         RestoreStep,
-        piecewise::Step,
+        piecewise::StagedStep,
         stage,
         tests::{SERVER, carry_out, create, node, register, set},
     },
@@ -146,19 +146,19 @@ impl Cluster {
             }
             kind => {
                 let is_ahead = matches!(kind, Kind::KeepsIndexes);
-                let open = Step::Open {
+                let open = StagedStep::Open {
                     id: id(),
                     last_index: if is_ahead { now + 100 } else { 1 },
                     cluster_index: 0,
                     reserve: 100,
                 };
-                let switch = Step::Switch {
+                let switch = StagedStep::Switch {
                     id: id(),
                     pieces,
                     servers,
                 };
                 let id = id();
-                [open, Step::Load { id, number, bytes }, switch].map(|step| step.encode())
+                [open, StagedStep::Load { id, number, bytes }, switch].map(|step| step.encode())
             }
         };
         assert_eq!(carry_out(&mut self.fsm, &first), DONE);

@@ -45,7 +45,7 @@ pub const RESTORED_INDEX_MAX: u64 = 1 << 53;
 /// A step of a restore. Each restore has a unique id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
-pub enum Step {
+pub enum StagedStep {
     /// Starts a restore with an empty staged state, and ends any other restore.
     Open {
         /// Id of the restore.
@@ -78,7 +78,7 @@ pub enum Step {
     },
 }
 
-impl Step {
+impl StagedStep {
     /// The encoded [`Command`].
     pub fn encode(&self) -> Bytes {
         let (kind, body) = (RecordKind::Restore, &packed(self));
@@ -156,7 +156,7 @@ pub(crate) fn apply(
     live: &mut Txn<'_>,
     staged: &mut Option<Staged>,
     index: Index,
-    step: Step,
+    step: StagedStep,
 ) -> Outcome {
     match try_apply(live, staged, index, step) {
         Ok(ok) => Outcome::Done { ok },
@@ -168,7 +168,7 @@ fn try_apply(
     live: &mut Txn<'_>,
     staged: &mut Option<Staged>,
     index: Index,
-    step: Step,
+    step: StagedStep,
 ) -> Result<bool, String> {
     if !live.has(Feature::StagedRestore) {
         return Err(format!(
@@ -176,13 +176,14 @@ fn try_apply(
             needed = Feature::StagedRestore.level()
         ));
     }
-    let (Step::Open { id, .. } | Step::Load { id, .. } | Step::Switch { id, .. }) = &step;
+    let (StagedStep::Open { id, .. } | StagedStep::Load { id, .. } | StagedStep::Switch { id, .. }) =
+        &step;
     if was_last(live.tables(), id) {
         return Ok(true);
     }
     match step {
-        Step::Open { id, .. } if staged.as_ref().is_some_and(|it| it.progress.id == id) => {}
-        Step::Open {
+        StagedStep::Open { id, .. } if staged.as_ref().is_some_and(|it| it.progress.id == id) => {}
+        StagedStep::Open {
             id,
             last_index,
             cluster_index,
@@ -196,7 +197,7 @@ fn try_apply(
                 live.discard(other.store);
             }
         }
-        Step::Load { id, number, bytes } => {
+        StagedStep::Load { id, number, bytes } => {
             let Staged { store, progress } = in_progress(staged, &id, index)?;
             if number > progress.pieces + 1 {
                 return Err(incomplete(&id));
@@ -207,7 +208,7 @@ fn try_apply(
                 progress.save(live);
             }
         }
-        Step::Switch {
+        StagedStep::Switch {
             id,
             pieces,
             servers,

@@ -45,7 +45,7 @@ fn now(fsm: &Fsm) -> u64 {
 
 fn open(id: &str, last_index: u64, reserve: u64) -> Bytes {
     let (id, cluster_index) = (id.to_owned(), 0);
-    let step = Step::Open {
+    let step = StagedStep::Open {
         id,
         last_index,
         cluster_index,
@@ -62,12 +62,12 @@ fn ahead(fsm: &mut Fsm) {
 
 fn load(id: &str, number: u64, bytes: &[u8]) -> Bytes {
     let (id, bytes) = (id.to_owned(), bytes.to_vec());
-    Step::Load { id, number, bytes }.encode()
+    StagedStep::Load { id, number, bytes }.encode()
 }
 
 fn switch(id: &str, pieces: u64) -> Bytes {
     let (id, servers) = (id.to_owned(), vec![SERVER.to_owned()]);
-    let step = Step::Switch {
+    let step = StagedStep::Switch {
         id,
         pieces,
         servers,

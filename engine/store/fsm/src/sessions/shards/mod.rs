@@ -7,7 +7,7 @@
 //!                    └───────────────── Trim ─────────────────────────┘
 //! ```
 //!
-//! The leader of shard 0 proposes these [`Step`]s (`curia_shard::leader_tasks::outbox`). A shard takes only what
+//! The leader of shard 0 proposes these [`OutboxStep`]s (`curia_shard::leader_tasks::outbox`). A shard takes only what
 //! continues from its [`Cursor`], so any step may be repeated, lost or late. Applying a step reads no other shard.
 //!
 //! Outbox, cursor and known sessions are rows of the system metadata, with JSON values. They therefore survive a
@@ -95,7 +95,7 @@ impl Cursor {
 /// A command of the leader of shard 0. The result `false` means that the shard's cursor is not the expected one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
-pub enum Step {
+pub enum OutboxStep {
     /// To shard 0: opens the outbox, or empties one of another epoch. Every shard then needs a full set.
     Open {
         /// The recovery epoch.
@@ -137,7 +137,7 @@ struct Body<S> {
     session_outbox: S,
 }
 
-impl Step {
+impl OutboxStep {
     /// The encoded [`Command`].
     pub fn encode(&self) -> Bytes {
         let body = &packed(&Body {
@@ -156,7 +156,7 @@ impl Step {
 }
 
 /// Applies a step at `index`.
-pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: Step) -> Outcome {
+pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: OutboxStep) -> Outcome {
     if !txn.has(Feature::ShardedSessions) {
         return Outcome::Refused(format!(
             "sessions in several shards need feature level {needed}",
@@ -164,14 +164,14 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: Step) -> Outcome {
         ));
     }
     let ok = match step {
-        Step::Open { epoch } => outbox::open(txn, index, epoch),
-        Step::Trim { epoch, through } => outbox::trim(txn, index, epoch, through),
-        Step::Messages {
+        OutboxStep::Open { epoch } => outbox::open(txn, index, epoch),
+        OutboxStep::Trim { epoch, through } => outbox::trim(txn, index, epoch, through),
+        OutboxStep::Messages {
             epoch,
             first,
             messages,
         } => inbox::take_messages(txn, index, (epoch, first), messages),
-        Step::Set {
+        OutboxStep::Set {
             from,
             to,
             after,

@@ -12,7 +12,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{Cursor, Holder, Message, Step, key_of, load, store};
+use super::{Cursor, Holder, Message, OutboxStep, key_of, load, store};
 use crate::restore;
 
 /// Messages that wait for a shard, from which no session is created. An end is never refused.
@@ -20,7 +20,7 @@ pub const OUTBOX_MESSAGES_MAX: u64 = 16_384;
 /// Most messages, or sessions of a full set, in one command.
 pub const BATCH_SESSIONS_MAX: usize = 512;
 
-/// System metadata key of the [`Outbox`].
+/// System metadata key of the [`OutboxState`].
 const OUTBOX: &str = "session-outbox";
 /// Primary key of [`OUTBOX`].
 const OUTBOX_KEY: &[u8] = b"session-outbox\0";
@@ -30,7 +30,7 @@ const MESSAGES: &str = "session-outbox/";
 /// The state of the outbox. The default is that of one that is not open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub struct Outbox {
+pub struct OutboxState {
     /// The recovery epoch.
     pub epoch: u64,
     /// The last number in use.
@@ -41,7 +41,7 @@ pub struct Outbox {
     pub delivered: u64,
 }
 
-impl Outbox {
+impl OutboxState {
     /// The value of `delivered` from which all shards know the sessions of this moment. Opening takes number 1.
     pub fn awaited(&self) -> u64 {
         self.last.max(1)
@@ -66,7 +66,7 @@ impl Outbox {
 }
 
 /// The outbox, if it is open.
-pub fn get(tables: &Tables) -> Option<Outbox> {
+pub fn get(tables: &Tables) -> Option<OutboxState> {
     load(tables, OUTBOX_KEY)
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn ended(txn: &mut Txn<'_>, index: Index, session: &Session) {
     }
 }
 
-fn append(txn: &mut Txn<'_>, index: Index, mut outbox: Outbox, message: &Message) {
+fn append(txn: &mut Txn<'_>, index: Index, mut outbox: OutboxState, message: &Message) {
     outbox.advance(txn, index);
     store(txn, index, message_name(outbox.last), message);
 }
@@ -120,12 +120,17 @@ pub(super) fn open(txn: &mut Txn<'_>, index: Index, epoch: u64) -> bool {
     match get(txn.tables()) {
         Some(outbox) if outbox.epoch == epoch && mutant!(EndLostAtElection) => {
             let last = outbox.delivered.max(1);
-            store(txn, index, OUTBOX.to_owned(), &Outbox { last, ..outbox });
+            store(
+                txn,
+                index,
+                OUTBOX.to_owned(),
+                &OutboxState { last, ..outbox },
+            );
         }
         Some(outbox) if outbox.epoch == epoch => {}
         outbox => {
             let outbox = outbox.unwrap_or_default();
-            Outbox { epoch, ..outbox }.skip(txn, index);
+            OutboxState { epoch, ..outbox }.skip(txn, index);
         }
     }
     true
@@ -157,7 +162,7 @@ pub(super) fn after_switch(txn: &mut Txn<'_>, index: Index) {
 ///
 /// If the cursor names a restore, `tables` must be at least as new as the cursor: a restore that is not in progress
 /// here then is completed or given up, since shard 0 opens it before any shard switches.
-pub fn next(tables: &Tables, epoch: u64, cursor: &Cursor, most: usize) -> Option<Step> {
+pub fn next(tables: &Tables, epoch: u64, cursor: &Cursor, most: usize) -> Option<OutboxStep> {
     let outbox = get(tables).filter(|it| it.epoch == epoch)?;
     let most = most.clamp(1, BATCH_SESSIONS_MAX);
     let is_same_epoch = cursor.epoch == epoch;
@@ -186,7 +191,7 @@ pub fn next(tables: &Tables, epoch: u64, cursor: &Cursor, most: usize) -> Option
     }
     let numbers = (first..=outbox.last).take(most);
     let messages: Vec<_> = numbers.map_while(|it| message(tables, it)).collect();
-    (!messages.is_empty()).then_some(Step::Messages {
+    (!messages.is_empty()).then_some(OutboxStep::Messages {
         epoch,
         first,
         messages,
@@ -200,7 +205,7 @@ fn page(
     mut to: Cursor,
     after: Option<String>,
     most: usize,
-) -> Step {
+) -> OutboxStep {
     let mut rows = tables.sessions.view().cursor();
     if let Some(after) = &after {
         rows.seek(&[&key_of(after)[..], &[0]].concat());
@@ -213,7 +218,7 @@ fn page(
     }
     let has_more = !rows.take(1).is_empty();
     to.set_after = sessions.last().filter(|_| has_more).map(|it| it.id.clone());
-    Step::Set {
+    OutboxStep::Set {
         from: from.clone(),
         to,
         after,

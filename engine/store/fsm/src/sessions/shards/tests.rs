@@ -55,7 +55,7 @@ fn session(fsm: &mut Fsm, op: SessionVerb, id: &str) -> Outcome {
 
 /// Opens the restore `r` of these rows and loads them.
 fn load_restore(fsm: &mut Fsm, bytes: Vec<u8>) {
-    let open = piecewise::Step::Open {
+    let open = piecewise::StagedStep::Open {
         id: "r".into(),
         last_index: 1,
         cluster_index: 100,
@@ -63,12 +63,12 @@ fn load_restore(fsm: &mut Fsm, bytes: Vec<u8>) {
     };
     assert_eq!(run(fsm, open.encode()), TRUE);
     let (id, number) = ("r".into(), 1);
-    let load = piecewise::Step::Load { id, number, bytes };
+    let load = piecewise::StagedStep::Load { id, number, bytes };
     assert_eq!(run(fsm, load.encode()), TRUE);
 }
 
 fn switch(fsm: &mut Fsm) {
-    let switch = piecewise::Step::Switch {
+    let switch = piecewise::StagedStep::Switch {
         id: "r".into(),
         pieces: 1,
         servers: Vec::new(),
@@ -98,7 +98,10 @@ impl Pair {
 
     fn open(&mut self, epoch: u64) {
         self.epoch = epoch;
-        assert_eq!(run(&mut self.zero, Step::Open { epoch }.encode()), TRUE);
+        assert_eq!(
+            run(&mut self.zero, OutboxStep::Open { epoch }.encode()),
+            TRUE
+        );
     }
 
     fn create(&mut self, id: &str) {
@@ -113,7 +116,7 @@ impl Pair {
         self.other.store().tables()
     }
 
-    fn next(&self) -> Option<Step> {
+    fn next(&self) -> Option<OutboxStep> {
         let cursor = inbox::cursor(self.tables());
         outbox::next(self.zero.store().tables(), self.epoch, &cursor, 2)
     }
@@ -124,7 +127,7 @@ impl Pair {
             assert_eq!(run(&mut self.other, step.encode()), TRUE);
         }
         let (epoch, through) = (self.epoch, inbox::cursor(self.tables()).number);
-        run(&mut self.zero, Step::Trim { epoch, through }.encode());
+        run(&mut self.zero, OutboxStep::Trim { epoch, through }.encode());
     }
 
     fn lock(&mut self, key: &str, id: &str) -> Outcome {
@@ -221,7 +224,7 @@ fn repeated_late_and_early_steps_change_nothing() {
     let messages = vec![Message::Created(Holder::of(&record("t")))];
     for (epoch, first) in [(0, 5), (1, 4)] {
         let messages = messages.clone();
-        let step = Step::Messages {
+        let step = OutboxStep::Messages {
             epoch,
             first,
             messages,
@@ -237,7 +240,7 @@ fn repeated_late_and_early_steps_change_nothing() {
 fn a_cursor_at_the_greatest_number_takes_no_message_until_a_new_epoch() {
     let mut pair = Pair::new(&["s"]);
     let from = inbox::cursor(pair.tables());
-    let set = Step::Set {
+    let set = OutboxStep::Set {
         to: Cursor {
             number: u64::MAX,
             ..from.clone()
@@ -247,7 +250,7 @@ fn a_cursor_at_the_greatest_number_takes_no_message_until_a_new_epoch() {
         sessions: Vec::new(),
     };
     assert_eq!(run(&mut pair.other, set.encode()), TRUE);
-    let step = Step::Messages {
+    let step = OutboxStep::Messages {
         epoch: 0,
         first: 0,
         messages: vec![Message::Created(Holder::of(&record("t")))],
@@ -270,7 +273,7 @@ fn a_new_epoch_brings_a_full_set_in_pages_while_sessions_change() {
     }
     pair.open(7);
     let first = pair.next().unwrap();
-    assert!(matches!(&first, Step::Set { to, .. } if to.applied(7).is_none()));
+    assert!(matches!(&first, OutboxStep::Set { to, .. } if to.applied(7).is_none()));
     run(&mut pair.other, first.encode());
     assert_eq!([pair.holder("a"), pair.holder("e")], [Some(""), Some("e")]);
     pair.destroy("b");
@@ -330,7 +333,7 @@ fn outbox_messages_max_refuses_a_creation_and_never_an_end() {
     let cursor = inbox::cursor(pair.tables());
     let step = outbox::next(pair.zero.store().tables(), 0, &cursor, usize::MAX);
     let most = outbox::BATCH_SESSIONS_MAX;
-    assert!(matches!(step, Some(Step::Messages { messages, .. }) if messages.len() == most));
+    assert!(matches!(step, Some(OutboxStep::Messages { messages, .. }) if messages.len() == most));
     pair.deliver();
     assert_eq!(inbox::known(pair.tables(), "s"), None);
     pair.create("t");
@@ -346,7 +349,7 @@ fn without_an_outbox_sessions_add_no_row() {
 
 #[test]
 fn steps_come_from_servers_only_and_need_the_feature_level() {
-    let open = Step::Open { epoch: 0 }.encode();
+    let open = OutboxStep::Open { epoch: 0 }.encode();
     assert!(check(&open).is_ok() && check_sent(&open).is_err());
     assert_eq!(
         level::required(&open).map(|it| it.0),

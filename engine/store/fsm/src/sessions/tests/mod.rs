@@ -324,7 +324,7 @@ fn no_more_than_the_maximum_expire_at_one_tick() {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum SessionAction {
     Create {
         at: usize,
         node: usize,
@@ -348,7 +348,7 @@ enum Step {
     NodeGone(usize),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = SessionAction> {
     let kv_verb = prop::sample::select(vec![
         KvVerb::Lock,
         KvVerb::Lock,
@@ -358,14 +358,14 @@ fn step() -> impl Strategy<Value = Step> {
     ]);
     prop_oneof![
         3 => (0..3usize, 0..2usize, 0..4u8, any::<bool>(), 0..3u64, 0..3u64).prop_map(
-            |(at, node, checks, delete, ttl, delay)| Step::Create { at, node, checks, delete, ttl: ttl * 1000, delay }
+            |(at, node, checks, delete, ttl, delay)| SessionAction::Create { at, node, checks, delete, ttl: ttl * 1000, delay }
         ),
-        1 => (0..3usize).prop_map(Step::Destroy),
-        1 => (0..3usize).prop_map(Step::Renew),
-        2 => (0..1200u64).prop_map(Step::Pass),
-        6 => (kv_verb, 0..4usize, 0..3usize).prop_map(|(verb, key, at)| Step::Kv { verb, key, at }),
-        1 => (0..2usize, 0..2usize).prop_map(|(node, check)| Step::CheckGone { node, check }),
-        1 => (0..2usize).prop_map(Step::NodeGone),
+        1 => (0..3usize).prop_map(SessionAction::Destroy),
+        1 => (0..3usize).prop_map(SessionAction::Renew),
+        2 => (0..1200u64).prop_map(SessionAction::Pass),
+        6 => (kv_verb, 0..4usize, 0..3usize).prop_map(|(verb, key, at)| SessionAction::Kv { verb, key, at }),
+        1 => (0..2usize, 0..2usize).prop_map(|(node, check)| SessionAction::CheckGone { node, check }),
+        1 => (0..2usize).prop_map(SessionAction::NodeGone),
     ]
 }
 
@@ -427,9 +427,9 @@ impl Model {
     }
 
     /// `None` for a refusal.
-    fn take(&mut self, step: &Step) -> Option<bool> {
+    fn take(&mut self, step: &SessionAction) -> Option<bool> {
         match *step {
-            Step::Create {
+            SessionAction::Create {
                 at,
                 node,
                 checks,
@@ -452,12 +452,12 @@ impl Model {
                 };
                 self.sessions.insert(at, session);
             }
-            Step::Destroy(at) => self.end(at),
-            Step::Renew(at) => match self.sessions.get_mut(&at) {
+            SessionAction::Destroy(at) => self.end(at),
+            SessionAction::Renew(at) => match self.sessions.get_mut(&at) {
                 Some(session) => session.renewed = session.renewed.map(|_| self.clock),
                 None => return Some(false),
             },
-            Step::Pass(ms) => {
+            SessionAction::Pass(ms) => {
                 self.clock += ms;
                 let now = self.clock;
                 let is_over = |since: u64, ttl| since + ttl * 3 / 2 <= now;
@@ -477,11 +477,11 @@ impl Model {
                 }
                 self.moves += 1;
             }
-            Step::CheckGone { node, check } => {
+            SessionAction::CheckGone { node, check } => {
                 self.end_those(|s| s.node == node && s.checks.contains(&check));
             }
-            Step::NodeGone(node) => self.end_those(|s| s.node == node),
-            Step::Kv { verb, key, at } => {
+            SessionAction::NodeGone(node) => self.end_those(|s| s.node == node),
+            SessionAction::Kv { verb, key, at } => {
                 let held = self.keys.get(&key).copied();
                 match verb {
                     KvVerb::Set => {
@@ -517,9 +517,9 @@ impl Model {
     }
 }
 
-fn take(fsm: &mut Fsm, step: &Step) -> Option<bool> {
+fn take(fsm: &mut Fsm, step: &SessionAction) -> Option<bool> {
     let outcome = match *step {
-        Step::Create {
+        SessionAction::Create {
             at,
             node,
             checks,
@@ -535,20 +535,20 @@ fn take(fsm: &mut Fsm, step: &Step) -> Option<bool> {
             session_.behavior = if delete { "delete" } else { "" }.into();
             session(fsm, SessionVerb::Create, session_)
         }
-        Step::Destroy(at) => session(fsm, SessionVerb::Destroy, wanted(SESSIONS[at], 0)),
-        Step::Renew(at) => session(fsm, SessionVerb::Renew, wanted(SESSIONS[at], 0)),
-        Step::Pass(ms) => {
+        SessionAction::Destroy(at) => session(fsm, SessionVerb::Destroy, wanted(SESSIONS[at], 0)),
+        SessionAction::Renew(at) => session(fsm, SessionVerb::Renew, wanted(SESSIONS[at], 0)),
+        SessionAction::Pass(ms) => {
             pass(fsm, ms);
             YES
         }
-        Step::Kv { verb, key, at } => kv(fsm, verb, KEYS[key], SESSIONS[at]),
-        Step::CheckGone { node, check } => {
+        SessionAction::Kv { verb, key, at } => kv(fsm, verb, KEYS[key], SESSIONS[at]),
+        SessionAction::CheckGone { node, check } => {
             let mut txn = fsm.store.begin();
             invalidate_for_check(&mut txn, Index(1_000_000), NODES[node], CHECKS[check]);
             txn.commit();
             YES
         }
-        Step::NodeGone(node) => {
+        SessionAction::NodeGone(node) => {
             let mut txn = fsm.store.begin();
             invalidate_for_node(&mut txn, Index(1_000_000), NODES[node]);
             txn.commit();
