@@ -256,7 +256,8 @@ impl Shard {
     /// The refusal of a command that needs a higher feature level than the cluster has.
     fn above_level(&self, command: &[u8]) -> Option<Failure> {
         let level = Some(self.fsm.feature_level()).filter(|level| *level < FEATURE_LEVEL)?;
-        let (needed, feature) = curia_fsm::level::required(command).filter(|it| it.0 > level)?;
+        let feature = curia_fsm::level::required(command).filter(|it| !it.is_on(level))?;
+        let (needed, feature) = (feature.level(), feature.subject());
         let why = format!(
             "{feature} needs feature level {needed}, and the cluster is at level {level}; upgrade and start all \
              servers, or remove those that are gone"

@@ -5,7 +5,7 @@ use curia_state::{Feature, Tables, Txn, records::SystemMetadata, schema::SystemM
 use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
-use crate::{Outcome, level, records::packed, restore::LAST_RESTORE_KEY};
+use crate::{Outcome, command, records::packed, restore::LAST_RESTORE_KEY};
 
 const CLIENT_CA_CERTIFICATE: &str = "client-ca-certificate";
 const CLIENT_CA_KEY: &str = "client-ca-key";
@@ -35,13 +35,8 @@ pub enum ClusterFact {
 impl ClusterFact {
     /// The encoded [`Command`].
     pub fn encode(&self) -> Bytes {
-        let (kind, body) = (level::KIND, &packed(self));
+        let (kind, body) = (command::SYSTEM, &packed(self));
         Command::Record(RecordCommand { kind, body }).encode()
-    }
-
-    /// The fact in a command, if it is one.
-    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
-        rmp_serde::from_slice((command.kind == level::KIND).then_some(command.body)?).ok()
     }
 
     pub(crate) fn apply(self, txn: &mut Txn<'_>, index: Index) -> Outcome {

@@ -4,140 +4,54 @@
 //! every member has reported that its build knows it. The level never falls.
 
 use bytes::Bytes;
-use curia_state::{Feature, Txn, locality, records::AclToken};
-use serde::{Deserialize, Serialize};
-use wire::{Command, RecordCommand, RecordKind, WireError};
+use curia_state::{Feature, Txn};
+use wire::{Index, WireError};
 
-use crate::{
-    FEATURE_LEVEL, Outcome,
-    records::{RecordOp, packed},
-    replication::Replication,
-    restore::piecewise,
-    sessions::shards,
-    txn_catalog::MixedOp,
-};
-
-/// The kind of the command that raises the level. Only a leader proposes it.
-pub(crate) const KIND: RecordKind = RecordKind::SystemMetadata;
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Raise {
-    feature_level: u32,
-}
+use crate::{FEATURE_LEVEL, LogCommand, Outcome, access, command, prefix_part, sessions};
 
 /// The encoded command that raises the feature level to `feature_level`.
 pub fn raise(feature_level: u32) -> Bytes {
-    let body = &packed(&Raise { feature_level });
-    Command::Record(RecordCommand { kind: KIND, body }).encode()
+    command::encode_system(command::RAISE_LEVEL, &feature_level)
 }
 
-/// The feature level that an encoded command needs, and the name of the feature. `None` for level 1, and for
-/// a command that does not decode. Only the bodies of catalog, token and role writes and of restores are
-/// decoded.
-pub fn required(command: &[u8]) -> Option<(u32, &'static str)> {
-    use RecordKind::{AclBootstrap, AclRoleSet, AclTokenSet, Register};
-
-    let Command::Record(record) = Command::decode(command).ok()? else {
-        return None;
-    };
-    if Replication::decode(&record).is_some() {
-        return Some((
-            Feature::Replication.level(),
-            "Replication between datacenters",
-        ));
-    }
-    if shards::OutboxStep::decode(&record).is_some() {
-        return Some((
-            Feature::ShardedSessions.level(),
-            "A session in a cluster of several shards",
-        ));
-    }
-    if crate::login::LoginCommand::decode(&record).is_some() {
-        return Some((Feature::AuthMethods.level(), "An auth method"));
-    }
-    if crate::cluster_facts::ClusterFact::decode(&record).is_some() {
-        return Some((
-            Feature::ClusterFacts.level(),
-            "A restore with -grace, or auto_encrypt,",
-        ));
-    }
-    if piecewise::StagedStep::decode(&record).is_some() {
-        return Some((
-            Feature::StagedRestore.level(),
-            "A restore into a staged state",
-        ));
-    }
-    if !matches!(
-        record.kind,
-        Register | RecordKind::Txn | AclBootstrap | AclTokenSet | AclRoleSet
-    ) {
-        return None;
-    }
-    let located = |is_used: bool| is_used.then_some((Feature::Locality.level(), "Locality"));
-    let templated = |is_used: bool| {
-        is_used.then_some((Feature::TemplatedPolicies.level(), "TemplatedPolicies"))
-    };
-    let is_templated = |token: &AclToken| !token.templated_policies.is_empty();
-    match RecordOp::decode(&record).ok()? {
-        RecordOp::Register(request) => located(
-            locality::is_in(&request.node_meta)
-                || request
-                    .service
-                    .is_some_and(|service| locality::is_in(&service.meta)),
-        ),
-        RecordOp::Txn(txn) => located(txn.ops.iter().any(|op| match op {
-            MixedOp::Node { node, .. } => locality::is_in(&node.meta),
-            MixedOp::Service { service, .. } => locality::is_in(&service.meta),
-            MixedOp::Kv(_) | MixedOp::Check { .. } => false,
-        })),
-        RecordOp::AclBootstrap(request) => templated(is_templated(&request.token)),
-        RecordOp::AclTokenSet(request) => templated(request.tokens.iter().any(is_templated)),
-        RecordOp::AclRoleSet(request) => templated(
-            request
-                .roles
-                .iter()
-                .any(|role| !role.templated_policies.is_empty()),
-        ),
-        _ => None,
-    }
+/// The feature that an encoded command needs. `None` for level 1, and for a command that does not decode.
+pub fn required(command: &[u8]) -> Option<Feature> {
+    LogCommand::decode(command).as_ref().ok()?.feature()
 }
 
 /// Applies the command. A level that this build does not know is an error, which stops the server.
-pub(crate) fn apply(txn: &mut Txn<'_>, command: &RecordCommand<'_>) -> Result<Outcome, WireError> {
-    let malformed = |why| WireError::Malformed {
-        what: "feature level",
-        why,
-    };
-    let Raise { feature_level } =
-        rmp_serde::from_slice(command.body).map_err(|error| malformed(error.to_string()))?;
-    if feature_level > FEATURE_LEVEL {
-        return Err(malformed(format!(
-            "the cluster is at level {feature_level}, and this build knows level {FEATURE_LEVEL}"
-        )));
+pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, level: u32) -> Result<Outcome, WireError> {
+    if level > FEATURE_LEVEL {
+        return Err(WireError::Malformed {
+            what: "feature level",
+            why: format!(
+                "the cluster is at level {level}, and this build knows level {FEATURE_LEVEL}"
+            ),
+        });
     }
     let level_before = txn.feature_level();
-    txn.raise_feature_level(feature_level);
-    crate::sessions::restart_all(txn, level_before);
-    crate::prefix_part::start_floor(txn, level_before);
+    txn.raise_feature_level(level);
+    sessions::restart_all(txn, level_before);
+    prefix_part::start_floor(txn, level_before);
+    access::note_tokens(txn, index);
     Ok(Outcome::Done { ok: true })
 }
 
 #[cfg(test)]
 mod tests {
     use curia_state::{
-        locality::Locality,
-        records::{AclRole, Node, Service, TemplatedPolicy},
+        locality::{self, Locality},
+        records::{AclRole, AclToken, Node, Service, TemplatedPolicy},
     };
-    use wire::{Index, Term};
+    use wire::Term;
 
     use super::*;
     use crate::{
         Fsm, FsmError, acl,
         acl::{RoleSet, TokenSet},
         catalog::{CatalogVerb, RegisterRequest},
-        records::check,
-        txn_catalog::MixedTxn,
+        records::{RecordOp, check},
+        txn_catalog::{MixedOp, MixedTxn},
     };
 
     const ID: &str = "a0000000-0000-4000-8000-000000000001";
@@ -188,7 +102,7 @@ mod tests {
             RecordOp::Register(of_service),
             RecordOp::Txn(MixedTxn { ops }),
         ] {
-            assert_eq!(required(&op.encode()), Some((2, "Locality")));
+            assert_eq!(required(&op.encode()), Some(Feature::Locality));
             let (fsm, outcome) = outcome_at(1, &op);
             assert!(format!("{outcome:?}").contains("Key contains invalid characters"));
             assert_eq!(fsm.store().tables().nodes.len(), 0);
@@ -225,7 +139,7 @@ mod tests {
                 roles: vec![role],
                 create: true,
             });
-            let needed = (!names.is_empty()).then_some((2, "TemplatedPolicies"));
+            let needed = (!names.is_empty()).then_some(Feature::TemplatedPolicies);
             assert_eq!(
                 [required(&token.encode()), required(&role.encode())],
                 [needed; 2]

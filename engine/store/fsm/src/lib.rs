@@ -20,6 +20,7 @@ pub mod acl;
 pub mod autopilot;
 pub mod catalog;
 pub mod cluster_facts;
+pub mod command;
 pub mod config;
 mod digests;
 mod kv;
@@ -42,13 +43,13 @@ mod model;
 mod tests;
 mod txn;
 
+pub use command::LogCommand;
 use curia_fault::mutant;
 pub use curia_state::Feature;
 use curia_state::{Store, TableViews, Tables, Txn, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
 use lookahead::{Decoded, Lookahead};
-use records::RecordOp;
 use restore::piecewise::{self, Staged};
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
@@ -243,7 +244,14 @@ impl Fsm {
             let is_restoring = staged.is_some();
             let outcome = command
                 .map_err(|source| FsmError::UnknownCommand { index, source })
-                .and_then(|command| apply(&mut txn, staged, index, command, digests, scratch));
+                .and_then(|command| match command {
+                    None => Ok(Outcome::Done { ok: true }),
+                    // A KV command has no body to decode, and is the most frequent by far.
+                    Some(Command::Kv(kv)) => {
+                        Ok(kv::apply(&mut txn, Index(index.0 + offset), &kv, scratch))
+                    }
+                    Some(command) => apply(&mut txn, staged, index, command, digests, scratch),
+                });
             match outcome {
                 Ok(outcome) => outcomes.push(outcome),
                 Err(error) => {
@@ -378,7 +386,7 @@ fn apply(
     txn: &mut Txn<'_>,
     staged: &mut Option<Staged>,
     log_index: Index,
-    command: Option<Command<'_>>,
+    command: Command<'_>,
     digests: &DigestHistory,
     scratch: &mut Vec<u8>,
 ) -> Result<Outcome, FsmError> {
@@ -387,47 +395,30 @@ fn apply(
         index: log_index,
         source,
     };
-    match command {
-        None | Some(Command::Ignorable) => Ok(Outcome::Done { ok: true }),
-        Some(Command::Kv(kv)) => Ok(kv::apply(txn, index, &kv, scratch)),
-        Some(Command::Txn(ops)) => {
-            let outcome = txn::apply(txn, index, &ops, scratch);
-            Ok(Outcome::Txn(Box::new(outcome)))
-        }
-        Some(Command::Record(record)) if record.kind == level::KIND => {
-            if let Some(command) = replication::Replication::decode(&record) {
-                return Ok(replication::apply(txn, index, command));
-            }
-            if let Some(step) = sessions::shards::OutboxStep::decode(&record) {
-                return Ok(sessions::shards::apply(txn, index, step));
-            }
-            if let Some(command) = login::LoginCommand::decode(&record) {
-                return Ok(login::apply(txn, index, command));
-            }
-            if let Some(fact) = cluster_facts::ClusterFact::decode(&record) {
-                return Ok(fact.apply(txn, index));
-            }
-            let outcome = level::apply(txn, &record).map_err(unknown)?;
-            access::note_tokens(txn, index);
-            Ok(outcome)
-        }
-        Some(Command::Record(record)) => match RecordOp::decode(&record) {
-            Ok(op) => Ok(records::apply(txn, index, &op)),
-            Err(source) => {
-                let step = piecewise::StagedStep::decode(&record).ok_or_else(|| unknown(source))?;
-                Ok(piecewise::apply(txn, staged, index, step))
-            }
-        },
-        Some(Command::DigestCheck {
+    let command = LogCommand::of(command).map_err(unknown)?;
+    Ok(match command {
+        LogCommand::Kv(kv) => kv::apply(txn, index, &kv, scratch),
+        LogCommand::KvTxn(ops) => Outcome::Txn(Box::new(txn::apply(txn, index, &ops, scratch))),
+        LogCommand::Record(ref op) => records::apply(txn, index, op),
+        LogCommand::RaiseLevel(level) => level::apply(txn, index, level).map_err(unknown)?,
+        LogCommand::Replication(command) => replication::apply(txn, index, command),
+        LogCommand::Outbox(step) => sessions::shards::apply(txn, index, step),
+        LogCommand::Login(command) => login::apply(txn, index, command),
+        LogCommand::Fact(fact) => fact.apply(txn, index),
+        LogCommand::StagedRestore(step) => piecewise::apply(txn, staged, index, step),
+        LogCommand::DigestCheck {
             index,
             digest: theirs,
-        }) => match digests.at(index) {
-            Some(ours) if ours != theirs => Err(FsmError::Divergence {
-                index,
-                ours,
-                theirs,
-            }),
-            _ => Ok(Outcome::Done { ok: true }),
+        } => match digests.at(index) {
+            Some(ours) if ours != theirs => {
+                return Err(FsmError::Divergence {
+                    index,
+                    ours,
+                    theirs,
+                });
+            }
+            _ => Outcome::Done { ok: true },
         },
-    }
+        LogCommand::Ignorable => Outcome::Done { ok: true },
+    })
 }

@@ -5,9 +5,6 @@
 //! operations. A body is decoded twice: in the API layer ([`check`]), so that a malformed one is
 //! rejected and never proposed, and when it is applied. A body in the log that this build cannot decode
 //! comes from a later build and stops the server, like any unknown command.
-//!
-//! A new command needs a request type in its family's module, a variant here, and a kind in
-//! [`wire::RecordKind`].
 
 use bytes::Bytes;
 use curia_state::Txn;
@@ -21,15 +18,13 @@ use crate::{
     autopilot::AutopilotRequest,
     catalog,
     catalog::{CoordinatesRequest, DeregisterRequest, RegisterRequest},
+    command::{LogCommand, Sender},
     config,
     config::ConfigRequest,
-    login::LoginCommand,
     queries,
     queries::QueryRequest,
-    replication,
-    replication::Replication,
-    restore,
-    restore::{RestoreStep, piecewise},
+    replication, restore,
+    restore::RestoreStep,
     sessions,
     sessions::{SessionRequest, Tick},
     tombstones,
@@ -165,12 +160,12 @@ pub fn packed(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(value).expect("plain structures can be written to memory")
 }
 
-fn body<T: DeserializeOwned>(command: &RecordCommand<'_>) -> Result<T, WireError> {
+pub(crate) fn body<T: DeserializeOwned>(command: &RecordCommand<'_>) -> Result<T, WireError> {
     rmp_serde::from_slice(command.body)
         .map_err(|error| malformed(format!("{:?}: {error}", command.kind)))
 }
 
-fn malformed(why: String) -> WireError {
+pub(crate) fn malformed(why: String) -> WireError {
     WireError::Malformed {
         what: "record command",
         why,
@@ -183,66 +178,29 @@ fn malformed(why: String) -> WireError {
 ///
 /// Returns the decoded command and, for a record command, its operation.
 pub fn check_sent(bytes: &[u8]) -> Result<(Command<'_>, Option<RecordOp>), WireError> {
-    match Command::decode(bytes)? {
-        Command::Ignorable => Err(malformed("it is of a later version".to_owned())),
-        // Staged rows become the state, so a server must have validated the complete archive.
-        Command::Record(record) if record.kind == RecordKind::Restore => Err(malformed(
-            "archives are restored over HTTP only (PUT /v1/snapshot)".to_owned(),
-        )),
-        // A server must have verified the JWT, or validated the method or rule.
-        Command::Record(record) if LoginCommand::decode(&record).is_some() => Err(malformed(
-            "auth methods, binding rules and logins are written over HTTP only (/v1/acl)"
-                .to_owned(),
-        )),
-        command => check_known(&command).map(|op| (command, op)),
-    }
-}
-
-/// Like [`check_sent`], for a command that another server has checked and forwarded. Also accepts ignorable
-/// commands, restore steps, steps of the session outbox, facts of the cluster and the confirmation of replication.
-pub fn check(bytes: &[u8]) -> Result<(), WireError> {
     let command = Command::decode(bytes)?;
-    if let Command::Record(record) = &command
-        && (matches!(
-            Replication::decode(record),
-            Some(Replication::Follow { .. })
-        ) || crate::cluster_facts::ClusterFact::decode(record).is_some())
-    {
-        return Ok(());
+    // A KV command has no body to decode, and is the most frequent by far.
+    if let Command::Kv(_) = command {
+        return Ok((command, None));
     }
-    if matches!(&command, Command::Record(record) if sessions::shards::OutboxStep::decode(record).is_some())
-    {
-        return Ok(());
+    let decoded = LogCommand::of(command)?;
+    match (decoded.sender(), decoded) {
+        (Sender::Client, LogCommand::Record(op)) => Ok((command, Some(op))),
+        (Sender::Client, _) => Ok((command, None)),
+        (Sender::Server(why), _) => Err(malformed(why.to_owned())),
+        (Sender::Leader(name), _) => Err(leaders_own(name)),
     }
-    check_known(&command).map(drop)
 }
 
-fn check_known(command: &Command<'_>) -> Result<Option<RecordOp>, WireError> {
-    match command {
-        Command::Kv(_) | Command::Txn(_) | Command::Ignorable => Ok(None),
-        Command::Record(record) if piecewise::StagedStep::decode(record).is_some() => Ok(None),
-        Command::Record(record) if LoginCommand::decode(record).is_some() => Ok(None),
-        Command::Record(record) => match RecordOp::decode(record)? {
-            RecordOp::Tombstone(_) => Err(leaders_own("Tombstone")),
-            RecordOp::LeaseClock(_) => Err(leaders_own("LeaseClock")),
-            op @ (RecordOp::Register(_)
-            | RecordOp::Deregister(_)
-            | RecordOp::Coordinates(_)
-            | RecordOp::Session(_)
-            | RecordOp::ConfigEntry(_)
-            | RecordOp::Autopilot(_)
-            | RecordOp::PreparedQuery(_)
-            | RecordOp::Txn(_)
-            | RecordOp::AclBootstrap(_)
-            | RecordOp::AclTokenSet(_)
-            | RecordOp::AclTokenDelete(_)
-            | RecordOp::AclPolicySet(_)
-            | RecordOp::AclPolicyDelete(_)
-            | RecordOp::AclRoleSet(_)
-            | RecordOp::AclRoleDelete(_)
-            | RecordOp::Restore(_)) => Ok(Some(op)),
+/// Like [`check_sent`], for a command that another server has checked and forwarded. Also accepts the commands
+/// that only servers may send.
+pub fn check(bytes: &[u8]) -> Result<(), WireError> {
+    match Command::decode(bytes)? {
+        Command::Kv(_) => Ok(()),
+        command => match LogCommand::of(command)?.sender() {
+            Sender::Client | Sender::Server(_) => Ok(()),
+            Sender::Leader(name) => Err(leaders_own(name)),
         },
-        Command::DigestCheck { .. } => Err(leaders_own("DigestCheck")),
     }
 }
 

@@ -9,8 +9,8 @@
 
 pub mod budget;
 pub mod credit;
-pub mod growth;
 
+pub use curia_fsm::command::growth;
 use curia_wal::{Log, Space};
 
 /// What an entry takes in the log beside its payload and the stamps of its sectors, bytes.

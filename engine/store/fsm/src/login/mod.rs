@@ -17,11 +17,10 @@ use curia_state::{
     tree::Keyed,
 };
 use serde::{Deserialize, Serialize};
-use wire::{Command, Index, RecordCommand};
+use wire::Index;
 
 use crate::{
-    Outcome, acl, level,
-    records::packed,
+    Outcome, acl, command,
     replication::{self, Kind},
 };
 
@@ -65,31 +64,10 @@ pub enum LoginCommand {
     },
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Body<T> {
-    login: T,
-}
-
 impl LoginCommand {
-    /// The encoded [`Command`].
+    /// The encoded [`wire::Command`].
     pub fn encode(&self) -> Bytes {
-        let (kind, body) = (level::KIND, &packed(&Body { login: self }));
-        Command::Record(RecordCommand { kind, body }).encode()
-    }
-
-    /// Decodes a record command; `None` if it is another one.
-    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
-        if command.kind != level::KIND {
-            return None;
-        }
-        let body: Body<Self> = rmp_serde::from_slice(command.body).ok()?;
-        Some(body.login)
-    }
-
-    /// Whether the command only deletes.
-    pub fn deletes(&self) -> bool {
-        matches!(self, Self::DeleteMethod(_) | Self::DeleteRule(_))
+        command::encode_system(command::LOGIN, self)
     }
 }
 

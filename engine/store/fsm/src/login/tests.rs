@@ -7,7 +7,7 @@ use curia_state::{
 use wire::Term;
 
 use super::*;
-use crate::{Fsm, records};
+use crate::{Fsm, level, records};
 
 const DONE: Outcome = Outcome::Done { ok: true };
 
@@ -65,10 +65,7 @@ fn log_in(fsm: &mut Fsm, token: AclToken) -> Outcome {
 
 #[test]
 fn the_commands_need_their_level_and_come_from_servers_only() {
-    assert_eq!(
-        level::required(&set_method()).unwrap().0,
-        Feature::AuthMethods.level()
-    );
+    assert_eq!(level::required(&set_method()), Some(Feature::AuthMethods));
     let outcome = run(&mut Fsm::new(), set_method());
     assert!(matches!(outcome, Outcome::Refused(_)));
     let (token, index) = (token(1), 0);

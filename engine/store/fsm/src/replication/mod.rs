@@ -3,9 +3,6 @@
 //! A secondary datacenter stores the [`Source`] that it follows. The source is set by a check-and-set on the
 //! replicated tables, so it covers exactly the objects that were inspected, or confirmed by an operator. While
 //! it is set, only commands that name it change those objects. It outlasts a restore.
-//!
-//! The commands share the kind of the feature level command, because [`wire::RecordKind`] is released and takes
-//! no new variant.
 
 mod object;
 mod plan;
@@ -24,13 +21,9 @@ use curia_state::{
 pub use object::{Id, Kind, Object};
 pub use plan::{Loss, losses, plan};
 use serde::{Deserialize, Serialize};
-use wire::{Command, Index, RecordCommand};
+use wire::Index;
 
-use crate::{
-    Outcome, access, acl, level,
-    records::{RecordOp, packed},
-    restore::LAST_RESTORE_KEY,
-};
+use crate::{Outcome, access, acl, command, records::RecordOp, restore::LAST_RESTORE_KEY};
 
 /// Key of the source in the system metadata.
 const SOURCE_KEY: &str = "replication-source";
@@ -82,26 +75,10 @@ pub enum Replication {
     },
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Body<T> {
-    replication: T,
-}
-
 impl Replication {
-    /// The encoded [`Command`].
+    /// The encoded [`wire::Command`].
     pub fn encode(&self) -> Bytes {
-        let (kind, body) = (level::KIND, &packed(&Body { replication: self }));
-        Command::Record(RecordCommand { kind, body }).encode()
-    }
-
-    /// Decodes a record command; `None` if it is another one.
-    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
-        if command.kind != level::KIND {
-            return None;
-        }
-        let body: Body<Self> = rmp_serde::from_slice(command.body).ok()?;
-        Some(body.replication)
+        command::encode_system(command::REPLICATION, self)
     }
 }
 

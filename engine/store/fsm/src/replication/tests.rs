@@ -6,14 +6,14 @@ use curia_state::{
     records::{AclPolicy, AclRole, ConfigEntry, JsonText},
 };
 use proptest::prelude::*;
-use wire::Term;
+use wire::{Command, RecordCommand, Term};
 
 use super::{plan::BATCH_BYTES_MAX, *};
 use crate::{
     Fsm,
     acl::{PolicySet, TokenDelete, TokenSet},
     config::{ConfigRequest, ConfigVerb},
-    records,
+    level, records,
 };
 
 mod access;
@@ -155,8 +155,8 @@ fn a_source_is_set_only_on_the_objects_that_were_inspected() {
     let below_level = run(&mut fsm, &[follow(dc1(), 0)]);
     assert!(matches!(below_level, Outcome::Refused(_)));
     assert_eq!(
-        level::required(&follow(dc1(), 0)).unwrap().0,
-        Feature::Replication.level()
+        level::required(&follow(dc1(), 0)),
+        Some(Feature::Replication)
     );
     let commands = [
         level::raise(Feature::Replication.level()),
@@ -277,7 +277,7 @@ fn the_golden_commands_still_apply() {
     ]
     .map(|body| {
         Command::Record(RecordCommand {
-            kind: level::KIND,
+            kind: command::SYSTEM,
             body,
         })
         .encode()

@@ -18,7 +18,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use wire::{Command, Index, KvCommand, KvVerb, Term};
 
 use crate::{
-    Fsm, Outcome,
+    Fsm, LogCommand, Outcome,
     acl::{Bootstrap, PolicySet, TokenSet},
     catalog::RegisterRequest,
     cluster_facts::ClusterFact,
@@ -594,14 +594,16 @@ fn the_golden_file_covers_every_command_table_and_rule_of_level_4() {
             .map(str::to_owned),
     );
     replay(&golden, |command, tables| {
-        if let Ok(Command::Record(record)) = Command::decode(command) {
-            covered.extend(LoginCommand::decode(&record).as_ref().map(variant));
-            covered.extend(ClusterFact::decode(&record).as_ref().map(variant));
-            let step = OutboxStep::decode(&record);
-            covered.extend(step.as_ref().map(variant));
-            if let Some(OutboxStep::Messages { messages, .. }) = step {
-                covered.extend(messages.iter().map(variant));
+        match LogCommand::decode(command) {
+            Ok(LogCommand::Login(login)) => covered.extend([variant(&login)]),
+            Ok(LogCommand::Fact(fact)) => covered.extend([variant(&fact)]),
+            Ok(LogCommand::Outbox(step)) => {
+                covered.insert(variant(&step));
+                if let OutboxStep::Messages { messages, .. } = step {
+                    covered.extend(messages.iter().map(variant));
+                }
             }
+            _ => {}
         }
         let filled = tables
             .views()

@@ -84,12 +84,6 @@ impl StagedStep {
         let (kind, body) = (RecordKind::Restore, &packed(self));
         Command::Record(RecordCommand { kind, body }).encode()
     }
-
-    /// The step in a command, if it is one.
-    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
-        let body = (command.kind == RecordKind::Restore).then_some(command.body)?;
-        rmp_serde::from_slice(body).ok()
-    }
 }
 
 /// How far a restore has come.

@@ -246,7 +246,7 @@ fn invalid_steps_change_nothing() {
 #[test]
 fn only_servers_at_level_three_propose_steps() {
     let step = open("r", 1, 1);
-    assert_eq!(level::required(&step).map(|(level, _)| level), Some(3));
+    assert_eq!(level::required(&step), Some(Feature::StagedRestore));
     assert!(check(&step).is_ok() && check_sent(&step).is_err());
 }
 

@@ -28,7 +28,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use wire::{Command, Index, RecordCommand};
 
-use crate::{Outcome, level, records::packed};
+use crate::{LogCommand, Outcome, command};
 
 /// What a shard needs to know of a session to release its locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,28 +130,18 @@ pub enum OutboxStep {
     },
 }
 
-/// The body of a step, which tells it from the other commands of its kind.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Body<S> {
-    session_outbox: S,
-}
-
 impl OutboxStep {
-    /// The encoded [`Command`].
+    /// The encoded [`wire::Command`].
     pub fn encode(&self) -> Bytes {
-        let body = &packed(&Body {
-            session_outbox: self,
-        });
-        let kind = level::KIND;
-        Command::Record(RecordCommand { kind, body }).encode()
+        command::encode_system(command::OUTBOX, self)
     }
 
     /// The step in a command, if it is one.
-    pub fn decode(command: &RecordCommand<'_>) -> Option<Self> {
-        let body = (command.kind == level::KIND).then_some(command.body)?;
-        let body: Body<Self> = rmp_serde::from_slice(body).ok()?;
-        Some(body.session_outbox)
+    pub fn decode(record: &RecordCommand<'_>) -> Option<Self> {
+        match (record.kind == command::SYSTEM).then(|| LogCommand::of(Command::Record(*record)))? {
+            Ok(LogCommand::Outbox(step)) => Some(step),
+            _ => None,
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use super::{outbox::OUTBOX_MESSAGES_MAX, *};
 use crate::{
     Fsm,
     catalog::RegisterRequest,
+    level,
     records::{RecordOp, check, check_sent},
     restore::{RestoreStep, piecewise, stage},
     sessions::{SessionRequest, SessionVerb},
@@ -351,10 +352,7 @@ fn without_an_outbox_sessions_add_no_row() {
 fn steps_come_from_servers_only_and_need_the_feature_level() {
     let open = OutboxStep::Open { epoch: 0 }.encode();
     assert!(check(&open).is_ok() && check_sent(&open).is_err());
-    assert_eq!(
-        level::required(&open).map(|it| it.0),
-        Some(Feature::ShardedSessions.level())
-    );
+    assert_eq!(level::required(&open), Some(Feature::ShardedSessions));
     let outcome = run(&mut at_level(Feature::ShardedSessions.level() - 1), open);
     assert!(matches!(outcome, Outcome::Refused(_)));
 }

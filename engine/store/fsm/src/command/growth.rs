@@ -2,15 +2,18 @@
 //!
 //! Only a shard that is short of space asks, so ordinary writes are not decoded for this.
 
-use curia_fsm::{
+use wire::{KvVerb, TxnVerb};
+
+use super::LogCommand;
+use crate::{
     config::ConfigVerb,
+    login::LoginCommand,
     queries::QueryVerb,
     records::RecordOp,
     replication::Replication,
     restore::{RestoreStep, piecewise::StagedStep},
-    sessions::{SessionVerb, shards},
+    sessions::SessionVerb,
 };
-use wire::{Command, KvVerb, TxnVerb};
 
 /// Longest command that counts as a lock or a session and not as data, bytes.
 pub const COORDINATION_COMMAND_BYTES_MAX: usize = 4096;
@@ -28,52 +31,60 @@ pub enum Growth {
     Grows,
 }
 
+impl LogCommand<'_> {
+    /// What this command, whose encoding has `bytes` bytes, does to the size of the state.
+    pub fn growth(&self, bytes: usize) -> Growth {
+        let shrinks_if = |deletes| match deletes {
+            true => Growth::Shrinks,
+            false => Growth::Grows,
+        };
+        match self {
+            Self::Kv(kv) => Growth::of_verb(kv.verb).with_length(bytes),
+            Self::KvTxn(ops) => shrinks_if(ops.iter().all(|op| match op.verb {
+                TxnVerb::Kv(verb) => Growth::of_verb(verb) == Growth::Shrinks,
+                _ => true,
+            })),
+            Self::Record(op) => Growth::of_record(op).with_length(bytes),
+            // Ends of sessions must reach a shard that is full, and shard 0 has admitted the creations.
+            Self::Outbox(_) => Growth::Keeps,
+            Self::Login(LoginCommand::DeleteMethod(_) | LoginCommand::DeleteRule(_)) => {
+                Growth::Shrinks
+            }
+            // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.
+            Self::StagedRestore(StagedStep::Switch { .. }) => Growth::Shrinks,
+            // Revocations in the primary datacenter must arrive.
+            Self::Replication(Replication::Copy { put, .. }) => shrinks_if(put.is_empty()),
+            Self::Login(
+                LoginCommand::SetMethod(_)
+                | LoginCommand::SetRule { .. }
+                | LoginCommand::Login { .. },
+            )
+            | Self::StagedRestore(StagedStep::Open { .. } | StagedStep::Load { .. })
+            | Self::Replication(Replication::Follow { .. } | Replication::Unfollow)
+            | Self::Fact(_)
+            | Self::RaiseLevel(_)
+            | Self::DigestCheck { .. }
+            | Self::Ignorable => Growth::Grows,
+        }
+    }
+}
+
 impl Growth {
     /// Classifies an encoded command.
     pub fn of(command: &[u8]) -> Self {
-        let growth = match Command::decode(command) {
-            Ok(Command::Kv(kv)) => Self::of_verb(kv.verb),
-            Ok(Command::Txn(ops)) => {
-                let deletes = |verb| match verb {
-                    TxnVerb::Kv(verb) => Self::of_verb(verb) == Self::Shrinks,
-                    _ => true,
-                };
-                match ops.iter().all(|op| deletes(op.verb)) {
-                    true => Self::Shrinks,
-                    false => Self::Grows,
-                }
-            }
-            // Ends of sessions must reach a shard that is full, and shard 0 has admitted the creations.
-            Ok(Command::Record(record)) if shards::OutboxStep::decode(&record).is_some() => {
-                return Self::Keeps;
-            }
-            Ok(Command::Record(record))
-                if curia_fsm::login::LoginCommand::decode(&record)
-                    .is_some_and(|it| it.deletes()) =>
-            {
-                Self::Shrinks
-            }
-            Ok(Command::Record(record)) => match StagedStep::decode(&record) {
-                // It drops the old state. A refusal would waste the pieces, or leave some shards unrestored.
-                Some(StagedStep::Switch { .. }) => Self::Shrinks,
-                Some(StagedStep::Open { .. } | StagedStep::Load { .. }) => Self::Grows,
-                None => match Replication::decode(&record) {
-                    // Revocations in the primary datacenter must arrive.
-                    Some(Replication::Copy { put, .. }) if put.is_empty() => Self::Shrinks,
-                    Some(_) => Self::Grows,
-                    None => {
-                        RecordOp::decode(&record).map_or(Self::Grows, |op| Self::of_record(&op))
-                    }
-                },
-            },
-            _ => Self::Grows,
-        };
-        match growth {
-            _ if command.len() <= COORDINATION_COMMAND_BYTES_MAX => growth,
+        match &LogCommand::decode(command) {
+            Ok(decoded) => decoded.growth(command.len()),
+            Err(_) => Self::Grows,
+        }
+    }
+
+    fn with_length(self, bytes: usize) -> Self {
+        match self {
+            _ if bytes <= COORDINATION_COMMAND_BYTES_MAX => self,
             // A release also writes a value.
             Self::Keeps => Self::Coordinates,
-            Self::Coordinates => Self::Grows,
-            _ => growth,
+            Self::Coordinates | Self::Grows => Self::Grows,
+            Self::Shrinks => Self::Shrinks,
         }
     }
 
@@ -106,17 +117,26 @@ impl Growth {
             | RecordOp::AclRoleDelete(_)
             | RecordOp::Restore(RestoreStep::Abort { .. }) => Self::Shrinks,
             RecordOp::LeaseClock(_) | RecordOp::Autopilot(_) => Self::Keeps,
-            _ => Self::Grows,
+            RecordOp::Register(_)
+            | RecordOp::Coordinates(_)
+            | RecordOp::ConfigEntry(_)
+            | RecordOp::PreparedQuery(_)
+            | RecordOp::Txn(_)
+            | RecordOp::AclBootstrap(_)
+            | RecordOp::AclTokenSet(_)
+            | RecordOp::AclPolicySet(_)
+            | RecordOp::AclRoleSet(_)
+            | RecordOp::Restore(_) => Self::Grows,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use curia_fsm::replication::{Object, Source, plan};
-    use wire::KvCommand;
+    use wire::{Command, KvCommand};
 
     use super::*;
+    use crate::replication::{Object, Source, plan};
 
     #[test]
     fn a_restore_can_end_without_room_but_not_load() {

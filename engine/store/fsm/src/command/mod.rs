@@ -1,0 +1,135 @@
+//! Every command of the log, as one decoded type.
+//!
+//! [`wire::RecordKind`] is released and takes no new variant, so later families share a kind. Their body is a
+//! MessagePack map with one entry, whose name selects the decoder:
+//!
+//! ```text
+//!   +------+---------------+------+---------------------+
+//!   | 0x81 | 0xa0 + length | name | the command's value |
+//!   +------+---------------+------+---------------------+
+//! ```
+//!
+//! A new family needs a variant of [`LogCommand`] and a name in `decode_system`. The compiler then asks for its
+//! sender, its feature, its growth and how it is applied.
+
+mod feature;
+pub mod growth;
+mod sender;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+pub use sender::Sender;
+use serde::Serialize;
+use wire::{Command, Index, KvCommand, RecordCommand, RecordKind, TxnOps, WireError};
+
+use crate::{
+    cluster_facts::ClusterFact,
+    login::LoginCommand,
+    records::{RecordOp, body, malformed, packed},
+    replication::Replication,
+    restore::piecewise::StagedStep,
+    sessions::shards::OutboxStep,
+};
+
+/// The kind that the later families share.
+pub(crate) const SYSTEM: RecordKind = RecordKind::SystemMetadata;
+
+pub(crate) const RAISE_LEVEL: &str = "FeatureLevel";
+pub(crate) const REPLICATION: &str = "Replication";
+pub(crate) const OUTBOX: &str = "SessionOutbox";
+pub(crate) const LOGIN: &str = "Login";
+
+/// A decoded command. It has no `Debug`, because it may hold a private key.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "there is one at a time, where it is read"
+)]
+pub enum LogCommand<'a> {
+    /// Writes or deletes keys.
+    Kv(KvCommand<'a>),
+    /// A transaction on keys.
+    KvTxn(TxnOps<'a>),
+    /// A command on records that has a kind of its own.
+    Record(RecordOp),
+    /// Raises the feature level.
+    RaiseLevel(u32),
+    /// Replicates from the primary datacenter.
+    Replication(Replication),
+    /// Carries sessions from shard 0 to the other shards.
+    Outbox(OutboxStep),
+    /// Changes an auth method or a binding rule, or stores the token of a login.
+    Login(LoginCommand),
+    /// Records a fact about the cluster.
+    Fact(ClusterFact),
+    /// A step of a restore into a staged state.
+    StagedRestore(StagedStep),
+    /// The state digest of a majority. A replica with another one stops.
+    DigestCheck {
+        /// The log index at which the digest was taken.
+        index: Index,
+        /// The digest.
+        digest: u64,
+    },
+    /// A command of a later version that is marked as safe to skip.
+    Ignorable,
+}
+
+impl<'a> LogCommand<'a> {
+    /// Decodes a command. Fails if it is malformed or of a later version.
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
+        Self::of(Command::decode(bytes)?)
+    }
+
+    /// Decodes the body of a command, if it has one.
+    pub fn of(command: Command<'a>) -> Result<Self, WireError> {
+        match command {
+            Command::Kv(kv) => Ok(Self::Kv(kv)),
+            Command::Txn(ops) => Ok(Self::KvTxn(ops)),
+            Command::DigestCheck { index, digest } => Ok(Self::DigestCheck { index, digest }),
+            Command::Ignorable => Ok(Self::Ignorable),
+            Command::Record(record) => match record.kind {
+                SYSTEM => Self::decode_system(&record),
+                RecordKind::Restore if is_staged(&record) => body(&record).map(Self::StagedRestore),
+                _ => RecordOp::decode(&record).map(Self::Record),
+            },
+        }
+    }
+
+    fn decode_system(record: &RecordCommand<'_>) -> Result<Self, WireError> {
+        match split_name(record) {
+            Some((RAISE_LEVEL, value)) => body(&value).map(Self::RaiseLevel),
+            Some((REPLICATION, value)) => body(&value).map(Self::Replication),
+            Some((OUTBOX, value)) => body(&value).map(Self::Outbox),
+            Some((LOGIN, value)) => body(&value).map(Self::Login),
+            // A fact has the name of its variant.
+            Some(("ClientCa" | "RestoreGrace", _)) => body(record).map(Self::Fact),
+            Some((name, _)) => Err(malformed(format!("{name:?} is not known to this build"))),
+            None => Err(malformed(format!("{SYSTEM:?}: the body names no command"))),
+        }
+    }
+}
+
+fn is_staged(restore: &RecordCommand<'_>) -> bool {
+    matches!(split_name(restore), Some(("Open" | "Load" | "Switch", _)))
+}
+
+/// The name and the value of a body that is a map with one entry.
+fn split_name<'a>(record: &RecordCommand<'a>) -> Option<(&'a str, RecordCommand<'a>)> {
+    let [0x81, marker @ 0xa0..=0xbf, rest @ ..] = record.body else {
+        return None;
+    };
+    let (name, body) = rest.split_at_checked(usize::from(marker - 0xa0))?;
+    Some((
+        str::from_utf8(name).ok()?,
+        RecordCommand { body, ..*record },
+    ))
+}
+
+/// Encodes a command of the shared kind. `name` has at most 31 bytes.
+pub(crate) fn encode_system(name: &str, value: &impl Serialize) -> Bytes {
+    let body = &packed(&BTreeMap::from([(name, value)]));
+    Command::Record(RecordCommand { kind: SYSTEM, body }).encode()
+}
