@@ -12,14 +12,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use curia_fsm::{
-    restore::LAST_RESTORE_KEY,
     sessions::{
         self,
         shards::{
-            Cursor, Holder, inbox,
+            Cursor, inbox,
             outbox::{self, OutboxState},
         },
     },
+    system::{KnownSession, LastRestore, SystemRow},
 };
 use curia_state::Tables;
 use wire::{Index, ShardId};
@@ -88,9 +88,12 @@ fn sessions_in(tables: &Tables) -> BTreeSet<u64> {
     let mut ids = BTreeSet::new();
     let mut live = tables.sessions.view().cursor();
     while live.scan(|session| ids.insert(number(&session.id))) {}
-    let mut known = tables.system_metadata.view().prefix(b"known-session/");
+    let mut known = tables
+        .system_metadata
+        .view()
+        .prefix(KnownSession::PREFIX.as_bytes());
     while known.scan(|row| {
-        let holder: Holder = serde_json::from_str(&row.value).expect("a known session");
+        let holder = KnownSession::value(row);
         ids.insert(number(&holder.id))
     }) {}
     ids
@@ -102,7 +105,7 @@ impl Note {
             (server.rows(shard).into_iter()).partition(|(key, _)| key.starts_with(MARKER));
         let held = keys.into_iter().filter(|(_, row)| !row.session.is_empty());
         let staged = tables.restore_pieces.get(&0u64.to_be_bytes());
-        let restored = tables.system_metadata.get(LAST_RESTORE_KEY);
+        let restored = tables.system(LastRestore);
         Self {
             index,
             sessions: sessions_in(tables),
@@ -111,7 +114,7 @@ impl Note {
             outbox: outbox::get(tables).unwrap_or_default(),
             cursor: inbox::cursor(tables),
             staged: staged.map(|it| number(&it.restore)),
-            restored: restored.map(|it| number(&it.value)),
+            restored: restored.map(number),
             clock_ms: sessions::lease_clock_ms(tables),
         }
     }

@@ -1,16 +1,15 @@
 //! Facts about the cluster itself that its servers record: they survive a restore, and are in no archive.
 
 use bytes::Bytes;
-use curia_state::{Feature, Tables, Txn, records::SystemMetadata, schema::SystemMetadatas};
+use curia_state::{Feature, Tables, Txn};
 use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
-use crate::{Outcome, command, records::packed, restore::LAST_RESTORE_KEY};
-
-const CLIENT_CA_CERTIFICATE: &str = "client-ca-certificate";
-const CLIENT_CA_KEY: &str = "client-ca-key";
-/// Its value is the Unix time in seconds, a space, and the restore's id.
-const RESTORE_GRACE: &str = "restore-grace";
+use crate::{
+    Outcome, command,
+    records::packed,
+    system::{ClientCaCertificate, ClientCaKey, Grace, LastRestore, RestoreGrace},
+};
 
 /// A command that only servers propose. It has no `Debug`, because it may hold a private key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,48 +45,38 @@ impl ClusterFact {
                 needed = Feature::ClusterFacts.level()
             ));
         }
-        let rows = match self {
+        let stored = match &self {
             Self::ClientCa { .. } if client_ca(txn.tables()).is_some() => {
                 return Outcome::Done { ok: false };
             }
-            Self::ClientCa { certificate, key } => {
-                vec![(CLIENT_CA_KEY, key), (CLIENT_CA_CERTIFICATE, certificate)]
-            }
+            Self::ClientCa { certificate, key } => txn
+                .try_set_system(ClientCaKey, &key.as_str(), index)
+                .and_then(|()| {
+                    txn.try_set_system(ClientCaCertificate, &certificate.as_str(), index)
+                }),
             Self::RestoreGrace { restore, until_s } => {
-                vec![(RESTORE_GRACE, format!("{until_s} {restore}"))]
+                let until_s = *until_s;
+                txn.try_set_system(RestoreGrace, &Grace { until_s, restore }, index)
             }
         };
-        for (key, value) in rows {
-            let row = SystemMetadata {
-                key: key.to_owned(),
-                value,
-                create_index: index.0,
-                modify_index: index.0,
-            };
-            if let Err(error) = txn.put_record::<SystemMetadatas, _>(row) {
-                return Outcome::Refused(error.to_string());
-            }
+        match stored {
+            Ok(()) => Outcome::Done { ok: true },
+            Err(error) => Outcome::Refused(error.to_string()),
         }
-        Outcome::Done { ok: true }
     }
-}
-
-fn value<'t>(tables: &'t Tables, key: &str) -> Option<&'t str> {
-    let row = tables.system_metadata.get(format!("{key}\0").as_bytes())?;
-    Some(&row.value)
 }
 
 /// The certificate and the key of the cluster's CA for `auto_encrypt`.
 pub fn client_ca(tables: &Tables) -> Option<(&str, &str)> {
-    value(tables, CLIENT_CA_CERTIFICATE).zip(value(tables, CLIENT_CA_KEY))
+    tables
+        .system(ClientCaCertificate)
+        .zip(tables.system(ClientCaKey))
 }
 
 /// When the grace period of the last restore ends, seconds since 1970; 0 if it has none.
 pub fn restore_grace_until_s(tables: &Tables) -> u64 {
-    let last = tables.system_metadata.get(LAST_RESTORE_KEY);
-    let grace = value(tables, RESTORE_GRACE).and_then(|value| value.split_once(' '));
-    match grace.zip(last) {
-        Some(((until_s, restore), last)) if restore == last.value => until_s.parse().unwrap_or(0),
+    match tables.system(RestoreGrace) {
+        Some(grace) if tables.system(LastRestore) == Some(grace.restore) => grace.until_s,
         _ => 0,
     }
 }

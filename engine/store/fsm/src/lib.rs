@@ -33,6 +33,7 @@ pub mod records;
 pub mod replication;
 pub mod restore;
 pub mod sessions;
+pub mod system;
 pub mod tombstones;
 pub mod txn_catalog;
 pub mod usage;

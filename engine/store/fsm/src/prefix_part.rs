@@ -9,18 +9,10 @@
 //!
 //! Invariant: from [`Feature::SpanningPrefixes`] on, a part never falls, and rises with every change under its prefix.
 
-use curia_state::{
-    Feature, Store, Tables, Txn,
-    records::SystemMetadata,
-    schema::{Kvs, SystemMetadatas},
-    table::TableDef,
-};
+use curia_state::{Feature, Store, Tables, Txn, schema::Kvs, table::TableDef};
 use wire::Index;
 
-/// System metadata key of the floor, which is the row's modify index.
-const FLOOR: &str = "prefix-floor";
-/// Primary key of [`FLOOR`].
-const FLOOR_KEY: &[u8] = b"prefix-floor\0";
+use crate::system::PrefixFloor;
 
 /// This shard's part for a prefix without a complete first segment; at least 1.
 pub fn index(store: &Store, prefix: &[u8]) -> Index {
@@ -31,8 +23,7 @@ pub fn index(store: &Store, prefix: &[u8]) -> Index {
 }
 
 fn floor(tables: &Tables) -> u64 {
-    let row = tables.system_metadata.get(FLOOR_KEY);
-    row.map_or(0, |row| row.modify_index)
+    tables.system_index(PrefixFloor).unwrap_or_default().0
 }
 
 /// At the raise to [`Feature::CompletePrefixIndex`], sets the floor to the last change of a key, which may have left no tombstone.
@@ -49,14 +40,7 @@ pub(crate) fn raise_floor(txn: &mut Txn<'_>, index: Index) {
     if !txn.has(Feature::SpanningPrefixes) || index.0 <= floor(txn.tables()) {
         return;
     }
-    let row = SystemMetadata {
-        key: FLOOR.to_owned(),
-        value: String::new(),
-        create_index: index.0,
-        modify_index: index.0,
-    };
-    txn.put_record::<SystemMetadatas, _>(row)
-        .expect("a short row that no index refuses");
+    txn.set_system(PrefixFloor, &(), index);
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ pub mod row;
 pub mod schema;
 mod secondary;
 mod switch;
+pub mod system;
 pub mod table;
 pub mod tree;
 pub mod txn;

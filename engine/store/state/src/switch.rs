@@ -7,16 +7,11 @@ use wire::Index;
 
 use crate::{
     Store, Tables, Txn,
-    records::SystemMetadata,
-    schema::{Change, RowChange, SystemMetadatas},
+    schema::Change,
+    system::{Codec, Decimal, IndexOffset, SystemRow},
 };
 
-/// System metadata key of the index offset.
-const INDEX_OFFSET: &str = "index-offset";
-/// Primary key of [`INDEX_OFFSET`].
-const INDEX_OFFSET_KEY: &[u8] = b"index-offset\0";
-
-/// A copy of the row [`INDEX_OFFSET`], which every write and most reads need.
+/// A copy of the row [`IndexOffset`], which every write and most reads need.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LastSwitch {
     offset: u64,
@@ -25,9 +20,10 @@ pub(crate) struct LastSwitch {
 
 impl LastSwitch {
     pub(crate) fn of(tables: &Tables) -> Self {
-        let row = tables.system_metadata.get(INDEX_OFFSET_KEY);
+        let row = tables.system_metadata.get(&IndexOffset.primary_key());
         row.map_or_else(Self::default, |row| Self {
-            offset: row.value.parse().unwrap_or(0),
+            // Loading a snapshot must not panic, whatever it holds.
+            offset: Decimal::decode(&row.value).unwrap_or(0),
             index: Index(row.modify_index),
         })
     }
@@ -35,7 +31,7 @@ impl LastSwitch {
 
 /// Whether a change marks a switch. The rows that the switch replaced are not reported as changes.
 pub fn is_switch(change: &Change) -> bool {
-    matches!(change, Change::SystemMetadatas(RowChange::Put { new, .. }) if new.key == INDEX_OFFSET)
+    IndexOffset.is_set_by(change)
 }
 
 impl Store {
@@ -100,14 +96,7 @@ impl Txn<'_> {
         std::mem::swap(&mut old.tables.lock_delays, &mut new.tables.lock_delays);
         new.feature_level = old.feature_level;
         old.replace(new);
-        let row = SystemMetadata {
-            key: INDEX_OFFSET.to_owned(),
-            value: offset.to_string(),
-            create_index: to.0,
-            modify_index: to.0,
-        };
-        self.put_record::<SystemMetadatas, _>(row)
-            .expect("a short row that no index refuses");
+        self.set_system(IndexOffset, &offset, to);
         self.store.last_switch = LastSwitch::of(self.tables());
     }
 }

@@ -13,7 +13,7 @@ use curia_fsm::{
         nodes,
     },
     cluster_facts::restore_grace_until_s,
-    restore::LAST_RESTORE_KEY,
+    system::LastRestore,
 };
 use curia_state::{
     RecordRow, Tables,
@@ -91,9 +91,8 @@ impl Scan {
         };
         let removed = peers.departed.iter().map(|departed| &departed.member);
         let servers = peers.members.iter().chain(removed.filter(is_registered));
-        let restore = tables.system_metadata.get(LAST_RESTORE_KEY);
         Self {
-            restored_at: restore.map(|restore| restore.modify_index),
+            restored_at: tables.system_index(LastRestore).map(|index| index.0),
             nodes: tables.nodes.view().cursor(),
             servers: servers.map(|server| server.node_id).collect(),
             checks,

@@ -12,21 +12,17 @@ mod tests;
 use bytes::Bytes;
 use curia_acl::{ANONYMOUS_ACCESSOR, builtin_policy};
 use curia_fault::mutant;
-use curia_state::{
-    Feature, Tables, Txn,
-    index::Key,
-    records::{AclToken, SystemMetadata},
-    schema::SystemMetadatas,
-};
+use curia_state::{Feature, Tables, Txn, records::AclToken};
 pub use object::{Id, Kind, Object};
 pub use plan::{Loss, losses, plan};
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use crate::{Outcome, access, acl, command, records::RecordOp, restore::LAST_RESTORE_KEY};
-
-/// Key of the source in the system metadata.
-const SOURCE_KEY: &str = "replication-source";
+use crate::{
+    Outcome, access, acl, command,
+    records::RecordOp,
+    system::{LastRestore, ReplicationSource},
+};
 
 /// The cluster that a datacenter replicates from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,26 +78,18 @@ impl Replication {
     }
 }
 
-fn source_key() -> Key {
-    let mut key = Key::default();
-    key.lower(SOURCE_KEY);
-    key
-}
-
 /// The source that this datacenter follows. One that the last restore here has not kept does not count.
 pub fn source(tables: &Tables) -> Option<Source> {
-    let row = tables.system_metadata.get(source_key().as_bytes())?;
-    let restore = tables.system_metadata.get(LAST_RESTORE_KEY);
-    if restore.is_some_and(|restore| restore.modify_index > row.modify_index) {
+    let stored = tables.system_index(ReplicationSource)?;
+    if tables.system_index(LastRestore) > Some(stored) {
         return None;
     }
-    serde_json::from_str(&row.value).ok()
+    tables.system(ReplicationSource)
 }
 
 /// The id of the last restore in this datacenter; empty for none.
 pub fn last_restore(tables: &Tables) -> String {
-    let restore = tables.system_metadata.get(LAST_RESTORE_KEY);
-    restore.map_or_else(String::new, |restore| restore.value.clone())
+    tables.system(LastRestore).unwrap_or_default().to_owned()
 }
 
 /// Index of the last change to a table with replicated objects.
@@ -127,7 +115,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Ou
             Ok(false)
         }
         Replication::Follow { source, .. } => follow(txn, index, &source),
-        Replication::Unfollow => Ok(txn.remove::<SystemMetadatas>(source_key().as_bytes())),
+        Replication::Unfollow => Ok(txn.remove_system(ReplicationSource)),
         Replication::Copy {
             source,
             delete,
@@ -147,13 +135,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Ou
 }
 
 pub(crate) fn follow(txn: &mut Txn<'_>, index: Index, source: &Source) -> Result<bool, String> {
-    let row = SystemMetadata {
-        key: SOURCE_KEY.to_owned(),
-        value: serde_json::to_string(source).expect("a source is plain data"),
-        create_index: index.0,
-        modify_index: index.0,
-    };
-    let put = txn.put_record::<SystemMetadatas, _>(row);
+    let put = txn.try_set_system(ReplicationSource, source, index);
     put.map(|()| true).map_err(|error| error.to_string())
 }
 

@@ -294,7 +294,7 @@ fn the_golden_commands_still_apply() {
         .store()
         .tables()
         .system_metadata
-        .get(source_key().as_bytes());
+        .get(b"replication-source\0");
     assert_eq!(
         row.unwrap().value,
         r#"{"Datacenter":"dc1","Cluster":"a","Acls":true}"#

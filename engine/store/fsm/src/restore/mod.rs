@@ -39,8 +39,8 @@ mod tests;
 
 use curia_state::{
     Store, Tables, Txn,
-    records::{RestorePiece, SystemMetadata},
-    schema::{Change, Indexes, Kvs, RestorePieces, RowChange, SystemMetadatas},
+    records::RestorePiece,
+    schema::{Change, Indexes, Kvs, RestorePieces},
     table::TableDef,
 };
 use locks::Locks;
@@ -51,19 +51,15 @@ pub use staged::stage;
 use wire::{Index, limits};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{access::Kept, acl, sessions, usage};
+use crate::{
+    access::Kept,
+    acl, sessions,
+    system::{LastRestore, RestoredIndex, SystemRow},
+    usage,
+};
 
 /// Bytes of rows in one piece; leaves room for the other fields of the command.
 pub const PIECE_BYTES: usize = 512 * 1024;
-/// System metadata key: the id of the last completed restore.
-const LAST_RESTORE: &str = "last-restore";
-/// Primary key of [`LAST_RESTORE`].
-#[doc(hidden)]
-pub const LAST_RESTORE_KEY: &[u8] = b"last-restore\0";
-/// System metadata key: the greatest index of any restored archive.
-const RESTORED_INDEX: &str = "restored-index";
-/// Primary key of [`RESTORED_INDEX`].
-const RESTORED_INDEX_KEY: &[u8] = b"restored-index\0";
 
 /// A step of a restore. Each restore has a unique id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,24 +104,19 @@ pub enum RestoreStep {
 
 /// Whether a change marks a completed restore, after which every blocked query must be evaluated again.
 pub fn is_done(change: &Change) -> bool {
-    match change {
-        Change::SystemMetadatas(RowChange::Put { new, .. }) => new.key == LAST_RESTORE,
-        _ => false,
-    }
+    LastRestore.is_set_by(change)
 }
 
 /// Index of the last completed restore; 0 for none.
 #[doc(hidden)]
 pub fn completed_index(tables: &Tables) -> Index {
-    let last = tables.system_metadata.get(LAST_RESTORE_KEY);
-    Index(last.map_or(0, |last| last.modify_index))
+    tables.system_index(LastRestore).unwrap_or_default()
 }
 
 /// The greatest index of any restored archive. A blocking query whose index is at most this, but beyond this
 /// cluster's, got it from the source cluster and would wait in vain.
 pub fn restored_index(tables: &Tables) -> Index {
-    let fact = tables.system_metadata.get(RESTORED_INDEX_KEY);
-    Index(fact.map_or(0, |fact| fact.value.parse().unwrap_or(0)))
+    Index(tables.system(RestoredIndex).unwrap_or(0))
 }
 
 /// Restores `rows` (without the KV rows) into an empty store, to find conflicts such as duplicate names that
@@ -180,7 +171,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Resu
             let mut staged = Staged::new(txn.tables(), id, *pieces, *digest)?;
             txn.remove_prefix::<RestorePieces>(b"");
             if Index(*last_index) > restored_index(txn.tables()) {
-                note(txn, index, RESTORED_INDEX, last_index.to_string())?;
+                txn.set_system(RestoredIndex, last_index, index);
             }
             let kept = Kept::before_restore(txn);
             commit(txn, index, id, servers, &mut staged)?;
@@ -201,8 +192,7 @@ pub(crate) fn is_under_way(tables: &Tables, id: &str) -> bool {
 }
 
 fn was_last(tables: &Tables, id: &str) -> bool {
-    let last = tables.system_metadata.get(LAST_RESTORE_KEY);
-    last.is_some_and(|last| last.value == id)
+    tables.system(LastRestore) == Some(id)
 }
 
 fn keep(txn: &mut Txn<'_>, id: &str, number: u64, bytes: Vec<u8>) -> Result<(), String> {
@@ -215,18 +205,6 @@ fn keep(txn: &mut Txn<'_>, id: &str, number: u64, bytes: Vec<u8>) -> Result<(), 
         .map_err(|error| error.to_string())
 }
 
-/// Writes a system metadata entry.
-fn note(txn: &mut Txn<'_>, index: Index, key: &str, value: String) -> Result<(), String> {
-    let fact = SystemMetadata {
-        key: key.to_owned(),
-        value,
-        create_index: index.0,
-        modify_index: index.0,
-    };
-    txn.put_record::<SystemMetadatas, _>(fact)
-        .map_err(|error| error.to_string())
-}
-
 fn commit(
     txn: &mut Txn<'_>,
     index: Index,
@@ -234,7 +212,8 @@ fn commit(
     servers: &[String],
     staged: &mut Staged,
 ) -> Result<(), String> {
-    note(txn, index, LAST_RESTORE, id.to_owned())?;
+    txn.try_set_system(LastRestore, &id, index)
+        .map_err(|error| error.to_string())?;
     let locks = Locks::of(txn);
     let mut records = Records::default();
     let mut bootstrapped = false;

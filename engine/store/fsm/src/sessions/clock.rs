@@ -19,23 +19,20 @@
 
 use curia_state::{
     Feature, Tables, Txn,
-    records::{LockDelay, NOT_BEGUN, RecordRow, Session, SystemMetadata},
-    schema::{
-        LOCK_DELAYS_UNTIL, LockDelays, SESSIONS_DEADLINE, SESSIONS_TTL, Sessions, SystemMetadatas,
-    },
+    records::{LockDelay, NOT_BEGUN, Session},
+    schema::{LOCK_DELAYS_UNTIL, LockDelays, SESSIONS_DEADLINE, SESSIONS_TTL, Sessions},
     tree::Keyed,
 };
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{end, found, last_holder, put, search};
+use super::{end, found, put, search};
+use crate::system::{LastHolder, LeaseClock};
 
 /// Most sessions, and most lock-delays, that expire in one tick. Limits the time that a tick takes.
 pub const EXPIRED_PER_TICK_MAX: usize = 256;
 /// Most TTLs, and most lock-delays, that start in one tick; the rest wait for the next tick.
 pub const BEGUN_PER_TICK_MAX: usize = 4096;
-/// System metadata key of the lease clock.
-const LEASE_CLOCK: &str = "lease-clock-ms";
 
 /// The leader's report of elapsed time, which advances the lease clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,12 +44,12 @@ pub struct Tick {
 
 /// The lease clock: the elapsed time that leaders have reported, ms.
 pub fn lease_clock_ms(tables: &Tables) -> u64 {
-    clock_row(tables).map_or(0, |row| row.value.parse().expect("written as a number"))
+    tables.system(LeaseClock).unwrap_or(0)
 }
 
 /// Index of the command that moved the lease clock last; 0 for none.
 pub fn lease_clock_moved(tables: &Tables) -> u64 {
-    clock_row(tables).map_or(0, |row| row.modify_index)
+    tables.system_index(LeaseClock).unwrap_or_default().0
 }
 
 /// The earliest expiry of a session or lock-delay, lease clock, ms. It may be in the past, because a tick
@@ -130,13 +127,6 @@ pub fn with_ttl(tables: &Tables) -> usize {
     tables.sessions.len_of(&SESSIONS_TTL)
 }
 
-fn clock_row(tables: &Tables) -> Option<&RecordRow<SystemMetadata>> {
-    tables.system_metadata.get(LEASE_CLOCK_KEY)
-}
-
-/// The primary key of [`LEASE_CLOCK`].
-const LEASE_CLOCK_KEY: &[u8] = b"lease-clock-ms\0";
-
 /// Restarts a session's TTL, if it has one.
 pub(super) fn restart(txn: &mut Txn<'_>, session: &Session) {
     if session.ttl_ms == 0 {
@@ -168,7 +158,6 @@ pub(crate) fn restart_all(txn: &mut Txn<'_>, level_before: u32) {
 /// Advances the lease clock: invalidates expired sessions, the longest overdue first, removes expired
 /// lock-delays, and starts pending TTLs and lock-delays.
 pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
-    let before = clock_row(txn.tables()).map(|row| SystemMetadata::clone(row));
     let moved = lease_clock_moved(txn.tables());
     let now_ms = lease_clock_ms(txn.tables())
         .saturating_add(tick.elapsed_ms)
@@ -190,16 +179,10 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
     });
     for delay in over {
         txn.remove::<LockDelays>(delay.key());
-        last_holder::remove(txn, &delay.key);
+        txn.remove_system(LastHolder(&delay.key));
     }
     begin(txn, moved, now_ms);
-    let row = SystemMetadata {
-        key: LEASE_CLOCK.to_owned(),
-        value: now_ms.to_string(),
-        create_index: before.map_or(index.0, |row| row.create_index),
-        modify_index: index.0,
-    };
-    put::<SystemMetadatas, _>(txn, row).expect("it is short");
+    txn.set_system(LeaseClock, &now_ms, index);
     true
 }
 

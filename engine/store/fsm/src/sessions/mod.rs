@@ -12,7 +12,6 @@
 
 mod clock;
 mod health;
-pub(crate) mod last_holder;
 pub mod shards;
 
 use std::collections::VecDeque;
@@ -37,7 +36,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::{Index, KvRowRef, limits};
 
-use crate::kv;
+use crate::{kv, system::LastHolder};
 
 /// Longest lock-delay, ns; longer ones are capped (Consul `MaxLockDelay`).
 pub const LOCK_DELAY_NS_MAX: u64 = 60 * 1_000_000_000;
@@ -300,7 +299,9 @@ pub(crate) fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
         let (moved, delay_ms) = (lease_clock_moved(tables), delay_ms.max(left_ms));
         let delay = LockDelay::not_begun(key, moved, delay_ms);
         put::<LockDelays, _>(txn, delay).expect("a key that kvs holds");
-        last_holder::record(txn, key, &session.id);
+        if txn.has(Feature::LastHolder) {
+            txn.set_system(LastHolder(key), &session.id.as_str(), Index(0));
+        }
     }
 }
 

@@ -22,7 +22,10 @@ use curia_state::{
 };
 use wire::{Index, KvRowRef};
 
-use crate::sessions::{self, last_holder, shards::inbox};
+use crate::{
+    sessions::{self, shards::inbox},
+    system::LastHolder,
+};
 
 /// The locks and lock-delays of the state that a restore replaces.
 pub(super) struct Locks {
@@ -110,7 +113,7 @@ impl Locks {
             return sessions::is_same(holder.id.as_bytes(), restored.session());
         }
         if txn.has(Feature::LastHolder) {
-            let last = last_holder::get(txn.tables(), &lock.key);
+            let last = txn.tables().system(LastHolder(&lock.key));
             return last.is_some_and(|id| sessions::is_same(id.as_bytes(), restored.session()));
         }
         // Level 4 accepts any session that has ended, unless `LockIndex` shows a later holder.

@@ -293,7 +293,7 @@ fn the_last_holder_is_known_through_restores_until_the_lock_delay_ends() {
         cluster.restore(Some("LONG"));
         assert_eq!(cluster.lock(), Some(("long", 1)));
         assert_eq!(cluster.wait_out_delay(), 15);
-        assert_eq!(last_holder::get(cluster.fsm.store().tables(), b"k"), None);
+        assert_eq!(cluster.fsm.store().tables().system(LastHolder(b"k")), None);
     });
 }
 

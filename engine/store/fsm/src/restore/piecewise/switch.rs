@@ -19,14 +19,10 @@ use wire::Index;
 use super::Staged;
 use crate::{
     catalog::{agents::client_health, nodes},
-    restore::{LAST_RESTORE, locks::Locks, note, records::depends_on_gossip},
+    restore::{locks::Locks, records::depends_on_gossip},
     sessions,
+    system::{LastRestore, ReplacedIndex},
 };
-
-/// System metadata key: see [`replaced_index`].
-const REPLACED_INDEX: &str = "replaced-index";
-/// Primary key of [`REPLACED_INDEX`].
-const REPLACED_INDEX_KEY: &[u8] = b"replaced-index\0";
 
 /// The tables that a restore replaces and that have a row in the index table.
 const REPLACED_TABLES: [&str; 13] = [
@@ -48,8 +44,7 @@ const REPLACED_TABLES: [&str; 13] = [
 /// The last index before a restore that kept the archive's indexes. A client that holds such an index may have
 /// it from a row that was replaced by one with a lower index.
 pub fn replaced_index(tables: &Tables) -> Index {
-    let row = tables.system_metadata.get(REPLACED_INDEX_KEY);
-    Index(row.map_or(0, |row| row.value.parse().unwrap_or(0)))
+    Index(tables.system(ReplacedIndex).unwrap_or(0))
 }
 
 /// Completes the staged state for a switch at `index`, and returns the index that the switch gets instead. On an
@@ -139,9 +134,9 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
     }
     sessions::shards::after_switch(txn, to, &progress.id);
     if progress.keeps_indexes {
-        note(txn, to, REPLACED_INDEX, (from.0 - 1).to_string()).expect("it is short");
+        txn.set_system(ReplacedIndex, &(from.0 - 1), to);
     }
-    note(txn, to, LAST_RESTORE, progress.id).expect("it is short");
+    txn.set_system(LastRestore, &progress.id.as_str(), to);
     txn.settle();
 }
 

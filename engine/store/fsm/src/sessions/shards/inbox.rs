@@ -9,40 +9,32 @@ use curia_fault::mutant;
 use curia_state::{
     KvRow, Tables, Txn,
     records::Session,
-    schema::{KVS_SESSION, Kvs, SystemMetadatas},
+    schema::{KVS_SESSION, Kvs},
 };
 use wire::{Index, KvRowRef};
 
-use super::{Cursor, Holder, Message, key_of, load, parse, store};
-use crate::sessions::{found, keys_of, let_go, search};
+use super::{Cursor, Holder, Message};
+use crate::{
+    sessions::{found, keys_of, let_go, search},
+    system::{KnownSession, SessionCursor, SystemRow},
+};
 
 /// The lock-delay of a holder that the shard has never known, ns: Consul's default.
 pub const UNKNOWN_LOCK_DELAY_NS: u64 = 15 * 1_000_000_000;
 
-/// System metadata key of the [`Cursor`].
-const CURSOR: &str = "session-cursor";
-/// Primary key of [`CURSOR`].
-const CURSOR_KEY: &[u8] = b"session-cursor\0";
-/// Prefix of the system metadata keys of the known sessions.
-const KNOWN: &str = "known-session/";
-
 /// The shard's cursor.
 pub fn cursor(tables: &Tables) -> Cursor {
-    load(tables, CURSOR_KEY).unwrap_or_default()
+    tables.system(SessionCursor).unwrap_or_default()
 }
 
 /// Whether this shard follows the sessions of shard 0.
 pub(crate) fn follows(tables: &Tables) -> bool {
-    tables.system_metadata.get(CURSOR_KEY).is_some()
+    tables.system_index(SessionCursor).is_some()
 }
 
 /// A session that this shard knows.
 pub fn known(tables: &Tables, id: &str) -> Option<Holder> {
-    load(tables, &known_key(id))
-}
-
-fn known_key(id: &str) -> Vec<u8> {
-    [KNOWN.as_bytes(), &key_of(id)].concat()
+    tables.system(KnownSession(id))
 }
 
 /// Every held key with its holder, known or not. Empty unless this shard [`follows`].
@@ -92,7 +84,7 @@ pub(super) fn take_messages(
     }
     if new > 0 {
         cursor.number += new;
-        store(txn, index, CURSOR.to_owned(), &cursor);
+        txn.set_system(SessionCursor, &cursor, index);
     }
     true
 }
@@ -105,14 +97,16 @@ pub(super) fn take_page(
     after: Option<&str>,
     sessions: Vec<Holder>,
 ) {
+    let known_key = |id: &str| KnownSession(id).primary_key();
     let live: BTreeSet<_> = sessions.iter().map(|it| known_key(&it.id)).collect();
     let last = to.set_after.as_deref().map(known_key);
-    let mut rows = txn.tables().system_metadata.view().prefix(KNOWN.as_bytes());
+    let all = txn.tables().system_metadata.view();
+    let mut rows = all.prefix(KnownSession::PREFIX.as_bytes());
     if let Some(after) = after {
         rows.seek(&[&known_key(after)[..], &[0]].concat());
     }
     while let Some(row) = rows.take(1).first() {
-        let holder: Holder = parse(row);
+        let holder = KnownSession::value(row);
         let key = known_key(&holder.id);
         if last.as_ref().is_some_and(|last| key > *last) {
             break;
@@ -124,7 +118,7 @@ pub(super) fn take_page(
     for holder in &sessions {
         learn(txn, index, holder);
     }
-    store(txn, index, CURSOR.to_owned(), to);
+    txn.set_system(SessionCursor, to, index);
     if to.set_after.is_none() && to.restore.is_none() {
         settle_locks(txn, index);
     }
@@ -151,12 +145,12 @@ fn settle_locks(txn: &mut Txn<'_>, index: Index) {
 
 fn learn(txn: &mut Txn<'_>, index: Index, holder: &Holder) {
     if known(txn.tables(), &holder.id).as_ref() != Some(holder) {
-        store(txn, index, format!("{KNOWN}{}", holder.id), holder);
+        txn.set_system(KnownSession(&holder.id), holder, index);
     }
 }
 
 fn end(txn: &mut Txn<'_>, index: Index, holder: Holder) {
-    txn.remove::<SystemMetadatas>(&known_key(&holder.id));
+    txn.remove_system(KnownSession(&holder.id));
     let session = holder.into_session();
     for row in keys_of(txn.tables(), &session) {
         let_go(txn, index, &session, &row);
@@ -164,8 +158,8 @@ fn end(txn: &mut Txn<'_>, index: Index, holder: Holder) {
 }
 
 pub(super) fn after_switch(txn: &mut Txn<'_>, index: Index, id: &str) {
-    if let Some(mut cursor) = load::<Cursor>(txn.tables(), CURSOR_KEY) {
+    if let Some(mut cursor) = txn.tables().system(SessionCursor) {
         cursor.restore = Some(id.to_owned());
-        store(txn, index, CURSOR.to_owned(), &cursor);
+        txn.set_system(SessionCursor, &cursor, index);
     }
 }

@@ -19,13 +19,8 @@ pub mod outbox;
 mod tests;
 
 use bytes::Bytes;
-use curia_state::{
-    Feature, Tables, Txn,
-    index::Key,
-    records::{Session, SystemMetadata},
-    schema::SystemMetadatas,
-};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use curia_state::{Feature, Txn, records::Session};
+use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
 use crate::{LogCommand, Outcome, command};
@@ -181,29 +176,4 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: OutboxStep) -> Outcom
 pub(crate) fn after_switch(txn: &mut Txn<'_>, index: Index, id: &str) {
     outbox::after_switch(txn, index);
     inbox::after_switch(txn, index, id);
-}
-
-/// The primary key of a session id, or of the name of a row.
-fn key_of(name: &str) -> Vec<u8> {
-    Key::default().lower(name).as_bytes().to_vec()
-}
-
-fn parse<T: DeserializeOwned>(row: &SystemMetadata) -> T {
-    serde_json::from_str(&row.value).expect("written by `store`")
-}
-
-fn load<T: DeserializeOwned>(tables: &Tables, primary_key: &[u8]) -> Option<T> {
-    let row = tables.system_metadata.get(primary_key)?;
-    Some(parse(row))
-}
-
-fn store(txn: &mut Txn<'_>, index: Index, name: String, value: &impl Serialize) {
-    let row = SystemMetadata {
-        key: name,
-        value: serde_json::to_string(value).expect("plain data"),
-        create_index: index.0,
-        modify_index: index.0,
-    };
-    txn.put_record::<SystemMetadatas, _>(row)
-        .expect("a short row that no index refuses");
 }

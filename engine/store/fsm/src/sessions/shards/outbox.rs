@@ -6,26 +6,23 @@
 use curia_fault::mutant;
 use curia_state::{
     Tables, Txn,
+    index::Key,
     records::Session,
-    schema::{Change, RowChange, SystemMetadatas},
+    schema::{Change, SystemMetadatas},
 };
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{Cursor, Holder, Message, OutboxStep, key_of, load, store};
-use crate::restore;
+use super::{Cursor, Holder, Message, OutboxStep};
+use crate::{
+    restore,
+    system::{OutboxMessage, SessionOutbox, SystemRow},
+};
 
 /// Messages that wait for a shard, from which no session is created. An end is never refused.
 pub const OUTBOX_MESSAGES_MAX: u64 = 16_384;
 /// Most messages, or sessions of a full set, in one command.
 pub const BATCH_SESSIONS_MAX: usize = 512;
-
-/// System metadata key of the [`OutboxState`].
-const OUTBOX: &str = "session-outbox";
-/// Primary key of [`OUTBOX`].
-const OUTBOX_KEY: &[u8] = b"session-outbox\0";
-/// Prefix of the system metadata keys of the messages.
-const MESSAGES: &str = "session-outbox/";
 
 /// The state of the outbox. The default is that of one that is not open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,38 +52,33 @@ impl OutboxState {
     /// Takes the next number, and stores the outbox.
     fn advance(&mut self, txn: &mut Txn<'_>, index: Index) {
         (self.last, self.last_index) = (self.last + 1, index.0);
-        store(txn, index, OUTBOX.to_owned(), self);
+        txn.set_system(SessionOutbox, self, index);
     }
 
     /// Drops all messages and skips a number.
     fn skip(mut self, txn: &mut Txn<'_>, index: Index) {
-        txn.remove_prefix::<SystemMetadatas>(MESSAGES.as_bytes());
+        txn.remove_prefix::<SystemMetadatas>(OutboxMessage::PREFIX.as_bytes());
         self.advance(txn, index);
     }
 }
 
 /// The outbox, if it is open.
 pub fn get(tables: &Tables) -> Option<OutboxState> {
-    load(tables, OUTBOX_KEY)
+    tables.system(SessionOutbox)
 }
 
 /// Index of the last change of the outbox.
 pub fn modify_index(tables: &Tables) -> Index {
-    let row = tables.system_metadata.get(OUTBOX_KEY);
-    Index(row.map_or(0, |row| row.modify_index))
+    tables.system_index(SessionOutbox).unwrap_or_default()
 }
 
 /// Whether this is a change of the outbox.
 pub fn is_change(change: &Change) -> bool {
-    matches!(change, Change::SystemMetadatas(RowChange::Put { new, .. }) if new.key == OUTBOX)
-}
-
-fn message_name(number: u64) -> String {
-    format!("{MESSAGES}{number:016x}")
+    SessionOutbox.is_set_by(change)
 }
 
 fn message(tables: &Tables, number: u64) -> Option<Message> {
-    load(tables, &key_of(&message_name(number)))
+    tables.system(OutboxMessage(number))
 }
 
 /// Appends the message of a new session. Fails if the outbox is full.
@@ -113,19 +105,14 @@ pub(crate) fn ended(txn: &mut Txn<'_>, index: Index, session: &Session) {
 
 fn append(txn: &mut Txn<'_>, index: Index, mut outbox: OutboxState, message: &Message) {
     outbox.advance(txn, index);
-    store(txn, index, message_name(outbox.last), message);
+    txn.set_system(OutboxMessage(outbox.last), message, index);
 }
 
 pub(super) fn open(txn: &mut Txn<'_>, index: Index, epoch: u64) -> bool {
     match get(txn.tables()) {
         Some(outbox) if outbox.epoch == epoch && mutant!(EndLostAtElection) => {
             let last = outbox.delivered.max(1);
-            store(
-                txn,
-                index,
-                OUTBOX.to_owned(),
-                &OutboxState { last, ..outbox },
-            );
+            txn.set_system(SessionOutbox, &OutboxState { last, ..outbox }, index);
         }
         Some(outbox) if outbox.epoch == epoch => {}
         outbox => {
@@ -143,10 +130,10 @@ pub(super) fn trim(txn: &mut Txn<'_>, index: Index, epoch: u64, through: u64) ->
     let through = through.min(outbox.last);
     if through > outbox.delivered {
         for number in outbox.delivered + 1..=through {
-            txn.remove::<SystemMetadatas>(&key_of(&message_name(number)));
+            txn.remove_system(OutboxMessage(number));
         }
         outbox.delivered = through;
-        store(txn, index, OUTBOX.to_owned(), &outbox);
+        txn.set_system(SessionOutbox, &outbox, index);
     }
     true
 }
@@ -208,7 +195,7 @@ fn page(
 ) -> OutboxStep {
     let mut rows = tables.sessions.view().cursor();
     if let Some(after) = &after {
-        rows.seek(&[&key_of(after)[..], &[0]].concat());
+        rows.seek(Key::default().lower(after).raw(&[0]).as_bytes());
     }
     let mut sessions = Vec::new();
     while sessions.len() < most

@@ -1,7 +1,7 @@
 //! Tests of the outbox's rules on two state machines: shard 0 and another shard.
 
 use curia_state::{
-    Feature, KvRow, RecordRow,
+    Feature, KvRow, RecordRow, Tables,
     schema::{Kvs, Sessions},
 };
 use wire::{KvCommand, KvRowRef, KvVerb, Term, TxnOp, TxnOps, TxnVerb};
