@@ -1,7 +1,7 @@
 //! Facts about the cluster itself that its servers record: they survive a restore, and are in no archive.
 
 use bytes::Bytes;
-use curia_state::{Feature, Tables, Txn};
+use curia_state::{Tables, Txn};
 use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
@@ -39,12 +39,6 @@ impl ClusterFact {
     }
 
     pub(crate) fn apply(self, txn: &mut Txn<'_>, index: Index) -> Outcome {
-        if !txn.has(Feature::ClusterFacts) {
-            return Outcome::Refused(format!(
-                "this command needs feature level {needed}",
-                needed = Feature::ClusterFacts.level()
-            ));
-        }
         let stored = match &self {
             Self::ClientCa { .. } if client_ca(txn.tables()).is_some() => {
                 return Outcome::Done { ok: false };

@@ -13,7 +13,7 @@ use curia_state::{
 };
 use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits, spans_shards};
 
-use crate::{Outcome, prefix_part, sessions};
+use crate::{Outcome, Refusal, prefix_part, sessions};
 
 /// Applies one KV command at `index`; a refusal comes before any change. `scratch` is a buffer that the caller reuses.
 pub(crate) fn apply(
@@ -164,8 +164,8 @@ fn lock(
     }
     let id = std::str::from_utf8(kv.session).ok();
     let Some(id) = id.and_then(|id| sessions::holder_id(txn.tables(), id)) else {
-        let session = session_text(kv.session);
-        return Outcome::Refused(format!("invalid session \"{session}\""));
+        let quoted = format!("\"{}\"", session_text(kv.session));
+        return Refusal::InvalidSession(&quoted).into();
     };
     let id = id.into_bytes();
     let lock_index = match &held {

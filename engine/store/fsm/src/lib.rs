@@ -30,6 +30,7 @@ mod lookahead;
 pub mod prefix_part;
 pub mod queries;
 pub mod records;
+mod refusal;
 pub mod replication;
 pub mod restore;
 pub mod sessions;
@@ -51,6 +52,7 @@ use curia_state::{Store, TableViews, Tables, Txn, schema::Change};
 use digests::DigestHistory;
 pub use digests::INTERVAL as DIGEST_INTERVAL;
 use lookahead::{Decoded, Lookahead};
+pub use refusal::Refusal;
 use restore::piecewise::{self, Staged};
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
@@ -397,6 +399,12 @@ fn apply(
         source,
     };
     let command = LogCommand::of(command).map_err(unknown)?;
+    // Level 1 has an outcome for every `RecordOp`, also for one with later fields.
+    if !matches!(command, LogCommand::Record(_))
+        && let Some(feature) = command.feature().filter(|feature| !txn.has(*feature))
+    {
+        return Ok(Refusal::BelowLevel(feature).into());
+    }
     Ok(match command {
         LogCommand::Kv(kv) => kv::apply(txn, index, &kv, scratch),
         LogCommand::KvTxn(ops) => Outcome::Txn(Box::new(txn::apply(txn, index, &ops, scratch))),

@@ -14,7 +14,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::{Index, Uuid};
 
-use crate::sessions;
+use crate::{Refusal, sessions};
 
 /// Longest name of a query, bytes: resolving a name takes one lookup per prefix. Consul has no limit; DNS
 /// names have at most 253.
@@ -141,7 +141,7 @@ fn check(tables: &Tables, query: &PreparedQuery) -> Result<(), String> {
         return Err(format!("name '{name}' aliases an existing query ID"));
     }
     if !query.session.is_empty() && sessions::get(tables, &query.session).is_none() {
-        return Err(format!("invalid session {:?}", query.session));
+        return Err(Refusal::InvalidSession(&format!("{:?}", query.session)).to_string());
     }
     Ok(())
 }

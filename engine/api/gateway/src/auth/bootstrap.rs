@@ -3,7 +3,7 @@
 //! A bootstrap needs no token, so it is open only in a primary datacenter that has never held one. Everywhere else
 //! it needs the reset index, which an operator writes into a server's data directory.
 
-use curia_fsm::replication::Kind;
+use curia_fsm::{Refusal, replication::Kind};
 use curia_query::acl::Duties;
 use wire::{Failure, FailureKind};
 
@@ -46,7 +46,7 @@ pub async fn check_bootstrap<G: Gateway>(gateway: &G, reset_index: u64) -> Resul
     };
     let why = match reset_index {
         _ if required == 0 || required == reset_index => return Ok(state.is_replicated()),
-        0 => format!("ACL bootstrap no longer allowed (reset index: {required})"),
+        0 => Refusal::BootstrapClosed(required).to_string(),
         given => {
             format!("Invalid bootstrap reset index (specified {given}, reset index: {required})")
         }

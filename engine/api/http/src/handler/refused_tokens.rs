@@ -4,6 +4,7 @@
 //! token's deletion. So the client remembers the refusal, and asks the leader before it forwards the token again.
 //! Unless the leader has it, a secret that no token has takes its place, and routes that need no token still work.
 
+use curia_fsm::Refusal;
 use curia_gateway::{
     Gateway,
     auth::{ACL_NOT_FOUND, AclResolver},
@@ -78,7 +79,8 @@ impl<G: Gateway> Context<G> {
         refusal.buffer(ACL_NOT_FOUND.len()).await.map_err(|why| {
             LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"))
         })?;
-        if refusal.complete().is_some_and(|text| text == ACL_NOT_FOUND) {
+        let body = refusal.complete().unwrap_or_default();
+        if str::from_utf8(&body).map(Refusal::of) == Ok(Refusal::TokenNotFound("")) {
             resolver.note_unknown(&self.gateway, &secret).await;
         }
         Ok(())

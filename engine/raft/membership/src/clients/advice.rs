@@ -1,5 +1,6 @@
 //! What a client agent tells the operator when its settings do not fit those of its servers.
 
+use curia_fsm::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// An agent's `acl.enabled` and `acl.default_policy`.
@@ -35,21 +36,18 @@ pub fn acl_mismatch(own: AclMode, servers: AclMode) -> Option<&'static str> {
 
 /// Explains a server's refusal `why` to register the node of a client with the mode `own`.
 pub fn not_registered(why: &str, own: AclMode) -> String {
-    let is_about_token = why.starts_with("Permission denied") || why.starts_with("ACL not found");
-    let remedy = match own {
-        // A server of release 0.2 does not name the rule.
-        _ if !is_about_token && !why.contains("http_config") => {
-            "; check http_config on the servers, from which TLS or encrypt exempts client agents"
-        }
-        _ if !is_about_token => "",
-        AclMode::Disabled => {
+    let remedy = match (Refusal::of(why), own) {
+        (Refusal::PermissionDenied(_) | Refusal::TokenNotFound(_), AclMode::Disabled) => {
             "; set acl.enabled = true and acl.tokens.agent, a token with node:write on this node, in this \
              agent's configuration, and restart it"
         }
-        AclMode::Allow | AclMode::Deny => {
+        (Refusal::PermissionDenied(_) | Refusal::TokenNotFound(_), _) => {
             "; give the agent a token with node:write on this node (acl.tokens.agent, or \
              `curia acl set-agent-token agent`)"
         }
+        (Refusal::HttpRule(_), _) => "",
+        // A server of release 0.2 does not name the rule.
+        _ => "; check http_config on the servers, from which TLS or encrypt exempts client agents",
     };
     let why = why.trim_end_matches('.');
     format!(

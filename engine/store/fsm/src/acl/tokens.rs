@@ -16,14 +16,12 @@ use super::{
     links::{dedup, policy_links, role_links},
     token, token_by_secret,
 };
-use crate::access;
+use crate::{Refusal, access};
 
 pub(crate) fn bootstrap(txn: &mut Txn<'_>, index: Index, request: &Bootstrap) -> Done {
     let before = bootstrapped_index(txn.tables());
     if before.0 > 0 && request.reset_index == 0 {
-        return Err(format!(
-            "ACL bootstrap no longer allowed (reset index: {before})"
-        ));
+        return Err(Refusal::BootstrapClosed(before.0).to_string());
     }
     if before.0 > 0 && request.reset_index != before.0 {
         let given = request.reset_index;

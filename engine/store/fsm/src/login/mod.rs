@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use curia_state::{
-    Feature, RecordRow, Tables, Txn,
+    RecordRow, Tables, Txn,
     index::{Arg, Key},
     records::{AclAuthMethod, AclBindingRule, AclToken},
     schema::{
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    Outcome, acl, command,
+    Outcome, Refusal, acl, command,
     replication::{self, Kind},
 };
 
@@ -29,12 +29,6 @@ pub const DELETED_TOKENS_MAX: usize = 512;
 
 /// Most binding rules of one auth method. Every login evaluates all of them.
 pub const METHOD_RULES_MAX: usize = 1024;
-
-/// The refusal of a login that was evaluated with outdated methods or rules. It can be repeated.
-pub const OUTDATED: &str = "auth methods or binding rules changed during the login; try again";
-
-/// The refusal to delete a method that does not exist.
-pub const NO_METHOD: &str = "Cannot find auth method to delete";
 
 /// A command on auth methods, binding rules or logins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,12 +96,6 @@ pub fn rules(tables: &Tables, method: &str) -> Vec<RecordRow<AclBindingRule>> {
 
 /// Applies a command at `index`. A refused command changes nothing.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: LoginCommand) -> Outcome {
-    if !txn.has(Feature::AuthMethods) {
-        return Outcome::Refused(format!(
-            "auth methods need feature level {needed}",
-            needed = Feature::AuthMethods.level()
-        ));
-    }
     // A login must see the earlier commands of this run, since runs differ between servers.
     txn.settle();
     let before = txn.savepoint();
@@ -117,7 +105,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: LoginCommand) -> O
         LoginCommand::SetRule { rule, create } => set_rule(txn, index, rule, create),
         LoginCommand::DeleteRule(id) => Ok(delete_rule(txn, index, &id)),
         LoginCommand::Login { index: seen, .. } if tables_index(txn.tables()).0 != seen => {
-            Err(OUTDATED.to_owned())
+            Err(Refusal::LoginOutdated.to_string())
         }
         LoginCommand::Login { token, .. } => login(txn, index, token),
     };
@@ -151,7 +139,8 @@ fn set_method(txn: &mut Txn<'_>, index: Index, mut new: AclAuthMethod) -> Result
 }
 
 fn delete_method(txn: &mut Txn<'_>, index: Index, name: &str) -> Result<bool, String> {
-    let held = method(txn.tables(), name).cloned().ok_or(NO_METHOD)?;
+    let held = method(txn.tables(), name).cloned();
+    let held = held.ok_or_else(|| Refusal::NoAuthMethod.to_string())?;
     // Without rules no login adds tokens between the steps.
     for rule in rules(txn.tables(), name) {
         delete_rule(txn, index, &rule.id);
@@ -231,7 +220,7 @@ fn delete_rule(txn: &mut Txn<'_>, index: Index, id: &str) -> bool {
 fn login(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<bool, String> {
     let tables = txn.tables();
     if method(tables, &token.auth_method).is_none() {
-        return Err(OUTDATED.to_owned());
+        return Err(Refusal::LoginOutdated.to_string());
     }
     if let Some(primary) = primary_of_tokens(tables).filter(|_| !token.local) {
         return Err(format!(

@@ -94,7 +94,7 @@ fn a_login_does_not_outlast_the_rule_that_it_matched() {
     ];
     let mut outcomes = Vec::new();
     fsm.apply_run(&one_run, &mut outcomes).unwrap();
-    assert_eq!(outcomes, [DONE, Outcome::Refused(OUTDATED.into())]);
+    assert_eq!(outcomes, [DONE, Refusal::LoginOutdated.into()]);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_method_with_ten_thousand_tokens_is_deleted_in_steps() {
         assert!(method(tables, "m").is_some() && rules(tables, "m").is_empty());
     }
     assert_eq!(fsm.store().tables().acl_tokens.len(), 0);
-    assert_eq!(run(&mut fsm, delete), Outcome::Refused(NO_METHOD.into()));
+    assert_eq!(run(&mut fsm, delete), Refusal::NoAuthMethod.into());
 }
 
 #[test]

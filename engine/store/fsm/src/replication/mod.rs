@@ -99,12 +99,6 @@ pub fn tables_index(tables: &Tables) -> Index {
 
 /// Applies a command at `index`. A refused command changes nothing.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Outcome {
-    if !txn.has(Feature::Replication) {
-        return Outcome::Refused(format!(
-            "replication needs feature level {needed}",
-            needed = Feature::Replication.level()
-        ));
-    }
     // The check-and-set must see the earlier commands of this run, since runs differ between servers.
     txn.settle();
     let before = txn.savepoint();

@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use curia_fsm::{
-    acl::TokenDelete,
-    login::{LoginCommand, OUTDATED},
-    records::RecordOp,
-    replication::Kind,
+    Refusal, acl::TokenDelete, login::LoginCommand, records::RecordOp, replication::Kind,
 };
 use curia_gateway::{
     Gateway,
@@ -97,11 +94,11 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
                            existing role or policy";
                 return Err(forbidden(why).into());
             }
-            Err(error) if error.text == OUTDATED => {}
+            Err(error) if Refusal::of(&error.text) == Refusal::LoginOutdated => {}
             Err(error) => return Err(error),
         }
     }
-    Err(HttpError::internal(OUTDATED))
+    Err(HttpError::internal(Refusal::LoginOutdated.to_string()))
 }
 
 fn description(meta: &BTreeMap<String, String>) -> Result<String, HttpError> {

@@ -3,10 +3,7 @@
 //! They belong to their datacenter, so no request is forwarded to the primary.
 
 use bytes::Bytes;
-use curia_fsm::{
-    Feature,
-    login::{self, LoginCommand},
-};
+use curia_fsm::{Feature, Refusal, login::LoginCommand};
 use curia_gateway::{AnswerBody, Gateway, Written, json_stream::JsonStream, metrics::Timed};
 use curia_login::{
     config::{Config, KeySource, check_type},
@@ -174,7 +171,7 @@ pub(super) async fn write<G: Gateway>(
     let _timer = call.context.meter.begin(Timed::AclApply);
     let written = gateway.record(command.encode()).await;
     written.map_err(|failure| match failure.kind {
-        FailureKind::Refused if failure.message == login::NO_METHOD => {
+        FailureKind::Refused if Refusal::of(&failure.message) == Refusal::NoAuthMethod => {
             HttpError::new(StatusCode::NOT_FOUND, failure.message)
         }
         FailureKind::Refused => HttpError::internal(failure.message),
@@ -182,11 +179,11 @@ pub(super) async fn write<G: Gateway>(
     })
 }
 
-fn deleted<G: Gateway>(call: &Call<'_, G>, written: Written, missing: &'static str) -> Outcome<G> {
+fn deleted<G: Gateway>(call: &Call<'_, G>, written: Written, missing: &str) -> Outcome<G> {
     let style = call.context.style(call.params.pretty);
     match written.ok {
         true => Ok(Reply::written(true, written.index.0, style)),
-        false => Err(HttpError::new(StatusCode::NOT_FOUND, missing)),
+        false => Err(HttpError::new(StatusCode::NOT_FOUND, missing.to_owned())),
     }
 }
 
@@ -195,7 +192,7 @@ async fn delete_method<G: Gateway>(call: &mut Call<'_, G>, name: &str) -> Outcom
     loop {
         let written = write(call, &command).await?;
         if written.ok {
-            return deleted(call, written, login::NO_METHOD);
+            return deleted(call, written, &Refusal::NoAuthMethod.to_string());
         }
     }
 }

@@ -17,6 +17,7 @@ use std::path::Path;
 
 use curia_acl::{ANONYMOUS_SECRET, Access, GLOBAL_MANAGEMENT, Resource};
 use curia_fsm::{
+    Refusal,
     acl::{Bootstrap, PolicyDelete, PolicySet, RoleDelete, RoleSet, TokenDelete, TokenSet},
     records::RecordOp,
 };
@@ -187,11 +188,12 @@ async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let secret = request::bootstrap_secret(&body)?;
     let file = call.context.info.data_dir.join(RESET_FILE);
     let reset_index = reset_index(&file);
-    let refused =
-        |refusal: HttpError| match refusal.text.contains("ACL bootstrap no longer allowed") {
-            true => forbidden(format!("Permission denied: {}", refusal.text)).into(),
-            false => refusal,
-        };
+    let refused = |refusal: HttpError| match Refusal::of(&refusal.text) {
+        Refusal::BootstrapClosed(_) => {
+            forbidden(format!("Permission denied: {}", refusal.text)).into()
+        }
+        _ => refusal,
+    };
     let local = match check_bootstrap(&call.context.gateway, reset_index).await {
         Err(failure) if failure.kind == FailureKind::Refused => {
             return Err(refused(HttpError::internal(failure.message)));

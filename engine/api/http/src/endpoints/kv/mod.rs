@@ -11,6 +11,7 @@ use std::{borrow::Cow, rc::Rc};
 
 use bytes::Bytes;
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
+use curia_fsm::Refusal;
 use curia_gateway::{Answer, AnswerBody, Gateway, RowBatch, RowStream, metrics::Timed};
 use curia_syntax::go_compat::{parse_uint, quote};
 use http::{Method, StatusCode};
@@ -305,8 +306,6 @@ struct Put {
     session: String,
 }
 
-const INVALID_SESSION: &str = "raft apply failed: invalid session";
-
 impl Put {
     fn parse(key: &[u8], params: &Params<'_>) -> Result<Self, HttpError> {
         check_key(key, false)?;
@@ -330,7 +329,10 @@ impl Put {
         };
         // No session has such an id, and no command can carry it.
         if session.len() > SESSION_BYTES_MAX {
-            let text = format!("{INVALID_SESSION} {}", quote(session));
+            let text = format!(
+                "raft apply failed: {}",
+                Refusal::InvalidSession(&quote(session))
+            );
             return Err(with_uuid_error(HttpError::internal(text), session));
         }
         Ok(Self {
@@ -370,7 +372,7 @@ async fn write_value<G: Gateway>(
 /// Adds to the error for an unknown session why its id is not a UUID.
 fn with_uuid_error(refusal: HttpError, session: &str) -> HttpError {
     match ids::check_uuid(session) {
-        Err(why) if refusal.text.starts_with(INVALID_SESSION) => {
+        Err(why) if matches!(Refusal::of(&refusal.text), Refusal::InvalidSession(_)) => {
             HttpError::internal(format!("{}: {why}", refusal.text))
         }
         _ => refusal,

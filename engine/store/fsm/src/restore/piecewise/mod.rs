@@ -28,7 +28,7 @@ mod switch;
 mod tests;
 
 use bytes::Bytes;
-use curia_state::{Feature, Store, Tables, Txn, schema::RestorePieces};
+use curia_state::{Store, Tables, Txn, schema::RestorePieces};
 pub(crate) use follow::follow;
 use serde::{Deserialize, Serialize};
 pub use switch::replaced_index;
@@ -164,12 +164,6 @@ fn try_apply(
     index: Index,
     step: StagedStep,
 ) -> Result<bool, String> {
-    if !live.has(Feature::StagedRestore) {
-        return Err(format!(
-            "this restore needs feature level {needed}",
-            needed = Feature::StagedRestore.level()
-        ));
-    }
     let (StagedStep::Open { id, .. } | StagedStep::Load { id, .. } | StagedStep::Switch { id, .. }) =
         &step;
     if was_last(live.tables(), id) {

@@ -19,7 +19,7 @@ pub mod outbox;
 mod tests;
 
 use bytes::Bytes;
-use curia_state::{Feature, Txn, records::Session};
+use curia_state::{Txn, records::Session};
 use serde::{Deserialize, Serialize};
 use wire::{Command, Index, RecordCommand};
 
@@ -142,12 +142,6 @@ impl OutboxStep {
 
 /// Applies a step at `index`.
 pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: OutboxStep) -> Outcome {
-    if !txn.has(Feature::ShardedSessions) {
-        return Outcome::Refused(format!(
-            "sessions in several shards need feature level {needed}",
-            needed = Feature::ShardedSessions.level()
-        ));
-    }
     let ok = match step {
         OutboxStep::Open { epoch } => outbox::open(txn, index, epoch),
         OutboxStep::Trim { epoch, through } => outbox::trim(txn, index, epoch, through),
