@@ -6,12 +6,13 @@
 
 use curia_acl::ANONYMOUS_ACCESSOR;
 use curia_fault::mutant;
-use curia_state::{Feature, Tables, Txn};
+use curia_state::{Tables, Txn};
 use wire::Index;
 
 use crate::{
     acl::{BOOTSTRAPPED, bootstrapped_index},
     replication::{self, Object, Replication, Source},
+    rules,
 };
 
 /// Whether there is a token besides the anonymous one. Only a holder of `acl:write` can have created it, here or
@@ -23,7 +24,7 @@ pub fn has_issued_token(tables: &Tables) -> bool {
 
 /// Marks the datacenter as bootstrapped if it holds a token. The caller must not roll back afterwards.
 pub(crate) fn note_tokens(txn: &mut Txn<'_>, index: Index) {
-    if txn.has(Feature::BootstrapRecord) && has_issued_token(txn.tables()) {
+    if has_issued_token(txn.tables()) {
         mark_bootstrapped(txn, index);
     }
 }
@@ -48,9 +49,6 @@ pub(crate) struct Kept {
 impl Kept {
     /// Reads it just before the state is replaced.
     pub(crate) fn before_restore(txn: &Txn<'_>) -> Self {
-        if !txn.has(Feature::SecondaryRestore) {
-            return Self::default();
-        }
         let tables = txn.tables();
         let source = replication::source(tables);
         Self {
@@ -87,7 +85,7 @@ impl Kept {
         if let Some(bootstrapped) = self.bootstrapped {
             mark_bootstrapped(txn, bootstrapped);
         }
-        note_tokens(txn, index);
+        rules::note_tokens(txn, index);
     }
 }
 

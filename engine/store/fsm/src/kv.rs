@@ -13,7 +13,7 @@ use curia_state::{
 };
 use wire::{Index, KvCommand, KvRowRef, KvVerb, Uuid, limits, spans_shards};
 
-use crate::{Outcome, Refusal, prefix_part, sessions};
+use crate::{Outcome, Refusal, rules, sessions};
 
 /// Applies one KV command at `index`; a refusal comes before any change. `scratch` is a buffer that the caller reuses.
 pub(crate) fn apply(
@@ -133,7 +133,7 @@ fn delete_tree(txn: &mut Txn<'_>, index: Index, prefix: &[u8]) -> bool {
         }
         // That tombstone is not under longer prefixes, which may span shards too.
         if spans_shards(prefix, limits::SHARDS_MAX as u16) {
-            prefix_part::raise_floor(txn, index);
+            rules::raise_floor(txn, index);
         }
         txn.touch::<Kvs>(index);
     }
@@ -157,7 +157,7 @@ fn lock(
     held: Option<KvRow>,
     scratch: &mut Vec<u8>,
 ) -> Outcome {
-    // Only a restore at feature level 4 leaves a held key with a lock-delay.
+    // Only a restore leaves a held key with a lock-delay.
     let is_holder = |held: &KvRow| sessions::is_same(held.session(), kv.session);
     if sessions::is_delayed(txn.tables(), kv.key) && !held.as_ref().is_some_and(is_holder) {
         return Outcome::Done { ok: false };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use curia_state::{Feature, Txn};
 use wire::{Index, WireError};
 
-use crate::{FEATURE_LEVEL, LogCommand, Outcome, access, command, prefix_part, sessions};
+use crate::{FEATURE_LEVEL, LogCommand, Outcome, command, legacy::upgrade};
 
 /// The encoded command that raises the feature level to `feature_level`.
 pub fn raise(feature_level: u32) -> Bytes {
@@ -31,9 +31,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, level: u32) -> Result<Outco
     }
     let level_before = txn.feature_level();
     txn.raise_feature_level(level);
-    sessions::restart_all(txn, level_before);
-    prefix_part::start_floor(txn, level_before);
-    access::note_tokens(txn, index);
+    upgrade::after_raise(txn, index, level_before);
     Ok(Outcome::Done { ok: true })
 }
 

@@ -7,9 +7,9 @@
 //! A part is the greatest index of the rows and tombstones under the prefix, the last restore, and the *floor*: a row
 //! of the system metadata, which rises whenever tombstones are removed from under such a prefix.
 //!
-//! Invariant: from [`Feature::SpanningPrefixes`] on, a part never falls, and rises with every change under its prefix.
+//! Invariant: a part never falls, and rises with every change under its prefix.
 
-use curia_state::{Feature, Store, Tables, Txn, schema::Kvs, table::TableDef};
+use curia_state::{Store, Tables, Txn};
 use wire::Index;
 
 use crate::system::PrefixFloor;
@@ -26,21 +26,11 @@ fn floor(tables: &Tables) -> u64 {
     tables.system_index(PrefixFloor).unwrap_or_default().0
 }
 
-/// At the raise to [`Feature::CompletePrefixIndex`], sets the floor to the last change of a key, which may have left no tombstone.
-pub(crate) fn start_floor(txn: &mut Txn<'_>, level_before: u32) {
-    if !Feature::CompletePrefixIndex.is_on(level_before) && txn.has(Feature::CompletePrefixIndex) {
-        // Or the table's index would depend on which entries are applied together.
-        txn.settle();
-        raise_floor(txn, txn.tables().max_index(&[Kvs::NAME]));
-    }
-}
-
 /// Keeps every part at `index` or above.
 pub(crate) fn raise_floor(txn: &mut Txn<'_>, index: Index) {
-    if !txn.has(Feature::SpanningPrefixes) || index.0 <= floor(txn.tables()) {
-        return;
+    if index.0 > floor(txn.tables()) {
+        txn.set_system(PrefixFloor, &(), index);
     }
-    txn.set_system(PrefixFloor, &(), index);
 }
 
 #[cfg(test)]
@@ -50,7 +40,7 @@ mod tests {
     use wire::{Command, KvCommand, KvVerb, Term};
 
     use super::*;
-    use crate::{Fsm, level, records::RecordOp, tombstones::Reap};
+    use crate::{Feature, Fsm, level, records::RecordOp, tombstones::Reap};
 
     const KEYS: [&str; 8] = ["", "/", "/a", "a", "a/", "a/x", "ab/x", "b/x"];
     const PREFIXES: [&str; 6] = ["", "/", "a", "ab", "b", "c"];

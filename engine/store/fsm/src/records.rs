@@ -21,9 +21,9 @@ use crate::{
     command::{LogCommand, Sender},
     config,
     config::ConfigRequest,
-    queries,
+    legacy, queries,
     queries::QueryRequest,
-    replication, restore,
+    replication,
     restore::RestoreStep,
     sessions,
     sessions::{SessionRequest, Tick},
@@ -239,7 +239,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, op: &RecordOp) -> Outcome {
             return Outcome::Mixed(Box::new(txn_catalog::apply(txn, index, ops)));
         }
         RecordOp::LeaseClock(tick) => Ok(sessions::tick(txn, index, *tick)),
-        RecordOp::Restore(step) => restore::apply(txn, index, step),
+        RecordOp::Restore(step) => legacy::restore::apply(txn, index, step),
     };
     match done {
         Ok(ok) => Outcome::Done { ok },

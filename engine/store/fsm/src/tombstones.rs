@@ -12,7 +12,7 @@ use curia_state::{IndexRow, Txn, schema::Tombstones, tree::Keyed};
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use crate::prefix_part;
+use crate::rules;
 
 /// A command that reaps the old tombstones in a key range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub(crate) fn reap(txn: &mut Txn<'_>, reap: &Reap) -> bool {
         txn.remove::<Tombstones>(tombstone.key());
     }
     if !mutant!(ReapLowersPart) {
-        prefix_part::raise_floor(txn, newest);
+        rules::raise_floor(txn, newest);
     }
     true
 }

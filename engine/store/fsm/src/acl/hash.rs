@@ -4,9 +4,8 @@
 //! another algorithm, but a hash is only compared with other hashes of the same object. The hash is
 //! stored in the rows and so enters the state digest: the algorithm changes only with the feature level.
 
-use curia_state::{
-    Feature,
-    records::{AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy},
+use curia_state::records::{
+    AclPolicy, AclRole, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy,
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -39,10 +38,7 @@ impl Hasher {
     }
 
     /// Adds nothing for an empty list, so an object without templated policies has one hash at every level.
-    fn templated(&mut self, policies: &[TemplatedPolicy], level: u32) {
-        if !Feature::TemplatedPolicies.is_on(level) {
-            return;
-        }
+    fn templated(&mut self, policies: &[TemplatedPolicy]) {
         for policy in policies {
             self.text(&policy.template_id);
             self.text(&policy.template_name);
@@ -56,13 +52,13 @@ impl Hasher {
     }
 }
 
-pub(super) fn of_token(token: &AclToken, level: u32) -> Vec<u8> {
+pub(super) fn of_token(token: &AclToken) -> Vec<u8> {
     let mut hasher = Hasher::default();
     hasher.text(&token.description);
     hasher.texts(token.policies.iter().map(|link| &*link.id));
     hasher.texts(token.roles.iter().map(|link| &*link.id));
     hasher.identities(&token.service_identities, &token.node_identities);
-    hasher.templated(&token.templated_policies, level);
+    hasher.templated(&token.templated_policies);
     hasher.finish()
 }
 
@@ -75,12 +71,12 @@ pub(super) fn of_policy(policy: &AclPolicy) -> Vec<u8> {
     hasher.finish()
 }
 
-pub(super) fn of_role(role: &AclRole, level: u32) -> Vec<u8> {
+pub(super) fn of_role(role: &AclRole) -> Vec<u8> {
     let mut hasher = Hasher::default();
     hasher.text(&role.name);
     hasher.text(&role.description);
     hasher.texts(role.policies.iter().map(|link| &*link.id));
     hasher.identities(&role.service_identities, &role.node_identities);
-    hasher.templated(&role.templated_policies, level);
+    hasher.templated(&role.templated_policies);
     hasher.finish()
 }

@@ -26,9 +26,11 @@ use curia_state::{
     table::TableDef,
 };
 pub(crate) use policies::{delete as delete_policies, set as set_policies};
-pub(crate) use roles::{delete as delete_roles, set as set_roles};
+pub(crate) use roles::{delete as delete_roles, finish_role, set as set_roles};
 use serde::{Deserialize, Serialize};
-pub(crate) use tokens::{bootstrap, create_token, delete as delete_tokens, set as set_tokens};
+pub(crate) use tokens::{
+    bootstrap, create_token, delete as delete_tokens, finish_token, set as set_tokens,
+};
 pub use tokens::{ended as ended_tokens, has_ended};
 use wire::{Index, Uuid};
 

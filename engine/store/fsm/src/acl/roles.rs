@@ -1,6 +1,6 @@
 //! Creates, updates and deletes ACL roles.
 
-use curia_state::{Feature, Txn, records::AclRole, schema::AclRoles};
+use curia_state::{Txn, records::AclRole, schema::AclRoles};
 use wire::Index;
 
 use super::{
@@ -8,6 +8,7 @@ use super::{
     links::{dedup, policy_links},
     role, role_by_name,
 };
+use crate::rules;
 
 pub(crate) fn set(txn: &mut Txn<'_>, index: Index, request: &RoleSet) -> Done {
     for role in request.roles.iter().cloned() {
@@ -40,17 +41,20 @@ fn set_one(txn: &mut Txn<'_>, index: Index, mut new: AclRole, create: bool) -> R
         (Some(held), false) => new.create_index = held.create_index,
     }
     new.policies = policy_links(tables, &new.policies)?;
-    dedup(&mut new.service_identities);
-    dedup(&mut new.node_identities);
-    if txn.has(Feature::TemplatedPolicies) {
-        dedup(&mut new.templated_policies);
-    }
-    new.hash = hash::of_role(&new, txn.feature_level());
+    rules::finish_role(txn, &mut new);
     new.modify_index = index.0;
     txn.put_record::<AclRoles, _>(new)
         .map_err(|error| error.to_string())?;
     txn.touch::<AclRoles>(index);
     Ok(())
+}
+
+/// Removes duplicate identities and templated policies, and sets the hash.
+pub(crate) fn finish_role(role: &mut AclRole) {
+    dedup(&mut role.service_identities);
+    dedup(&mut role.node_identities);
+    dedup(&mut role.templated_policies);
+    role.hash = hash::of_role(role);
 }
 
 pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, request: &RoleDelete) -> Done {

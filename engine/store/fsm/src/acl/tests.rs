@@ -322,9 +322,9 @@ fn hashes_are_what_they_were() {
     let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     assert_eq!(
         [
-            hash::of_token(&token, 1),
+            hash::of_token(&token),
             hash::of_policy(&policy),
-            hash::of_role(&role, 1)
+            hash::of_role(&role)
         ]
         .map(hex),
         [
@@ -346,7 +346,7 @@ fn hashes_are_what_they_were() {
         ..role
     };
     assert_eq!(
-        [hash::of_token(&token, 2), hash::of_role(&role, 2)].map(hex),
+        [hash::of_token(&token), hash::of_role(&role)].map(hex),
         [
             "e9ffca74a05b00866c8e1abfa87bb9a1",
             "09d55f57d0ec5c2fce171aed57fa30e9"

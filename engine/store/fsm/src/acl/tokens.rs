@@ -5,7 +5,7 @@
 
 use curia_acl::ANONYMOUS_ACCESSOR;
 use curia_state::{
-    Feature, Tables, Txn,
+    Tables, Txn,
     records::AclToken,
     schema::{ACL_TOKENS_EXPIRES_GLOBAL, ACL_TOKENS_EXPIRES_LOCAL, AclTokens},
 };
@@ -16,7 +16,7 @@ use super::{
     links::{dedup, policy_links, role_links},
     token, token_by_secret,
 };
-use crate::{Refusal, access};
+use crate::{Refusal, rules};
 
 pub(crate) fn bootstrap(txn: &mut Txn<'_>, index: Index, request: &Bootstrap) -> Done {
     let before = bootstrapped_index(txn.tables());
@@ -52,7 +52,7 @@ pub(crate) fn set(txn: &mut Txn<'_>, index: Index, request: &TokenSet) -> Done {
             false => change_token(txn, index, token, request.now_ns)?,
         }
     }
-    access::note_tokens(txn, index);
+    rules::note_tokens(txn, index);
     Ok(true)
 }
 
@@ -124,17 +124,20 @@ pub fn has_ended(token: &AclToken, now_ns: u64) -> bool {
 fn put_token(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<(), String> {
     token.policies = policy_links(txn.tables(), &token.policies)?;
     token.roles = role_links(txn.tables(), &token.roles)?;
-    dedup(&mut token.service_identities);
-    dedup(&mut token.node_identities);
-    if txn.has(Feature::TemplatedPolicies) {
-        dedup(&mut token.templated_policies);
-    }
-    token.hash = hash::of_token(&token, txn.feature_level());
+    rules::finish_token(txn, &mut token);
     token.modify_index = index.0;
     txn.put_record::<AclTokens, _>(token)
         .map_err(|error| error.to_string())?;
     txn.touch::<AclTokens>(index);
     Ok(())
+}
+
+/// Removes duplicate identities and templated policies, and sets the hash.
+pub(crate) fn finish_token(token: &mut AclToken) {
+    dedup(&mut token.service_identities);
+    dedup(&mut token.node_identities);
+    dedup(&mut token.templated_policies);
+    token.hash = hash::of_token(token);
 }
 
 pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, request: &TokenDelete) -> Done {

@@ -18,7 +18,7 @@ pub(crate) mod coordinates;
 pub mod nodes;
 pub mod rows;
 pub mod services;
-mod validate;
+pub(crate) mod validate;
 
 #[cfg(test)]
 mod model;
@@ -42,7 +42,7 @@ pub use validate::{
 };
 use wire::{Index, limits};
 
-use crate::FEATURE_LEVEL;
+use crate::rules;
 
 /// Registers a node, optionally with a service and checks. Consul: `structs.RegisterRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -104,12 +104,12 @@ pub enum CatalogVerb {
 /// Rejects, with Consul's message, a registration that would fail in any state. The API layer calls
 /// this to keep such commands out of the log.
 pub fn check(request: &RegisterRequest) -> Result<(), String> {
-    validate::registration(request, FEATURE_LEVEL).map(drop)
+    validate::registration(request, validate::meta_with_locality).map(drop)
 }
 
 /// Applies a registration at `index`. On an error (Consul's message) the caller must roll back.
 pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> Result<(), String> {
-    let request = validate::registration(request, txn.feature_level())?;
+    let request = validate::registration(request, rules::meta_check(txn))?;
     let node = Node {
         id: request.id.clone(),
         node: request.node.clone(),

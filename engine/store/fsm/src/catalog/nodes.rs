@@ -16,7 +16,7 @@ use wire::Index;
 use super::{
     CatalogVerb, cas_holds, checks, delete_cas_holds, rows, same_name, services, validate,
 };
-use crate::{sessions, usage};
+use crate::{rules, sessions, usage};
 
 fn key(name: &str) -> Key {
     let mut key = Key::default();
@@ -177,7 +177,7 @@ pub fn node_op(
             Err(format!("failed to set node {name:?}, index is stale"))
         }
         CatalogVerb::Set | CatalogVerb::Cas => {
-            validate::node(node, txn.feature_level())?;
+            validate::node(node, rules::meta_check(txn))?;
             ensure(txn, index, node.clone())?;
             Ok(find_node(txn.tables(), node).ok())
         }

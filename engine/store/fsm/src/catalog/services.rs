@@ -10,6 +10,7 @@ use curia_state::{
 use wire::Index;
 
 use super::{CatalogVerb, cas_holds, checks, delete_cas_holds, nodes, rows, same_name, validate};
+use crate::rules;
 
 /// A service by node and id.
 pub fn get<'t>(tables: &'t Tables, node: &str, id: &str) -> Option<&'t RecordRow<Service>> {
@@ -131,7 +132,7 @@ pub fn service_op(
         )),
         CatalogVerb::Set | CatalogVerb::Cas => {
             let mut service = service.clone();
-            validate::service(&mut service, txn.feature_level())?;
+            validate::service(&mut service, rules::meta_check(txn))?;
             let id = service.id.clone();
             ensure(txn, index, service)?;
             Ok(get(txn.tables(), node, &id).cloned())

@@ -6,7 +6,7 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use curia_state::{
-    Feature, locality,
+    locality,
     records::{Check, Node, Service},
 };
 use wire::Uuid;
@@ -29,7 +29,7 @@ pub const CATALOG_NAME_BYTES_MAX: usize = 2048;
 /// Validates a registration and returns it with its defaults filled in.
 pub(super) fn registration(
     request: &RegisterRequest,
-    level: u32,
+    meta: MetaCheck,
 ) -> Result<RegisterRequest, String> {
     let mut request = request.clone();
     if request.node.is_empty() {
@@ -40,10 +40,10 @@ pub(super) fn registration(
     if request.address.is_empty() && !request.skip_node_update {
         return Err("Must provide address if SkipNodeUpdate is not set".to_owned());
     }
-    stored_meta("Node", &request.node_meta, level)?;
+    meta("Node", &request.node_meta)?;
     if let Some(given) = &mut request.service {
         given.node.clone_from(&request.node);
-        service(given, level)?;
+        service(given, meta)?;
     }
     request.checks.extend(request.check.take());
     for given in &mut request.checks {
@@ -62,17 +62,17 @@ pub(super) fn registration(
 }
 
 /// Validates the node of a transaction operation.
-pub(super) fn node(node: &Node, level: u32) -> Result<(), String> {
+pub(super) fn node(node: &Node, meta: MetaCheck) -> Result<(), String> {
     if node.node.is_empty() {
         return Err("Must provide node".to_owned());
     }
     name("Node name", &node.node)?;
     node_id(&node.id)?;
-    stored_meta("Node", &node.meta, level)
+    meta("Node", &node.meta)
 }
 
 /// Validates a service and fills in its defaults.
-pub(super) fn service(service: &mut Service, level: u32) -> Result<(), String> {
+pub(super) fn service(service: &mut Service, meta: MetaCheck) -> Result<(), String> {
     if service.service.is_empty() {
         return Err(
             "Must provide service name (Service.Service) when service ID is provided".to_owned(),
@@ -88,7 +88,7 @@ pub(super) fn service(service: &mut Service, level: u32) -> Result<(), String> {
     if ["0.0.0.0", "::", "[::]"].contains(&&*service.address) {
         return Err("Invalid service address".to_owned());
     }
-    stored_meta("Service", &service.meta, level).map_err(|why| {
+    meta("Service", &service.meta).map_err(|why| {
         format!(
             "Invalid Service Meta for node {} and serviceID {}: {why}",
             service.node, service.id
@@ -136,12 +136,12 @@ fn node_id(id: &str) -> Result<(), String> {
     }
 }
 
-/// Validates the metadata of a record, which may hold a locality if the feature level allows it.
-fn stored_meta(of: &str, pairs: &BTreeMap<String, String>, level: u32) -> Result<(), String> {
-    match Feature::Locality.is_on(level) {
-        true => check_meta(of, &locality::without(pairs)),
-        false => check_meta(of, pairs),
-    }
+/// Validates the metadata of a record. The first argument names the record in errors.
+pub(crate) type MetaCheck = fn(&str, &BTreeMap<String, String>) -> Result<(), String>;
+
+/// A [`MetaCheck`] that allows a locality.
+pub(crate) fn meta_with_locality(of: &str, pairs: &BTreeMap<String, String>) -> Result<(), String> {
+    check_meta(of, &locality::without(pairs))
 }
 
 /// Validates node or service metadata, or a filter on it. `of` names the object in errors.

@@ -22,6 +22,7 @@ use wire::Index;
 use crate::{
     Outcome, Refusal, acl, command,
     replication::{self, Kind},
+    rules,
 };
 
 /// Most tokens that one command deletes with their method, so that no turn takes long.
@@ -239,7 +240,7 @@ fn login(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<bool, S
         return Ok(false);
     }
     acl::create_token(txn, index, token)?;
-    crate::access::note_tokens(txn, index);
+    rules::note_tokens(txn, index);
     Ok(true)
 }
 

@@ -12,15 +12,16 @@ mod tests;
 use bytes::Bytes;
 use curia_acl::{ANONYMOUS_ACCESSOR, builtin_policy};
 use curia_fault::mutant;
-use curia_state::{Feature, Tables, Txn, records::AclToken};
+use curia_state::{Tables, Txn, records::AclToken};
 pub use object::{Id, Kind, Object};
 pub use plan::{Loss, losses, plan};
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    Outcome, access, acl, command,
+    Outcome, acl, command,
     records::RecordOp,
+    rules,
     system::{LastRestore, ReplicationSource},
 };
 
@@ -118,7 +119,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Ou
     };
     match done {
         Ok(ok) => {
-            access::note_tokens(txn, index);
+            rules::note_tokens(txn, index);
             Outcome::Done { ok }
         }
         Err(why) => {
@@ -181,7 +182,7 @@ fn replicated_kind(txn: &Txn<'_>, op: &RecordOp) -> Option<Kind> {
             (Kind::Policy, !(set.create && are_builtin))
         }
         RecordOp::AclBootstrap(request) => {
-            let is_exempt = request.token.local && txn.has(Feature::LocalBootstrap);
+            let is_exempt = rules::secondary_may_bootstrap(txn, &request.token);
             (Kind::Token, !is_exempt)
         }
         RecordOp::AclTokenSet(set) => {

@@ -5,7 +5,7 @@
 
 use curia_acl::{ANONYMOUS_ACCESSOR, builtin_policy};
 use curia_state::{
-    Feature, RecordRow, Txn,
+    RecordRow, Txn,
     records::{AclPolicy, AclRole, AclToken, ConfigEntry, Record},
     schema::{AclPolicies, AclRoles, AclTokens, ConfigEntries, InSchema},
     table::TableDef,
@@ -17,6 +17,7 @@ use wire::Index;
 use crate::{
     acl, config,
     config::{ConfigRequest, ConfigVerb},
+    rules,
 };
 
 /// A kind of replicated object.
@@ -192,8 +193,7 @@ impl Object {
         | Self::Token(AclToken {
             accessor_id: id, ..
         }) = &self
-            && acl::id_key(id).is_none()
-            && txn.has(Feature::ReplicatedIdCheck)
+            && rules::refuses_replicated_id(txn, id)
         {
             return Err(format!(
                 "the primary datacenter has an ACL object whose ID {id:?} is not a UUID; delete it there"

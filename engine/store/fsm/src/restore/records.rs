@@ -1,91 +1,16 @@
-//! Replaces the records of the state with those of a snapshot archive.
-//!
-//! In each table, identical rows stay and all others are removed before the archive's rows are
-//! inserted, because those may reuse the names of removed rows. Derived data is rebuilt afterwards.
-
-use std::collections::BTreeMap;
+//! What a restore needs to know of each kind of record.
 
 use curia_state::{
-    RecordRow, Tables, Txn,
     records::{
         AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, AutopilotConfig, Check,
         ConfigEntry, Coordinate, NOT_BEGUN, Node, PreparedQuery, Record, Service, Session,
         catalog::SERF_HEALTH,
     },
-    row::Row,
-    schema::{
-        AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
-        Checks, ConfigEntries, Coordinates, InSchema, Nodes, PreparedQueries, Services, Sessions,
-    },
-    table::TableDef,
-    tree::Keyed,
+    tree::{Keyed, View},
 };
-use wire::{Index, limits};
-
-use crate::{
-    catalog::{nodes, rows},
-    sessions,
-};
-
-/// Rows of one table by their primary keys.
-type Wanted<D> = BTreeMap<Vec<u8>, <D as TableDef>::Row>;
-
-macro_rules! records {
-    ($($field:ident: $Def:ident,)*) => {
-        /// The records of an archive.
-        #[derive(Default)]
-        pub(super) struct Records { $($field: Wanted<$Def>,)* }
-
-        impl Records {
-            pub(super) fn take(&mut self, table: u16, bytes: &[u8]) -> Result<(), String> {
-                match table {
-                    $($Def::ID => take::<$Def>(&mut self.$field, bytes),)*
-                    other => Err(format!("table {other} is not restored")),
-                }
-            }
-
-            /// Replaces the record tables with the archive's.
-            pub(super) fn replace(
-                mut self,
-                txn: &mut Txn<'_>,
-                index: Index,
-                servers: &[String],
-            ) -> Result<(), String> {
-                end_others(txn, index, &self.sessions);
-                keep_servers(txn.tables(), servers, &mut self.nodes)?;
-                $(replace::<$Def, _>(txn, index, self.$field)?;)*
-                Ok(())
-            }
-        }
-    };
-}
-
-records! {
-    nodes: Nodes,
-    services: Services,
-    checks: Checks,
-    coordinates: Coordinates,
-    sessions: Sessions,
-    config_entries: ConfigEntries,
-    prepared_queries: PreparedQueries,
-    autopilot_config: AutopilotConfigs,
-    acl_tokens: AclTokens,
-    acl_policies: AclPolicies,
-    acl_roles: AclRoles,
-    acl_auth_methods: AclAuthMethods,
-    acl_binding_rules: AclBindingRules,
-}
-
-fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), String> {
-    let row = D::Row::decode(bytes).map_err(|error| error.to_string())?;
-    let fits = D::primary().keys_of(&row, &mut Default::default());
-    fits.map_err(|error| error.to_string())?;
-    wanted.insert(row.key().to_vec(), row);
-    Ok(())
-}
 
 /// A record that an archive holds.
-pub(super) trait Restored: Record {
+pub(crate) trait Restored: Record {
     /// Sets the create and modify indexes, if the record has them.
     fn set_indexes(&mut self, create: u64, modify: u64);
     /// The create index; 0 if the record has none.
@@ -158,7 +83,7 @@ impl Restored for Coordinate {
 }
 
 /// Whether two records are equal except for their indexes and internal fields.
-pub(super) fn is_same<T: Restored>(a: &T, b: &T) -> bool {
+pub(crate) fn is_same<T: Restored>(a: &T, b: &T) -> bool {
     let plain = |record: &T| {
         let mut record = record.clone();
         record.set_indexes(0, 0);
@@ -168,168 +93,20 @@ pub(super) fn is_same<T: Restored>(a: &T, b: &T) -> bool {
     plain(a) == plain(b)
 }
 
-/// Replaces a table with the archive's. Deleted and changed rows are removed first, because new rows may
-/// reuse their unique names.
-fn replace<D, T>(txn: &mut Txn<'_>, index: Index, mut wanted: Wanted<D>) -> Result<(), String>
-where
-    D: InSchema<Row = RecordRow<T>>,
-    T: Restored,
-{
-    // Below their feature level the index table must not get the rows of these tables.
-    if matches!(D::ID, AclAuthMethods::ID | AclBindingRules::ID)
-        && wanted.is_empty()
-        && D::of(txn.tables()).is_empty()
-    {
-        return Ok(());
-    }
-    let mut gone: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
-    let mut held = D::of(txn.tables()).view().cursor();
-    while held.scan(|old| {
-        let new = wanted.get(old.key());
-        match new.is_some_and(|new| is_same::<T>(new, old)) {
-            true => drop(wanted.remove(old.key())),
-            false => drop(gone.insert(old.key().to_vec(), old.create_index())),
-        }
-        true
-    }) {}
-    for key in gone.keys() {
-        txn.remove::<D>(key);
-    }
-    for (key, row) in wanted {
-        let mut record = T::clone(&row);
-        let created = gone.get(&key).copied().unwrap_or(index.0);
-        record.set_indexes(created, index.0);
-        txn.put_record::<D, _>(record)
-            .map_err(|error| format!("{:?} of table '{}': {error}", row.shown(), D::NAME))?;
-    }
-    txn.touch::<D>(index);
-    Ok(())
-}
-
-/// Invalidates the sessions that the archive lacks. Their holders do not know yet, so the usual lock-delay
-/// applies to their keys.
-fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted<Sessions>) {
-    let mut ended = Vec::new();
-    let mut held = txn.tables().sessions.view().cursor();
-    while held.scan(|session| {
-        if !wanted.contains_key(session.key()) {
-            ended.push(session.clone());
-        }
-        true
-    }) {}
-    for session in ended {
-        sessions::end(txn, index, &session);
-    }
-}
-
-/// Keeps the ids and addresses of this cluster's servers where the archive has other nodes with their names,
-/// typically machines that ran Consul before. Otherwise those nodes would reserve the names while they appear
-/// alive.
-fn keep_servers(
-    tables: &Tables,
-    servers: &[String],
-    wanted: &mut Wanted<Nodes>,
-) -> Result<(), String> {
-    for server in servers.iter().filter_map(|id| nodes::by_id(tables, id)) {
-        let has_its_id = |node: &Node| node.id.eq_ignore_ascii_case(&server.id);
-        let Some(other) = wanted.get(server.key()).filter(|row| !has_its_id(row)) else {
-            continue;
-        };
-        let node = Node {
-            id: server.id.clone(),
-            address: server.address.clone(),
-            tagged_addresses: server.tagged_addresses.clone(),
-            ..Node::clone(other)
-        };
-        // The archive may hold this id under an earlier node name, and ids must be unique.
-        for row in wanted.values_mut().filter(|row| has_its_id(row)) {
-            let former = Node {
-                id: String::new(),
-                ..Node::clone(row)
-            };
-            *row = RecordRow::new(former).map_err(|error| error.to_string())?;
-        }
-        let row = RecordRow::new(node).map_err(|error| error.to_string())?;
-        wanted.insert(row.key().to_vec(), row);
-    }
-    Ok(())
-}
-
 /// Whether only a failure of its node's `serfHealth` check ends a session.
-pub(super) fn depends_on_gossip(session: &Session) -> bool {
+pub(crate) fn depends_on_gossip(session: &Session) -> bool {
     session.ttl_ms == 0
         && session.service_checks.is_empty()
         && !session.node_checks.is_empty()
         && session.node_checks.iter().all(|id| id == SERF_HEALTH)
 }
 
-/// Invalidates, with their lock-delays, the restored sessions that would never end: those without a TTL that
-/// are bound only to the `serfHealth` check of a node that is not a server of this cluster. In Consul, gossip
-/// would fail that check.
-pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
-    let tables = txn.tables();
-    let is_server = |name: &str| {
-        let node = nodes::get(tables, name);
-        node.is_some_and(|node| servers.iter().any(|id| id.eq_ignore_ascii_case(&node.id)))
-    };
-    let mut endless = Vec::new();
-    let mut held = tables.sessions.view().cursor();
-    while held.scan(|session| {
-        // A session that predates the restore was created in this cluster, by a client that maintains
-        // that check.
-        let is_new = session.create_index == index.0;
-        if is_new && depends_on_gossip(session) && !is_server(&session.node) {
-            endless.push(session.clone());
-        }
+/// The rows of a view that `is_wanted` accepts.
+pub(crate) fn rows<R: Keyed>(view: &View<R>, is_wanted: impl Fn(&R) -> bool) -> Vec<R> {
+    let (mut cursor, mut found) = (view.cursor(), Vec::new());
+    while cursor.scan(|row| {
+        found.extend(is_wanted(row).then(|| row.clone()));
         true
     }) {}
-    for session in endless {
-        sessions::end(txn, index, &session);
-    }
-}
-
-/// Raises the index table's rows for nodes and services, and deletes the rows of those that were removed.
-pub(super) fn raise_names(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
-    let tables = txn.tables();
-    // Maps each row name to whether its node or service exists.
-    let mut named: BTreeMap<String, bool> = BTreeMap::new();
-    let mut held = tables.indexes.view().cursor();
-    while held.scan(|row| {
-        let name = String::from_utf8_lossy(row.key()).into_owned();
-        if name.starts_with("service_kind.") {
-            named.insert(name, true);
-        } else if name.starts_with("service.") || name.starts_with("node.") {
-            named.insert(name, false);
-        }
-        true
-    }) {}
-    let mut nodes = tables.nodes.view().cursor();
-    while nodes.scan(|node| {
-        named.insert(rows::node_row(&node.node), true);
-        true
-    }) {}
-    let mut services = tables.services.view().cursor();
-    while services.scan(|service| {
-        named.insert(rows::service_row(&service.service), true);
-        named.insert(rows::kind_row(&service.kind), true);
-        true
-    }) {}
-    for (name, is_there) in named {
-        if name.len() > limits::KEY_BYTES_MAX {
-            return Err("a node or service has too long a name".to_owned());
-        }
-        if is_there {
-            txn.touch_named(name, index);
-            continue;
-        }
-        txn.touch_named(
-            match name.starts_with("node.") {
-                true => rows::NODE_LAST_EXTINCTION,
-                false => rows::SERVICE_LAST_EXTINCTION,
-            },
-            index,
-        );
-        txn.forget_named(name);
-    }
-    Ok(())
+    found
 }

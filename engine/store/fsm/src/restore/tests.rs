@@ -5,7 +5,8 @@
 use curia_state::{
     KvRow, RecordRow,
     records::{AclPolicy, Node, Session},
-    schema::{AclPolicies, Nodes, Sessions, TablesBuilder},
+    schema::{AclPolicies, Kvs, Nodes, RowChange, Sessions, TablesBuilder},
+    table::TableDef,
 };
 use wire::{Command, KvCommand, KvRowRef, KvVerb, Term};
 
@@ -14,7 +15,7 @@ use crate::{
     Fsm, Outcome,
     catalog::{RegisterRequest, nodes},
     records::RecordOp,
-    sessions::{SessionRequest, SessionVerb, Tick},
+    sessions::{self, SessionRequest, SessionVerb, Tick},
 };
 
 /// Node id of this cluster's only server.

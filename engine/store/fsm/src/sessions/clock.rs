@@ -12,13 +12,9 @@
 //! Only one tick is in flight at a time, so tick 2 is the first that was certainly proposed after the renewal
 //! was applied. A TTL is pending from a creation or renewal until that tick, and a lock-delay from the loss of
 //! the lock. No earlier time counts against either.
-//!
-//! At feature level 1, a TTL starts at tick 1 after a creation, and at the clock's last value after a renewal.
-//! The clock then overcounts by up to three eighths of the TTL (`curia_shard::leader_tasks`), and the session
-//! expires after one and a half TTLs.
 
 use curia_state::{
-    Feature, Tables, Txn,
+    RecordRow, Tables, Txn,
     records::{LockDelay, NOT_BEGUN, Session},
     schema::{LOCK_DELAYS_UNTIL, LockDelays, SESSIONS_DEADLINE, SESSIONS_TTL, Sessions},
     tree::Keyed,
@@ -26,8 +22,11 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use super::{end, found, put, search};
-use crate::system::{LastHolder, LeaseClock};
+use super::{end, put, search};
+use crate::{
+    rules,
+    system::{LastHolder, LeaseClock},
+};
 
 /// Most sessions, and most lock-delays, that expire in one tick. Limits the time that a tick takes.
 pub const EXPIRED_PER_TICK_MAX: usize = 256;
@@ -128,31 +127,20 @@ pub fn with_ttl(tables: &Tables) -> usize {
 }
 
 /// Restarts a session's TTL, if it has one.
-pub(super) fn restart(txn: &mut Txn<'_>, session: &Session) {
+pub(crate) fn restart(txn: &mut Txn<'_>, session: &Session) {
     if session.ttl_ms == 0 {
         return;
     }
     let mut renewed = session.clone();
-    if txn.has(Feature::TwoTtls) {
-        renewed.await_tick_after(lease_clock_moved(txn.tables()));
-    } else if session.has_begun() {
-        renewed.renewed_at_ms = lease_clock_ms(txn.tables());
-    }
+    rules::restart_ttl(txn, &mut renewed);
     if renewed.renewed_at_ms != session.renewed_at_ms {
         put::<Sessions, _>(txn, renewed).expect("only a number changed");
     }
 }
 
-/// Restarts every TTL if the feature level has just risen from `level_before` to two TTLs, so that no session
-/// keeps a deadline of level 1.
-pub(crate) fn restart_all(txn: &mut Txn<'_>, level_before: u32) {
-    if Feature::TwoTtls.is_on(level_before) || !txn.has(Feature::TwoTtls) {
-        return;
-    }
-    let all = found(|each| search(txn.tables().sessions.find_prefix(&SESSIONS_TTL, &[], each)));
-    for session in all {
-        restart(txn, &session);
-    }
+/// Makes a TTL pending until the second tick from now.
+pub(crate) fn restart_ttl(tables: &Tables, session: &mut Session) {
+    session.await_tick_after(lease_clock_moved(tables));
 }
 
 /// Advances the lease clock: invalidates expired sessions, the longest overdue first, removes expired
@@ -181,30 +169,37 @@ pub(crate) fn tick(txn: &mut Txn<'_>, index: Index, tick: Tick) -> bool {
         txn.remove::<LockDelays>(delay.key());
         txn.remove_system(LastHolder(&delay.key));
     }
-    begin(txn, moved, now_ms);
+    rules::begin_ttls(txn, moved, now_ms);
+    begin_delays(txn, moved, now_ms);
     txn.set_system(LeaseClock, &now_ms, index);
     true
 }
 
-/// Starts the TTLs and lock-delays that waited for this tick. `moved` is the index of the previous tick.
-fn begin(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
-    let two_ttls = txn.has(Feature::TwoTtls);
-    let new = first(BEGUN_PER_TICK_MAX, |each| {
-        let sessions = &txn.tables().sessions;
+/// The longest pending TTLs that await no tick after the one at index `moved`, as many as one tick starts.
+pub(crate) fn pending_ttls(tables: &Tables, moved: u64) -> Vec<RecordRow<Session>> {
+    first(BEGUN_PER_TICK_MAX, |each| {
+        let sessions = &tables.sessions;
         search(sessions.find_prefix(&SESSIONS_DEADLINE, &NOT_BEGUN, |row| {
-            (!two_ttls || row.awaited_index() <= Some(moved)) && each(row)
+            row.awaited_index() <= Some(moved) && each(row)
         }));
-    });
-    for session in new {
+    })
+}
+
+/// Starts the TTLs that waited for this tick. `moved` is the index of the previous tick.
+pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
+    for session in pending_ttls(txn.tables(), moved) {
         let mut begun = Session::clone(&session);
-        match (two_ttls, session.awaited_index()) {
-            (false, _) => begun.renewed_at_ms = now_ms,
+        match session.awaited_index() {
             // Restored, possibly while this tick was in flight.
-            (true, Some(0)) => begun.await_tick_after(moved),
-            (true, _) => begun.begin(now_ms),
+            Some(0) => begun.await_tick_after(moved),
+            _ => begun.begin(now_ms),
         }
         put::<Sessions, _>(txn, begun).expect("no longer than it was");
     }
+}
+
+/// As [`begin_ttls`], for lock-delays.
+fn begin_delays(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
     let new = first(BEGUN_PER_TICK_MAX, |each| {
         let delays = &txn.tables().lock_delays;
         search(delays.find_prefix(&LOCK_DELAYS_UNTIL, &NOT_BEGUN, |row| {

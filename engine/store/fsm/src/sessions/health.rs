@@ -4,7 +4,7 @@
 //! two events change it: a registration or a restore stores the status that it was given.
 
 use curia_state::{
-    Feature, Txn,
+    Tables, Txn,
     index::Arg,
     records::{Check, RecordRow, Session},
     schema::CHECKS_NODE,
@@ -12,18 +12,17 @@ use curia_state::{
 use wire::Index;
 
 use super::{found, search};
-use crate::catalog::checks;
+use crate::{catalog::checks, rules};
 
 /// Whether a check prevents the creation of a session that is bound to it. A session check does not, because
 /// it is critical until its session exists.
-pub(super) fn prevents_session(txn: &Txn<'_>, check: &Check) -> bool {
-    let follows = check.is_session_check() && txn.has(Feature::SessionChecks);
-    check.status == "critical" && !follows
+pub(crate) fn prevents_session(check: &Check) -> bool {
+    check.status == "critical" && !check.is_session_check()
 }
 
 /// Makes the checks that follow a new session pass.
 pub(super) fn pass(txn: &mut Txn<'_>, index: Index, session: &Session) {
-    for check in following(txn, session) {
+    for check in rules::following_checks(txn, session) {
         let output = format!("Session '{}' in force", session.id);
         checks::set_status(txn, index, &check, "passing", output);
     }
@@ -31,7 +30,7 @@ pub(super) fn pass(txn: &mut Txn<'_>, index: Index, session: &Session) {
 
 /// Makes the checks that follow an invalidated session critical, and returns them.
 pub(super) fn fail(txn: &mut Txn<'_>, index: Index, session: &Session) -> Vec<RecordRow<Check>> {
-    let failed = following(txn, session);
+    let failed = rules::following_checks(txn, session);
     for check in &failed {
         let output = format!("Session '{}' is invalid", session.id);
         checks::set_status(txn, index, check, "critical", output);
@@ -39,13 +38,11 @@ pub(super) fn fail(txn: &mut Txn<'_>, index: Index, session: &Session) -> Vec<Re
     failed
 }
 
-fn following(txn: &Txn<'_>, session: &Session) -> Vec<RecordRow<Check>> {
-    if !txn.has(Feature::SessionChecks) {
-        return Vec::new();
-    }
+/// The checks that follow a session.
+pub(crate) fn following_checks(tables: &Tables, session: &Session) -> Vec<RecordRow<Check>> {
     found(|each| {
         let query: &[Arg<'_>] = &[Arg::Text(&session.node)];
-        search(txn.tables().checks.find(&CHECKS_NODE, query, |check| {
+        search(tables.checks.find(&CHECKS_NODE, query, |check| {
             !check.follows_session(&session.name) || each(check)
         }));
     })

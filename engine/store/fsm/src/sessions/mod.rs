@@ -10,21 +10,21 @@
 //! the state machine, identically on every server, with no gap between a check and the operation that
 //! depends on it.
 
-mod clock;
-mod health;
+pub(crate) mod clock;
+pub(crate) mod health;
 pub mod shards;
 
 use std::collections::VecDeque;
 
+pub(crate) use clock::tick;
 pub use clock::{
     BEGUN_PER_TICK_MAX, EXPIRED_PER_TICK_MAX, Tick, delays_are_to_begin, lease_clock_moved,
     lease_clock_ms, needs_lease_clock, next_end_ms, oldest_awaited_index, sessions_are_to_begin,
     shortest_ttl_ms, with_ttl,
 };
-pub(crate) use clock::{restart_all, tick};
 use curia_fault::mutant;
 use curia_state::{
-    Feature, KvRow, Tables, Txn,
+    KvRow, Tables, Txn,
     index::{Arg, IndexError, Key},
     records::{Check, LockDelay, NOT_BEGUN, PreparedQuery, RecordRow, Session, SessionCheck},
     schema::{
@@ -36,7 +36,7 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::{Index, KvRowRef, limits};
 
-use crate::{kv, system::LastHolder};
+use crate::{kv, rules, system::LastHolder};
 
 /// Longest lock-delay, ns; longer ones are capped (Consul `MaxLockDelay`).
 pub const LOCK_DELAY_NS_MAX: u64 = 60 * 1_000_000_000;
@@ -135,7 +135,7 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
         let check = tables.checks.first(&CHECKS_ID, query);
         match check.map_err(|error| error.to_string())? {
             None => return Err(format!("Missing check '{id}' registration")),
-            Some(check) if health::prevents_session(txn, &check) => {
+            Some(check) if rules::prevents_session(txn, &check) => {
                 return Err(format!("Check '{id}' is in critical state"));
             }
             Some(_) => {}
@@ -146,8 +146,8 @@ fn create(txn: &mut Txn<'_>, index: Index, mut session: Session) -> Result<(), S
         0 => lease_clock_ms(tables),
         _ => NOT_BEGUN,
     };
-    if session.ttl_ms > 0 && txn.has(Feature::TwoTtls) {
-        session.await_tick_after(lease_clock_moved(tables));
+    if session.ttl_ms > 0 {
+        rules::restart_ttl(txn, &mut session);
     }
     shards::outbox::created(txn, index, &session)?;
     bind(txn, &session)?;
@@ -175,20 +175,6 @@ fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
     };
     clock::restart(txn, &session);
     true
-}
-
-/// Rebuilds the `session_checks` table from the sessions.
-pub(crate) fn bind_all(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
-    txn.remove_prefix::<SessionChecks>(b"");
-    let all = found(|each| {
-        let mut cursor = txn.tables().sessions.view().cursor();
-        while cursor.scan(&mut *each) {}
-    });
-    for session in all {
-        bind(txn, &session)?;
-    }
-    txn.touch::<SessionChecks>(index);
-    Ok(())
 }
 
 /// Binds a session to its checks.
@@ -265,7 +251,7 @@ fn queries_of(tables: &Tables, id: &str) -> Vec<RecordRow<PreparedQuery>> {
 }
 
 /// Unwraps a search result: every query in this module matches its index's type.
-fn search(found: Result<(), IndexError>) {
+pub(crate) fn search(found: Result<(), IndexError>) {
     found.expect("a query of its index's type");
 }
 
@@ -293,16 +279,19 @@ pub(crate) fn delay_lock(txn: &mut Txn<'_>, session: &Session, key: &[u8]) {
         .div_ceil(1_000_000);
     if delay_ms > 0 {
         let tables = txn.tables();
-        // Only a restore from feature level 4 on leaves a held key with a lock-delay, which must not be shortened.
+        // Only a restore leaves a held key with a lock-delay, which must not be shortened.
         let running = tables.lock_delays.get(key);
         let left_ms = running.map_or(0, |delay| delay.left_ms(lease_clock_ms(tables)));
         let (moved, delay_ms) = (lease_clock_moved(tables), delay_ms.max(left_ms));
         let delay = LockDelay::not_begun(key, moved, delay_ms);
         put::<LockDelays, _>(txn, delay).expect("a key that kvs holds");
-        if txn.has(Feature::LastHolder) {
-            txn.set_system(LastHolder(key), &session.id.as_str(), Index(0));
-        }
+        rules::record_last_holder(txn, key, &session.id);
     }
+}
+
+/// Records the session for which a key has got its lock-delay. A restore gives the key to no other session.
+pub(crate) fn record_last_holder(txn: &mut Txn<'_>, key: &[u8], session: &str) {
+    txn.set_system(LastHolder(key), &session, Index(0));
 }
 
 /// Whether a lock-delay currently prevents locking this key.
@@ -343,7 +332,7 @@ pub(crate) fn invalidate_for_node(txn: &mut Txn<'_>, index: Index, node: &str) {
 }
 
 /// All rows that a search finds.
-fn found<R: Clone>(search: impl FnOnce(&mut dyn FnMut(&R) -> bool)) -> Vec<R> {
+pub(crate) fn found<R: Clone>(search: impl FnOnce(&mut dyn FnMut(&R) -> bool)) -> Vec<R> {
     let mut rows = Vec::new();
     search(&mut |row: &R| {
         rows.push(row.clone());

@@ -1,7 +1,7 @@
 //! Keeps a restore from handing a lock to one session while another may still act on it.
 //!
-//! The holder of a lock does not know that a restore takes it away, even if its session continues. From feature
-//! level 4 the key is therefore treated as if that session had been invalidated:
+//! The holder of a lock does not know that a restore takes it away, even if its session continues. The key
+//! is therefore treated as if that session had been invalidated:
 //!
 //! | the key before the restore | the archive names | the key afterwards |
 //! |---|---|---|
@@ -16,38 +16,34 @@
 #[cfg(test)]
 mod tests;
 
-use curia_fault::mutant;
 use curia_state::{
-    Feature, KvRow, RecordRow, Txn, index::Key, records::Session, schema::Kvs, tree::View,
+    KvRow, RecordRow, Store, Tables, Txn, records::Session, schema::Kvs, tree::View,
 };
 use wire::{Index, KvRowRef};
 
 use crate::{
+    rules,
     sessions::{self, shards::inbox},
     system::LastHolder,
 };
 
 /// The locks and lock-delays of the state that a restore replaces.
-pub(super) struct Locks {
+pub(crate) struct Locks {
     locks: Vec<Lock>,
-    sessions: View<RecordRow<Session>>,
+    pub(crate) sessions: View<RecordRow<Session>>,
 }
 
 /// A key that is held or has a lock-delay.
-struct Lock {
+pub(crate) struct Lock {
     key: Vec<u8>,
     /// 0 if the key does not exist.
-    lock_index: u64,
+    pub(crate) lock_index: u64,
     holder: Option<Session>,
 }
 
 impl Locks {
-    /// Those of a state that is about to be replaced; `None` below [`Feature::RestoreLockDelays`].
-    pub(super) fn of(txn: &Txn<'_>) -> Option<Self> {
-        if !txn.has(Feature::RestoreLockDelays) || mutant!(RestoreFreesLocks) {
-            return None;
-        }
-        let tables = txn.tables();
+    /// Those of a state that is about to be replaced.
+    pub(crate) fn of(tables: &Tables) -> Self {
         let (sessions, mut locks) = (tables.sessions.view(), Vec::new());
         let mut holders = sessions.cursor();
         while holders.scan(|session| {
@@ -77,11 +73,11 @@ impl Locks {
             }
             true
         }) {}
-        Some(Self { locks, sessions })
+        Self { locks, sessions }
     }
 
     /// Applies the rules to the restored state. Keys that change get `index`.
-    pub(super) fn protect(self, txn: &mut Txn<'_>, index: Index) {
+    pub(crate) fn protect(self, txn: &mut Txn<'_>, index: Index) {
         let mut scratch = Vec::new();
         for lock in &self.locks {
             let restored = txn.get::<Kvs>(&lock.key).cloned();
@@ -109,17 +105,22 @@ impl Locks {
 
     /// Whether the holder that the archive names is the last one that the key had before the restore.
     fn is_last_holder(&self, txn: &Txn<'_>, lock: &Lock, restored: &KvRow) -> bool {
-        if let Some(holder) = &lock.holder {
-            return sessions::is_same(holder.id.as_bytes(), restored.session());
+        match &lock.holder {
+            Some(holder) => sessions::is_same(holder.id.as_bytes(), restored.session()),
+            None => rules::lost_delayed_key(txn, self, lock, restored),
         }
-        if txn.has(Feature::LastHolder) {
-            let last = txn.tables().system(LastHolder(&lock.key));
-            return last.is_some_and(|id| sessions::is_same(id.as_bytes(), restored.session()));
-        }
-        // Level 4 accepts any session that has ended, unless `LockIndex` shows a later holder.
-        let (id, mut named) = (String::from_utf8_lossy(restored.session()), Key::default());
-        self.sessions.get(named.lower(&id).as_bytes()).is_none()
-            && inbox::known(txn.tables(), &id).is_none()
-            && lock.lock_index <= restored.lock_index()
     }
+}
+
+/// Whether the holder that the archive names is the session for which the key has its lock-delay.
+pub(crate) fn lost_delayed_key(tables: &Tables, restored: &KvRow) -> bool {
+    let last = tables.system(LastHolder(restored.key()));
+    last.is_some_and(|id| sessions::is_same(id.as_bytes(), restored.session()))
+}
+
+/// Switches to a restored state under these rules. The entry gets the index `to` instead of `from`.
+pub(crate) fn switch_state(txn: &mut Txn<'_>, restored: Store, from: Index, to: Index) {
+    let locks = Locks::of(txn.tables());
+    txn.switch_to(restored, from, to);
+    locks.protect(txn, to);
 }

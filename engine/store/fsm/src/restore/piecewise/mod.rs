@@ -35,7 +35,7 @@ pub use switch::replaced_index;
 use wire::{Command, Index, RecordCommand, RecordKind};
 
 use super::{keep, was_last};
-use crate::{Outcome, access::Kept, records::packed};
+use crate::{Outcome, records::packed, rules};
 
 /// Bytes of rows in one piece. Limits the time for which a piece occupies the executor.
 pub const LOAD_BYTES: usize = 256 * 1024;
@@ -212,7 +212,7 @@ fn try_apply(
             live.settle();
             let to = switch::prepare(live.tables(), ours, index, &servers)?;
             let ours = staged.take().expect("it is in progress");
-            let kept = Kept::before_restore(live);
+            let kept = rules::kept_in_restore(live);
             switch::switch(live, ours, index, to, &servers);
             kept.put_back(live, to);
         }

@@ -4,23 +4,23 @@
 
 use curia_fault::mutant;
 use curia_state::{
-    RecordRow, Store, Tables, Txn,
+    RecordRow, Tables, Txn,
     records::{Node, Session},
     schema::{
         AclAuthMethods, AclBindingRules, AclPolicies, AclRoles, AclTokens, AutopilotConfigs,
-        Checks, ConfigEntries, Coordinates, Kvs, LockDelays, Nodes, PreparedQueries, Services,
-        SessionChecks, Sessions,
+        Checks, ConfigEntries, Coordinates, Kvs, Nodes, PreparedQueries, Services, SessionChecks,
+        Sessions,
     },
     table::TableDef,
-    tree::{Keyed, View},
+    tree::Keyed,
 };
 use wire::Index;
 
 use super::Staged;
 use crate::{
     catalog::{agents::client_health, nodes},
-    restore::{locks::Locks, records::depends_on_gossip},
-    sessions,
+    restore::records::{depends_on_gossip, rows},
+    rules, sessions,
     system::{LastRestore, ReplacedIndex},
 };
 
@@ -115,13 +115,7 @@ fn keep_server(
 pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, servers: &[String]) {
     let Staged { store, progress } = ours;
     let earlier = txn.tables().sessions.view();
-    match Locks::of(txn) {
-        Some(locks) => {
-            txn.switch_to(store, from, to);
-            locks.protect(txn, to);
-        }
-        None => switch_at_level_3(txn, store, from, to),
-    }
+    rules::switch_state(txn, store, from, to);
 
     let tables = txn.tables();
     let is_endless = |session: &RecordRow<Session>| {
@@ -140,23 +134,6 @@ pub(super) fn switch(txn: &mut Txn<'_>, ours: Staged, from: Index, to: Index, se
     txn.settle();
 }
 
-/// Only the keys of sessions that end get a lock-delay, and every holder that the archive names ends one.
-fn switch_at_level_3(txn: &mut Txn<'_>, store: Store, from: Index, to: Index) {
-    let (earlier, restored) = (txn.tables().sessions.view(), &store.tables().sessions);
-    for session in rows(&earlier, |session| restored.get(session.key()).is_none()) {
-        for row in sessions::keys_of(txn.tables(), &session) {
-            sessions::delay_lock(txn, &session, row.key());
-        }
-    }
-    txn.switch_to(store, from, to);
-
-    let tables = txn.tables();
-    let is_held = |key: &[u8]| (tables.kvs.get(key)).is_some_and(|row| !row.session().is_empty());
-    for delay in rows(&tables.lock_delays.view(), |delay| is_held(delay.key())) {
-        txn.remove::<LockDelays>(delay.key());
-    }
-}
-
 /// Whether the leader fails this node's `serfHealth` if its agent stays silent.
 fn is_watched(tables: &Tables, node: &str, servers: &[String]) -> bool {
     let (services, checks) = (tables.services.view(), tables.checks.view());
@@ -165,13 +142,4 @@ fn is_watched(tables: &Tables, node: &str, servers: &[String]) -> bool {
         health.is_some_and(|check| check.status != "critical")
             || servers.iter().any(|id| id.eq_ignore_ascii_case(&node.id))
     })
-}
-
-fn rows<R: Keyed>(view: &View<R>, is_wanted: impl Fn(&R) -> bool) -> Vec<R> {
-    let (mut cursor, mut found) = (view.cursor(), Vec::new());
-    while cursor.scan(|row| {
-        found.extend(is_wanted(row).then(|| row.clone()));
-        true
-    }) {}
-    found
 }

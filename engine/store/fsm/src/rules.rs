@@ -1,0 +1,120 @@
+//! Selects, by the feature level, each rule that has changed since level 1.
+//!
+//! The families' modules hold today's rules and do not ask for the level. Where a rule has changed, they call it
+//! through this file. What it was before is in [`crate::legacy`], or here if it is trivial.
+
+use curia_fault::mutant;
+use curia_state::{
+    Feature, KvRow, RecordRow, Store, Txn,
+    records::{AclRole, AclToken, Check, Session},
+};
+use wire::Index;
+
+use crate::{
+    access::{self, Kept},
+    acl,
+    catalog::{
+        self,
+        validate::{self, MetaCheck},
+    },
+    legacy::{self, level_1},
+    prefix_part,
+    restore::locks::{self, Lock, Locks},
+    sessions::{self, clock, health},
+};
+
+pub(crate) fn restart_ttl(txn: &Txn<'_>, session: &mut Session) {
+    match txn.has(Feature::TwoTtls) {
+        true => clock::restart_ttl(txn.tables(), session),
+        false => level_1::restart_ttl(txn.tables(), session),
+    }
+}
+
+pub(crate) fn begin_ttls(txn: &mut Txn<'_>, moved: u64, now_ms: u64) {
+    match txn.has(Feature::TwoTtls) {
+        true => clock::begin_ttls(txn, moved, now_ms),
+        false => level_1::begin_ttls(txn, now_ms),
+    }
+}
+
+pub(crate) fn prevents_session(txn: &Txn<'_>, check: &Check) -> bool {
+    match txn.has(Feature::SessionChecks) {
+        true => health::prevents_session(check),
+        false => check.status == "critical",
+    }
+}
+
+pub(crate) fn following_checks(txn: &Txn<'_>, session: &Session) -> Vec<RecordRow<Check>> {
+    match txn.has(Feature::SessionChecks) {
+        true => health::following_checks(txn.tables(), session),
+        false => Vec::new(),
+    }
+}
+
+pub(crate) fn finish_token(txn: &Txn<'_>, token: &mut AclToken) {
+    match txn.has(Feature::TemplatedPolicies) {
+        true => acl::finish_token(token),
+        false => level_1::finish_token(token),
+    }
+}
+
+pub(crate) fn finish_role(txn: &Txn<'_>, role: &mut AclRole) {
+    match txn.has(Feature::TemplatedPolicies) {
+        true => acl::finish_role(role),
+        false => level_1::finish_role(role),
+    }
+}
+
+pub(crate) fn meta_check(txn: &Txn<'_>) -> MetaCheck {
+    match txn.has(Feature::Locality) {
+        true => validate::meta_with_locality,
+        false => catalog::check_meta,
+    }
+}
+
+pub(crate) fn raise_floor(txn: &mut Txn<'_>, index: Index) {
+    if txn.has(Feature::SpanningPrefixes) {
+        prefix_part::raise_floor(txn, index);
+    }
+}
+
+pub(crate) fn switch_state(txn: &mut Txn<'_>, restored: Store, from: Index, to: Index) {
+    match txn.has(Feature::RestoreLockDelays) && !mutant!(RestoreFreesLocks) {
+        true => locks::switch_state(txn, restored, from, to),
+        false => legacy::locks::switch_state(txn, restored, from, to),
+    }
+}
+
+pub(crate) fn kept_in_restore(txn: &Txn<'_>) -> Kept {
+    match txn.has(Feature::SecondaryRestore) {
+        true => Kept::before_restore(txn),
+        false => Kept::default(),
+    }
+}
+
+pub(crate) fn note_tokens(txn: &mut Txn<'_>, index: Index) {
+    if txn.has(Feature::BootstrapRecord) {
+        access::note_tokens(txn, index);
+    }
+}
+
+pub(crate) fn secondary_may_bootstrap(txn: &Txn<'_>, token: &AclToken) -> bool {
+    txn.has(Feature::LocalBootstrap) && token.local
+}
+
+pub(crate) fn refuses_replicated_id(txn: &Txn<'_>, id: &str) -> bool {
+    txn.has(Feature::ReplicatedIdCheck) && acl::id_key(id).is_none()
+}
+
+pub(crate) fn record_last_holder(txn: &mut Txn<'_>, key: &[u8], session: &str) {
+    if txn.has(Feature::LastHolder) {
+        sessions::record_last_holder(txn, key, session);
+    }
+}
+
+pub(crate) fn lost_delayed_key(txn: &Txn<'_>, before: &Locks, lock: &Lock, row: &KvRow) -> bool {
+    match txn.has(Feature::LastHolder) {
+        true => locks::lost_delayed_key(txn.tables(), row),
+        false => legacy::locks::lost_delayed_key(txn.tables(), before, lock, row),
+    }
+}
