@@ -8,7 +8,7 @@
 //! index must be the applied index plus one, or the server stops.
 //!
 //! Rows and outcomes carry the *client index*: the log index plus the state's index offset, which a restore
-//! raises. [`Fsm::applied`], views and digests use the log index.
+//! or the [`watermark`] raises. [`Fsm::applied`], views and digests use the log index.
 //!
 //! A command that this build cannot decode also stops the server, unless it is marked as safe to skip:
 //! continuing without it would make this replica diverge.
@@ -40,6 +40,7 @@ pub mod system;
 pub mod tombstones;
 pub mod txn_catalog;
 pub mod usage;
+pub mod watermark;
 
 #[cfg(test)]
 mod model;
@@ -132,8 +133,8 @@ pub struct Fsm {
     store: Store,
     /// The state that a restore is building.
     staged: Option<Staged>,
-    /// For each switch in the last run: its log index, and the index offset before it.
-    switches: Vec<(Index, u64)>,
+    /// For each entry of the last run that raised the offset: its log index, and the index offset before it.
+    earlier_offsets: Vec<(Index, u64)>,
     applied: Index,
     term: Term,
     digests: DigestHistory,
@@ -177,7 +178,7 @@ impl Fsm {
         Self {
             store,
             staged: None,
-            switches: Vec::new(),
+            earlier_offsets: Vec::new(),
             applied,
             term,
             digests: DigestHistory::default(),
@@ -226,14 +227,14 @@ impl Fsm {
         let Self {
             store,
             staged,
-            switches,
+            earlier_offsets,
             applied,
             term: last_term,
             digests,
             scratch,
             ..
         } = self;
-        switches.clear();
+        earlier_offsets.clear();
         let mut txn = store.begin();
         let mut result = Ok(());
         // Number of this transaction's changes already reported to `watch`.
@@ -265,9 +266,11 @@ impl Fsm {
                 }
             }
             (*applied, *last_term) = (index, term);
+            if txn.index_offset() != offset {
+                earlier_offsets.push((index, offset));
+            }
             if is_restoring {
                 if txn.switch_index().0 >= index.0 + offset {
-                    switches.push((index, offset));
                     told = 0;
                 } else {
                     piecewise::follow(&mut txn, staged, first);
@@ -305,8 +308,8 @@ impl Fsm {
     /// The index that clients see for a log index of the last run, or for a later one.
     #[inline]
     pub fn client_index(&self, log_index: Index) -> Index {
-        let mut switches = self.switches.iter();
-        let next = switches.find(|(switch, _)| log_index < *switch);
+        let mut earlier_offsets = self.earlier_offsets.iter();
+        let next = earlier_offsets.find(|(raised_at, _)| log_index < *raised_at);
         Index(log_index.0 + next.map_or(self.store.index_offset(), |(_, before)| *before))
     }
 
@@ -369,7 +372,7 @@ impl Fsm {
         if let Some(old) = std::mem::replace(&mut self.staged, new.staged) {
             self.store.discard(old.store);
         }
-        self.switches.clear();
+        self.earlier_offsets.clear();
         self.applied = new.applied;
         self.term = new.term;
         self.digests = new.digests;
@@ -415,6 +418,7 @@ fn apply(
         LogCommand::Replication(command) => replication::apply(txn, index, command),
         LogCommand::Outbox(step) => sessions::shards::apply(txn, index, step),
         LogCommand::Login(command) => login::apply(txn, index, command),
+        LogCommand::RaiseIndex(raise) => raise.apply(txn, index),
         LogCommand::Fact(fact) => fact.apply(txn, index),
         LogCommand::StagedRestore(step) => piecewise::apply(txn, staged, index, step),
         LogCommand::DigestCheck {

@@ -1,8 +1,8 @@
 //! A shard's part of the `X-Consul-Index` of a prefix that spans shards.
 //!
-//! That index is the sum of one part for each shard. Consul's index of a listing cannot be a part. It falls when
-//! tombstones are reaped, which would hide a change in another shard. And for an empty result it is the table's
-//! index, so a blocking query would never wait on a busy cluster.
+//! That index is the greatest part, once all shards have [reached](crate::watermark) it. Consul's index of a listing
+//! cannot be a part. It falls when tombstones are reaped. And for an empty result it is the table's index, so a
+//! blocking query would never wait on a busy cluster.
 //!
 //! A part is the greatest index of the rows and tombstones under the prefix, the last restore, and the *floor*: a row
 //! of the system metadata, which rises whenever tombstones are removed from under such a prefix.
@@ -16,10 +16,14 @@ use crate::system::PrefixFloor;
 
 /// This shard's part for a prefix without a complete first segment; at least 1.
 pub fn index(store: &Store, prefix: &[u8]) -> Index {
-    let tables = store.tables();
+    in_tables(store.tables(), prefix).max(store.switch_index())
+}
+
+/// [`index`] without the last restore.
+pub fn in_tables(tables: &Tables, prefix: &[u8]) -> Index {
     let rows = tables.kvs.view().max_stamp(prefix);
     let tombstones = tables.tombstones.view().max_stamp(prefix);
-    Index(rows.max(tombstones).max(floor(tables)).max(1)).max(store.switch_index())
+    Index(rows.max(tombstones).max(floor(tables)).max(1))
 }
 
 fn floor(tables: &Tables) -> u64 {

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-pub use curia_state::system::{IndexOffset, SystemRow};
+pub use curia_state::system::{IndexOffset, SkippedIndexes, SystemRow};
 use curia_state::{
     system::{Codec, Decimal, IndexOnly, Json, Text},
     system_rows,
@@ -36,6 +36,8 @@ system_rows! {
     ClientCaKey: Text = "client-ca-key";
     /// The floor of [`crate::prefix_part`].
     PrefixFloor: IndexOnly = "prefix-floor";
+    /// See [`crate::watermark::start`].
+    WatermarkStart: IndexOnly = "watermark-start";
     /// In shard 0 of several: the state of the session outbox.
     SessionOutbox: Json<OutboxState> = "session-outbox";
     /// In the other shards: how far the shard has followed the outbox.

@@ -71,6 +71,7 @@ features! {
     AddressClaims = 4, "Admission of a client agent at a new address after 5 s";
     LastHolder = 5, "The record of which session a lock-delay follows";
     CompletePrefixIndex = 5, "An index of listings across shards that covers deletions from below level 4";
+    Watermark = 6, "The watermark as the index of listings across shards";
 }
 
 impl Feature {

@@ -42,7 +42,7 @@ pub use records::RecordRow;
 pub use row::{IndexRow, KvRow};
 use schema::Change;
 pub use schema::{TableViews, Tables};
-use switch::LastSwitch;
+use switch::Offset;
 pub use switch::is_switch;
 use table::Release;
 pub use txn::Txn;
@@ -56,7 +56,7 @@ pub struct Store {
     tables: Tables,
     /// Selects the rules by which commands are applied; 1 at the start of every log.
     feature_level: u32,
-    last_switch: LastSwitch,
+    offset: Offset,
     /// Undo log of the transaction under way; empty between transactions.
     changes: Vec<Change>,
     /// Tables of replaced states, to be freed incrementally.
@@ -78,7 +78,7 @@ impl Store {
     /// A store that holds `tables`, as loaded from a snapshot.
     pub fn with_tables(tables: Tables) -> Self {
         Self {
-            last_switch: LastSwitch::of(&tables),
+            offset: Offset::of(&tables),
             tables,
             feature_level: 1,
             changes: Vec::new(),
@@ -120,7 +120,7 @@ impl Store {
     pub fn replace(&mut self, new: Self) {
         let old = std::mem::replace(&mut self.tables, new.tables);
         self.feature_level = new.feature_level;
-        self.last_switch = new.last_switch;
+        self.offset = new.offset;
         self.leftovers.extend(old.discard());
         self.leftovers.extend(new.leftovers);
     }

@@ -1,31 +1,37 @@
-//! Replaces the state with a restored one, and keeps the index offset that this raises.
+//! Replaces the state with a restored one, and keeps the index offset.
 //!
-//! The index that clients see is the log index plus the offset. The offset is a row of the system metadata, so
-//! Raft snapshots and digests include it. The row's modify index is the index of the last switch.
+//! The index that clients see is the log index plus the offset. The offset is the sum of two system rows, so Raft
+//! snapshots and digests include it. They are apart because a change of the restores' row resets watches.
 
 use wire::Index;
 
 use crate::{
     Store, Tables, Txn,
     schema::Change,
-    system::{Codec, Decimal, IndexOffset, SystemRow},
+    system::{Codec, Decimal, IndexOffset, SkippedIndexes, SystemRow},
 };
 
-/// A copy of the row [`IndexOffset`], which every write and most reads need.
+/// A copy of the rows [`IndexOffset`] and [`SkippedIndexes`], which every write and most reads need.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LastSwitch {
-    offset: u64,
-    index: Index,
+pub(crate) struct Offset {
+    total: u64,
+    skipped: u64,
+    switch_index: Index,
 }
 
-impl LastSwitch {
+impl Offset {
     pub(crate) fn of(tables: &Tables) -> Self {
-        let row = tables.system_metadata.get(&IndexOffset.primary_key());
-        row.map_or_else(Self::default, |row| Self {
-            // Loading a snapshot must not panic, whatever it holds.
-            offset: Decimal::decode(&row.value).unwrap_or(0),
-            index: Index(row.modify_index),
-        })
+        // Loading a snapshot must not panic, whatever it holds.
+        let [restored, skipped] =
+            [IndexOffset.primary_key(), SkippedIndexes.primary_key()].map(|key| {
+                let row = tables.system_metadata.get(&key);
+                row.and_then(|row| Decimal::decode(&row.value)).unwrap_or(0)
+            });
+        Self {
+            total: restored.saturating_add(skipped),
+            skipped,
+            switch_index: tables.system_index(IndexOffset).unwrap_or_default(),
+        }
     }
 }
 
@@ -35,16 +41,16 @@ pub fn is_switch(change: &Change) -> bool {
 }
 
 impl Store {
-    /// The index that clients see, minus the log index. It is 0 until a restore raises it.
+    /// The index that clients see, minus the log index. It is 0 until a restore or a listing across shards raises it.
     #[inline]
     pub fn index_offset(&self) -> u64 {
-        self.last_switch.offset
+        self.offset.total
     }
 
     /// Index of the last switch to a restored state; 0 for none. Only a single key has a lower `X-Consul-Index`.
     #[inline]
     pub fn switch_index(&self) -> Index {
-        self.last_switch.index
+        self.offset.switch_index
     }
 
     /// Takes over a state that is no longer needed, for [`Self::release_some`] to free.
@@ -79,6 +85,14 @@ impl Txn<'_> {
         self.store.discard(other);
     }
 
+    /// Gives the entry that is being applied the index `to` instead of `from`. It must not be rolled back.
+    pub fn skip_indexes(&mut self, from: Index, to: Index) {
+        assert!(from <= to, "indexes never fall");
+        let skipped = self.store.offset.skipped + (to.0 - from.0);
+        self.set_system(SkippedIndexes, &skipped, to);
+        self.store.offset = Offset::of(self.tables());
+    }
+
     /// Replaces the state with `new` in O(1), except for the feature level, the system metadata and the
     /// lock-delays. The entry that is being applied gets the index `to` instead of `from`.
     ///
@@ -86,7 +100,7 @@ impl Txn<'_> {
     pub fn switch_to(&mut self, mut new: Store, from: Index, to: Index) {
         assert!(from <= to, "indexes never fall");
         self.settle();
-        let offset = self.index_offset() + (to.0 - from.0);
+        let offset = self.index_offset() - self.store.offset.skipped + (to.0 - from.0);
         let old = &mut *self.store;
         old.changes.clear();
         std::mem::swap(
@@ -97,6 +111,6 @@ impl Txn<'_> {
         new.feature_level = old.feature_level;
         old.replace(new);
         self.set_system(IndexOffset, &offset, to);
-        self.store.last_switch = LastSwitch::of(self.tables());
+        self.store.offset = Offset::of(self.tables());
     }
 }

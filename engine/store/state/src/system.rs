@@ -133,8 +133,10 @@ macro_rules! system_rows {
 }
 
 system_rows! {
-    /// The client index minus the log index. Its modify index is that of the last switch to a restored state.
+    /// What restores have added to the client index. Its modify index is that of the last switch to a restored state.
     IndexOffset: Decimal = "index-offset";
+    /// What other commands have added to the client index. Unlike [`IndexOffset`], it changes no result.
+    SkippedIndexes: Decimal = "skipped-indexes";
 }
 
 #[doc(hidden)]

@@ -560,3 +560,18 @@ fn a_snapshot_holds_the_staged_state_of_a_restore() {
     assert_eq!((restarted.store().kv_len(), offset), (2, expected));
     assert_eq!(expected, 97);
 }
+
+#[test]
+fn a_snapshot_keeps_a_raised_client_index() {
+    let (mut fsm, raise) = (small(), curia_fsm::watermark::IndexRaise::To(1 << 40));
+    for command in [curia_fsm::level::raise(FEATURE_LEVEL), raise.encode()] {
+        let entry = (Index(fsm.applied().0.0 + 1), Term(9), command);
+        fsm.apply_run(&[entry], &mut Vec::new()).unwrap();
+    }
+    let writer = SnapshotWriter::with_staged(fsm.view(), None, CLUSTER, ShardId(3), Bytes::new());
+    let mut loader = SnapshotLoader::new();
+    loader.push(&pieces(writer, 64).concat()).unwrap();
+    let (loaded, _) = loader.finish().unwrap();
+    assert_eq!(loaded.client_index(loaded.applied().0), raise.index());
+    assert_eq!(loaded.store().switch_index(), Index(0));
+}

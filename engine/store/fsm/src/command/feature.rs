@@ -18,6 +18,7 @@ impl LogCommand<'_> {
             Self::Replication(_) => Some(Feature::Replication),
             Self::Outbox(_) => Some(Feature::ShardedSessions),
             Self::Login(_) => Some(Feature::AuthMethods),
+            Self::RaiseIndex(_) => Some(Feature::Watermark),
             Self::Fact(_) => Some(Feature::ClusterFacts),
             Self::StagedRestore(_) => Some(Feature::StagedRestore),
         }

@@ -47,6 +47,8 @@ impl LogCommand<'_> {
             Self::Record(op) => Growth::of_record(op).with_length(bytes),
             // Ends of sessions must reach a shard that is full, and shard 0 has admitted the creations.
             Self::Outbox(_) => Growth::Keeps,
+            // Blocking queries must see the deletions that make room.
+            Self::RaiseIndex(_) => Growth::Keeps,
             Self::Login(LoginCommand::DeleteMethod(_) | LoginCommand::DeleteRule(_)) => {
                 Growth::Shrinks
             }

@@ -32,6 +32,7 @@ use crate::{
     replication::Replication,
     restore::piecewise::StagedStep,
     sessions::shards::OutboxStep,
+    watermark::IndexRaise,
 };
 
 /// The kind that the later families share.
@@ -41,6 +42,7 @@ pub(crate) const RAISE_LEVEL: &str = "FeatureLevel";
 pub(crate) const REPLICATION: &str = "Replication";
 pub(crate) const OUTBOX: &str = "SessionOutbox";
 pub(crate) const LOGIN: &str = "Login";
+pub(crate) const RAISE_INDEX: &str = "RaiseIndex";
 
 /// A decoded command. It has no `Debug`, because it may hold a private key.
 #[allow(
@@ -66,6 +68,8 @@ pub enum LogCommand<'a> {
     Fact(ClusterFact),
     /// A step of a restore into a staged state.
     StagedRestore(StagedStep),
+    /// Raises the client index, for listings across shards.
+    RaiseIndex(IndexRaise),
     /// The state digest of a majority. A replica with another one stops.
     DigestCheck {
         /// The log index at which the digest was taken.
@@ -104,6 +108,7 @@ impl<'a> LogCommand<'a> {
             Some((REPLICATION, value)) => body(&value).map(Self::Replication),
             Some((OUTBOX, value)) => body(&value).map(Self::Outbox),
             Some((LOGIN, value)) => body(&value).map(Self::Login),
+            Some((RAISE_INDEX, value)) => body(&value).map(Self::RaiseIndex),
             // A fact has the name of its variant.
             Some(("ClientCa" | "RestoreGrace", _)) => body(record).map(Self::Fact),
             Some((name, _)) => Err(malformed(format!("{name:?} is not known to this build"))),

@@ -47,9 +47,10 @@ impl LogCommand<'_> {
             Self::Login(_) => Sender::Server(
                 "auth methods, binding rules and logins are written over HTTP only (/v1/acl)",
             ),
-            Self::Replication(Replication::Follow { .. }) | Self::Outbox(_) | Self::Fact(_) => {
-                Sender::Server("it is sent by servers only")
-            }
+            Self::Replication(Replication::Follow { .. })
+            | Self::Outbox(_)
+            | Self::Fact(_)
+            | Self::RaiseIndex(_) => Sender::Server("it is sent by servers only"),
             Self::Replication(Replication::Unfollow | Replication::Copy { .. }) => {
                 Sender::Leader("Replication")
             }

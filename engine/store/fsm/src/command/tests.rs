@@ -42,6 +42,7 @@ fn named_commands() -> Vec<(Bytes, Option<Feature>, bool)> {
         (grace.encode(), Some(Feature::ClusterFacts), true),
         (load.encode(), Some(Feature::StagedRestore), true),
         (abort.encode(), None, true),
+        (IndexRaise::To(9).encode(), Some(Feature::Watermark), true),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! Tests that the commands of feature levels 4 and 5 keep their bytes and their outcomes.
+//! Tests that the commands of feature levels 4 to 6 keep their bytes and their outcomes.
 //!
 //! `golden/commands/version-1/level-N.txt` holds short logs, each after a line with its name. Any other line is the
 //! digest after a command, its result, and its bytes in hexadecimal. Do not regenerate the file of a level that is
@@ -32,6 +32,7 @@ use crate::{
         shards::{Cursor, Holder, Message, OutboxStep, inbox},
     },
     tombstones::Reap,
+    watermark::IndexRaise,
 };
 
 /// The first table number of level 4.
@@ -542,6 +543,31 @@ fn commands_at_level_5_keep_their_bytes_and_outcomes() {
         logs.ok(RecordOp::LeaseClock(Tick { elapsed_ms }).encode());
     }
     check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-5.txt"));
+}
+
+#[test]
+fn commands_at_level_6_keep_their_bytes_and_outcomes() {
+    let mut logs = Logs::default();
+    logs.begin("watermark");
+    logs.ok(raise(5));
+    logs.expect("refused", IndexRaise::To(10).encode());
+    logs.ok(raise(6));
+    for to in [10, 20, 15] {
+        logs.ok(IndexRaise::Start(to).encode());
+        logs.ok(IndexRaise::To(to + 5).encode());
+        logs.ok(kv(KvVerb::Set, &format!("a/{to}"), None));
+    }
+    let open = piecewise::StagedStep::Open {
+        id: "other".to_owned(),
+        last_index: 1,
+        cluster_index: 0,
+        reserve: 100,
+    };
+    logs.ok(open.encode());
+    logs.expect("false", IndexRaise::To(1000).encode());
+    logs.restore(logs.archive());
+    logs.ok(IndexRaise::To(1000).encode());
+    check_golden(&logs, &GOLDEN.replace("level-4.txt", "level-6.txt"));
 }
 
 fn check_golden(logs: &Logs, path: &str) {
