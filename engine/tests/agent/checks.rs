@@ -265,3 +265,26 @@ fn grpc_checks_report_the_serving_status() {
         wait_for_result(&group[0], &number.to_string(), status, output);
     }
 }
+
+#[test]
+fn checks_that_hang_delay_no_other() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", silent.local_addr().unwrap());
+    let hanging = |number| json!({"name": format!("c{number}"), "http": url, "interval": "1s", "timeout": "1h"});
+    let group = configured(
+        1,
+        &json!({"checks": (0..200).map(hanging).collect::<Vec<_>>()}),
+    );
+    silent.set_nonblocking(true).unwrap();
+    let mut held = Vec::new();
+    wait_for("all checks to hang", || {
+        held.extend(silent.incoming().map_while(Result::ok));
+        check(held.len() == 200, || held.len().to_string())
+    });
+    register(
+        &group[0],
+        "healthy",
+        json!({"TCP": group[0].http_address()}),
+    );
+    wait_for_result(&group[0], "healthy", "passing", "TCP connect");
+}

@@ -7,6 +7,7 @@ use std::{
     io::ErrorKind,
     net::SocketAddr,
     pin::Pin,
+    rc::Rc,
     task::Poll,
     time::{Duration, Instant},
 };
@@ -67,7 +68,7 @@ pub(crate) fn timeout(timeout_ns: u64) -> Duration {
 
 /// What all checks of an agent use to reach services.
 pub(crate) struct Reach {
-    pub(crate) names: Resolver,
+    pub(crate) names: Rc<Resolver>,
     pub(crate) trust: Trust,
 }
 

@@ -14,6 +14,7 @@
 //!   check_request the request of an HTTP check, and its redirects
 //!   client_io     hyper's client on our streams
 //!   resolver      host name lookups for checks
+//!   slots         limits concurrent runs and lookups
 //!   tls           TLS for checks
 //! anti_entropy    decides when to sync the catalog
 //! sync            computes the commands of a sync
@@ -35,6 +36,7 @@ mod grpc_check;
 mod resolver;
 mod script_check;
 pub mod service;
+mod slots;
 mod spawn;
 pub mod sync;
 mod tls;

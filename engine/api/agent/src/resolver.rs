@@ -1,41 +1,58 @@
 //! Resolves the host names of checks on worker threads.
 //!
-//! The system's resolver blocks: it reads files, and may wait many seconds for a name server. It runs on
-//! [`LANES`] threads, chosen by the name, so a silent name server delays only the checks of its own names
-//! and a few others, and never the executor. A caller that has gone (its check timed out) is not waited
-//! for. IP addresses need no resolver.
+//! The system's resolver blocks: it reads files, and may wait many seconds for a name server. So each name that is
+//! being looked up has a thread, and a silent name server delays only the checks of its own names. Checks of one
+//! name share a lookup, which outlives their timeouts. IP addresses need no resolver.
 
 use std::{
-    hash::{BuildHasher, RandomState},
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     rc::Rc,
 };
 
-use curia_runtime::{resolve::resolve_host, worker_thread::WorkerThread};
+use curia_runtime::{notify::News, resolve::resolve_host, worker_thread::WorkerThread};
 
-/// Threads that look up names.
-const LANES: usize = 4;
+use crate::slots::Slots;
+
+/// Threads that are kept for the next lookups.
+const IDLE_THREADS_MAX: usize = 4;
 
 /// Ports that are known without `/etc/services`, which containers often lack.
 const COMMON_SERVICES: &str = "ftp 21/tcp\nssh 22/tcp\nsmtp 25/tcp\nhttp 80/tcp\nhttps 443/tcp";
 
-/// The way to the resolver.
+/// Resolves a host; may block.
+type Resolve = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
+
+/// The lookups in progress, and their threads.
 pub(crate) struct Resolver {
-    lanes: [Rc<WorkerThread>; LANES],
-    hasher: RandomState,
+    lookups: RefCell<BTreeMap<String, Rc<Lookup>>>,
+    idle: RefCell<Vec<Rc<WorkerThread>>>,
+    slots: Slots,
+}
+
+#[derive(Default)]
+struct Lookup {
+    found: OnceCell<Result<Vec<SocketAddr>, String>>,
+    ended: News,
 }
 
 impl Resolver {
-    /// Threads start with the first name that each looks up.
-    pub(crate) fn new() -> Self {
-        Self {
-            lanes: std::array::from_fn(|_| WorkerThread::new("curia-names")),
-            hasher: RandomState::new(),
-        }
+    pub(crate) fn new() -> Rc<Self> {
+        Rc::new(Self {
+            lookups: RefCell::default(),
+            idle: RefCell::default(),
+            slots: Slots::new(),
+        })
     }
 
     /// Addresses of a host, which is this machine if empty. The port is a number or a name.
-    pub(crate) async fn resolve(&self, host: &str, port: &str) -> Result<Vec<SocketAddr>, String> {
+    pub(crate) async fn resolve(
+        self: &Rc<Self>,
+        host: &str,
+        port: &str,
+    ) -> Result<Vec<SocketAddr>, String> {
         let port = match port.parse() {
             Ok(port) => port,
             Err(_) => self.port(port).await?,
@@ -46,22 +63,63 @@ impl Resolver {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![(ip, port).into()]);
         }
-        let name = host.to_owned();
-        let look_up = move || resolve_host(&name, port);
-        let found = self.lane(host).run(look_up).await.flatten();
-        found.map_err(|error| format!("dial tcp: lookup {host}: {error}"))
+        let mut found = self.look_up(host, resolve_host).await?;
+        found.iter_mut().for_each(|address| address.set_port(port));
+        Ok(found)
+    }
+
+    async fn look_up(
+        self: &Rc<Self>,
+        host: &str,
+        resolve: Resolve,
+    ) -> Result<Vec<SocketAddr>, String> {
+        let is_new = !self.lookups.borrow().contains_key(host);
+        let lookup = Rc::clone(
+            self.lookups
+                .borrow_mut()
+                .entry(host.to_owned())
+                .or_default(),
+        );
+        if is_new {
+            let (resolver, lookup, host) = (Rc::clone(self), Rc::clone(&lookup), host.to_owned());
+            let run = async move {
+                let name = host.clone();
+                let found = resolver.on_thread(move || resolve(&name, 0)).await;
+                let found = found.map_err(|error| format!("dial tcp: lookup {host}: {error}"));
+                resolver.lookups.borrow_mut().remove(&host);
+                lookup.found.get_or_init(|| found);
+                lookup.ended.tell();
+            };
+            glommio::spawn_local(run).detach();
+        }
+        loop {
+            match lookup.found.get() {
+                Some(found) => return found.clone(),
+                None => lookup.ended.next().await,
+            }
+        }
     }
 
     async fn port(&self, name: &str) -> Result<u16, String> {
         let read = || std::fs::read_to_string("/etc/services");
-        let services = self.lane(name).run(read).await.flatten();
+        let services = self.on_thread(read).await;
         port_named(&services.unwrap_or_default(), name)
             .or_else(|| port_named(COMMON_SERVICES, name))
             .ok_or_else(|| format!("dial tcp: lookup tcp/{name}: unknown port"))
     }
 
-    fn lane(&self, name: &str) -> &Rc<WorkerThread> {
-        &self.lanes[self.hasher.hash_one(name) as usize % LANES]
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let _slot = self.slots.take().await;
+        let thread = self.idle.borrow_mut().pop();
+        let thread = thread.unwrap_or_else(|| WorkerThread::new("curia-names"));
+        let result = thread.run(job).await?;
+        let mut idle = self.idle.borrow_mut();
+        idle.push(thread);
+        idle.truncate(IDLE_THREADS_MAX);
+        result
     }
 }
 
@@ -90,5 +148,39 @@ mod tests {
         assert_eq!(port_named(services, "ntp"), None);
         assert_eq!(port_named(services, "web"), None);
         assert_eq!(port_named(COMMON_SERVICES, "ssh"), Some(22));
+    }
+
+    #[test]
+    fn slow_names_delay_no_other_and_are_looked_up_once() {
+        use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+        static ENDED: AtomicUsize = AtomicUsize::new(0);
+        let slow: Resolve = |_, _| {
+            std::thread::sleep(std::time::Duration::from_secs(5));
+            ENDED.fetch_add(1, Relaxed);
+            Ok(Vec::new())
+        };
+        let run = async move || {
+            let resolver = Resolver::new();
+            let ask = |number: usize| {
+                let (resolver, name) = (Rc::clone(&resolver), format!("n{}", number % 20));
+                glommio::spawn_local(async move { resolver.look_up(&name, slow).await })
+            };
+            let waiting: Vec<_> = (0..60).map(ask).collect();
+            resolver
+                .look_up("quick", |_, _| Ok(Vec::new()))
+                .await
+                .unwrap();
+            assert_eq!(ENDED.load(Relaxed), 0);
+            for lookup in waiting {
+                lookup.await.unwrap();
+            }
+            assert_eq!(ENDED.load(Relaxed), 20);
+            assert_eq!(resolver.idle.borrow().len(), IDLE_THREADS_MAX);
+        };
+        glommio::LocalExecutorBuilder::default()
+            .spawn(run)
+            .unwrap()
+            .join()
+            .unwrap();
     }
 }

@@ -30,18 +30,17 @@ use curia_runtime::{
 use futures_lite::FutureExt;
 use glommio::{sync::Semaphore, timer::sleep};
 
+pub use crate::slots::RUNS_IN_FLIGHT_MAX;
 use crate::{
     check_runner,
     check_runner::{CheckResult, Reach},
     disk, grpc_check,
     resolver::Resolver,
     script_check,
+    slots::Slots,
     sync::OwnNode,
     tls::Trust,
 };
-
-/// Runs of checks that are under way at once, at most.
-pub const RUNS_IN_FLIGHT_MAX: u64 = 64;
 
 /// Whoever registers something waits no longer for the catalog than this.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
@@ -69,7 +68,7 @@ pub struct Agent {
     reach: Reach,
     /// One writes files at a time.
     writing: Semaphore,
-    runs: Rc<Semaphore>,
+    runs: Slots,
     /// Generations of the checks that have a task.
     running: RefCell<BTreeMap<String, u64>>,
     timers: Signal,
@@ -146,7 +145,7 @@ impl Agent {
             },
             files,
             writing: Semaphore::new(1),
-            runs: Rc::new(Semaphore::new(RUNS_IN_FLIGHT_MAX)),
+            runs: Slots::new(),
             running: RefCell::default(),
             timers: Signal::default(),
             status_files: Signal::default(),
@@ -514,9 +513,7 @@ impl Agent {
             };
             sleep(Duration::from_nanos(pause_ns)).await;
             runs += 1;
-            let Ok(permit) = self.runs.acquire_permit(1).await else {
-                return;
-            };
+            let permit = self.runs.take().await;
             // After the waits, so that a deregistered check does not run once more.
             let Some(check) = current() else { return };
             let (status, output) = self.run_once(&check).await;

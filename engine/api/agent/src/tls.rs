@@ -3,13 +3,14 @@
 //! It uses rustls with ring, and trusts the machine's root certificates. They are read on a worker thread
 //! when the first check needs them (`SSL_CERT_FILE` and `SSL_CERT_DIR` give their location, as for Go and
 //! OpenSSL). A check with `TLSSkipVerify` accepts any certificate. A handshake takes about a millisecond
-//! on the executor; at most `RUNS_IN_FLIGHT_MAX` checks run at once.
+//! on the executor.
 
 use std::{cell::RefCell, io, net::IpAddr, rc::Rc, sync::Arc};
 
 use curia_runtime::{stream::Stream, worker_thread::WorkerThread};
 use curia_tls::{Connector, TlsError, TlsErrorKind};
 use futures_rustls::{TlsConnector, client::TlsStream};
+use glommio::sync::Semaphore;
 use rustls::pki_types::ServerName;
 
 /// The TLS configurations of checks.
@@ -17,6 +18,8 @@ pub(crate) struct Trust {
     files: Rc<WorkerThread>,
     /// Once a check has needed it.
     verifying: RefCell<Option<Connector>>,
+    /// Held while the files are read, so that many checks read them once.
+    loading: Semaphore,
     unverified: Connector,
 }
 
@@ -25,6 +28,7 @@ impl Trust {
     pub(crate) fn new(files: Rc<WorkerThread>) -> Self {
         Self {
             files,
+            loading: Semaphore::new(1),
             verifying: RefCell::default(),
             unverified: Connector::unverified(None),
         }
@@ -52,6 +56,7 @@ impl Trust {
     }
 
     async fn verifying(&self) -> Result<Connector, String> {
+        let _loading = self.loading.acquire_permit(1).await;
         if let Some(connector) = &*self.verifying.borrow() {
             return Ok(connector.clone());
         }
