@@ -180,7 +180,12 @@ impl Client {
 
     /// Proposes an encoded [`wire::Command`] to `shard` and waits until it is applied.
     pub fn propose(&mut self, shard: ShardId, command: Bytes) -> Result<Written, ClientError> {
-        requests::written(self.request(&Encoded::command(shard, command)?)?)
+        requests::written(self.execute(shard, command)?)
+    }
+
+    /// As [`Self::propose`], but returns the whole reply, which has the rows or errors of a transaction.
+    pub fn execute(&mut self, shard: ShardId, command: Bytes) -> Result<Reply, ClientError> {
+        self.request(&Encoded::command(shard, command)?)
     }
 
     /// Runs a query. The pieces of a long answer are joined into one reply, which is never `Failed`.

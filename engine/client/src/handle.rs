@@ -328,7 +328,12 @@ impl Client {
 
     /// Proposes an encoded [`wire::Command`] to `shard` and waits until it is applied.
     pub async fn propose(&self, shard: ShardId, command: Bytes) -> Result<Written, ClientError> {
-        requests::written(self.request(&Encoded::command(shard, command)?).await?)
+        requests::written(self.execute(shard, command).await?)
+    }
+
+    /// As [`Self::propose`], but returns the whole reply, which has the rows or errors of a transaction.
+    pub async fn execute(&self, shard: ShardId, command: Bytes) -> Result<Reply, ClientError> {
+        self.request(&Encoded::command(shard, command)?).await
     }
 
     /// Runs a query. The pieces of a long answer are joined into one reply, which is never `Failed`.

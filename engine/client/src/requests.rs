@@ -15,9 +15,9 @@ use crate::ClientError;
 /// A write that is durable on a quorum and applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// `false` for a cas that did not take effect.
+    /// `false` for a cas or a transaction that did not take effect.
     pub ok: bool,
-    /// The write's Raft index, which is the modify index of the rows that it wrote.
+    /// The write's client index, which is the modify index of the rows that it wrote.
     pub index: Index,
 }
 
@@ -59,6 +59,13 @@ pub(crate) trait Request {
 
 /// Header and tables around a request's own bytes.
 const FRAME_OVERHEAD_BYTES: usize = 160;
+
+/// Longest encoded query. A server closes the connection at a longer frame, with all requests in flight.
+const QUERY_BYTES_MAX: usize =
+    limits::CLIENT_FRAME_BYTES_MAX - FRAME_OVERHEAD_BYTES - limits::TOKEN_BYTES_MAX;
+
+/// How the JSON result of a failed transaction on records begins.
+const FAILED_TXN: &[u8] = br#"{"Results":null"#;
 
 /// A KV write.
 pub(crate) struct Write<'a> {
@@ -140,10 +147,9 @@ impl Encoded<false> {
                 _ => ShardId(0),
             },
         };
-        Ok(Self {
-            shard,
-            payload: query.encode(),
-        })
+        let payload = query.encode();
+        at_most("query", payload.len(), QUERY_BYTES_MAX)?;
+        Ok(Self { shard, payload })
     }
 }
 
@@ -255,7 +261,16 @@ fn query(mode: ReadMode, body: QueryBody) -> Query {
 
 /// The result of a write. The session has checked that the reply is a write reply.
 pub(crate) fn written(reply: Reply) -> Result<Written, ClientError> {
+    let index = reply.index;
     match reply.body {
+        ReplyBody::Txn(result) => Ok(Written {
+            ok: result.errors.is_empty(),
+            index,
+        }),
+        ReplyBody::Document(json) => Ok(Written {
+            ok: !json.starts_with(FAILED_TXN),
+            index,
+        }),
         ReplyBody::Written { ok, index } => Ok(Written { ok, index }),
         ReplyBody::Failed(failure) => Err(failure.into()),
         _ => Err(misfit()),

@@ -1,6 +1,12 @@
 //! Tests of transactions on real servers, through each server and across a change of leader.
 
+use curia_fsm::{
+    records::RecordOp,
+    txn_catalog::{KvOp, MixedOp, MixedTxn},
+};
+use engine::client::{ClientOptions, blocking::Client};
 use serde_json::{Value, json};
+use wire::{Command, KvVerb, ReadMode, ShardId, TxnOp, TxnOps, TxnVerb};
 
 use crate::cluster::{check, group::Group, wait_for};
 
@@ -153,5 +159,44 @@ fn the_catalog_and_keys_change_together() {
         assert_eq!(status, 200, "{result}");
         assert_eq!(result["Results"].as_array().unwrap().len(), 2);
         assert_eq!(result["ConsistencyLevel"], "leader");
+    }
+}
+
+#[test]
+fn the_native_client_tells_whether_a_transaction_took_effect() {
+    let group = Group::formed(1, &[]);
+    let seeds = vec![group[0].server_address()];
+    let mut client = Client::connect(ClientOptions {
+        seeds,
+        ..ClientOptions::default()
+    })
+    .unwrap();
+    let verb = TxnVerb::Kv(KvVerb::Cas);
+    let plain = [TxnOp {
+        verb,
+        key: b"a",
+        value: b"",
+        flags: 0,
+        index: 0,
+        session: b"",
+    }];
+    let ops = vec![MixedOp::Kv(KvOp {
+        verb,
+        key: b"b".into(),
+        value: Vec::new(),
+        flags: 0,
+        index: 0,
+        session: Vec::new(),
+    })];
+    for (key, command) in [
+        (b"a", Command::Txn(TxnOps::new(&plain)).encode()),
+        (b"b", RecordOp::Txn(MixedTxn { ops }).encode()),
+    ] {
+        let written = client.propose(ShardId(0), command.clone()).unwrap();
+        let row = client.get(key, ReadMode::Default).unwrap().value.unwrap();
+        assert_eq!((written.ok, written.index), (true, row.modify_index));
+        assert!(!client.propose(ShardId(0), command.clone()).unwrap().ok);
+        let reply = format!("{:?}", client.execute(ShardId(0), command).unwrap());
+        assert!(reply.contains("index is stale"), "{reply}");
     }
 }

@@ -277,16 +277,22 @@ impl<T> Session<T> {
                 frame.request
             )));
         }
-        let failed = matches!(reply.body, ReplyBody::Failed(_));
-        let fits = failed || flight.is_write == matches!(reply.body, ReplyBody::Written { .. });
-        if !fits || (reply.more && (flight.is_write || failed)) {
+        let fits = match reply.body {
+            ReplyBody::Failed(_) | ReplyBody::Txn(_) => !reply.more,
+            ReplyBody::Written { .. } => flight.is_write && !reply.more,
+            ReplyBody::Document(_) => !(flight.is_write && reply.more),
+            ReplyBody::Rows(_) | ReplyBody::Keys(_) => !flight.is_write,
+            ReplyBody::Status(_) | ReplyBody::Changes(_) => !flight.is_write && !reply.more,
+        };
+        if !fits {
             return Err(misfit(format!(
                 "an answer that does not fit request {}",
                 frame.request
             )));
         }
         flight.pieces_bytes += frame.payload.len();
-        if flight.pieces_bytes > self.answer_bytes_max {
+        // A write has been applied, which an error would hide. Its answer is one frame.
+        if !flight.is_write && flight.pieces_bytes > self.answer_bytes_max {
             let max = self.answer_bytes_max;
             let outcome = Outcome::Failed(ClientError::AnswerTooLong { max });
             return Ok(self.end(frame.request, outcome));
@@ -409,6 +415,12 @@ impl<T> Flight<T> {
             match (pieces, &mut reply.body) {
                 (ReplyBody::Rows(whole), ReplyBody::Rows(piece)) => whole.append(piece),
                 (ReplyBody::Keys(whole), ReplyBody::Keys(piece)) => whole.append(piece),
+                (ReplyBody::Document(whole), ReplyBody::Document(piece)) => {
+                    // From the second piece on, the buffer is not shared and grows in place.
+                    let mut joined = BytesMut::from(std::mem::take(whole));
+                    joined.extend_from_slice(piece);
+                    *whole = joined.freeze();
+                }
                 (_, ReplyBody::Failed(_)) => return Ok(Some(reply)),
                 _ => {
                     return Err(misfit(

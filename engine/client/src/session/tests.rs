@@ -567,3 +567,23 @@ fn silence_is_noticed() {
     give(&mut session, &bytes, at(15)).unwrap();
     assert!(!session.is_silent(at(16), patience), "it speaks to others");
 }
+
+#[test]
+fn the_pieces_of_a_document_are_joined() {
+    let mut session = new();
+    open(&mut session, Instant::now());
+    make::<false>(&mut session, 7);
+    send_all(&mut session, &mut Far::default());
+    let piece = |text: &'static str, more| reply(ReplyBody::Document(text.into()), more);
+    let told = [("[1", true), (",2", true), ("]", false)]
+        .map(|(text, more)| answer(&mut session, RequestId(1), &piece(text, more)).unwrap());
+    assert_eq!(told.concat(), [(7, Outcome::Reply(piece("[1,2]", false)))]);
+}
+
+#[test]
+fn a_query_that_fits_no_frame_is_not_sent() {
+    let separator = vec![b'/'; wire::limits::CLIENT_FRAME_BYTES_MAX];
+    let query = crate::requests::keys(b"", &separator, wire::ReadMode::Stale);
+    let encoded = crate::requests::Encoded::query(&query, 1);
+    assert!(matches!(encoded, Err(ClientError::Invalid(_))));
+}
