@@ -44,7 +44,12 @@ fn servers_and_a_client_join_by_a_program_that_fails_at_first() {
     }
     group[0].wait_for_log("the program has failed with exit status: 1: bad key=<hidden>");
     let ip = group.ip(2);
-    fs::write(&list, format!("{ip} {}:8301\n{}", group.ip(0), group.ip(1))).unwrap();
+    fs::write(
+        &list,
+        format!("{ip},<none> {}:8301\n{}", group.ip(0), group.ip(1)),
+    )
+    .unwrap();
+    group[0].wait_for_log(r#"HOST:PORT: ["<none>"]"#);
     group.wait_for_leader();
     let data = format!("-data-dir={}", group.home().join("a").display());
     let own = [
@@ -80,6 +85,7 @@ fn a_provider_needs_the_program_discover() {
     assert_eq!(validate(&[entry, "10.0.0.1"]), (Some(0), true));
     symlink("/bin/true", home.path().join("discover")).unwrap();
     assert_eq!(validate(&[entry]), (Some(0), false));
+    assert_eq!(validate(&["provider=k8s"]), (Some(0), true));
 }
 
 #[test]

@@ -379,6 +379,8 @@ fn a_cluster_cannot_join_under_a_name_in_use_or_where_the_wan_is_disabled() {
         )
     };
     until(200, "", || join(&dc1, &dc2));
+    let listed = get(&dc2[0], "/v1/agent/members?wan=1", "").text();
+    assert!(listed.contains("s1.dc1"), "{listed}");
     until(500, "its own datacenter name", || join(&dc1, &false_dc2));
     until(500, "this datacenter's name", || join(&false_dc2, &dc2));
     until(500, "ports.serf_wan = -1", || join(&dc1, &closed));

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::{Arc, Mutex},
     time::Instant,
 };
@@ -39,10 +39,30 @@ impl fmt::Debug for JoinProgram {
     }
 }
 
-/// The `host:port` values in a program's output. Those without a port get `port`.
-pub fn addresses_in(output: &str, port: u16) -> Vec<String> {
-    let words = output.split_whitespace();
-    words.map(|word| with_port(word, port)).collect()
+/// The words of a program's output, which may be a list in JSON, YAML or CSV, with `#` comments.
+pub fn words_in(output: &str) -> impl Iterator<Item = &str> {
+    let separates = |it: char| it.is_whitespace() || ",;\"'\0\u{feff}".contains(it);
+    let lines = output.lines().filter_map(|line| line.split('#').next());
+    let words = lines.flat_map(move |line| line.split(separates));
+    words.filter(|word| !word.trim_matches(['[', ']', '-']).is_empty())
+}
+
+/// A word as `host:port`, with `port` if it has none; `None` if it is no address.
+pub fn address_of(word: &str, port: u16) -> Option<String> {
+    // The brackets of a list go, and those before a port stay.
+    let word = word.trim_matches(['[', ']']);
+    let opening = if word.contains(']') { "[" } else { "" };
+    let address = with_port(&format!("{opening}{word}"), port);
+    let (host, port) = address.rsplit_once(':')?;
+    // The resolver would take a number for an IP address.
+    let is_name = host.contains(|it: char| it.is_ascii_alphabetic())
+        && host
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || ".-_".contains(it));
+    let has_zone = (host.split_once('%')).is_some_and(|(ip, _)| ip.parse::<Ipv6Addr>().is_ok());
+    let is_valid = (is_name || has_zone) && port.parse::<u16>().is_ok()
+        || address.parse::<SocketAddr>().is_ok();
+    is_valid.then_some(address)
 }
 
 /// Consul's gossip port stands for the server port, as in the configuration.

@@ -13,6 +13,9 @@ use super::{
 
 /// The command of HashiCorp's go-discover.
 const DISCOVER: &str = "discover";
+/// Its providers. Consul adds `k8s` and `hcp` to them.
+const PROVIDERS: &str = "aliyun aws azure digitalocean gce linode mdns os packet scaleway softlayer srv \
+                         tencentcloud triton vsphere";
 
 /// Whether an entry names a program, and no addresses.
 pub(super) fn is_program(entry: &str) -> bool {
@@ -47,11 +50,22 @@ pub(super) fn join_programs(
             ),
             None => (
                 format!("provider={}", provider(value).unwrap_or_default()),
-                vec![DISCOVER, "-q", "addrs", value.trim()],
+                vec![DISCOVER, "addrs", value.trim()],
                 "install it with `go install github.com/hashicorp/go-discover/cmd/discover@latest`, or use \
                  exec=PROGRAM",
             ),
         };
+        // Only a warning, because the installed program may be another build.
+        if let Some(provider) = name
+            .strip_prefix("provider=")
+            .map(|it| it.trim_matches('"'))
+            && !PROVIDERS.split(' ').any(|it| it == provider)
+        {
+            out.warnings.push(format!(
+                "{origin}: go-discover's program has no provider {provider:?}, only {PROVIDERS}; use a DNS name or \
+                 exec=PROGRAM"
+            ));
+        }
         let program = args.first().copied().unwrap_or_default();
         if !is_runnable(program) {
             let place = if program.contains('/') {

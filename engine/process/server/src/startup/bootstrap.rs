@@ -386,10 +386,10 @@ async fn probe_all<'s>(
     let mut probed = Vec::new();
     look_up(seeds, DIAL_TIMEOUT).await;
     for seed in seeds {
-        let Some(addresses) = seed.addresses() else {
+        if !seed.is_resolved() {
             unknown = Some(&*seed.name);
-            continue;
-        };
+        }
+        let addresses = seed.addresses().unwrap_or_default();
         let others = addresses.iter().filter(|address| **address != own);
         let probes: Vec<_> = others.map(|address| ask(*address)).collect();
         probed.push((seed, addresses.contains(&own), probes));

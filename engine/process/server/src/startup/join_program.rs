@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_config::join_program::{JoinProgram, addresses_in};
+use curia_config::join_program::{JoinProgram, address_of, words_in};
 use curia_runtime::inherited;
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -20,7 +20,9 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(30);
 /// What it may print on each stream, bytes.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Characters of its error output that are logged.
-const ERROR_CHARS_MAX: usize = 300;
+const ERROR_CHARS_MAX: usize = 600;
+/// How the lines begin in which `discover` reports its progress.
+const PROGRESS: [&str; 3] = ["Registered providers:", "[DEBUG]", "[INFO]"];
 /// How often to check whether the program has ended.
 const EXIT_POLL: Duration = Duration::from_millis(10);
 
@@ -30,22 +32,45 @@ pub(crate) fn addresses(program: &JoinProgram, interval: Duration) -> Result<Vec
     last.take_if(|(ended, _)| ended.elapsed() >= interval);
     let (_, result) = last.get_or_insert_with(|| {
         let printed = run(&program.args, RUN_TIME_MAX).map_err(|why| hidden(&why, &program.args));
-        let words = |text: String| addresses_in(&text, program.default_port);
+        let words = |text: String| addresses_in(&text, program);
         (Instant::now(), printed.map(words))
     });
     result.clone()
 }
 
+/// The addresses in a program's output. The other words are logged.
+fn addresses_in(output: &str, program: &JoinProgram) -> Vec<String> {
+    let (mut addresses, mut others) = (Vec::new(), Vec::new());
+    for word in words_in(output) {
+        match address_of(word, program.default_port) {
+            Some(address) => addresses.push(address),
+            None => others.push(word),
+        }
+    }
+    if !others.is_empty() {
+        let others = hidden(&format!("{others:?}"), &program.args);
+        log::warn!(target: "agent", "{}: ignoring output that is neither HOST nor HOST:PORT: {others}", program.name);
+    }
+    addresses
+}
+
 /// A program's error without its arguments, or the values in them, which it may have echoed.
 fn hidden(why: &str, args: &[String]) -> String {
     let words = args[1..].iter().flat_map(|arg| arg.split_whitespace());
+    let words = words.filter(|word| !word.starts_with("provider="));
     let values = words.map(|word| word.split_once('=').map_or(word, |(_, value)| value));
     let mut secrets: Vec<_> = values.map(|it| it.trim_matches('"')).collect();
     secrets.retain(|secret| secret.len() > 3);
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     let hide = |text: String, secret: &&str| text.replace(secret, "<hidden>");
     let text = secrets.iter().fold(why.to_owned(), hide);
-    text.chars().take(ERROR_CHARS_MAX).collect()
+    let mut chars: Vec<char> = text.chars().collect();
+    // The reason for a failure usually comes last.
+    if let Some(excess @ 1..) = chars.len().checked_sub(ERROR_CHARS_MAX) {
+        let head = ERROR_CHARS_MAX / 4;
+        chars.splice(head..=head + excess, ['…']);
+    }
+    chars.into_iter().collect()
 }
 
 /// What a program prints, if it exits with 0 within `time_max`.
@@ -89,6 +114,12 @@ fn run(args: &[String], time_max: Duration) -> Result<String, String> {
         }
         (Some(status), _) => {
             let (_, errors) = text(errors).unwrap_or_default();
+            let is_reason = |line: &&str| !PROGRESS.iter().any(|it| line.starts_with(it));
+            let errors = errors
+                .lines()
+                .filter(is_reason)
+                .collect::<Vec<_>>()
+                .join(" ");
             Err(format!(
                 "the program has failed with {status}: {}",
                 errors.trim()
@@ -125,7 +156,7 @@ mod tests {
     #[test]
     fn addresses_get_the_server_port() {
         let echo = program(&["echo", "10.0.0.1 a:1\n\t::1 [::2]:8301 b:8301 ::8301 $HOME"]);
-        let expected = "10.0.0.1:8300 a:1 [::1]:8300 [::2]:8300 b:8300 [::8301]:8300 $HOME:8300";
+        let expected = "10.0.0.1:8300 a:1 [::1]:8300 [::2]:8300 b:8300 [::8301]:8300";
         assert_eq!(
             addresses(&echo, Duration::ZERO).unwrap().join(" "),
             expected
@@ -139,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_program_runs_once_in_each_interval() {
-        let date = program(&["date", "+%N"]);
+        let date = program(&["date", "+n%N"]);
         let first = addresses(&date, Duration::MAX);
         assert_eq!(addresses(&date.clone(), Duration::MAX), first);
         assert_ne!(addresses(&date, Duration::ZERO), first);
@@ -156,5 +187,31 @@ mod tests {
             failed.contains("key=<hidden>") && !failed.contains("s3cret"),
             "{failed}"
         );
+    }
+
+    #[test]
+    fn lists_are_read_as_people_write_them() {
+        for output in [
+            "[::1]:1,a; 10.0.0.1",
+            "[\n \"[::1]:1\", \"a\",\"10.0.0.1\"]",
+            "[[::1]:1 a 10.0.0.1]",
+            "\u{feff}---\r\n- '[::1]:1' # old\r\n- a\r\n- 10.0.0.1",
+            "Warning: 3 <none> [::1]:1 a:b a 10.0.0.1 10.0.0.256",
+        ] {
+            let found = addresses_in(output, &program(&["cat"]));
+            assert_eq!(found, ["[::1]:1", "a:8300", "10.0.0.1:8300"], "{output}");
+        }
+    }
+
+    #[test]
+    fn a_long_error_keeps_its_reason() {
+        let script = "exec >&2; seq 999; echo [DEBUG] a; echo expired; exit 1";
+        let why = run(&program(&["sh", "-c", script]).args, RUN_TIME_MAX).unwrap_err();
+        let why = hidden(&why, &["sh".to_owned()]);
+        assert!(
+            why.contains("status: 1") && why.ends_with("999 expired"),
+            "{why}"
+        );
+        assert_eq!(why.chars().count(), ERROR_CHARS_MAX);
     }
 }

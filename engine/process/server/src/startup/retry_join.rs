@@ -3,10 +3,12 @@
 //! `-retry-join` may give host names, and the system's resolver blocks while a name server is silent. So
 //! each name is looked up on its own thread, and a round of probing waits for a lookup only once and
 //! briefly. Until the result arrives, the previous result is used. A lookup that no name server answers
-//! is not a result: a server that was never resolved may be anywhere, and may have a cluster.
+//! is not a result: a server that was never resolved may be anywhere, and may have a cluster. Each address that a
+//! program prints counts like an entry of its own.
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     io,
     io::ErrorKind,
     net::SocketAddr,
@@ -28,13 +30,22 @@ type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
 /// name does not exist.
 const SHORT_NAME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One server to join.
+/// Threads that look up the names which one program prints.
+const THREADS_PER_PROGRAM_MAX: usize = 32;
+/// How long the lookup of a program waits for these names.
+const PRINTED_PATIENCE: Duration = Duration::from_millis(500);
+
+/// One server to join, or a program that prints some.
 pub struct Seed {
     /// `host:port` as it was given, or the name of a program.
     pub name: String,
     /// Limits the log to one failure per `-retry-interval`.
     pub log_throttle: LogThrottle,
+    /// The flag that the log names.
+    flag: &'static str,
     resolver: Resolver,
+    /// The addresses that the program has printed last.
+    printed: RefCell<Vec<Rc<Seed>>>,
     /// The program that prints its addresses, and the time between two runs.
     program: Option<(JoinProgram, Duration)>,
     worker_thread: Rc<WorkerThread>,
@@ -47,7 +58,9 @@ pub struct Seed {
 impl Seed {
     fn new(name: &str, log_throttle: LogThrottle, resolver: Resolver) -> Self {
         Self {
+            flag: "-retry-join",
             program: None,
+            printed: RefCell::default(),
             name: name.to_owned(),
             log_throttle,
             resolver,
@@ -58,29 +71,87 @@ impl Seed {
         }
     }
 
+    /// The seed for a program in `flag`, which runs at most once in `interval`.
+    pub(crate) fn of_program(
+        flag: &'static str,
+        program: &JoinProgram,
+        interval: Duration,
+    ) -> Self {
+        Self {
+            flag,
+            program: Some((program.clone(), interval)),
+            ..Self::new(&program.name, LogThrottle::new(interval), resolve)
+        }
+    }
+
     /// The result of the last answered lookup; `None` before the first.
     pub fn addresses(&self) -> Option<Vec<SocketAddr>> {
-        self.addresses.borrow().clone()
+        let mut addresses = self.addresses.borrow().clone()?;
+        addresses.extend(
+            self.printed
+                .borrow()
+                .iter()
+                .filter_map(|it| it.addresses())
+                .flatten(),
+        );
+        Some(addresses)
+    }
+
+    /// Whether every name of this seed has had an answered lookup.
+    pub(crate) fn is_resolved(&self) -> bool {
+        self.addresses.borrow().is_some() && self.printed.borrow().iter().all(|it| it.is_resolved())
+    }
+
+    /// Runs the program, and looks up what it prints.
+    async fn run(&self, program: JoinProgram, interval: Duration) -> io::Result<()> {
+        let run = move || join_program::addresses(&program, interval);
+        let names = self
+            .worker_thread
+            .run(run)
+            .await?
+            .map_err(io::Error::other)?;
+        let before = self.printed.take().into_iter();
+        let before: BTreeMap<_, _> = before.map(|it| (it.name.clone(), it)).collect();
+        let mut printed: Vec<Rc<Self>> = Vec::new();
+        for name in &names {
+            let seed = before.get(name).cloned().unwrap_or_else(|| {
+                let mut seed = Self::new(name, LogThrottle::new(interval), self.resolver);
+                seed.flag = self.flag;
+                if let Some(at) = printed.len().checked_sub(THREADS_PER_PROGRAM_MAX) {
+                    seed.worker_thread = Rc::clone(&printed[at].worker_thread);
+                }
+                Rc::new(seed)
+            });
+            printed.push(seed);
+        }
+        self.printed.replace(printed.clone());
+        self.addresses.replace(Some(Vec::new()));
+        look_up(&printed, PRINTED_PATIENCE).await;
+        match printed.is_empty() {
+            true => Err(io::Error::other("the program prints no address")),
+            false => Ok(()),
+        }
     }
 
     async fn look_up(self: Rc<Self>) {
-        let found = match self.name.parse::<SocketAddr>() {
-            Ok(address) => Ok(vec![address]),
-            Err(_) => {
-                let (name, resolver, program) =
-                    (self.name.clone(), self.resolver, self.program.clone());
-                let look_up = move || match program {
-                    Some((program, interval)) => resolve_printed(&program, interval),
-                    None => resolver(&name),
-                };
-                self.worker_thread.run(look_up).await.flatten()
+        let found = match (self.program.clone(), self.name.parse::<SocketAddr>()) {
+            (Some((program, interval)), _) => {
+                self.run(program, interval).await.map(|()| Vec::new())
+            }
+            (None, Ok(address)) => Ok(vec![address]),
+            (None, Err(_)) => {
+                let (name, resolver) = (self.name.clone(), self.resolver);
+                self.worker_thread
+                    .run(move || resolver(&name))
+                    .await
+                    .flatten()
             }
         };
         if let Err(error) = &found
             && self.log_throttle.speak(Instant::now()).is_some()
         {
-            let seed = &self.name;
-            log::warn!(target: "agent.server", "-retry-join={seed}: cannot be resolved: {error}");
+            let (flag, seed) = (self.flag, &self.name);
+            log::warn!(target: "agent.server", "{flag}={seed}: cannot be resolved: {error}");
         }
         match found {
             Ok(addresses) => *self.addresses.borrow_mut() = Some(addresses),
@@ -109,39 +180,12 @@ pub fn seed(name: &str, interval: Duration) -> Rc<Seed> {
 pub fn seeds(config: &AgentConfig) -> Vec<Rc<Seed>> {
     let names = config.retry_join.iter();
     let interval = config.retry_interval;
-    let programs = config.join_programs.iter().map(|program| {
-        Rc::new(Seed {
-            program: Some((program.clone(), interval)),
-            ..Seed::new(&program.name, LogThrottle::new(interval), resolve)
-        })
-    });
+    let programs = (config.join_programs.iter())
+        .map(|it| Rc::new(Seed::of_program("-retry-join", it, interval)));
     names
         .map(|name| seed(name, interval))
         .chain(programs)
         .collect()
-}
-
-/// The addresses that a program prints. A name that does not exist is left out, unless all are.
-pub(crate) fn resolve_printed(
-    program: &JoinProgram,
-    interval: Duration,
-) -> io::Result<Vec<SocketAddr>> {
-    let printed = join_program::addresses(program, interval).map_err(io::Error::other)?;
-    let mut addresses = Vec::new();
-    for name in &printed {
-        match resolve(name) {
-            Ok(found) => addresses.extend(found),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-    }
-    match addresses.is_empty() {
-        true => Err(io::Error::new(
-            ErrorKind::NotFound,
-            "the program prints no address",
-        )),
-        false => Ok(addresses),
-    }
 }
 
 /// Looks up all seeds concurrently. A lookup that takes longer than `patience` is not waited for again.
@@ -263,5 +307,35 @@ mod tests {
             }
         };
         run(look_ups);
+    }
+
+    #[test]
+    fn printed_names_without_an_answer_hide_no_address_but_hold_up_a_bootstrap() {
+        run(|| async {
+            let names: String = (0..=THREADS_PER_PROGRAM_MAX)
+                .map(|it| format!("n{it}.test "))
+                .collect();
+            let program = JoinProgram {
+                name: "exec=echo".into(),
+                args: vec!["echo".into(), names, "10.0.0.1".into()],
+                default_port: 8300,
+                last_run: Default::default(),
+            };
+            let seeds = [Rc::new(Seed {
+                resolver: |_| Err(io::Error::other("try again")),
+                ..Seed::of_program("-retry-join", &program, Duration::ZERO)
+            })];
+            look_up(&seeds, Duration::from_secs(30)).await;
+            assert_eq!(
+                seeds[0].addresses(),
+                Some(vec![([10, 0, 0, 1], 8300).into()])
+            );
+            assert!(!seeds[0].is_resolved());
+            let printed = seeds[0].printed.borrow();
+            assert!(Rc::ptr_eq(
+                &printed[0].worker_thread,
+                &printed[THREADS_PER_PROGRAM_MAX].worker_thread
+            ));
+        });
     }
 }

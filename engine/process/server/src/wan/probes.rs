@@ -5,10 +5,12 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
+    future::poll_fn,
     net::SocketAddr,
     path::PathBuf,
     rc::Rc,
     sync::Arc,
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -28,6 +30,7 @@ use glommio::timer::sleep;
 use wire::{Failure, FailureKind, Hello, limits};
 
 use super::pool_file;
+use crate::startup::retry_join::{Seed, look_up};
 
 /// The internal route that takes a [`WanReport`] and returns one.
 pub(crate) const PROBE_ROUTE: &str = "wan/probe";
@@ -35,6 +38,11 @@ pub(crate) const PROBE_ROUTE: &str = "wan/probe";
 const PROBES_PER_INTERVAL_MAX: u32 = 20;
 /// How often to check which probes are due.
 const TICK: Duration = Duration::from_millis(250);
+/// How often a join asks whether the other server lists this one.
+const LISTED_POLL: Duration = Duration::from_millis(50);
+
+/// The address of the server that was joined; `None` if it is of this datacenter.
+type Joined = Result<Option<SocketAddr>, String>;
 
 const DISABLED: &str = "WAN federation is disabled on this server by ports.serf_wan = -1";
 const LOG: &str = "agent.server.wan";
@@ -108,20 +116,19 @@ impl Prober {
     ) {
         let interval = self.state.options.retry_interval;
         let (warnings, resolver) = (LogThrottle::new(interval), WorkerThread::new("curia-names"));
+        let program =
+            program.map(|it| [Rc::new(Seed::of_program("-retry-join-wan", &it, interval))]);
         loop {
-            let joined = match program.clone() {
+            let joined = match &program {
                 None => self.join_by(&resolver, &seed).await,
                 Some(program) => {
-                    let run =
-                        move || crate::startup::retry_join::resolve_printed(&program, interval);
-                    match resolver.run(run).await.flatten() {
-                        Ok(addresses) => self.join_any(addresses).await,
-                        Err(error) => Err(error.to_string()),
-                    }
+                    look_up(program, PROBE_TIMEOUT).await;
+                    self.join_any(program[0].addresses().unwrap_or_default())
+                        .await
                 }
             };
             match joined {
-                Ok(()) => sleep(interval.max(PROBE_INTERVAL)).await,
+                Ok(_) => sleep(interval.max(PROBE_INTERVAL)).await,
                 Err(why) => {
                     if warnings.speak(Instant::now()).is_some() {
                         log::warn!(target: LOG, "-retry-join-wan={seed}: {why}; retrying");
@@ -132,7 +139,7 @@ impl Prober {
         }
     }
 
-    async fn join_by(&self, resolver: &Rc<WorkerThread>, name: &str) -> Result<(), String> {
+    async fn join_by(&self, resolver: &Rc<WorkerThread>, name: &str) -> Joined {
         let name = name.to_owned();
         let addresses: Vec<SocketAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -144,35 +151,63 @@ impl Prober {
         self.join_any(addresses).await
     }
 
-    async fn join_any(&self, mut addresses: Vec<SocketAddr>) -> Result<(), String> {
+    async fn join_any(&self, mut addresses: Vec<SocketAddr>) -> Joined {
         // A server listens at Consul's gossip port only if it was told to.
         let by_gossip = addresses.iter().filter(|it| it.port() == WAN_GOSSIP_PORT);
         let usual = by_gossip.map(|it| SocketAddr::new(it.ip(), SERVER_PORT));
         addresses.extend(usual.collect::<Vec<_>>());
         let mut result = Err("cannot be resolved".to_owned());
-        for address in addresses {
-            match self.join_at(address).await {
+        let (mut waiting, mut attempts) = (addresses.into_iter(), Vec::new());
+        loop {
+            // The next address is tried when an attempt has ended, or after a tick.
+            attempts.extend(waiting.next().map(|it| Box::pin(self.join_at(it))));
+            if attempts.is_empty() {
+                return result;
+            }
+            let ended = poll_fn(|cx| {
+                let polled = attempts.iter_mut().enumerate();
+                let mut polled =
+                    polled.map(|(at, it)| it.as_mut().poll(cx).map(|joined| (at, joined)));
+                polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+            });
+            let Some((at, joined)) = within(TICK, ended).await else {
+                continue;
+            };
+            drop(attempts.remove(at));
+            match joined {
+                Ok(Some(_)) => return joined,
                 // A name may also have the addresses of this datacenter.
-                Ok(false) => result = Ok(()),
-                Ok(true) => return Ok(()),
-                Err(why) => result = result.or(Err(why)),
+                _ => result = result.or(joined),
             }
         }
-        result
     }
 
-    /// Returns whether the server at `address` is of another datacenter.
-    async fn join_at(&self, address: SocketAddr) -> Result<bool, String> {
+    /// Waits until the server at `address` lists this one, which it does after a probe of its own.
+    async fn until_listed(&self, address: SocketAddr) {
+        let mut link = None;
+        while let Ok((report, _)) = self.exchange(address, None, &mut link).await
+            && !report
+                .alive
+                .iter()
+                .any(|(name, _)| *name == self.state.own.name)
+        {
+            sleep(LISTED_POLL).await;
+        }
+    }
+
+    async fn join_at(&self, address: SocketAddr) -> Joined {
         let own = self.report()?.server;
         let exchanged = self.exchange(address, None, &mut None).await;
         let (report, round_trip) =
             exchanged.map_err(|why| format!("cannot join the server at {address}: {why}"))?;
         let name = &report.server.name;
         if name.datacenter != own.name.datacenter {
-            return self.admit(address, report, round_trip).map(|_| true);
+            return self
+                .admit(address, report, round_trip)
+                .map(|_| Some(address));
         }
         match report.server.cluster == own.cluster {
-            true => Ok(false),
+            true => Ok(None),
             false => Err(format!(
                 "server {name} is in another cluster with this datacenter's name; give each cluster its own"
             )),
@@ -361,8 +396,19 @@ impl WanControl for Prober {
 
     fn join<'a>(&'a self, address: &'a str) -> LocalFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            self.join_by(&WorkerThread::new("curia-names"), address)
-                .await
+            let resolver = WorkerThread::new("curia-names");
+            if let Some(joined) = self.join_by(&resolver, address).await?
+                && within(PROBE_TIMEOUT, self.until_listed(joined))
+                    .await
+                    .is_none()
+            {
+                log::warn!(
+                    target: LOG,
+                    "the server at {joined} does not list this one yet; see its log, and check that it reaches {}",
+                    self.state.own.address
+                );
+            }
+            Ok(())
         })
     }
 }
