@@ -72,7 +72,8 @@ groups:
           summary: "The disk of {{ $labels.instance }} has returned damaged data."
 
       - alert: CuriaCertificateExpires
-        expr: consul_agent_tls_cert_expiry < 30 * 86400 or curia_tls_ca_expiry < 30 * 86400
+        # A certificate of auto_encrypt lasts 72 hours, and counts only in its last hour.
+        expr: (consul_agent_tls_cert_expiry < 30 * 86400 and max_over_time(consul_agent_tls_cert_expiry[4d]) > 73 * 3600) or consul_agent_tls_cert_expiry < 3600 or curia_tls_ca_expiry < 30 * 86400
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }}, or its CA, expires within 30 days."

@@ -175,3 +175,33 @@ fn log_lines_reach_syslog_and_metrics_reach_both_daemons() {
         assert!(all.lines().all(|line| line.starts_with("p.")), "{all}");
     }
 }
+
+#[test]
+fn every_file_that_a_reload_reads_is_watched() {
+    let mut group = Group::empty();
+    let ca = Authority::new(group.home(), "ca");
+    let [conf, cas, late] = ["conf", "cas", "late"].map(|it| group.home().join(it));
+    let (hashed, file) = (cas.join("below/1a2b3c4d.0"), conf.join("agent"));
+    fs::create_dir_all(cas.join("below")).unwrap();
+    fs::create_dir(&conf).unwrap();
+    fs::copy(&ca.file, &hashed).unwrap();
+    fs::write(
+        &file,
+        json!({"auto_reload_config": true, "ca_path": cas}).to_string(),
+    )
+    .unwrap();
+    let flag = format!("-config-dir={}", conf.display());
+    group.add(1, &[&flag, "-config-format=json"]).start();
+    let server = &group[group.wait_for_leader()];
+    wait_for("a reload", || {
+        fs::copy(&ca.file, &hashed).unwrap();
+        let has_noticed = server.log_text().contains("a file has changed");
+        has_noticed.then_some(()).ok_or(String::new())
+    });
+    std::thread::sleep(Duration::from_secs(2));
+    let next = json!({"auto_reload_config": true, "ca_file": late, "node_meta": {"v": "2"}});
+    fs::write(&file, next.to_string()).unwrap();
+    server.wait_for_log("late: No such file");
+    fs::copy(&ca.file, &late).unwrap();
+    wait_until(server, "/v1/agent/self", |own| own["Meta"]["v"] == "2");
+}

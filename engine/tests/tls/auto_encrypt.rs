@@ -66,6 +66,7 @@ fn a_client_with_a_token_gets_and_renews_a_certificate_that_outlasts_a_restore()
 
     let a = agent(&group, 1, &client(ROOT));
     a.put_through_elections("/v1/kv/k", b"v");
+    assert!(a.metric("consul.agent.tls.cert.expiry") <= 10.0);
     let root = root_certificate(&a);
     assert_eq!(root, root_certificate(&group[0]));
     let file = group.home().join("root.pem");

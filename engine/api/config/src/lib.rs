@@ -16,6 +16,7 @@ pub mod join_program;
 pub mod options;
 pub mod security;
 pub mod wan;
+pub mod watched;
 
 use std::{
     collections::BTreeMap,
@@ -220,7 +221,7 @@ pub struct AgentConfig {
     pub log_json: bool,
     /// `enable_syslog`.
     pub syslog: Option<options::SyslogOptions>,
-    /// With `auto_reload_config`: the files and directories of the configuration and of TLS.
+    /// With `auto_reload_config`: the files and directories of the configuration and of TLS (see [`watched`]).
     pub watched_paths: Vec<PathBuf>,
     /// `log_file`.
     pub log_file: Option<LogFileOptions>,

@@ -49,7 +49,16 @@ fn wrong(path: &Path, why: impl fmt::Display) -> FileError {
 fn read(file: &Path) -> Result<Vec<u8>, FileError> {
     let mut text = fs::read(file).map_err(|error| wrong(file, error))?;
     text.retain(|byte| matches!(byte, 1..=0x7f));
-    Ok(text)
+    Ok(separate_blocks(&String::from_utf8_lossy(&text)).into())
+}
+
+/// Adds the line break that is missing where `cat` has joined two files. The parser would skip the second.
+fn separate_blocks(text: &str) -> String {
+    let separate = |line: &str| match line.starts_with("-----END ") {
+        true => line.replace("-----BEGIN ", "\n-----BEGIN "),
+        false => line.to_owned(),
+    };
+    text.split_inclusive(['\n', '\r']).map(separate).collect()
 }
 
 fn pem_fault(error: &pem::Error) -> &'static str {
@@ -103,7 +112,8 @@ pub fn authorities_in(dir: &Path) -> Result<Vec<Certificate>, FileError> {
     Ok(found)
 }
 
-fn files_below(dir: &Path) -> io::Result<Vec<PathBuf>> {
+/// The files that [`authorities_in`] reads.
+pub fn files_below(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let (mut files, mut dirs) = (Vec::new(), vec![dir.to_owned()]);
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(dir)? {

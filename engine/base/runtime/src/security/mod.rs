@@ -115,7 +115,7 @@ impl Security {
 
     /// The seconds until the first of the agent's certificates expires, and the first of their CAs.
     pub fn gauges(&self) -> Vec<(String, f64)> {
-        let validities = validities(&self.settings.borrow());
+        let validities = validities(self.policy().settings());
         let gauge = |(name, is_authority): (&str, bool)| {
             let of_kind = validities
                 .iter()

@@ -125,6 +125,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn files_joined_without_a_line_break_are_all_read() {
+        let block = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{block}{block} \u{feff}{block}")).unwrap();
+        assert_eq!(curia_tls::pem::certificates(file.path()).unwrap().len(), 3);
+    }
+
+    #[test]
     fn errors_name_the_file_and_what_is_wrong_with_it() {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str, text: &str| {

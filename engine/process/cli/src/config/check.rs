@@ -247,9 +247,14 @@ fn watched_paths(layer: &Layer) -> Vec<PathBuf> {
         .iter()
         .map(|(key, _)| *key)
         .filter(is_of_tls);
-    let tls = keys
-        .filter_map(|key| layer.said(key))
-        .map(|it| it.value.into());
+    let tls = keys.filter_map(|key| {
+        let mut path = PathBuf::from(layer.said(key)?.value);
+        path.extend(
+            key.ends_with("ca_path")
+                .then_some(curia_config::watched::ALL_BELOW),
+        );
+        Some(path)
+    });
     let all = layer.paths.iter().cloned().chain(tls);
     all.filter(|_| layer.is_on("auto_reload_config")).collect()
 }

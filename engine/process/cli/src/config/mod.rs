@@ -190,7 +190,9 @@ fn read(named: &[Named], format: Option<Format>, layer: &mut Layer) {
         let errors = sources::read(named, format, &mut warnings, |path: &Path, tree| {
             layer.set_tree(tree, &|key| format!("{}: {key}", path.display()));
         });
-        layer.paths.push(named.path.clone());
+        let mut watched = named.path.clone();
+        watched.extend(format.map(|_| curia_config::watched::ALL_IN));
+        layer.paths.push(watched);
         layer.warnings.extend(warnings);
         layer.errors.extend(errors);
     }

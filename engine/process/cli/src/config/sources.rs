@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use curia_config::watched::has_config_extension;
 use curia_syntax::{hcl, hcl::Node, hints::json_error};
 
 use super::{ConfigError, tree::Tree};
@@ -125,12 +126,7 @@ fn files_of(
         }
     }
     paths.sort();
-    // Consul skips `.JSON` in a directory, so such a file must not begin to count here.
-    let known = |path: &Path| {
-        path.extension()
-            .is_some_and(|end| end == "json" || end == "hcl")
-    };
-    let read = |path: &PathBuf| format.is_some() || known(path);
+    let read = |path: &PathBuf| format.is_some() || has_config_extension(path);
     Ok(paths.into_iter().partition(read))
 }
 

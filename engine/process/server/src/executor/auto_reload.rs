@@ -11,35 +11,25 @@ use std::{
     time::Duration,
 };
 
+use curia_config::watched::files_at;
 use curia_runtime::worker_thread::WorkerThread;
 use glommio::timer::sleep;
 
 use super::Executor;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The files that count in a directory, which may also hold a log.
-const EXTENSIONS: [&str; 5] = ["json", "hcl", "pem", "crt", "cer"];
+/// Intervals until a failed reload is repeated. The new configuration may name a file that is not watched yet.
+const RETRY_INTERVALS: u32 = 10;
 
 /// For each file its inode, length and time of change; `None` for one that is missing.
 type Versions = Vec<(PathBuf, Option<(u64, u64, i64, i64)>)>;
 
 fn versions(paths: &[PathBuf]) -> Versions {
-    let counts = |path: &PathBuf| {
-        (path.extension()).is_some_and(|end| EXTENSIONS.iter().any(|it| end == *it))
-    };
-    let files_at = |path: &PathBuf| match fs::read_dir(path) {
-        Ok(entries) => entries
-            .flatten()
-            .map(|it| it.path())
-            .filter(counts)
-            .collect(),
-        Err(_) => vec![path.clone()],
-    };
     let version = |path: &Path| {
         let file = fs::metadata(path).ok()?;
         Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
     };
-    let files = paths.iter().flat_map(files_at);
+    let files = paths.iter().flat_map(|path| files_at(path));
     let mut versions: Versions = files.map(|file| (file.clone(), version(&file))).collect();
     versions.sort();
     versions
@@ -49,11 +39,11 @@ impl Executor {
     /// On the first executor: reloads at each change, for as long as the configuration asks for it.
     pub(super) async fn reload_on_change(self: Rc<Self>) {
         let worker = WorkerThread::new("curia-reload");
-        let mut before = None;
+        let (mut before, mut retry_in) = (None, None);
         loop {
             let paths = self.watched_paths.borrow().clone();
             if paths.is_empty() {
-                before = None;
+                (before, retry_in) = (None, None);
                 self.reconfigured.rung().await;
                 continue;
             }
@@ -64,9 +54,16 @@ impl Executor {
                     .is_some_and(|before| before != now)
             {
                 log::info!(target: "agent", "auto_reload_config: a file has changed");
-                // A failure, such as a certificate whose key is not there yet, is logged and changes nothing.
-                let _ = Rc::clone(&self).read_configuration_again().await;
+                retry_in = Some(0);
             }
+            retry_in = match retry_in {
+                // A failure, such as a certificate whose key is not there yet, is logged and changes nothing.
+                Some(0) => {
+                    let reloaded = Rc::clone(&self).read_configuration_again().await;
+                    reloaded.is_err().then_some(RETRY_INTERVALS)
+                }
+                later => later.map(|intervals| intervals - 1),
+            };
             sleep(INTERVAL).await;
         }
     }
