@@ -205,3 +205,23 @@ fn every_file_that_a_reload_reads_is_watched() {
     fs::copy(&ca.file, &late).unwrap();
     wait_until(server, "/v1/agent/self", |own| own["Meta"]["v"] == "2");
 }
+
+#[test]
+fn an_unreadable_file_is_not_taken_for_absent() {
+    let group = Group::empty();
+    let conf = group.home().join("conf");
+    fs::create_dir(&conf).unwrap();
+    let mut client = group.client(1, "a", "a", &[&format!("-config-dir={}", conf.display())]);
+    client.start();
+    client.wait_for_log("agent running");
+    client.kill();
+    for name in ["a/known-servers", "a/identity.json", "conf/acl.hcl"] {
+        let file = group.home().join(name);
+        let _ = fs::remove_file(&file);
+        // Not even root can read a link to itself.
+        symlink(&file, &file).unwrap();
+        let (status, said) = client.run_to_its_end();
+        let has_cause = |line: &str| line.contains(name) && line.contains("symbolic links");
+        assert!(!status.success() && said.lines().any(has_cause), "{said}");
+    }
+}

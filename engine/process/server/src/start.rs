@@ -171,7 +171,7 @@ fn open_data_dir(path: &Path, config: &AgentConfig, logs: u16) -> Result<DataDir
     };
     let mut data = open(&old.datacenter).map_err(failed)?;
     let known_servers = path.join(KNOWN_SERVERS_FILE);
-    if known_servers.exists() {
+    if known_servers.try_exists().unwrap_or(true) {
         return Err(format!(
             "-datacenter={wanted}: this agent has joined a cluster in datacenter {}; correct -datacenter, or \
              delete {} to move the agent",

@@ -44,9 +44,9 @@ impl Departure {
         Ok(applies.then_some(departure))
     }
 
-    /// Whether there is such a file.
+    /// Whether there may be such a file.
     pub fn exists(data_dir: &Path) -> bool {
-        data_dir.join(FILE).exists()
+        data_dir.join(FILE).try_exists().unwrap_or(true)
     }
 
     /// Removes the file, if there is one.

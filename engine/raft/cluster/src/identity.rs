@@ -140,7 +140,8 @@ impl DataDir {
         private::create_dir(path).map_err(io)?;
         let lock = take_lock(path)?;
         let file = path.join(IDENTITY_FILE);
-        let identity = if file.exists() {
+        // Any other error is reported by the read.
+        let identity = if file.try_exists().unwrap_or(true) {
             read_identity(&file)?
         } else {
             refuse_foreign(path)?;

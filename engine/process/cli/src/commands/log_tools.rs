@@ -37,7 +37,7 @@ impl Stopped {
     pub(super) fn hold(dir: &Path) -> Result<Self, CliError> {
         check_dir(dir)?;
         let mut data_dir = dir.canonicalize().map_err(|error| in_path(dir)(&error))?;
-        if !data_dir.join("identity.json").exists() {
+        if !data_dir.join("identity.json").try_exists().unwrap_or(true) {
             data_dir.pop();
         }
         let held = DataDir::hold(&data_dir).map_err(|error| CliError(format!("Error: {error}")))?;
@@ -162,7 +162,7 @@ fn check_dir(dir: &Path) -> Result<(), CliError> {
     if dir.is_dir() {
         return Ok(());
     }
-    let what = if dir.exists() {
+    let what = if dir.try_exists().map_err(|error| in_path(dir)(&error))? {
         "is not a directory"
     } else {
         "does not exist"

@@ -121,7 +121,12 @@ fn files_of(
     for entry in fs::read_dir(&named.path).map_err(wrong)? {
         let path = entry.map_err(wrong)?.path();
         // Directories below it are not looked into, as in Consul, and sockets are no files.
-        if path.is_file() {
+        let is_file = match path.metadata() {
+            Ok(found) => found.is_file(),
+            // Reading it reports the cause.
+            Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+        };
+        if is_file {
             paths.push(path);
         }
     }

@@ -106,17 +106,16 @@ impl LocalAgent for ClientAgent {
     }
 }
 
-fn read_known_servers(data_dir: &Path) -> Option<KnownServers> {
-    match fs::read(data_dir.join(KNOWN_SERVERS_FILE)) {
-        Ok(bytes) => Some(KnownServers::parse(&String::from_utf8_lossy(&bytes))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => {
-            log::warn!(
-                target: "agent.client",
-                "cannot read {KNOWN_SERVERS_FILE} in -data-dir: {error}; this agent takes the cluster at -retry-join"
-            );
-            None
-        }
+/// Without the file, the agent would attach to any cluster at `-retry-join`.
+fn read_known_servers(data_dir: &Path) -> Result<Option<KnownServers>, String> {
+    let path = data_dir.join(KNOWN_SERVERS_FILE);
+    match fs::read(&path) {
+        Ok(bytes) => Ok(Some(KnownServers::parse(&String::from_utf8_lossy(&bytes)))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!(
+            "{}: {error}; check its owner and its permissions",
+            path.display()
+        )),
     }
 }
 
@@ -141,7 +140,7 @@ impl Executor {
                 issued: Cell::new(None),
             });
         }
-        let known = read_known_servers(&self.place.path);
+        let known = read_known_servers(&self.place.path)?;
         let has_file = Rc::new(Cell::new(known.is_some()));
         search.known.replace(known.unwrap_or_default());
         let agent = ClientAgent {

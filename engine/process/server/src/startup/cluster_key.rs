@@ -13,7 +13,10 @@ const MARKER_FILE: &str = "had-cluster-key";
 /// Records whether the agent has a key, and warns if the key is gone without `encrypt = ""`.
 pub fn warn_if_removed(config: &AgentConfig, data_dir: &Path) {
     let (security, marker) = (config.security(), data_dir.join(MARKER_FILE));
-    let recorded = match (security.settings.key.is_some(), marker.exists()) {
+    let recorded = match (
+        security.settings.key.is_some(),
+        marker.try_exists().unwrap_or(true),
+    ) {
         (true, false) => Dir::open(data_dir).and_then(|dir| replace_file(&dir, MARKER_FILE, b"")),
         (false, true) if security.declines_key => {
             Dir::open(data_dir).and_then(|dir| dir.remove(MARKER_FILE))

@@ -229,11 +229,12 @@ async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 
 /// The index in the reset file; 0 if the file cannot be read.
 fn reset_index(file: &Path) -> u64 {
-    let Ok(bytes) = std::fs::read(file) else {
-        return 0;
+    let bytes = match std::fs::read(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return 0,
+        read => read.map_err(|error| error.to_string()),
     };
     let parse = |text: String| (text.trim().parse()).map_err(|_| format!("not an index: {text:?}"));
-    let index = curia_syntax::encoding::decode(&bytes).and_then(parse);
+    let index = bytes.and_then(|it| parse(curia_syntax::encoding::decode(&it)?));
     index.unwrap_or_else(|why| {
         log::error!(target: "agent.acl", "{}: {why}", file.display());
         0

@@ -69,7 +69,9 @@ impl Source {
         }
         let in_home = || Some(Path::new(&environment("HOME")?).join(".aws/credentials"));
         let file = environment("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from);
-        let Some(file) = file.or_else(|| in_home().filter(|file| file.exists())) else {
+        let Some(file) =
+            file.or_else(|| in_home().filter(|file| file.try_exists().unwrap_or(true)))
+        else {
             return Err(format!(
                 "no credentials for S3, and instance metadata is never used: {REMEDY}, or create \
                  ~/.aws/credentials"
